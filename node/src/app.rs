@@ -6,6 +6,7 @@
 //! ```
 
 mod admin;
+mod applied;
 mod buckets;
 mod calls;
 mod control;
@@ -23,6 +24,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub(crate) use self::applied::Applied;
 use self::{
     calls::Calls,
     core::Core,

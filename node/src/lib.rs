@@ -6,6 +6,7 @@ pub mod app;
 mod certificates;
 pub mod cli;
 pub mod config;
+mod doctor;
 mod health;
 pub mod join;
 pub mod mesh;

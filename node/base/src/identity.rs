@@ -85,6 +85,13 @@ pub enum IdentityError {
     TicketMissing,
     #[error("the ticket in {} is of no use to node {node}: {why}", path.display())]
     TicketRefused { path: PathBuf, node: NodeId, why: Box<TicketError> },
+    /// The ticket was issued for another key than the one in the data directory.
+    #[error(
+        "the ticket in {} is for the key {claimed}, but this node's {KEY_FILE} is {node}: copy the {KEY_FILE} that \
+         belongs to the ticket into the data directory, or admit this id with `starling cluster admit`",
+        path.display()
+    )]
+    OtherKey { path: PathBuf, claimed: NodeId, node: NodeId },
     /// The ticket's names differ from the configured ones.
     #[error("the ticket in {} is for {what} {ticket:?}, but this node's is {here:?}", path.display())]
     TicketNames {
@@ -250,6 +257,9 @@ fn check_ticket(
     admission: &Admission,
     now_ms: UnixMs,
 ) -> Result<(), IdentityError> {
+    if ticket.claim.node != node {
+        return Err(IdentityError::OtherKey { path: path.to_owned(), claimed: ticket.claim.node, node });
+    }
     // The source address is not known yet, and the ticket does not depend on it.
     let anywhere = IpAddr::from(Ipv4Addr::LOCALHOST);
     admission.check(ticket, node, anywhere, now_ms).map_err(|why| IdentityError::TicketRefused {
@@ -353,7 +363,7 @@ mod tests {
         let expired = Claim { expires_ms: NOW, ..claim(me) };
         let bad = [
             (issue(claim(me), &other), "cluster"),
-            (issue(claim(stranger), &cluster), "12D3KooW"),
+            (issue(claim(stranger), &cluster), "copy the node.key"),
             (issue(elsewhere, &cluster), "is for PoP \"par\""),
             (issue(expired, &cluster), "expired"),
             (Ticket::open(claim(me)).expect("good names"), "sign"),

@@ -25,7 +25,7 @@ pub use self::{
 pub const TLS_RECORD_BYTES: usize = (16 << 10) - 64;
 
 /// Buffers of a UDP socket for QUIC, where the system allows.
-const QUIC_BYTES: usize = 4 << 20;
+pub const QUIC_BYTES: usize = 4 << 20;
 
 /// Inherited listeners that are still unclaimed. They are global to the process, like its environment.
 static INHERITED: Mutex<Vec<StdListener>> = Mutex::new(Vec::new());
@@ -71,24 +71,29 @@ pub fn udp(address: SocketAddr) -> io::Result<Socket> {
 pub fn quic(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = udp(address)?;
     // Smaller buffers work too.
-    let _ = socket.set_recv_buffer_size(QUIC_BYTES);
-    let _ = socket.set_send_buffer_size(QUIC_BYTES);
-    warn_if_capped("net.core.rmem_max", socket.recv_buffer_size());
-    warn_if_capped("net.core.wmem_max", socket.send_buffer_size());
-    socket.bind(&address.into())?;
-    Ok(socket.into())
-}
-
-/// Linux silently caps a buffer at its sysctl limit.
-fn warn_if_capped(setting: &str, granted: io::Result<usize>) {
-    // Linux reports twice the size, to include its bookkeeping: socket(7).
-    let granted = granted.map_or(0, |bytes| if cfg!(target_os = "linux") { bytes / 2 } else { bytes });
-    if granted < QUIC_BYTES {
+    for (setting, granted) in enlarge_buffers(&socket) {
         tracing::info!(
             "the system gives a UDP socket for QUIC a buffer of {granted} bytes: in bursts it may lose packets. Set \
              {setting} to {QUIC_BYTES} or more"
         );
     }
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+/// Requests [`QUIC_BYTES`] for both buffers. Returns each sysctl that silently capped one, with the size that it allowed.
+pub fn enlarge_buffers(socket: &Socket) -> Vec<(&'static str, usize)> {
+    let _ = socket.set_recv_buffer_size(QUIC_BYTES);
+    let _ = socket.set_send_buffer_size(QUIC_BYTES);
+    // Linux reports twice the size, to include its bookkeeping: socket(7).
+    let granted = |size: io::Result<usize>| {
+        size.map_or(0, |bytes| if cfg!(target_os = "linux") { bytes / 2 } else { bytes })
+    };
+    let sizes = [
+        ("net.core.rmem_max", granted(socket.recv_buffer_size())),
+        ("net.core.wmem_max", granted(socket.send_buffer_size())),
+    ];
+    sizes.into_iter().filter(|(_, bytes)| *bytes < QUIC_BYTES).collect()
 }
 
 /// The key for per-client limits. An IPv6 client usually owns a whole /64.

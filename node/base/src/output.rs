@@ -7,16 +7,19 @@ use std::{
     fmt::Display,
     io::{self, ErrorKind, Write},
     net::SocketAddr,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
+
+static IS_OUTPUT_LOST: AtomicBool = AtomicBool::new(false);
 
 /// Writes a line to standard output.
 pub fn print_line(line: impl Display) {
-    match write(io::stdout().lock(), line) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            complain(format_args!("starling: standard output cannot be written: {error}"));
-        }
-        _ => {}
-    }
+    try_print_line(line);
+}
+
+/// Whether a line was lost for another reason than a reader that has gone.
+pub fn is_output_lost() -> bool {
+    IS_OUTPUT_LOST.load(Relaxed)
 }
 
 #[doc(hidden)]
@@ -27,7 +30,11 @@ pub fn say(line: impl Display) {
 
 /// Writes a line to standard output; false when nobody reads it any more.
 pub fn try_print_line(line: impl Display) -> bool {
-    write(io::stdout().lock(), line).is_ok()
+    let Err(error) = write(io::stdout().lock(), line) else { return true };
+    if error.kind() != ErrorKind::BrokenPipe && !IS_OUTPUT_LOST.swap(true, Relaxed) {
+        complain(format_args!("starling: standard output cannot be written: {error}"));
+    }
+    false
 }
 
 #[doc(hidden)]

@@ -21,7 +21,9 @@ pub enum SecretError {
     )]
     Short,
     /// Everybody can read it.
-    #[error("may be read by everybody (mode {0:03o}): set it to 600")]
+    #[error(
+        "may be read by everybody (mode {0:03o}): give it to the group of the node's user, and set it to 640"
+    )]
     Exposed(u32),
 }
 

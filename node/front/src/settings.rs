@@ -129,10 +129,12 @@ pub enum Http3 {
 impl Settings {
     fn check(&mut self, root: &Section<'_>) {
         let (orders, has_tls) = (root.is_set("acme"), !self.https.is_empty());
-        let is_managed = orders || root.is_set("mesh.secret_file");
+        // A node that runs alone needs no secret to keep an upload.
+        let awaits_upload = self.certificates.is_empty() && !root.is_set("node.mesh");
+        let is_managed = orders || awaits_upload || root.is_set("mesh.secret_file");
         self.managed = Arc::new(Managed::new(is_managed));
-        let message =
-            "there is no certificate for it: add [acme], [[certificates]] or --cert FILE --key FILE";
+        let message = "there is no certificate for it: add [acme], [[certificates]] or --cert FILE --key FILE, or \
+                       `mesh.secret_file` for certificates that you upload";
         root.ensure(!has_tls || is_managed || !self.certificates.is_empty(), "node.https", message);
         let message =
             "[acme] orders certificates, and no listener shows them: set an address such as \":443\"";

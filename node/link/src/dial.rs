@@ -60,7 +60,7 @@ impl Inner {
     /// Fails if `shown` is not the expected peer, or is this node.
     pub(super) fn must_be(&self, shown: NodeId, expected: Option<NodeId>) -> Result<(), AskErrorKind> {
         if shown == self.auth.identity.id {
-            return Err(AskErrorKind::NotAdmitted("it is this node itself".to_owned()));
+            return Err(AskErrorKind::NotAdmitted(super::ITSELF.to_owned()));
         }
         match expected {
             Some(expected) if shown != expected => {

@@ -64,6 +64,9 @@ pub use settings::{Carrier, LinkError, Peer, Settings};
 
 use self::{auth::Authenticator, events::EventSenders, metrics::Totals, peers::Peers, settings::Limits};
 
+/// Why a connection that leads back to this node is not admitted.
+pub const ITSELF: &str = "it is this node itself";
+
 /// Connections that the system holds until they are accepted.
 const BACKLOG: i32 = 1024;
 const HANDSHAKES_MAX: usize = 1_024;

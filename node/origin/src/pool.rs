@@ -212,6 +212,23 @@ impl Pool {
         self.0.members.iter().map(of).collect()
     }
 
+    /// Opens a new connection to an origin, by its position in [`Self::health`], as a request for `host` would. It sends no
+    /// request, and its result affects neither the circuit nor the health. Without a host it uses the origin's own.
+    pub async fn try_connect(&self, index: usize, host: Option<&str>) -> Result<(), FetchError> {
+        let member = &self.0.members[index];
+        let failed = |(kind, source)| FetchError { kind, origin: member.url.clone(), source };
+        let host = self.0.host_header.as_ref().map(Authority::as_str).or(host);
+        let request = check_request("/", host.unwrap_or(member.connections.place.authority.as_str()));
+        let request = request.ok_or_else(|| failed((FetchErrorKind::BadRequest, None)))?;
+        let request = member.address(&request).map_err(|kind| failed((kind, None)))?;
+        member
+            .connections
+            .take(&request.authority, Some(Instant::now()), false)
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
     /// The counters of each origin, in the order of [`Self::health`].
     pub fn counters(&self) -> Vec<&Counters> {
         self.0.members.iter().map(|member| &*member.counters).collect()

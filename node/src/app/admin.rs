@@ -17,6 +17,7 @@ use crate::{
     analytics::Analytics,
     certificates::CertificateManager,
     config::Config,
+    doctor::Examiner,
     edge::Edge,
     link::LinkMetrics,
     mesh::MeshSettings,
@@ -43,7 +44,8 @@ impl Deps<'_> {
     pub fn admin_state(&self, view: ReadView, certificates: CertificateManager) -> AdminState {
         let Self { config, core, listeners, reconciler, routing, .. } = *self;
         let Core { store, purges, mesh, tasks, stop, .. } = core;
-        let (reporter, edge, telemetry) = (self.reporter(), core.edge.clone(), core.telemetry.clone());
+        let (reporter, edge, telemetry) =
+            (Arc::new(self.reporter()), core.edge.clone(), core.telemetry.clone());
         let observe = status::observer(
             edge.clone(),
             store.clone(),
@@ -65,6 +67,8 @@ impl Deps<'_> {
                 reload: Arc::clone(self.reload),
             }),
             operations: Operations::new(tasks.clone(), stop.child_token()),
+            examine: Examiner::new(config, Arc::clone(&reporter), core.link(), self.reload.sources.clone())
+                .into_handle(),
             status: Arc::new(move || reporter.report()),
             services: reconciler.views(),
             check: reconciler.check(),
@@ -115,6 +119,7 @@ impl Deps<'_> {
             file: self.reconciler.of_file(),
             lists: core.lists.clone(),
             are_services_settled: Box::new(self.reconciler.is_settled()),
+            applied: Arc::clone(&self.reload.applied),
             was_ready: false.into(),
         }
     }

@@ -3,14 +3,15 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
+use serde_json::json;
 use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
 };
 
-use super::{Addresses, Running, reload};
+use super::{Addresses, Applied, Running};
 use crate::{
-    config::{Config, Sources},
+    config::{Config, LogFormat, Sources},
     output::print_line,
     process::{
         open_files,
@@ -21,21 +22,22 @@ use crate::{
 
 /// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
 ///
-/// SIGHUP reloads the configuration from `sources`: see [`reload`]. Only a failed start returns an error, and it leaves
+/// SIGHUP reloads the configuration from `sources`: see [`super::reload`]. Only a failed start returns an error, and it leaves
 /// nothing open.
 pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?;
     let mut hangup = signal(SignalKind::hangup()).context("SIGHUP cannot be handled")?;
 
-    let sources = (sources, reload::fixed(&config));
+    let sources = (sources, Applied::new(&config));
+    let is_json = config.log.format == LogFormat::Json;
     let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
     let _keep_alive = KeepAlive::start(&Handle::current());
     let limits = &mut config.front.limits;
     limits.connections_max = open_files::raise(limits.connections_max);
     let node = Running::start_from(config, Some(sources)).await?;
-    announce(node.addresses());
-    print_line("ready");
+    announce(node.addresses(), is_json);
+    print_line(if is_json { r#"{"message":"ready"}"# } else { "ready" });
     tracing::info!("ready");
     service_manager::ready("ready");
     loop {
@@ -57,7 +59,7 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
 }
 
 /// Prints each listener's address, so that a caller that asked for port 0 learns the real port.
-fn announce(addresses: &Addresses) {
+fn announce(addresses: &Addresses, is_json: bool) {
     let mesh: Vec<SocketAddr> = addresses.mesh.into_iter().collect();
     let all = [
         ("http", &addresses.http),
@@ -68,7 +70,10 @@ fn announce(addresses: &Addresses) {
     ];
     for (kind, addresses) in all {
         for address in addresses {
-            print_line(format_args!("listening {kind}={address}"));
+            print_line(match is_json {
+                true => json!({ "message": "listening", "listener": kind, "address": address }).to_string(),
+                false => format!("listening {kind}={address}"),
+            });
             tracing::info!(%address, "listening for {kind}");
         }
     }

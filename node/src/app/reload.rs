@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{core::Core, listeners::Listeners};
+use super::{applied::Applied, core::Core, listeners::Listeners};
 use crate::{
     access_log::AccessLog,
     acme::Acme,
@@ -22,12 +22,12 @@ use crate::{
     telemetry::Telemetry,
 };
 
-/// The sources of a node's configuration, and the result of [`fixed`] at its start.
-pub type Started = (Sources, BTreeMap<&'static str, String>);
+/// The sources of a node's configuration, and what they held at its start.
+pub type Started = (Sources, Applied);
 
 /// Reads the configuration again.
 pub struct Reload {
-    sources: Option<Sources>,
+    pub sources: Option<Sources>,
     services: FileServices,
     lists: crate::lists::Lists,
     services_digest: tokio::sync::watch::Sender<u64>,
@@ -39,8 +39,9 @@ pub struct Reload {
     access_log: AccessLog,
     telemetry: Telemetry,
     routes: Reloader,
-    /// The sections that need a restart, as of the last report.
-    fixed: Mutex<BTreeMap<&'static str, String>>,
+    pub applied: Arc<Applied>,
+    /// It serialises reloads.
+    turn: Mutex<()>,
 }
 
 /// The sections that need a restart, in a comparable form.
@@ -75,7 +76,7 @@ impl Reload {
         routing: &Routing,
         acme: &Acme,
     ) -> Self {
-        let (sources, fixed) = started.unzip();
+        let (sources, applied) = started.unzip();
         Self {
             sources,
             services: services.of_file(),
@@ -89,7 +90,8 @@ impl Reload {
             access_log: core.access_log.clone(),
             telemetry: core.telemetry.clone(),
             routes: routing.reloader(),
-            fixed: Mutex::new(fixed.unwrap_or_default()),
+            applied: Arc::new(applied.unwrap_or_default()),
+            turn: Mutex::default(),
         }
     }
 
@@ -114,8 +116,7 @@ impl Reload {
 
     /// Applies the reloadable settings, and returns the changes that need a restart.
     fn apply(&self) -> Result<Vec<String>, String> {
-        // The lock serialises reloads.
-        let mut before = self.fixed.lock();
+        let _turn = self.turn.lock();
         self.access_log.reopen();
         let config =
             self.sources.as_ref().map(config::load).transpose().map_err(|error| error.to_string())?;
@@ -134,16 +135,14 @@ impl Reload {
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
-        let (now, services) = (fixed(&config), config.take_services());
+        let (pending, services) = (self.applied.update(&config), config.take_services());
         let mut notes = self.routes.run(config.anycast, config.dns.as_ref());
         self.telemetry.configure(&config.telemetry);
         self.lists.configure(config.lists);
         self.services.replace(services);
         self.services_digest.send_replace(config.services_digest);
         notes.extend([true, false].into_iter().flat_map(|is_deleted| self.services.overridden(is_deleted)));
-        let changed = now.iter().filter(|(section, text)| before.get(*section) != Some(*text));
-        notes.extend(changed.map(|(section, _)| format!("[{section}] has changed, which needs a restart")));
-        *before = now;
+        notes.extend(pending);
         Ok(notes)
     }
 }

@@ -1,12 +1,14 @@
 //! `starling stats` and `starling top`: the traffic of the whole mesh.
 
 use clap::Args;
+use http::StatusCode;
 
 use super::{
-    WatchOptions,
-    client::{ClientError, escape},
+    NETWORK_TIMEOUT, WatchOptions,
+    client::{Client, ClientError, escape},
     show, watch,
 };
+use crate::{admin::PeersReport, output::complain};
 
 #[derive(Args, Debug)]
 #[command(
@@ -57,16 +59,53 @@ struct Selection {
 }
 
 pub(super) async fn stats(StatsOptions { step, selection }: StatsOptions) -> Result<u8, ClientError> {
+    selection.note_unknown_names().await?;
     watch::get_and_print(&selection.watch, &format!("/v1/analytics?{}", selection.query(step)), show::stats)
         .await
 }
 
 pub(super) async fn top(TopOptions { selection }: TopOptions) -> Result<u8, ClientError> {
+    selection.note_unknown_names().await?;
     watch::get_and_print(&selection.watch, &format!("/v1/analytics/top?{}", selection.query(None)), show::top)
         .await
 }
 
 impl Selection {
+    /// An unknown name is no error, because what has been removed keeps its history.
+    async fn note_unknown_names(&self) -> Result<(), ClientError> {
+        if self.service.is_none() && self.pop.is_none() && self.node.is_none() {
+            return Ok(());
+        }
+        let client = Client::new(&self.watch.client)?;
+        let note = |kind: &str, name: &str, command: &str| {
+            complain(format_args!(
+                "starling: note: there is no {kind} {name:?} now; `starling {command}` lists them"
+            ));
+        };
+        if let Some(name) = &self.service {
+            let found = client.get(&format!("/v1/services/{}", escape(name)), NETWORK_TIMEOUT).await;
+            if let Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) = found {
+                note("service", name, "services");
+            }
+        }
+        if self.pop.is_some() || self.node.is_some() {
+            let report = client.get("/v1/peers", NETWORK_TIMEOUT).await.unwrap_or_default();
+            let Ok(PeersReport { peers, .. }) = serde_json::from_value(report) else { return Ok(()) };
+            let has_pop = |pop: &&str| {
+                peers.iter().any(|peer| peer.pop == *pop || format!("{}/{}", peer.region, peer.pop) == *pop)
+            };
+            if let Some(pop) = self.pop.as_deref().filter(|pop| !has_pop(pop)) {
+                note("PoP", pop, "peers");
+            }
+            if let Some(node) =
+                self.node.as_deref().filter(|node| peers.iter().all(|peer| peer.node != *node))
+            {
+                note("node", node, "peers");
+            }
+        }
+        Ok(())
+    }
+
     fn query(&self, step: Option<String>) -> String {
         let parameters = [
             ("last", &self.last),

@@ -41,7 +41,7 @@ pub(super) enum ClientError {
     Url(String),
     #[error("--ca-file {path}: {why}")]
     Authority { path: String, why: String },
-    #[error("no node answers at {base}: {reason} (is it running, and is --admin right?)")]
+    #[error("{}", unreachable(base, reason))]
     Unreachable { base: String, reason: String, is_refused: bool },
     #[error(
         "the node at {base} received the request, but the connection was lost before it answered: {reason}"
@@ -193,6 +193,10 @@ impl Client {
         Ok(body.map_err(|error| self.malformed(error))?.to_bytes())
     }
 
+    pub fn parse<T: serde::de::DeserializeOwned>(&self, answer: Value) -> Result<T, ClientError> {
+        serde_json::from_value(answer).map_err(|error| self.malformed(error))
+    }
+
     pub fn malformed(&self, reason: impl ToString) -> ClientError {
         ClientError::Malformed { base: self.base.clone(), reason: reason.to_string() }
     }
@@ -264,8 +268,23 @@ fn tls(authorities: Option<&Path>) -> Result<ClientConfig, ClientError> {
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
 
+fn unreachable(base: &str, reason: &str) -> String {
+    match trust_hint(reason) {
+        Some(hint) => format!("the certificate of {base} is not trusted: {reason} ({hint})"),
+        None => format!("no node answers at {base}: {reason} (is it running, and is --admin right?)"),
+    }
+}
+
+/// The remedy for a failure to connect, if its reason is the server's certificate.
+pub(super) fn trust_hint(reason: &str) -> Option<&'static str> {
+    match reason.strip_prefix("invalid peer certificate: ")? {
+        "UnknownIssuer" | "BadSignature" => Some("give the certificate of its authority by --ca-file"),
+        _ => Some("it must be valid now, and for the host of the URL"),
+    }
+}
+
 /// The innermost cause: the outer ones say that a connection failed.
-fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().map_or_else(String::new, ToString::to_string)
 }

@@ -7,8 +7,10 @@ mod apply;
 mod audit;
 mod backup;
 mod certificates;
+mod check;
 mod client;
 mod cluster;
+mod doctor;
 mod events;
 mod import;
 mod invites;
@@ -20,6 +22,7 @@ mod node;
 mod peers;
 mod purge;
 mod push;
+mod receipts;
 mod regions;
 mod routes;
 mod rules;
@@ -36,10 +39,10 @@ mod why;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use clap::{Args, FromArgMatches, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
-use self::client::{Client, ClientError, escape};
+pub(crate) use self::show::size;
 pub use self::{
     analytics::{StatsOptions, TopOptions},
     apply::ApplyOptions,
@@ -47,6 +50,7 @@ pub use self::{
     backup::{BackupOptions, RestoreOptions},
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
+    doctor::DoctorOptions,
     events::log_to_stderr,
     import::ImportCommand,
     invites::{InviteOptions, InvitesCommand, InvitesOptions},
@@ -68,9 +72,13 @@ pub use self::{
     watch::WatchOptions,
     why::{TrialOptions, WhyOptions},
 };
+use self::{
+    check::check,
+    client::{Client, ClientError, escape},
+};
 use crate::{
     app, config, listen,
-    output::{causes, complain, print_line},
+    output::{causes, complain, is_output_lost, print_line},
 };
 
 #[derive(Debug, Parser)]
@@ -91,7 +99,7 @@ pub enum Command {
     Node(Box<NodeOptions>),
     /// Purge cached objects, by URL, tag, host, prefix or all of a service
     Purge(PurgeOptions),
-    /// Show which nodes have applied a purge, or list the last purges that were sent to a node
+    /// Show which nodes have applied a purge, or list the last purges of the mesh
     Receipts(ReceiptsOptions),
     /// Show where a URL is cached, or why it is not and what changes that
     Why(WhyOptions),
@@ -101,6 +109,8 @@ pub enum Command {
     Status(WatchOptions),
     /// Succeed if a node is ready for clients, as its `/readyz` says; it needs no token
     Ready(ClientOptions),
+    /// Check ports, clocks, limits, DNS, certificates and origins on all nodes, and give remedies
+    Doctor(DoctorOptions),
     /// Show the traffic of the whole mesh over time, by service and PoP
     Stats(StatsOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
@@ -183,7 +193,7 @@ pub enum Command {
 pub enum ConfigCommand {
     /// Check a file, and print a summary or every problem with its line
     Check {
-        /// The file.
+        /// The file, or `-` for standard input
         file: PathBuf,
     },
 }
@@ -228,6 +238,15 @@ const END_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// No future leaves this function: the binary and its tests would each compile all that it awaits once more.
 pub fn run(command: Command) -> ExitCode {
+    // The result of a command, such as a new token, may exist nowhere but in its output.
+    let is_node = matches!(command, Command::Node(_));
+    match execute(command) {
+        ExitCode::SUCCESS if !is_node && is_output_lost() => ExitCode::FAILURE,
+        code => code,
+    }
+}
+
+fn execute(command: Command) -> ExitCode {
     let code = match command {
         Command::Node(options) => return run_node(&options),
         Command::Version => {
@@ -284,8 +303,13 @@ fn run_node(options: &NodeOptions) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    let is_json = config.log.format == config::LogFormat::Json;
     let code = match runtime.block_on(app::run(config, sources)) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if is_json => {
+            complain(serde_json::json!({ "level": "ERROR", "message": causes(&error) }));
+            ExitCode::FAILURE
+        }
         Err(error) => {
             complain(format_args!("starling: {}", causes(&error)));
             ExitCode::FAILURE
@@ -294,29 +318,6 @@ fn run_node(options: &NodeOptions) -> ExitCode {
     // A thread that is blocked on a hung disk cannot be cancelled.
     runtime.shutdown_timeout(END_TIMEOUT);
     code
-}
-
-/// Reads a file as `starling node --config` would on this machine.
-fn check(file: &std::path::Path) -> u8 {
-    let node = NodeOptions::augment_args(clap::Command::new("starling config check"));
-    let options = node.get_matches_from(["".as_ref(), "--config".as_ref(), file.as_os_str()]);
-    let sources = NodeOptions::from_arg_matches(&options).map(|options| options.sources());
-    match config::load(&sources.unwrap_or_else(|error| error.exit())) {
-        Ok(config) => {
-            config.notes.iter().for_each(|note| complain(format_args!("{}: note: {note}", file.display())));
-            print_line(format_args!("{}: ok\n{}", file.display(), show::config(&config)));
-            DONE
-        }
-        Err(error) => {
-            let count = error.problems.len();
-            complain(format_args!(
-                "{error}\n{}: {count} problem{}",
-                file.display(),
-                if count == 1 { "" } else { "s" }
-            ));
-            FAILED
-        }
-    }
 }
 
 async fn ask(command: Command) -> Result<u8, ClientError> {
@@ -333,6 +334,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
             show::print(&serde_json::json!({ "ready": is_ready }), options.json, |_| text.to_owned());
             Ok(if is_ready { DONE } else { FAILED })
         }
+        Command::Doctor(options) => doctor::run(options).await,
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,
         Command::Peers(options) => peers::run(options).await,

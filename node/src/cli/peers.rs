@@ -8,6 +8,7 @@ use super::{
     client::{Client, ClientError, escape},
     show, watch,
 };
+use crate::{admin::PeersReport, output::complain};
 
 #[derive(Args, Debug)]
 #[command(
@@ -44,15 +45,33 @@ pub(super) async fn run(options: PeersOptions) -> Result<u8, ClientError> {
     match options.command {
         None => return watch::get_and_print(&options.watch, "/v1/peers", show::peers).await,
         Some(PeersCommand::Remove { node, client }) => {
-            let answer = Client::new(&client)?.delete(&path(&node), 3 * NETWORK_TIMEOUT).await?;
-            show::print(&answer, client.json, |_| format!("the region's group goes on without {node}"));
+            let api = Client::new(&client)?;
+            let warning = warning_of_voters(&api, &node).await;
+            let answer = api.delete(&path(&node), 3 * NETWORK_TIMEOUT).await?;
+            show::print(&answer, client.json, |_| format!("{node} is removed from the mesh"));
+            warning.into_iter().for_each(complain);
         }
         Some(PeersCommand::Revoke { node, client }) => {
-            let answer = Client::new(&client)?
-                .post(&(path(&node) + "/revoke"), &json!({}), 2 * NETWORK_TIMEOUT)
-                .await?;
+            let api = Client::new(&client)?;
+            let warning = warning_of_voters(&api, &node).await;
+            let answer = api.post(&(path(&node) + "/revoke"), &json!({}), 2 * NETWORK_TIMEOUT).await?;
             show::print(&answer, client.json, |_| format!("the ticket of {node} is revoked"));
+            warning.into_iter().for_each(complain);
         }
     }
     Ok(DONE)
+}
+
+/// Warns if the region will have too few nodes for three voters once this one has gone.
+async fn warning_of_voters(client: &Client, node: &str) -> Option<String> {
+    let PeersReport { peers, .. } =
+        serde_json::from_value(client.get("/v1/peers", NETWORK_TIMEOUT).await.ok()?).ok()?;
+    let region = &peers.iter().find(|peer| peer.node == node || peer.id == node)?.region;
+    let left = peers.iter().filter(|peer| peer.region == *region).count() - 1;
+    (1..3).contains(&left).then(|| {
+        format!(
+            "starling: warning: with fewer than three nodes, region {region} has one voter left, and commits nothing \
+             while that one is down; add a node"
+        )
+    })
 }

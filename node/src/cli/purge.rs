@@ -308,7 +308,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 pub(super) async fn receipts(options: ReceiptsOptions) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
     let Some(id) = options.id else {
-        let answer = client.get("/v1/purges", NETWORK_TIMEOUT).await?;
+        let answer = super::receipts::list(&client).await?;
         show::print(&answer, options.client.json, show::receipts);
         return Ok(DONE);
     };

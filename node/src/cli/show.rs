@@ -3,6 +3,7 @@
 mod analytics;
 mod audit;
 mod certificates;
+mod doctor;
 mod invites;
 mod mesh;
 mod purge;
@@ -22,6 +23,7 @@ pub(super) use self::{
     analytics::{stats, top},
     audit::audit,
     certificates::{certificate_set, certificates},
+    doctor::diagnosis,
     invites::{invite, invites},
     mesh::{peers, recovery, regions, ring},
     purge::{preview, receipt, receipts},
@@ -58,7 +60,10 @@ pub(super) fn status(answer: &Value) -> String {
         };
         let ratio = match s.cache.requests {
             0 => "no requests yet".to_owned(),
-            all => format!("{:.1} % hits of {all} requests", 100.0 * s.cache.hits as f64 / all as f64),
+            all => format!(
+                "{:.1} % hits of {all} requests at this node since its start",
+                100.0 * s.cache.hits as f64 / all as f64
+            ),
         };
         let mut text = format!(
             "{} ({}/{}) is {state}, {}, up {} s\n",
@@ -82,7 +87,11 @@ pub(super) fn status(answer: &Value) -> String {
             tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max)
         );
         for (region, version) in &s.versions {
-            let _ = writeln!(text, "purges  {region} at {version}");
+            let _ = writeln!(
+                text,
+                "purges  the log of region {region} is applied up to {}",
+                mesh::entry(version)
+            );
         }
         if let Some(mesh) = &s.mesh {
             let _ = writeln!(text, "mesh    {}", mesh::line(mesh));
@@ -163,7 +172,7 @@ pub(super) fn config(config: &Config) -> String {
     text
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let (mut value, mut unit) = (bytes as f64, 0);
     while value >= 1024.0 && unit + 1 < UNITS.len() {

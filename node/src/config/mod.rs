@@ -10,12 +10,14 @@
 //! | `document`, `overrides` | the values of the file, and those of flags and variables |
 //! | `machine` | the values that come from the data directory and the size of the machine |
 //! | `shown` | the services of the file as the API shows them |
+//! | `outline` | the keys that are set, without their secrets |
 //! | `problem` | error messages |
 //! | `tests/reference` | the generator of `docs/configuration.md` |
 
 mod aliases;
 mod document;
 mod machine;
+mod outline;
 mod overrides;
 mod problem;
 mod schema;
@@ -40,6 +42,7 @@ pub use starling_proto::settings::{
 use self::document::Document;
 pub(crate) use self::machine::{Given, given};
 pub use self::{
+    outline::{Outline, without_url_details},
     problem::{ConfigError, Place, Problem},
     schema::settable_keys,
     sections::{Config, LogFormat, LogSettings},
@@ -116,6 +119,15 @@ pub fn load_sidecar(sources: &Sources, announcer: Announcer) -> Result<SidecarSe
     })
 }
 
+/// Lists the keys of a configuration that may be invalid. It is empty if the file is not TOML.
+pub fn load_outline(sources: &Sources) -> Outline {
+    let Ok((name, text)) = file(sources) else { return Outline::default() };
+    let Ok(mut document) = Document::parse(&name, &text, "") else { return Outline::default() };
+    overrides::apply(&mut document.root, sources);
+    machine::apply(&mut document.root);
+    Outline::of(&document.root)
+}
+
 /// Returns the address at which the node's own machine reaches its admin API.
 pub fn load_admin(sources: &Sources) -> Result<SocketAddr, ConfigError> {
     let listen = load_part(sources, &["node.admin"], |root| {
@@ -132,16 +144,20 @@ pub fn load_admin(sources: &Sources) -> Result<SocketAddr, ConfigError> {
     Ok(address)
 }
 
-fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
+/// Checks a text that takes the place of the file.
+pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
     let mut document = Document::parse(name, text, "")?;
     let notes = overrides::apply(&mut document.root, sources);
     document.problems.extend(machine::apply(&mut document.root));
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
     let services_digest = services::digest(&document, &sources.origins);
+    let outline = Outline::of(&document.root);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
     config.services_digest = services_digest;
     shown::add(&mut config.services, text);
+    config.notes.extend(outline.notes());
+    config.outline = outline;
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)
 }

@@ -63,15 +63,18 @@ pub(super) fn unknown_flags(sources: &Sources) -> Vec<Problem> {
 /// Warns of variables that look like ours and set nothing, except those that Kubernetes generates for each service.
 pub(super) fn unknown_variables(sources: &Sources) -> Vec<String> {
     let keys = settable_keys();
-    let documented: Vec<String> = keys.iter().map(|key| variable(&key.path)).collect();
+    let short = || keys.iter().filter_map(|key| key.flag?.variable).chain(OTHER_VARIABLES).map(str::to_owned);
+    let documented: Vec<String> = keys.iter().map(|key| variable(&key.path)).chain(short()).collect();
     let mut known: Vec<String> =
         keys.iter().copied().flat_map(spellings).map(|path| variable(&path)).collect();
-    known.extend(keys.iter().filter_map(|key| key.flag?.variable).chain(OTHER_VARIABLES).map(str::to_owned));
+    known.extend(short());
     let is_generated =
         |name: &str| name.contains("_SERVICE_HOST") || name.contains("_PORT_") || name.ends_with("_PORT");
     let unknown = sources.environment.keys().filter(|name| !known.contains(name) && !is_generated(name));
-    let notes = unknown.map(|name| match did_you_mean(name, documented.iter().map(String::as_str)) {
-        Some(meant) => format!("the variable {name} sets nothing; did you mean {meant}?"),
+    // The common prefix would make all short names look alike.
+    let endings = || documented.iter().map(|name| name.trim_start_matches("STARLING_"));
+    let notes = unknown.map(|name| match did_you_mean(name.trim_start_matches("STARLING_"), endings()) {
+        Some(meant) => format!("the variable {name} sets nothing; did you mean STARLING_{meant}?"),
         None => format!("the variable {name} sets nothing"),
     });
     notes.collect()

@@ -5,7 +5,7 @@ use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 use starling_proto::settings::Section;
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-use super::services;
+use super::{Outline, services};
 use crate::{
     access_log, acme, admin, anycast, bucket,
     edge::{OverloadSettings, Rule, ServiceSettings},
@@ -14,6 +14,7 @@ use crate::{
     lists,
     mesh::MeshSettings,
     store, telemetry,
+    tokens::Scope,
 };
 
 starling_proto::settings! {
@@ -42,6 +43,9 @@ starling_proto::settings! {
         capacity: anycast::Capacity = internal(anycast::Capacity::default),
         /// Warnings about settings that are valid but probably unintended.
         notes: Vec<String> = internal(Vec::new),
+        outline: Outline = internal(Outline::default),
+        /// `limits.connections_max`, before the process lowers it to what its descriptors allow.
+        connections_wanted: usize = internal(|| 0),
         /// A hash of the services as they are written, by which nodes compare their files.
         services_digest: u64 = internal(|| 0),
     }
@@ -84,6 +88,8 @@ impl Config {
         self.complete_services(root, catch_all);
         self.complete_routes(root);
         self.check_admin(root);
+        self.note_mistakes();
+        self.connections_wanted = self.front.limits.connections_max;
         if let Some(mesh) = &self.mesh {
             mesh.check_ticket(root, &self.node);
             let slice_bytes = u64::from(self.store.slice_bytes);
@@ -155,6 +161,27 @@ impl Config {
         if let Some(dns) = &mut self.dns {
             dns.node.clone_from(&self.node.name);
             dns.complete(&root.at("dns"), self.anycast.as_mut().map(|anycast| &mut anycast.routes));
+        }
+    }
+
+    fn note_mistakes(&mut self) {
+        let tokens = &self.admin.tokens;
+        if !tokens.is_empty() && !tokens.iter().any(|token| token.scopes.contains(&Scope::Admin)) {
+            let note = "with [[admin.tokens]] every command needs a token, also on loopback, and none of these can reload, \
+                        drain or create tokens: add one with scopes = [\"admin\"]";
+            self.notes.push(note.to_owned());
+        }
+        let mut hosts = self.services.iter().flat_map(|service| &service.hosts).peekable();
+        let has_no_names = hosts.peek().is_some() && hosts.all(|host| host == "*");
+        if has_no_names
+            && self
+                .acme
+                .as_ref()
+                .is_some_and(|acme| acme.on_demand_hosts.is_empty() && acme.on_demand_ask.is_none())
+        {
+            let note =
+                "[acme] orders no certificate for the host \"*\": name the hosts of your services in `hosts`";
+            self.notes.push(note.to_owned());
         }
     }
 

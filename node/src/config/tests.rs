@@ -89,7 +89,7 @@ fn tls_needs_a_certificate_and_a_certificate_its_key() {
         problems(&format!("[node]\nhttps = 'here:443'\n{SHOP}"))[0]
             .contains("this is an address with a port")
     );
-    let found = problems(&format!("[node]\nhttps = '[::]:443'\n{SHOP}"));
+    let found = problems(&format!("[node]\nhttps = '[::]:443'\nmesh = '127.0.0.1:7000'\n{SHOP}"));
     assert!(found[0].starts_with("site.toml:2:9: node.https: there is no certificate"), "{found:?}");
     let found = problems(&format!("[[certificates]]\ncert_file = '/dev/null'\n{SHOP}"));
     assert!(

@@ -6,7 +6,7 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// The reserve for the disk, origins, peers and the admin API.
-const OTHERS: u64 = 1_000;
+pub const OTHERS: u64 = 1_000;
 
 /// Raises the limit as far as allowed, and returns the number of clients that fit. It logs a result below
 /// `connections_max`.
@@ -27,7 +27,7 @@ pub fn raise(connections_max: usize) -> usize {
 }
 
 /// The number of clients that fit into this limit.
-fn clients(files: u64, connections_max: usize) -> usize {
+pub fn clients(files: u64, connections_max: usize) -> usize {
     let room = files - OTHERS.min(files / 2);
     usize::try_from(room).map_or(connections_max, |room| room.min(connections_max))
 }

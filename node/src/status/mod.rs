@@ -17,7 +17,10 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-pub use self::observation::observer;
+pub use self::{
+    observation::observer,
+    problems::{ending_certificate, missing_certificate},
+};
 use crate::{
     acme::Acme,
     admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceViews, StatusReport, StoreStatus},
@@ -63,6 +66,7 @@ pub struct Reporter {
     pub file: FileServices,
     pub lists: crate::lists::Lists,
     pub are_services_settled: Box<dyn Fn() -> bool + Send + Sync>,
+    pub applied: Arc<crate::app::Applied>,
     pub was_ready: AtomicBool,
 }
 

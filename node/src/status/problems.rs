@@ -6,8 +6,13 @@ use starling_proto::{NodeId, members::View};
 
 use super::Reporter;
 use crate::{
-    admin::without_rules, anycast::Routes, front::Certificates, identity::warning_of_ticket,
-    roster::RosterManager, services::limits, store::Stats,
+    admin::{ServiceView, without_rules},
+    anycast::Routes,
+    front::{CertificateValidity, Certificates},
+    identity::warning_of_ticket,
+    roster::RosterManager,
+    services::limits,
+    store::Stats,
 };
 
 impl Reporter {
@@ -21,6 +26,7 @@ impl Reporter {
         }
         problems.extend(self.roster.iter().flat_map(RosterManager::problems).map(|problem| problem.text));
         problems.extend(self.buckets.problems());
+        problems.extend(self.applied.pending());
         problems.extend(self.file.overridden(true));
         problems.extend(limits::warnings(&self.store));
         if let Some(mesh) = &self.mesh {
@@ -37,11 +43,8 @@ impl Reporter {
                 );
             }
         }
-        for certificate in self.certificates.iter().flat_map(Certificates::validity) {
-            let file = certificate.file.display();
-            problems
-                .extend(certificate.warning.map(|warning| format!("the certificate in {file} {warning}")));
-        }
+        let certificates = self.certificates.iter().flat_map(Certificates::validity);
+        problems.extend(certificates.filter_map(|certificate| ending_certificate(&certificate)));
         problems.extend(self.acme.problems());
         problems.extend(self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()));
         problems.extend(self.telemetry.problems());
@@ -62,13 +65,21 @@ impl Reporter {
                     .then(|| format!("service {} is in maintenance, and answers 503", service.name)),
             );
         }
-        problems.extend(services.iter().filter(|service| service.https_only).filter_map(|service| {
-            let host = service.hosts.iter().find(|host| *host != "*" && self.certificates[0].lacks(host))?;
-            let name = &service.name;
-            Some(format!("service {name} sends clients of {host} to HTTPS, and no certificate is for them"))
-        }));
+        problems.extend(
+            services.iter().filter_map(|service| missing_certificate(service, &self.certificates[0])),
+        );
         problems
     }
+}
+
+pub fn ending_certificate(certificate: &CertificateValidity) -> Option<String> {
+    Some(format!("the certificate in {} {}", certificate.file.display(), certificate.warning.as_ref()?))
+}
+
+pub fn missing_certificate(service: &ServiceView, certificates: &Certificates) -> Option<String> {
+    let host =
+        service.hosts.iter().find(|host| service.https_only && *host != "*" && certificates.lacks(host))?;
+    Some(format!("service {} sends clients of {host} to HTTPS, and no certificate is for them", service.name))
 }
 
 /// Finds two nodes of this region with the same name, which would make receipts ambiguous.

@@ -332,13 +332,19 @@ async fn a_reload_takes_over_services_or_nothing() {
 
     let taken = reload(toml("two", "two.test", "[limits]\nheaders_max = 50\n")).await;
     assert_eq!(taken.code, Some(0), "{}", taken.stderr);
-    assert!(taken.stdout.contains("[limits] has changed, which needs a restart"), "{}", taken.stdout);
+    let pending = "`limits.headers_max` has changed, which needs a restart";
+    assert_eq!(taken.stdout, format!("reloaded\n{pending}\n"));
     until("the new service is served", async || match status("two.test").await {
         200 => Ok(()),
         other => Err(other.to_string()),
     })
     .await;
     assert_eq!(status("one.test").await, 421);
+
+    reload(toml("two", "two.test", "[limits]\nheaders_max = 50\n")).await;
+    assert_eq!(node.admin_json("/v1/status").await["problems"], json!([pending]));
+    reload(toml("two", "two.test", "")).await;
+    assert_eq!(node.admin_json("/v1/status").await["problems"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -389,6 +395,7 @@ async fn an_expiring_ticket_is_reported_and_renewed_without_a_restart() {
     assert!(problems().await.contains("ticket expires in 19 days"), "{}", problems().await);
     let before = ends().await.expect("it is told");
 
+    done(&["reload", "--admin", &node.admin_url()]).await;
     admit("365d").await;
     done(&["reload", "--admin", &node.admin_url()]).await;
     until("the new ticket is shown", async || match ends().await {
@@ -397,6 +404,7 @@ async fn an_expiring_ticket_is_reported_and_renewed_without_a_restart() {
     })
     .await;
     assert!(!problems().await.contains("ticket"), "{}", problems().await);
+    assert_eq!(node.stderr().matches("has a new ticket").count(), 1, "the first reload read the same one");
 
     fs::write(&ticket, "no ticket").expect("the file can be written");
     let refused = starling(&["reload", "--admin", &node.admin_url()]).await;
@@ -420,7 +428,11 @@ async fn the_admin_listener_speaks_tls_with_whoever_begins_it() {
     let admin = format!("https://localhost:{}", node.admin().port());
     let strange = starling(&["status", "--admin", &admin]).await;
     assert_eq!(strange.code, FAILED);
-    assert!(strange.stderr.contains("UnknownIssuer"), "{}", strange.stderr);
+    assert!(
+        strange.stderr.contains("UnknownIssuer (give the certificate of its authority by --ca-file"),
+        "{}",
+        strange.stderr
+    );
     let told = starling(&["status", "--admin", &admin, "--ca-file", &authority.display().to_string()]).await;
     assert_eq!(told.code, DONE, "{told:?}");
     assert!(told.stdout.contains("test-1"), "{told:?}");

@@ -2,7 +2,9 @@
 
 mod caching;
 mod config_and_cli;
+mod doctor;
 mod manual;
+mod messages;
 mod rules;
 mod structure;
 mod terms;

@@ -14,6 +14,7 @@ mod buckets;
 mod certificates;
 mod connections;
 mod dashboard;
+mod doctor;
 mod error;
 mod extract;
 mod invites;
@@ -64,6 +65,9 @@ pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use audit::AuditReport;
 pub use backup::{Backup, Restored, SavedRecord};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
+pub use doctor::{
+    DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,
+};
 pub use error::{ApiError, ErrorBody};
 pub use invites::{Cluster, InviteStatus, NewInvite};
 pub use lists::{ListChange, ListEntries, ListsReport};
@@ -117,6 +121,7 @@ pub struct AdminState {
     pub check: CheckService,
     pub editor: crate::services::Editor,
     pub audit: crate::audit::Audit,
+    pub examine: Examine,
     /// Opens a stream of the mesh's requests.
     pub follow: starling_telemetry::Follow,
     /// The alerts that fire or ended lately.

@@ -35,7 +35,7 @@ use crate::{
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node reads its cache within five seconds.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(7);
-const UNKNOWN_REQUEST: &str = "it does not know this request";
+pub(super) const UNKNOWN_REQUEST: &str = "it does not know this request";
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The failing origins, and the problems, that one node reports.
 const ROWS_MAX: usize = 100;
@@ -44,6 +44,7 @@ const ROWS_MAX: usize = 100;
 #[serde(rename_all = "snake_case")]
 pub(super) enum Relayed {
     Report,
+    Examine(super::ExaminationRequest),
     Recover,
     Matches,
     Staged,
@@ -219,6 +220,7 @@ impl AdminState {
     async fn execute(&self, request: Relayed) -> Result<Value, String> {
         let answer = match request {
             Relayed::Report => Ok(self.report()),
+            Relayed::Examine(request) => Ok(json!((self.examine)(request).await?)),
             Relayed::Matches => self.matches().map(|matches| json!(matches)),
             Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),
             Relayed::Survey { service, selectors } => {

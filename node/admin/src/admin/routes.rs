@@ -4,6 +4,7 @@
 //! signatures.
 
 mod changes;
+mod doctor;
 mod inspection;
 mod protection;
 
@@ -36,6 +37,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         changes::routes(),
         protection::routes(),
         observability(),
+        doctor::routes(),
         pushed_content(),
         other_cdns(),
     ]

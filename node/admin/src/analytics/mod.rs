@@ -47,6 +47,7 @@ use tokio::{
     time::timeout,
 };
 
+pub(crate) use self::peers::EARLIER_RELEASE;
 use self::{
     collector::Collector,
     database::{Batch, Database},

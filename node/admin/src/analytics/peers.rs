@@ -15,6 +15,8 @@ use super::{Error, database::Source};
 /// Nodes that one query asks at a time.
 const CONCURRENCY: usize = 64;
 
+pub(crate) const EARLIER_RELEASE: &str = "it runs an earlier release";
+
 /// This node and the others.
 pub struct Peers {
     pub(super) me: NodeId,
@@ -42,7 +44,7 @@ impl Peers {
         };
         Err(Error::Unavailable(match failure {
             AskErrorKind::Refused(Refusal::Failed(why)) => why,
-            AskErrorKind::Refused(Refusal::NotServed) => "it runs an earlier release".to_owned(),
+            AskErrorKind::Refused(Refusal::NotServed) => EARLIER_RELEASE.to_owned(),
             other => other.to_string(),
         }))
     }

@@ -7,7 +7,7 @@ use nix::sys::{
     time::TimeValLike,
 };
 
-use super::{By, Collector, Scrape, expose};
+use super::{Collector, Scrape, expose};
 use crate::clock::unix_now;
 
 /// The unit of times in `/proc`. Linux keeps `USER_HZ` at 100.
@@ -17,12 +17,18 @@ const GROUPS: &str = "/sys/fs/cgroup";
 
 pub struct Process {
     labels: [String; 3],
+    commit: &'static str,
     started: Duration,
 }
 
 impl Process {
     pub fn new(node: &str, pop: &str, region: &str) -> Self {
-        Self { labels: [node, pop, region].map(str::to_owned), started: started() }
+        Self { labels: [node, pop, region].map(str::to_owned), commit: "unknown", started: started() }
+    }
+
+    /// Names the commit from which the binary was built.
+    pub fn built_from(self, commit: &'static str) -> Self {
+        Self { commit, ..self }
     }
 }
 
@@ -43,8 +49,9 @@ impl Collector for Process {
             gauge process_start_time_seconds = self.started.as_secs_f64();
             /// Memory of the machine, or the lowest cgroup limit of the process if that is less.
             gauge starling_memory_limit_bytes = memory_limit();
-            /// Always 1. The label names the release.
-            gauge starling_build_info = By("version", [(env!("CARGO_PKG_VERSION"), true)]);
+            /// Always 1. The labels name the release and its commit.
+            gauge starling_build_info =
+                [(&[("version", env!("CARGO_PKG_VERSION")), ("commit", self.commit)][..], true)];
             /// Always 1. The labels name the node and its location.
             gauge starling_node_info = [(&[("node", node), ("pop", pop), ("region", region)][..], true)];
         }

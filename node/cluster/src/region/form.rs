@@ -129,14 +129,14 @@ impl Member {
                         missed.push(claim.name.as_str());
                     }
                 }
-                let for_whom = match (missed.is_empty(), reaches_any) {
+                let awaited = match (missed.is_empty(), reaches_any) {
                     (true, true) => return None,
-                    (true, false) => "any of the peers".to_owned(),
+                    (true, false) => "one of its peers".to_owned(),
                     (false, _) => missed.join(", "),
                 };
                 Some(format!(
-                    "{for_whom} cannot be reached, and may have the group of region {region}; \
-                     to have this node form one alone, set region_expect = 1"
+                    "this node waits for {awaited}, because region {region} may already have a Raft group; \
+                     if it is the region's first node, start another or set region_expect = 1"
                 ))
             }
         }

@@ -74,7 +74,7 @@ pub(in crate::cli) fn regions(answer: &Value) -> String {
                 RegionState::Unavailable => "unavailable",
                 RegionState::Retired => "retired",
             };
-            let applied = region.applied.unwrap_or_else(|| "-".to_owned());
+            let applied = region.applied.as_deref().map_or_else(|| "-".to_owned(), entry);
             [
                 region.region,
                 state.to_owned(),
@@ -132,6 +132,11 @@ pub(in crate::cli) fn ring(answer: &Value) -> String {
     })
 }
 
+/// A position in a log without its epoch, which `--json` shows.
+pub(super) fn entry(position: &str) -> String {
+    format!("entry {}", position.rsplit('/').next().unwrap_or(position))
+}
+
 /// The line of `starling status` about the mesh.
 pub(super) fn line(mesh: &MeshStatus) -> String {
     let mut text = format!("{} alive", mesh.alive);
@@ -157,9 +162,9 @@ pub(super) fn group(group: &RegionStatus) -> Vec<String> {
         (role, Some(leader)) => format!("{role}, the leader is {leader}"),
         (role, None) => format!("{role}, no leader is known"),
     };
-    let committed = group.committed.as_deref().unwrap_or("nothing");
-    let mut lines =
-        vec![format!("{role}; term {}, epoch {}, committed {committed}", group.term, group.epoch)];
+    let committed =
+        group.committed.as_deref().map_or_else(|| "nothing".to_owned(), |at| format!("up to {}", entry(at)));
+    let mut lines = vec![format!("{role}; term {}, committed {committed}", group.term)];
     let named = |nodes: &[String]| if nodes.is_empty() { "none".to_owned() } else { nodes.join(", ") };
     let mut members = format!("voters {}", named(&group.voters));
     if !group.learners.is_empty() {

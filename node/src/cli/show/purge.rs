@@ -37,10 +37,10 @@ pub(in crate::cli) fn receipt(answer: &Value) -> String {
 pub(in crate::cli) fn receipts(answer: &Value) -> String {
     read(answer, |report: PurgesReport| {
         if report.purges.is_empty() {
-            return "no purge was sent to this node since it started".to_owned();
+            return "there are no recent purges".to_owned();
         }
         let none = || "-".to_owned();
-        let row = |receipt: &PurgeReceipt| {
+        let row = |(index, receipt): (usize, &PurgeReceipt)| {
             [
                 receipt.id.clone().unwrap_or_else(none),
                 receipt.committed_at.clone().unwrap_or_else(none),
@@ -49,15 +49,17 @@ pub(in crate::cli) fn receipts(answer: &Value) -> String {
                 Some([&receipt.missing[..], &receipt.dead].concat().join(", "))
                     .filter(|missing| !missing.is_empty())
                     .unwrap_or_else(none),
+                selectors(&answer["purges"][index]).unwrap_or_else(none),
             ]
         };
-        let rows: Vec<_> = report.purges.iter().map(row).collect();
+        let rows: Vec<_> = report.purges.iter().enumerate().map(row).collect();
         let columns = [
             Column::Left("ID"),
             Column::Left("COMMITTED"),
             Column::Left("APPLIED"),
             Column::Left("FENCED"),
             Column::Left("MISSING"),
+            Column::Left("PURGED"),
         ];
         table(columns, &rows)
     })
@@ -108,6 +110,18 @@ pub(in crate::cli) fn preview(answer: &Value) -> String {
         ];
         text + "\n" + &table(columns, &preview.nodes.iter().map(row).collect::<Vec<_>>())
     })
+}
+
+/// `shop: tag news, and 2 more (soft)`
+fn selectors(purge: &Value) -> Option<String> {
+    let mut text = format!("{}: {}", purge["service"].as_str()?, purge["selectors"][0].as_str()?);
+    if let Some(count @ 2..) = purge["selector_count"].as_u64() {
+        text.push_str(&format!(", and {} more", count - 1));
+    }
+    if purge["soft"] == true {
+        text.push_str(" (soft)");
+    }
+    Some(super::analytics::printable(&text))
 }
 
 /// `8 of 9 nodes`; empty when no node is known to be asked.

@@ -146,7 +146,7 @@ fn a_purge_sends_what_it_waits_for_and_its_key() {
 #[test]
 fn a_receipt_is_asked_for_by_id_and_waited_for_or_not() {
     for (rest, answer, path, code) in [
-        ("", response(200, &json!({"purges": []})), "/v1/purges".to_owned(), DONE),
+        ("", response(200, &json!({"purges": []})), "/v1/mesh/purges".to_owned(), DONE),
         // The command did not wait, so it cannot time out.
         (ID, response(200, &receipt(false, &["ams-1"])), format!("/v1/purge/{ID}"), DONE),
         ("eu/a/42", refusal(404, "not-found"), format!("/v1/purge/{ID}"), FAILED),
@@ -212,14 +212,16 @@ ams-1        not yet
     accepted["id"] = Value::Null;
     assert!(show::receipt(&accepted).starts_with("accepted: "));
 
+    (fenced["service"], fenced["selectors"]) = (json!("shop"), json!(["tag news", "tag sport"]));
+    (fenced["selector_count"], fenced["soft"]) = (json!(7), json!(true));
     let list = json!({"purges": [receipt(false, &["ams-1", "ams-2"]), fenced]});
     let expected = "\
-ID                      COMMITTED                 APPLIED       FENCED  MISSING
-eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 4 nodes  -       ams-1, ams-2
-eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 2 nodes  yes     -
+ID                      COMMITTED                 APPLIED       FENCED  MISSING       PURGED
+eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 4 nodes  -       ams-1, ams-2  -
+eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 2 nodes  yes     -             shop: tag news, and 6 more (soft)
 ";
     assert_eq!(show::receipts(&list), expected);
-    assert!(show::receipts(&json!({"purges": []})).starts_with("no purge was sent"));
+    assert!(show::receipts(&json!({"purges": []})).contains("no recent purges"));
 }
 
 #[test]
@@ -245,7 +247,7 @@ fn the_status_shows_the_region_and_what_the_node_trusts() {
         told.map(str::to_owned).collect::<Vec<_>>()
     };
     let expected = [
-        "region  follower, the leader is lon-1; term 3, epoch 000000000000000a, committed 000000000000000a/42",
+        "region  follower, the leader is lon-1; term 3, committed up to entry 42",
         "region  voters lon-1, lon-2, ams-1; learners ams-2",
         "trust   caught up, fence valid for 4.2 s",
     ];

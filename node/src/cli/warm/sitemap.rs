@@ -109,7 +109,11 @@ async fn download(url: &str, client: &Client) -> Result<Bytes> {
         let site = Base(format!("{}://{}", target.scheme, target.authority));
         let request = Request::get(format!("{}{}", site.0, target.path_and_query))
             .header(header::USER_AGENT, concat!("starling/", env!("CARGO_PKG_VERSION")));
-        let response = client.send_without_token(request.body(())?).await?;
+        let response = client.send_without_token(request.body(())?).await.map_err(|error| {
+            let reason = crate::cli::client::reason(&error);
+            crate::cli::client::trust_hint(&reason)
+                .map_or_else(|| error.into(), |hint| anyhow::anyhow!("{reason} ({hint})"))
+        })?;
         let status = response.status();
         match response.headers().get(header::LOCATION).filter(|_| status.is_redirection()) {
             Some(next) => {

@@ -3,6 +3,7 @@
 //! Partition tests need root.
 
 mod apart;
+mod doctor;
 mod durable;
 mod everything;
 mod forming;

@@ -66,13 +66,20 @@ async fn absent_nodes_and_regions_stay_listed_until_a_command_removes_them() {
     mesh.kill9("lon-3").await;
     has_problem(mesh.node("lon-1"), "the node lon-3").await;
     assert_eq!(purge_news(mesh.node("lon-1"), "applied").await["dead"], json!(["lon-3"]));
+    let receipts = command(mesh.node("lon-2"), &["receipts"]).await;
+    let latest = receipts.lines().nth(1).unwrap_or_default();
+    assert!(latest.contains("lon-3") && latest.ends_with("default: tag news"), "{receipts}");
     // Its only seed is gone, and gossip has forgotten it.
     mesh.restart("lon-3").await;
     stands_again(&mesh).await;
     problems_are(mesh.node("lon-1"), |problems| problems == "[]").await;
 
     mesh.stop("lon-3").await;
-    command(mesh.node("lon-2"), &["peers", "remove", "lon-3"]).await;
+    let removed = try_command(mesh.node("lon-2"), &["peers", "remove", "lon-3"]).await;
+    assert!(
+        removed.code == Some(0) && removed.stderr.contains("region eu has one voter left"),
+        "{removed:?}"
+    );
     mesh.restart("nyc-1").await;
     mesh.settled().await;
     mesh.converged().await;
@@ -138,6 +145,11 @@ async fn a_wrong_clock_brings_no_purged_content_back_and_is_reported() {
     mesh.settled().await;
     mesh.converged().await;
     has_problem(mesh.node("lon-1"), "from that of nyc-1").await;
+    let (code, clocks, _) = doctor::diagnosis(mesh.node("lon-1"), "clocks").await;
+    assert!(
+        code == Some(1) && clocks[0]["problem"].to_string().contains("ahead of that of nyc-1"),
+        "{clocks:?}"
+    );
     for target in ["/a", "/b"] {
         all_answer(&mesh, target, 1).await;
     }

@@ -52,7 +52,7 @@ async fn prefixes_routers_and_names_change_without_a_restart() {
     let one = toml(&origin, &[OTHER], &[&first], "\"www\"").replace("[dns]", "[dns]\nudp_bytes_max = 1000");
     let taken = reload(one).await;
     assert!(
-        taken.code == DONE && taken.stdout.contains("[dns] has changed, which needs a restart"),
+        taken.code == DONE && taken.stdout.contains("`dns.udp_bytes_max` has changed, which needs a restart"),
         "{taken:?}"
     );
     first.has_not(PREFIX).await;

@@ -52,6 +52,7 @@ impl FakeNode {
             operations: Operations::new(Default::default(), stop.clone()),
             status: Arc::new(status),
             services: node.services.subscribe(),
+            examine: Arc::new(|_| ready(Ok(Default::default())).boxed()),
             check: Arc::new(|_, _| Ok(())),
             view: Arc::new(move || Arc::clone(&view)),
             key_of: Arc::new(|url| (url.authority == "shop.example").then(|| Key::of(&url.path_and_query))),

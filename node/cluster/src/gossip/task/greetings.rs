@@ -82,7 +82,8 @@ impl Task {
         let is_alone = self.is_alone();
         self.seeds.failed(seed, is_alone, now);
         let peer = self.seeds.name(seed);
-        if self.throttle.should_log("seed", peer, &why, now) {
+        // All nodes may share one list of peers. A name is still retried, because it may gain other addresses.
+        if !why.ends_with(starling_link::ITSELF) && self.throttle.should_log("seed", peer, &why, now) {
             warn!(peer, is_alone, "a seed peer does not answer and will be retried: {why}");
         }
     }

@@ -172,6 +172,9 @@ impl Task {
     /// Switches to the reloaded ticket, which has been verified.
     fn renew_ticket(&mut self, now: UnixMs) {
         let Some(ticket) = self.requests.renewed.lock().take() else { return };
+        if ticket == self.members.profile().ticket {
+            return;
+        }
         info!(expires_ms = ticket.claim.expires_ms, "this node has a new ticket");
         self.members.renew_ticket(ticket);
         self.members.hasten_heartbeat();

@@ -1,0 +1,189 @@
+//! One node's part of `starling doctor`. The admin API asks all nodes for it, and compares their clocks and addresses.
+
+mod files;
+mod machine;
+mod origins;
+mod ports;
+mod problems;
+mod startup;
+
+use std::{
+    net::{IpAddr, UdpSocket},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::FutureExt;
+use ipnet::IpNet;
+use serde_json::{Value, json};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+
+pub use self::{files::unreadable_files, machine::Needs, startup::obstacles};
+use crate::{
+    admin::{Examination, ExaminationRequest, Examine, Finding, StatusReport},
+    clock::unix_ms,
+    config::{self, Config, Sources},
+    link::Link,
+    status::Reporter,
+};
+
+/// The checks run side by side, and each has this time.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+const EXAMINATIONS_MAX: usize = 4;
+const FINDINGS_MAX: usize = 200;
+const SETTINGS_MAX: usize = 2_000;
+
+pub struct Examiner {
+    reporter: Arc<Reporter>,
+    link: Option<Link>,
+    sources: Option<Sources>,
+    needs: Needs,
+    has_https: bool,
+    permits: Arc<Semaphore>,
+}
+
+impl Examiner {
+    pub fn new(
+        config: &Config,
+        reporter: Arc<Reporter>,
+        link: Option<Link>,
+        sources: Option<Sources>,
+    ) -> Self {
+        Self {
+            reporter,
+            link,
+            sources,
+            needs: Needs::of(config),
+            has_https: !config.front.https.is_empty(),
+            permits: Arc::new(Semaphore::new(EXAMINATIONS_MAX)),
+        }
+    }
+
+    pub fn into_handle(self) -> Examine {
+        let this = Arc::new(self);
+        Arc::new(move |request| Arc::clone(&this).examine(request).boxed())
+    }
+
+    async fn examine(self: Arc<Self>, request: ExaminationRequest) -> Result<Examination, String> {
+        let began_ms = unix_ms();
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = Arc::new(permit.map_err(|_| "it is busy with other examinations, or its disk hangs")?);
+        let (status, service) = (self.reporter.report(), request.service.as_deref());
+        let (this, held, used_bytes) = (Arc::clone(&self), Arc::clone(&permit), status.store.disk_bytes);
+        let addresses = request.addresses;
+        // A disk that hangs keeps the thread, and with it the permit.
+        let of_machine = spawn_blocking(move || {
+            let _held = held;
+            this.of_machine(used_bytes, addresses)
+        });
+        let of_ports = async {
+            let Some((mesh, link)) = self.reporter.mesh.as_ref().zip(self.link.as_ref()) else {
+                return Vec::new();
+            };
+            let view = Arc::clone(&mesh.view.borrow());
+            ports::findings(link, &view).await
+        };
+        let services = self.reporter.edge.services();
+        let (of_machine, of_ports, of_origins) =
+            tokio::join!(timeout(CHECK_TIMEOUT, of_machine), of_ports, origins::findings(&services, service));
+        let (mut findings, addresses, machine) = of_machine.ok().and_then(Result::ok).unwrap_or_else(|| {
+            let problem = "the data directory or the configuration could not be read in time";
+            let finding = Finding::failure("limits", problem, "look for a disk that hangs, with `dmesg`");
+            (vec![finding], Vec::new(), Value::Null)
+        });
+        findings.extend(of_ports.into_iter().chain(of_origins));
+        findings.extend(problems::findings(&self.reporter, &status, service, self.has_https));
+        findings.sort();
+        if findings.len() > FINDINGS_MAX {
+            findings.truncate(FINDINGS_MAX);
+            findings.push(Finding::warning(
+                "nodes",
+                "there are more findings",
+                "mend these, or use --service",
+            ));
+        }
+        let version = status.version.clone();
+        let details = request.details.then(|| self.details(status, machine));
+        Ok(Examination { version, findings, addresses, times_ms: (began_ms, unix_ms()), details })
+    }
+
+    /// Returns the findings, this node's share of `addresses`, and the machine's limits. It blocks.
+    fn of_machine(&self, used_bytes: u64, mut addresses: Vec<IpAddr>) -> (Vec<Finding>, Vec<IpAddr>, Value) {
+        let mut findings = self.needs.sizes(Some(used_bytes));
+        findings.extend(self.needs.of_process());
+        let mut announced = Vec::new();
+        match self.sources.as_ref().map(config::load) {
+            Some(Ok(config)) => {
+                findings.extend(self.of_configuration(&config));
+                announced = announced_by(&config);
+            }
+            // The messages quote values, which a token that may only read must not see.
+            Some(Err(error)) => findings.push(Finding::failure(
+                "configuration",
+                format!(
+                    "the node would not start again, because of a mistake at {}",
+                    error.problems[0].place
+                ),
+                "run `starling config check FILE` on its machine, as the node's user",
+            )),
+            None => {}
+        }
+        addresses.retain(|address| {
+            announced.iter().any(|network| network.contains(address))
+                || UdpSocket::bind((*address, 0)).is_ok()
+        });
+        (findings, addresses, self.needs.limits())
+    }
+
+    fn of_configuration(&self, config: &Config) -> Vec<Finding> {
+        let mut findings: Vec<_> = config.notes.iter().map(|note| of_note(note)).collect();
+        let changed = Vec::from_iter(config.outline.changed_since(&self.reporter.applied.outline()));
+        if !changed.is_empty() {
+            let problem = format!("the file has changes that are not loaded: {}", changed.join(", "));
+            findings.push(Finding::warning("configuration", problem, "run `starling reload`"));
+        }
+        findings
+    }
+
+    /// Texts of the status are left out. The findings have those that hold no secret.
+    fn details(&self, status: StatusReport, machine: Value) -> Value {
+        let StatusReport {
+            uptime_ms,
+            ready,
+            draining,
+            versions,
+            caught_up,
+            fence_valid,
+            cache,
+            store,
+            mesh,
+            group,
+            ..
+        } = status;
+        let outline = self.reporter.applied.outline();
+        json!({
+            "status": {
+                "uptime_ms": uptime_ms, "ready": ready, "draining": draining, "versions": versions, "caught_up": caught_up,
+                "fence_valid": fence_valid, "cache": cache, "store": store, "mesh": mesh, "group": group,
+            },
+            "machine": machine,
+            "settings": outline.lines().take(SETTINGS_MAX).collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// The networks in which clients reach the mesh through its routes or its own DNS.
+fn announced_by(config: &Config) -> Vec<IpNet> {
+    let Some(anycast) = &config.anycast else { return Vec::new() };
+    let of_pops = anycast.routes.places.values().flat_map(|pop| {
+        pop.ipv4.iter().copied().map(IpAddr::V4).chain(pop.ipv6.iter().copied().map(IpAddr::V6))
+    });
+    anycast.routes.prefixes.iter().copied().chain(of_pops.map(IpNet::from)).collect()
+}
+
+/// A note has its remedy after a colon or a semicolon.
+fn of_note(note: &str) -> Finding {
+    let parts = note.split_once(": ").or_else(|| note.split_once("; "));
+    let (problem, remedy) = parts.unwrap_or((note, "correct or remove that setting"));
+    Finding::warning("configuration", problem, remedy)
+}
