@@ -30,3 +30,8 @@ pub use starling_origin as origin;
 pub use starling_rocksdb::formats;
 pub use starling_store as store;
 pub use starling_telemetry as telemetry;
+
+/// The commit from which this crate was built, or `unknown`.
+pub const COMMIT: &str = env!("STARLING_BUILT_FROM");
+/// The release with its commit, such as `0.3.0 (0123456789ab)`.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("STARLING_BUILT_FROM"), ")");

@@ -127,7 +127,8 @@ impl Deps<'_> {
     fn metrics(&self) -> Metrics {
         let Self { config, core, listeners, routing, acme, .. } = *self;
         let mut metrics = Metrics::default();
-        metrics.register(metrics::Process::new(&config.node.name, &config.node.pop, &config.node.region));
+        let process = metrics::Process::new(&config.node.name, &config.node.pop, &config.node.region);
+        metrics.register(process.built_from(crate::COMMIT));
         metrics.register(core.store.clone());
         metrics.register(core.purges.clone());
         metrics.register(core.buckets.clone());

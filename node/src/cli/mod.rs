@@ -84,7 +84,7 @@ use crate::{
 #[derive(Debug, Parser)]
 #[command(
     name = "starling",
-    version,
+    version = crate::VERSION,
     about = "A CDN in one binary: an edge cache for HTTP, and the commands to run it",
     after_help = "Try it:\n  starling node --origin https://example.com\n  curl -i -H 'Host: example.com' http://127.0.0.1:8080/\n  starling purge --all\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out."
 )]
@@ -171,7 +171,7 @@ pub enum Command {
         #[command(subcommand)]
         command: ConfigCommand,
     },
-    /// Print the version
+    /// Print the version and its commit
     Version,
     /// Print a shell completion script
     #[command(
@@ -250,7 +250,7 @@ fn execute(command: Command) -> ExitCode {
     let code = match command {
         Command::Node(options) => return run_node(&options),
         Command::Version => {
-            print_line(concat!("starling ", env!("CARGO_PKG_VERSION")));
+            print_line(format_args!("starling {}", crate::VERSION));
             Ok(DONE)
         }
         Command::Config { command: ConfigCommand::Check { file } } => Ok(check(&file)),

@@ -66,11 +66,12 @@ pub(super) fn status(answer: &Value) -> String {
             ),
         };
         let mut text = format!(
-            "{} ({}/{}) is {state}, {}, up {} s\n",
+            "{} ({}/{}) is {state}, {}{}, up {} s\n",
             s.node,
             s.region,
             s.pop,
             s.version,
+            s.commit.as_ref().map_or_else(String::new, |commit| format!(" ({commit})")),
             s.uptime_ms / 1000
         );
         let _ =

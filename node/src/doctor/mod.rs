@@ -102,7 +102,7 @@ impl Examiner {
                 "mend these, or use --service",
             ));
         }
-        let version = status.version.clone();
+        let version = crate::VERSION.to_owned();
         let details = request.details.then(|| self.details(status, machine));
         Ok(Examination { version, findings, addresses, times_ms: (began_ms, unix_ms()), details })
     }

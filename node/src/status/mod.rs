@@ -124,6 +124,7 @@ impl Reporter {
             region: self.labels.region.clone(),
             pop: self.labels.pop.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: Some(crate::COMMIT.to_owned()),
             uptime_ms: self.clock.up_ms(),
             ready: !draining && self.has_started(),
             draining,

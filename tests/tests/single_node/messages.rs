@@ -84,3 +84,16 @@ async fn a_lone_node_starts_without_a_certificate_and_serves_an_upload() {
     node.restart().await;
     ca.connect(node.https(), "shop.test", &["http/1.1"]).await.expect("the upload is presented");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_the_status_and_the_metrics_name_one_commit() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
+    let node = Node::before(&origin).await;
+    let (status, version) = (node.admin_json("/v1/status").await, env!("CARGO_PKG_VERSION"));
+    let commit = status["commit"].as_str().expect("the status has a commit");
+    for command in ["version", "--version"] {
+        assert_eq!(starling(&[command]).await.stdout, format!("starling {version} ({commit})\n"));
+    }
+    let labels = [("version", version), ("commit", commit)];
+    assert_eq!(node.metrics().await.get("starling_build_info", &labels), Some(1.0));
+}

@@ -11,6 +11,8 @@ pub struct StatusReport {
     pub pop: String,
     /// The release that the node runs.
     pub version: String,
+    /// The commit from which it was built, or `unknown`. Earlier releases have none.
+    pub commit: Option<String>,
     pub uptime_ms: u64,
     /// Whether `/readyz` succeeds. A node with a failing disk stays ready and reports it in `problems`.
     pub ready: bool,

@@ -31,7 +31,7 @@ pub(super) async fn write(
     let mut diagnosis = diagnosis.clone();
     diagnosis.findings.iter_mut().for_each(|finding| finding.detail = None);
     let mut files = vec![
-        ("version.txt", format!("starling {}\n", env!("CARGO_PKG_VERSION"))),
+        ("version.txt", format!("starling {}\n", crate::VERSION)),
         ("doctor.txt", show::diagnosis(&diagnosis)),
         ("doctor.json", format!("{:#}\n", json!(diagnosis))),
     ];

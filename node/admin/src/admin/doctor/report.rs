@@ -46,7 +46,7 @@ pub struct ExaminedNode {
     pub pop: String,
     /// If it is false, a finding says why.
     pub examined: bool,
-    /// The node's release, if it has answered.
+    /// The node's release and commit, if it has answered.
     pub version: Option<String>,
     /// How far its clock is ahead of that of the node that was asked.
     pub clock_ahead_ms: Option<i64>,
