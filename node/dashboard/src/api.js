@@ -11,21 +11,55 @@ export const setToken = (token) => sessionStorage.setItem(TOKEN, token);
 /** Makes every poll ask again now. */
 export const refresh = () => changes.dispatchEvent(new Event('change'));
 
-/** A body that is a string is sent as `type`, any other as JSON. An error has a `status` if the node answered. */
-export async function request(method, path, body, { type = 'application/json', timeout = 30_000 } = {}) {
-  const headers = new Headers(body === undefined ? {} : { 'content-type': type });
+function headersFor(type) {
+  const headers = new Headers(type && { 'content-type': type });
   if (hasToken()) headers.set('authorization', `Bearer ${sessionStorage.getItem(TOKEN)}`);
+  return headers;
+}
+
+const refusal = ({ status }, answer) =>
+  Object.assign(new Error(answer.error?.message ?? `The answer has status ${status}.`), { status });
+
+/** A body that is a string is sent as `type`, any other as JSON. An error has a `status` if the node answered. */
+export async function request(method, path, body, options = {}) {
+  const { type = 'application/json', timeout = 30_000, isChange = method !== 'GET' } = options;
+  const headers = headersFor(body === undefined ? undefined : type);
   const content = typeof body === 'string' ? body : JSON.stringify(body);
   let response, answer;
   try {
     response = await fetch(path, { method, headers, body: content, signal: AbortSignal.timeout(timeout) });
     answer = await (response.headers.get('content-type')?.includes('json') ? response.json() : response.text());
   } catch {
-    throw new Error(`The node did not answer.${method === 'GET' ? '' : ' The change may still have been made.'}`);
+    throw new Error(`The node did not answer.${isChange ? ' The change may still have been made.' : ''}`);
   }
   if (response.ok) return answer;
-  const message = answer.error?.message ?? `The answer has status ${response.status}.`;
-  throw Object.assign(new Error(message), { status: response.status });
+  throw refusal(response, answer);
+}
+
+/** Passes the lines of an endless response to `receive`. It always ends with an error. */
+export async function follow(path, receive, signal) {
+  const response = await fetch(path, { headers: headersFor(), signal }).catch(() => {});
+  if (response && !response.ok) throw refusal(response, await response.json().catch(() => ({})));
+  const reader = response?.body.pipeThrough(new TextDecoderStream()).getReader();
+  for (let rest = '', part; (part = await reader?.read().catch(() => {}))?.value;) {
+    const lines = (rest + part.value).split('\n');
+    rest = lines.pop();
+    receive(lines.filter(Boolean));
+  }
+  throw new Error('The stream has ended. The page reconnects, and lacks the requests in between.');
+}
+
+/** Posts a question that changes nothing, and again whenever it or `turn` changes. */
+export function useAnswer(path, body, turn) {
+  const [state, setState] = useState({});
+  useEffect(() => {
+    let isLatest = true;
+    const keep = (name) => (value) => isLatest && setState({ [name]: value });
+    setState({});
+    if (path) request('POST', path, body, { isChange: false }).then(keep('data'), keep('error'));
+    return () => (isLatest = false);
+  }, [path, JSON.stringify(body), turn]);
+  return state;
 }
 
 /** Asks for `path` repeatedly while the page is visible. After an error the last data stays, with its time. */

@@ -1,4 +1,4 @@
-// Numbers and times for people. Rounding keeps three digits, so it changes a number by 0.5 % at most.
+// Numbers and times for people. Rounding keeps three digits, but rates and shares have one decimal at most.
 
 const digits = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 }).format;
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 }).format;
@@ -14,8 +14,11 @@ const scaled = (base, units) =>
   });
 
 export const count = orDash((value) => (value < 1e6 ? value.toLocaleString('en') : compact(value)));
-export const rate = orDash((value) => `${compact(value)}/s`);
-export const percent = orDash((ratio) => `${digits(100 * ratio)} %`);
+const tenths = (value) => (value > 0 && value < 0.05 ? '<0.1' : compact(value < 10 ? value.toFixed(1) : value));
+export const rate = orDash((value) => `${tenths(value)}/s`);
+/** The marks of an axis are round already, and must differ. */
+rate.tick = (value) => `${compact(value)}/s`;
+export const percent = orDash((ratio) => `${tenths(100 * ratio)} %`);
 export const bytes = scaled(1024, ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']);
 export const bitrate = scaled(1000, ['bit/s', 'kbit/s', 'Mbit/s', 'Gbit/s', 'Tbit/s']);
 export const millis = scaled(1000, ['ms', 's']);
@@ -38,6 +41,12 @@ export function duration(ms) {
 /** The first names, and how many follow. */
 export const some = (names, shown = 3) =>
   names.slice(0, shown).join(', ') + (names.length > shown ? ` and ${names.length - shown} more` : '');
+
+export const lines = (text) =>
+  text
+    .trim()
+    .split(/\s*\n\s*/)
+    .filter(Boolean);
 
 /** The entries of a text field, separated by white space or commas. */
 export const words = (text) => text.split(/[\s,]+/).filter(Boolean);

@@ -9,12 +9,16 @@ import './style/parts.css';
 import { hasToken, refresh, request, setToken, usePoll } from './api.js';
 import { moment, plural } from './format.js';
 import { failingOrigins, popsOf, problemsOf } from './mesh.js';
+import { Audit } from './pages/audit.jsx';
+import { Cache } from './pages/cache.jsx';
 import { Certificates } from './pages/certificates.jsx';
+import { Logs } from './pages/logs.jsx';
 import { Network } from './pages/network.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Purges } from './pages/purges.jsx';
 import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
+import { Tokens } from './pages/tokens.jsx';
 import { Traffic } from './pages/traffic.jsx';
 import { Failure } from './parts/basics.jsx';
 import { Field, Form } from './parts/forms.jsx';
@@ -26,11 +30,15 @@ import { link, useRoute } from './route.js';
 const PAGES = [
   { id: 'overview', title: 'Overview', View: Overview, hasRange: true },
   { id: 'traffic', title: 'Traffic', View: Traffic, hasRange: true },
+  { id: 'cache', title: 'Cache', View: Cache, hasRange: true },
+  { id: 'logs', title: 'Logs', View: Logs },
   { id: 'services', title: 'Services', View: Services, hasRange: true },
   { id: 'rules', title: 'Rules', View: Rules },
   { id: 'purges', title: 'Purges', View: Purges },
   { id: 'network', title: 'Network', View: Network, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
+  { id: 'tokens', title: 'Tokens', View: Tokens, needsAll: true },
+  { id: 'audit', title: 'Audit', View: Audit, needsAll: true },
 ];
 
 function App() {
@@ -108,6 +116,7 @@ function Dashboard({ status }) {
   }, [title, problems]);
   useEffect(() => {
     if (location.hash) heading.current.focus();
+    document.querySelector('nav [aria-current]').scrollIntoView({ inline: 'center' });
     scrollTo(0, 0);
   }, [id]);
   useEffect(() => (isGone ? refresh : undefined), [isGone]);
@@ -152,7 +161,7 @@ function Dashboard({ status }) {
           <h1 ref={heading} tabindex="-1">
             {title}
           </h1>
-          {hasRange && <RangePicker route={route} />}
+          {hasRange && !route.name && <RangePicker route={route} />}
         </div>
         <div class={isGone ? 'stack outdated' : 'stack'}>
           <Failure error={mesh.error} />

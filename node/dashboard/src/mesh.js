@@ -110,7 +110,9 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
   }
   for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
     const [what, detail] =
-      node.state === 'alive' ? ['sends no report', node.error] : [`is ${node.state}`, `in ${node.region}/${node.pop}`];
+      node.state === 'alive'
+        ? ['sends no report', node.error]
+        : [`is ${node.state}`, `in ${node.region}/${node.pop}: ${node.error}`];
     const remedy = node.state === 'dead' ? `; start it, replace it, or run starling peers remove ${node.node}` : '';
     add(healthOf(node).tone, `Node ${node.node} ${what}`, detail + remedy, link('network'));
   }

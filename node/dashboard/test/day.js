@@ -1,6 +1,8 @@
 // An operator's day. The test that runs it checks afterwards what became of the mesh.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { get } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
 import { button, card, given, visit, withPage } from './browser.js';
 
@@ -12,9 +14,16 @@ await withPage(async (page) => {
     signIn,
     findTheFailingOrigin,
     zoom,
+    followTheLog,
+    askWhy,
     purgeATag,
     drainAPop,
     addAService,
+    rollBackAService,
+    stageAChange,
+    rollBackARelease,
+    issueAToken,
+    readTheAuditLog,
     useAPhone,
     deleteAService,
     loseTheNode,
@@ -80,6 +89,42 @@ async function zoom(page) {
   }
 }
 
+async function followTheLog(page) {
+  const markup = '<img src=x onerror=alert(1)>';
+  await visit(page, 'Logs');
+  const apply = async (filter) => {
+    await page.getByLabel('Filter').fill(filter);
+    await button(page, 'Apply').click();
+  };
+  await apply('status>>');
+  await page.getByRole('alert').waitFor();
+  await apply('path~^/markup');
+  await page.getByText(`following ${given.nodes} of ${given.nodes} nodes`).waitFor();
+  const headers = { host: 'shop.example.org', 'user-agent': markup };
+  await once(get({ ...given.farNode, path: '/markup?a=1&lt;b', headers }), 'response').then(([body]) => body.resume());
+  const log = card(page, 'Live requests');
+  await log.getByRole('row', { name: 'nyc-1' }).getByText(markup).waitFor();
+  assert.equal(await log.locator('tbody tr').count(), 1);
+  assert.equal(await log.locator('tbody').locator('img').count(), 0);
+  await log.getByRole('link', { name: '/markup?a=1&lt;b' }).click();
+  await page.getByText('is a hit.').waitFor();
+}
+
+async function askWhy(page) {
+  const explain = async (path) => {
+    await page.getByLabel('URL', { exact: true }).fill(`http://shop.example.org${path}`);
+    await button(page, 'Explain').click();
+  };
+  await explain('/cart');
+  await page.getByRole('status').getByText('The origin forbids storing').waitFor();
+  await card(page, 'Miss reasons')
+    .getByRole('row', { name: /no-store shop/ })
+    .waitFor();
+  await explain('/about');
+  await page.getByRole('row', { name: /nyc-1 fresh memory/ }).waitFor();
+  await screenshot(page, 'cache', 860);
+}
+
 /** Presses Tab until `target` has the focus. */
 async function tabTo(page, target) {
   for (let presses = 0; !(await target.evaluate((element) => element === document.activeElement)); presses++) {
@@ -109,7 +154,7 @@ async function purgeATag(page) {
   await button(page, 'Purge').click();
   await page
     .getByRole('dialog', { name: 'Purge everything of shop?' })
-    .getByText(/the cache answered \d/)
+    .getByText(/It removes \d+ objects/)
     .waitFor();
   // The focus is on Cancel.
   await page.keyboard.press('Enter');
@@ -161,9 +206,94 @@ async function addAService(page) {
     .waitFor();
 }
 
+async function rollBackAService(page) {
+  await visit(page, 'Services');
+  await page.getByRole('link', { name: 'blog', exact: true }).click();
+  const dialog = page.getByRole('dialog');
+  await button(page, 'Changes of version 2').click();
+  await dialog.getByText(/^\+.*news.example.org/).waitFor();
+  await button(dialog, 'Close').click();
+  await button(page, 'Roll back to version 1').click();
+  await dialog.getByText(/^-.*news.example.org/).waitFor();
+  await button(dialog, 'Roll back on all nodes').click();
+  await card(page, 'Versions')
+    .getByRole('row', { name: /3 current rollback to 1.*token operator/ })
+    .waitFor();
+}
+
+async function stageAChange(page) {
+  await page.getByText('news.example.org').waitFor({ state: 'detached' });
+  const dialog = page.getByRole('dialog');
+  const ends = [
+    ['Abort', 'Abort the change', 'aborted'],
+    ['Promote', 'Promote to all nodes', 'promoted'],
+  ];
+  for (const [verb, confirmation, state] of ends) {
+    await button(page, 'Edit blog').click();
+    const definition = dialog.getByLabel('Definition');
+    await definition.fill(`debug = true\n${await definition.inputValue()}`);
+    await dialog.getByLabel('Where').selectOption('eu/fra');
+    await button(dialog, 'Stage on eu/fra').click();
+    await button(page, verb).click();
+    await dialog.getByText('+debug = true').waitFor();
+    await button(dialog, confirmation).click();
+    await card(page, 'Staged change').getByText(state, { exact: true }).waitFor();
+  }
+  await card(page, 'Versions')
+    .getByRole('row', { name: /4 current promote/ })
+    .waitFor();
+}
+
+async function rollBackARelease(page) {
+  await page.getByRole('link', { name: 'All services' }).click();
+  await page.getByRole('link', { name: 'manual', exact: true }).click();
+  await button(page, 'Roll back to release 1').click();
+  await button(page, 'Roll back on all nodes').click();
+  await card(page, 'Releases')
+    .getByRole('row', { name: /served.*first/ })
+    .waitFor();
+}
+
+async function issueAToken(page) {
+  await visit(page, 'Tokens');
+  await button(page, 'Create token').click();
+  await page.getByLabel('Name').fill('monitor');
+  await page.getByRole('checkbox', { name: 'read' }).check();
+  await page.getByLabel('Expires after').selectOption('7 days');
+  await button(page, 'Create on all nodes').click();
+  const headers = { authorization: `Bearer ${await page.locator('.secret').innerText()}` };
+  const status = async () => (await fetch(`${given.admin}/v1/status`, { headers })).status;
+  assert.equal(await status(), 200);
+  await page.getByRole('row', { name: /monitor read all.*6 days/ }).waitFor();
+  await button(page, 'Revoke monitor').click();
+  await button(page, 'Revoke on all nodes').click();
+  await page.getByRole('row', { name: 'monitor' }).waitFor({ state: 'detached' });
+  assert.equal(await status(), 401);
+}
+
+async function readTheAuditLog(page) {
+  await visit(page, 'Audit');
+  const revocation = page.getByRole('row', { name: /revoke token.*token operator/ });
+  await revocation.waitFor();
+  await page.getByLabel('Kind').selectOption('purge');
+  await revocation.waitFor({ state: 'detached' });
+  await page.getByRole('row', { name: /purge.*nyc-1.*logo/ }).waitFor();
+}
+
 async function useAPhone(page) {
   await page.setViewportSize({ width: 375, height: 1000 });
-  for (const name of ['Traffic', 'Services', 'Purges', 'Network', 'Certificates', 'Overview']) {
+  for (const name of [
+    'Traffic',
+    'Cache',
+    'Logs',
+    'Services',
+    'Purges',
+    'Network',
+    'Certificates',
+    'Tokens',
+    'Audit',
+    'Overview',
+  ]) {
     await visit(page, name);
     await page.locator('table.wide').first().waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);

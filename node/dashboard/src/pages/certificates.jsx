@@ -62,7 +62,7 @@ export function Certificates({ mesh }) {
   );
 }
 
-function TimeLeft({ ends_at }) {
+export function TimeLeft({ ends_at }) {
   const left = Date.parse(ends_at) - Date.now();
   return left <= 0 ? (
     <Badge tone="bad" text="expired" />

@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks';
-import { request, usePoll } from '../api.js';
-import { count, millis, moment, plural } from '../format.js';
-import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { request, useAnswer, usePoll } from '../api.js';
+import { bytes, count, lines, millis, moment, plural, rate, some } from '../format.js';
+import { Badge, Card, Failure, Missing, Table } from '../parts/basics.jsx';
 import { Check, Dialog, Field, Form } from '../parts/forms.jsx';
 import { WorldMap } from '../parts/map.jsx';
 import { link, navigate } from '../route.js';
 
-/** By the field of `POST /v1/purge`. A broad purge is confirmed first. */
+/** By the field of `POST /v1/purge`. A broad purge is always previewed first. */
 const KINDS = {
   urls: { label: 'URLs', example: 'https://example.org/page' },
   tags: { label: 'Tags', example: 'product-42' },
@@ -67,14 +67,13 @@ async function send(purge) {
   navigate({ id });
 }
 
-function NewPurge({ services = [], recent }) {
+function NewPurge({ services = [] }) {
   const [kind, setKind] = useState('urls');
   const [unconfirmed, setUnconfirmed] = useState();
   const { label, example, isBroad } = KINDS[kind];
-  async function submit({ service, names, soft }) {
-    const split = (text) => text.trim().split(/\s*\n\s*/);
-    const purge = { service: service || undefined, soft: Boolean(soft), [kind]: kind === 'all' || split(names) };
-    return isBroad ? setUnconfirmed(purge) : send(purge);
+  async function submit({ service, names, soft, preview }) {
+    const purge = { service: service || undefined, soft: Boolean(soft), [kind]: kind === 'all' || lines(names) };
+    return isBroad || preview ? setUnconfirmed(purge) : send(purge);
   }
   return (
     <>
@@ -106,34 +105,50 @@ function NewPurge({ services = [], recent }) {
           />
         )}
         <Check name="soft">Soft: mark as stale instead of removing</Check>
+        {!isBroad && <Check name="preview">Preview: count what it removes, and ask</Check>}
       </Form>
-      {unconfirmed && <Confirm purge={unconfirmed} recent={recent} onClose={setUnconfirmed} />}
+      {unconfirmed && <Confirm purge={unconfirmed} onClose={setUnconfirmed} />}
     </>
   );
 }
 
-function Confirm({ purge, recent, onClose }) {
-  const figures = recent?.services.find(({ name }) => name === purge.service);
-  const what = purge.all ? 'everything' : (purge.hosts ?? purge.prefixes).join(', ');
+function Confirm({ purge, onClose }) {
+  const { data, error } = useAnswer('v1/purge-preview', purge);
+  const what = purge.all ? 'everything' : some(purge.hosts ?? purge.prefixes ?? purge.tags ?? purge.urls);
   return (
     <Dialog
-      title={`Purge ${what} of ${purge.service}?`}
+      title={`Purge ${what}${purge.service ? ` of ${purge.service}` : ''}?`}
       action="Purge on all nodes"
       isDangerous
       onSubmit={() => send(purge)}
       onClose={onClose}
     >
-      <p>
-        The origin must {purge.soft ? 'revalidate' : 'send'} each object again when it is next requested.
-        {!purge.soft && ' No stale copy is left to serve if the origin fails.'} A purge cannot be undone.
+      <Failure error={error} />
+      {data ? <Preview {...data} /> : !error && <p class="notice idle">Counting at all nodes…</p>}
+      <p>{!purge.soft && 'No stale copy is left to serve if the origin fails.'} A purge cannot be undone.</p>
+    </Dialog>
+  );
+}
+
+function Preview({ soft, objects, copies, bytes: size, estimated, origin, missing }) {
+  const about = estimated ? 'about ' : '';
+  return (
+    <>
+      <p class="notice info">
+        It {soft ? 'marks as stale' : 'removes'} {about}
+        <b>{plural(objects, 'object')}</b>: {count(copies)} {copies === 1 ? 'copy' : 'copies'} with <b>{bytes(size)}</b>
+        .{estimated && ' This is an estimate from a sample.'}
       </p>
-      {figures && (
+      {origin.requests > 0 && (
         <p class="notice warn">
-          In the last minute the cache answered <b>{plural(figures.hits, 'request')}</b> of this service, and the origin
-          got <b>{count(figures.origin.requests)}</b>.
+          The origin gets up to {about}
+          <b>{plural(origin.requests, 'request')}</b> for <b>{bytes(origin.bytes)}</b>
+          {soft && ', if all have changed'}. It gets {rate(origin.requests_per_second_now)} now, and at most{' '}
+          <b>{rate(origin.requests_per_second_now + origin.hits_per_second_now)}</b> until the cache has refilled.
         </p>
       )}
-    </Dialog>
+      <Missing nodes={missing} />
+    </>
   );
 }
 

@@ -1,8 +1,7 @@
-import { useState } from 'preact/hooks';
 import { request, usePoll } from '../api.js';
 import { count, moment, some, words } from '../format.js';
 import { Card, Failure, Meter, Table } from '../parts/basics.jsx';
-import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
 
 const LIST_COLUMNS = [
   { title: 'List', cell: ({ name }) => name },
@@ -14,9 +13,9 @@ const LIST_COLUMNS = [
 export function Rules({ mesh }) {
   const report = usePoll('v1/rules', 5_000);
   const lists = usePoll(!mesh.isLimited && 'v1/lists', 5_000);
-  const [search, setSearch] = useState('');
+  const search = useSearch('Service, rule or condition');
   const rows = report.data?.rules
-    .filter(({ service, name, when }) => `${service} ${name} ${when}`.toLowerCase().includes(search))
+    .filter(({ service, name, when }) => search.matches(`${service} ${name} ${when}`))
     .sort((a, b) => b.matches - a.matches);
   const columns = [
     { title: 'Rule', cell: ({ name }) => name },
@@ -29,20 +28,12 @@ export function Rules({ mesh }) {
       cell: ({ matches }) => <Meter ratio={matches / rows[0].matches}>{count(matches)}</Meter>,
     },
   ];
-  const filter = (
-    <input
-      type="search"
-      aria-label="Search"
-      placeholder="Service, rule or condition"
-      onInput={(event) => setSearch(event.target.value.trim().toLowerCase())}
-    />
-  );
   return (
     <>
       <Failure error={report.error ?? lists.error} />
       {report.data?.missing.length > 0 && <p class="notice info">Not counted: {some(report.data.missing)}</p>}
-      <Card title="Matches by rule" note="all nodes, since each service last changed" actions={filter}>
-        <Table columns={columns} rows={rows} empty={search ? 'No rule matches.' : 'There is no rule yet.'} />
+      <Card title="Matches by rule" note="all nodes, since each service last changed" actions={search.field}>
+        <Table columns={columns} rows={rows} empty={search.isSet ? 'No rule matches.' : 'There is no rule yet.'} />
       </Card>
       {!mesh.isLimited && (
         <Card title="Lists" actions={<DialogButton label="Add to a list" dialog={Add} />}>

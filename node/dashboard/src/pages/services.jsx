@@ -1,28 +1,54 @@
 import { useRef, useState } from 'preact/hooks';
-import { request } from '../api.js';
+import { request, usePoll } from '../api.js';
 import { count, plural, some, words } from '../format.js';
-import { Card, Failure, Table } from '../parts/basics.jsx';
+import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
 import { Coverage, FIGURE_COLUMNS } from '../parts/figures.jsx';
-import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
-import { link } from '../route.js';
+import { link, navigate } from '../route.js';
 import { CertificateFields, upload } from './certificates.jsx';
-
-const pathOf = (name) => `v1/services/${encodeURIComponent(name)}`;
+import { Releases } from './releases.jsx';
+import { History, Staged, isStaged, pathOf } from './versions.jsx';
 
 export function Services({ route, mesh }) {
+  const staged = usePoll('v1/staged', 3000).data?.staged ?? [];
+  const { name } = route;
+  if (!name) return <List route={route} mesh={mesh} staged={staged.filter(isStaged)} />;
+  const service = mesh.services?.find((service) => service.name === name);
+  const change = staged.find((change) => change.name === name);
+  return (
+    <>
+      <div class="bar">
+        <h2>
+          <a href={link('services')}>All services</a> / {name}
+        </h2>
+        <span class="muted rest">{service && some(service.hosts)}</span>
+        <a href={link('traffic', { service: name })}>Traffic</a>
+        {service && !mesh.isLimited && <Actions service={service} mesh={mesh} />}
+      </div>
+      {change && <Staged staged={change} />}
+      <History key={name} name={name} />
+      <Releases key={`bucket ${name}`} name={name} />
+    </>
+  );
+}
+
+function List({ route, mesh, staged }) {
   const traffic = useAnalytics(route);
-  const [search, setSearch] = useState('');
+  const search = useSearch('Name, host or origin');
   const figures = new Map(traffic.data?.services.map((service) => [service.name, service]));
   const failing = new Map(mesh.origins.map((origin) => [`${origin.service} ${origin.url}`, origin]));
   const isTroubled = ({ name, origins, problem }) =>
     Boolean(problem) || origins.some((url) => failing.has(`${name} ${url}`));
   const rows = mesh.services
-    ?.filter(({ name, hosts, origins }) => `${name} ${hosts} ${origins}`.toLowerCase().includes(search))
+    ?.filter(({ name, hosts, origins }) => search.matches(`${name} ${hosts} ${origins}`))
     .map((service) => ({ ...service, ...figures.get(service.name) }))
     .sort((a, b) => isTroubled(b) - isTroubled(a) || a.name.localeCompare(b.name));
   const columns = [
-    { title: 'Service', cell: (service) => <Name {...service} /> },
+    {
+      title: 'Service',
+      cell: (service) => <Name {...service} staged={staged.find(({ name }) => name === service.name)} />,
+    },
     {
       title: 'Origins',
       kind: 'long',
@@ -32,17 +58,12 @@ export function Services({ route, mesh }) {
     {
       title: 'Actions',
       kind: 'actions',
-      cell: (service) => !mesh.isLimited && <Actions service={service} recent={mesh.recent} />,
+      cell: (service) => !mesh.isLimited && <Actions service={service} mesh={mesh} />,
     },
   ];
   const actions = (
     <>
-      <input
-        type="search"
-        aria-label="Search"
-        placeholder="Name, host or origin"
-        onInput={(event) => setSearch(event.target.value.trim().toLowerCase())}
-      />
+      {search.field}
       {!mesh.isLimited && <DialogButton label="Add service" kind="primary" dialog={Add} />}
     </>
   );
@@ -54,7 +75,7 @@ export function Services({ route, mesh }) {
           columns={columns}
           rows={rows}
           rowKey={({ name }) => name}
-          empty={search ? 'No service matches.' : 'There is no service yet.'}
+          empty={search.isSet ? 'No service matches.' : 'There is no service yet.'}
         />
       </Card>
       {traffic.data && <Coverage {...traffic.data.coverage} />}
@@ -68,9 +89,9 @@ export function Services({ route, mesh }) {
   );
 }
 
-const Name = ({ name, hosts, problem }) => (
+const Name = ({ name, hosts, problem, staged }) => (
   <>
-    <a href={link('traffic', { service: name })}>{name}</a>
+    <a href={link('services', { name })}>{name}</a> {staged && <Badge tone="info" text={`staged on ${staged.pop}`} />}
     <small>{some(hosts, 2)}</small>
     {problem && <small class="toned bad">{problem}</small>}
   </>
@@ -84,9 +105,9 @@ const Origin = ({ url, failure }) => (
 );
 
 /** The API shows the definition only of a service that was set at run time, and only to a token that may change it. */
-const Actions = ({ service, recent }) => (
+const Actions = ({ service, mesh: { recent, pops } }) => (
   <>
-    {service.definition && <DialogButton label="Edit" subject={service.name} dialog={Edit} {...service} />}
+    {service.definition && <DialogButton label="Edit" subject={service.name} dialog={Edit} pops={pops} {...service} />}
     <DialogButton label="Delete" subject={service.name} dialog={Delete} recent={recent} {...service} />
   </>
 );
@@ -115,10 +136,20 @@ function Add({ onClose }) {
   );
 }
 
-function Edit({ name, definition, onClose }) {
-  const save = (fields) => request('PUT', pathOf(name), fields.definition, { type: 'application/toml' });
+function Edit({ name, definition, pops, onClose }) {
+  const [pop, setPop] = useState('');
+  async function save({ definition }) {
+    if (!pop) return request('PUT', pathOf(name), definition, { type: 'application/toml' });
+    await request('POST', `${pathOf(name)}/staged`, { definition, pop });
+    navigate({ name });
+  }
   return (
-    <Dialog title={`Edit ${name}`} action="Save on all nodes" onSubmit={save} onClose={onClose}>
+    <Dialog
+      title={`Edit ${name}`}
+      action={pop ? `Stage on ${pop}` : 'Save on all nodes'}
+      onSubmit={save}
+      onClose={onClose}
+    >
       <Field
         label="Definition"
         as="textarea"
@@ -127,6 +158,19 @@ function Edit({ name, definition, onClose }) {
         defaultValue={definition}
         hint="This is one [[services]] table in TOML. A change of the cache key turns stored objects into misses."
       />
+      {pops.length > 1 && (
+        <Field
+          label="Where"
+          as="select"
+          onChange={(event) => setPop(event.target.value)}
+          hint="A staged change goes to all nodes later, unless the errors of its PoP rise."
+        >
+          <option value="">All nodes at once</option>
+          {pops.map(({ id }) => (
+            <option value={id}>First on {id}</option>
+          ))}
+        </Field>
+      )}
     </Dialog>
   );
 }
@@ -153,7 +197,7 @@ function Delete({ name, hosts, source, recent, onClose }) {
       <p>
         {source === 'file'
           ? 'The deletion overrides the configuration files of the nodes.'
-          : 'The definition is not kept.'}
+          : 'Its versions are kept, so it can be rolled back.'}
       </p>
     </Dialog>
   );

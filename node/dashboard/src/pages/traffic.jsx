@@ -2,8 +2,9 @@ import { count, duration, moment, some } from '../format.js';
 import { Badge, Card, Failure, Meter, Table } from '../parts/basics.jsx';
 import { Chart } from '../parts/chart.jsx';
 import { FIGURE_COLUMNS, GRAPHS, Totals } from '../parts/figures.jsx';
+import { Filter } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
-import { link, navigate } from '../route.js';
+import { link } from '../route.js';
 
 const ERROR_COLUMNS = [
   { title: 'URL', kind: 'url', cell: (error) => error.url },
@@ -56,7 +57,12 @@ export function Traffic({ route, mesh }) {
       <Failure error={!traffic.error && top.error} />
       <div class="columns">
         <TopList title="Top URLs" from={top.data?.from} rows={top.data?.urls} />
-        <TopList title="Top misses" from={top.data?.from} rows={top.data?.misses} />
+        <TopList
+          title="Top misses"
+          actions={<a href={link('cache', { service })}>Reasons</a>}
+          from={top.data?.from}
+          rows={top.data?.misses}
+        />
       </div>
       {top.data?.countries.length > 0 && (
         <div class="columns">
@@ -71,15 +77,7 @@ export function Traffic({ route, mesh }) {
   );
 }
 
-const Filter = ({ label, name, value = '', choices }) => (
-  <select aria-label={label} value={value} onChange={(event) => navigate({ [name]: event.target.value })}>
-    {[...new Set(['', ...choices, value])].map((choice) => (
-      <option value={choice}>{choice || `${label}: all`}</option>
-    ))}
-  </select>
-);
-
-function TopList({ title, from, rows, subject = 'URL' }) {
+function TopList({ title, from, rows, actions, subject = 'URL' }) {
   const columns = [
     { title: subject, kind: 'url', cell: (row) => row.url ?? `${row.place} (${row.service})` },
     {
@@ -89,7 +87,7 @@ function TopList({ title, from, rows, subject = 'URL' }) {
     },
   ];
   return (
-    <Card title={title} note={from && `estimates, from ${moment(1000 * from)}`}>
+    <Card title={title} note={from && `estimates, from ${moment(1000 * from)}`} actions={actions}>
       <Table columns={columns} rows={rows} pageSize={8} empty={NO_REQUESTS} />
     </Card>
   );

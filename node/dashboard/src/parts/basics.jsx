@@ -1,7 +1,7 @@
 // Small elements that all pages use.
 
 import { useState } from 'preact/hooks';
-import { count } from '../format.js';
+import { count, some } from '../format.js';
 
 export const Card = ({ title, note, actions, children }) => (
   <section class="card" aria-label={title}>
@@ -22,6 +22,22 @@ export const Failure = ({ error }) =>
       {error.message}
     </p>
   );
+
+/** The nodes that an answer lacks, with their reasons. */
+export const Missing = ({ nodes }) =>
+  nodes.length > 0 && (
+    <p class="notice warn">Not included: {some(nodes.map(({ node, reason }) => `${node} (${reason})`))}.</p>
+  );
+
+/** A sentence of the API, whose backticks mark code. */
+export const Prose = ({ text }) => text?.split('`').map((part, at) => (at % 2 ? <code>{part}</code> : part));
+
+export const Author = ({ kind, name, user }) => (
+  <>
+    {{ local: 'a local client', unknown: 'unknown' }[kind] ?? `${kind} ${name}`}
+    {user && <small>claims to be {user}</small>}
+  </>
+);
 
 export const Meter = ({ ratio, children }) => (
   <span class="meter">

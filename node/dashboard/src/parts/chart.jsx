@@ -122,7 +122,7 @@ function options(lines, format, top, onCursor) {
         ...axis,
         size: 24 + 5.5 * format(888).length,
         grid: { stroke: colour('line'), width: 1 },
-        values: (_, ticks) => ticks.map(format),
+        values: (_, ticks) => ticks.map(format.tick ?? format),
       },
     ],
     series: [

@@ -2,7 +2,7 @@
 
 import { bitrate, bytes, count, millis, percent, rate, some } from '../format.js';
 import { rateOf } from '../mesh.js';
-import { Failure, Meter } from './basics.jsx';
+import { Failure, Meter, Missing } from './basics.jsx';
 
 const line = (label, tone, value) => ({ label, tone, value });
 const perSecond = (label, tone, amount) => line(label, tone, (point, seconds) => amount(point) / seconds);
@@ -100,9 +100,7 @@ export function Totals({ poll: { data, error, isLoading } }) {
 
 export const Coverage = ({ missing, from_replicas }) => (
   <>
-    {missing.length > 0 && (
-      <p class="notice warn">These numbers lack {some(missing.map(({ node, reason }) => `${node} (${reason})`))}.</p>
-    )}
+    <Missing nodes={missing} />
     {from_replicas.length > 0 && <p class="muted">The numbers of {some(from_replicas)} come from replicas.</p>}
   </>
 );

@@ -2,6 +2,7 @@
 
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { refresh } from '../api.js';
+import { navigate } from '../route.js';
 import { Failure } from './basics.jsx';
 
 export function Form({ action, isDangerous, onSubmit, onCancel, children }) {
@@ -25,12 +26,14 @@ export function Form({ action, isDangerous, onSubmit, onCancel, children }) {
       <footer>
         {onCancel && (
           <button type="button" onClick={onCancel} autofocus={isDangerous}>
-            Cancel
+            {action ? 'Cancel' : 'Close'}
           </button>
         )}
-        <button class={isDangerous ? 'danger' : 'primary'} aria-disabled={Boolean(isBusy)}>
-          {isBusy ? 'Working…' : action}
-        </button>
+        {action && (
+          <button class={isDangerous ? 'danger' : 'primary'} aria-disabled={Boolean(isBusy)}>
+            {isBusy ? 'Working…' : action}
+          </button>
+        )}
       </footer>
     </form>
   );
@@ -80,6 +83,26 @@ export function Field({ label, hint, as: Control = 'input', ...attributes }) {
     </div>
   );
 }
+
+/** A search field, and a test of whether a text matches it. */
+export function useSearch(placeholder) {
+  const [search, setSearch] = useState('');
+  const input = (event) => setSearch(event.target.value.trim().toLowerCase());
+  return {
+    field: <input type="search" aria-label="Search" placeholder={placeholder} onInput={input} />,
+    isSet: Boolean(search),
+    matches: (text) => text.toLowerCase().includes(search),
+  };
+}
+
+/** Chooses a parameter of the page's address. */
+export const Filter = ({ label, name, value = '', choices }) => (
+  <select aria-label={label} value={value} onChange={(event) => navigate({ [name]: event.target.value, before: null })}>
+    {[...new Set(['', ...choices, value])].map((choice) => (
+      <option value={choice}>{choice || `${label}: all`}</option>
+    ))}
+  </select>
+);
 
 export const Check = ({ name, children }) => (
   <label class="check">

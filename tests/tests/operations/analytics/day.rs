@@ -7,13 +7,15 @@ use std::{
 };
 
 use serde_json::json;
-use starling_tests::{Cluster, Mesh, Request, TestCa, free_port, until};
+use starling_tests::{Cluster, Mesh, Request, TestCa, free_port, starling, until};
 
 use super::{SHOP_TOKEN, TOKEN, ask, browser::Browser, get, origin, service, services, tokens};
 
 /// Drains run at full speed, and a busy test machine does not count as load.
 const ANYCAST: &str = "[anycast]\nprefixes = [\"192.0.2.0/24\"]\nhealthy_after_ms = 10\nqueue_ms = \"10s\"\n\
                        [anycast.drain]\nstep_ms = 10\nlimit_ms = 1000\n";
+
+const BUCKET: &str = "[[services]]\nname = \"manual\"\nhosts = [\"manual.example.org\"]\nbucket = {}\n";
 
 /// Generates fluctuating traffic for all services at all nodes.
 async fn visitors(mesh: &Mesh) {
@@ -48,7 +50,7 @@ async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
         .cluster(&Arc::new(Cluster::init().await))
         .patient()
         .toml(&format!("secret_file = {secret:?}\n[node]\nhttps = \"127.0.0.1:0\"\n{ANYCAST}"))
-        .toml(&[services(&origin), service("billing", &failing), tokens()].concat())
+        .toml(&[services(&origin), service("billing", &failing), BUCKET.to_owned(), tokens()].concat())
         .token(TOKEN)
         .start()
         .await;
@@ -61,11 +63,31 @@ async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
     for target in ["/sale/1", "/about"] {
         far.send(get("shop", target)).await.expect_status(200);
     }
+    let site = tempfile::tempdir().expect("a directory");
+    for text in ["first", "second"] {
+        std::fs::write(site.path().join("index.html"), text).expect("the page can be written");
+        let (site, admin) = (site.path().display().to_string(), far.admin_url());
+        let pushed = starling(&[
+            "push",
+            &site,
+            "--service",
+            "manual",
+            "-m",
+            text,
+            "--admin",
+            &admin,
+            "--token",
+            TOKEN,
+        ])
+        .await;
+        assert_eq!(pushed.code, Some(0), "{}", pushed.stderr);
+    }
 
     let given = json!({
         "admin": mesh.node("lon-1").admin_url(),
         "pid": mesh.node("lon-1").pid(),
         "nodes": mesh.names().len(),
+        "farNode": { "host": far.http().ip(), "port": far.http().port() },
         "token": TOKEN,
         "shopToken": SHOP_TOKEN,
         "origin": origin.url(),
@@ -80,6 +102,7 @@ async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
 
     assert!(!far.send(get("shop", "/sale/1")).await.is_hit(), "the tag is purged");
     assert!(far.send(get("shop", "/about")).await.is_hit(), "the purge of everything was cancelled");
+    assert_eq!(far.send(get("manual", "/")).await.text(), "first", "the release is rolled back");
     assert_eq!(mesh.node("sin-1").admin_json("/v1/routes").await["drain_pop"]["state"], "drained");
     assert_eq!(mesh.node("lon-2").admin_json("/v1/routes").await["drain_pop"]["state"], "off");
     until("another region serves the new service with its certificate", async || {

@@ -1,0 +1,109 @@
+// Why a URL is cached or not, and why requests miss.
+
+import { useState } from 'preact/hooks';
+import { useAnswer } from '../api.js';
+import { bytes, count, duration, lines, moment } from '../format.js';
+import { Badge, Card, Failure, Meter, Missing, Prose, Table } from '../parts/basics.jsx';
+import { Field, Filter, Form } from '../parts/forms.jsx';
+import { useAnalytics } from '../parts/range.jsx';
+import { navigate } from '../route.js';
+
+const COPY_COLUMNS = [
+  { title: 'Node', cell: ({ node }) => <b>{node}</b> },
+  { title: 'State', cell: ({ state }) => <Badge tone={state === 'fresh' ? 'good' : 'warn'} text={state} /> },
+  { title: 'Tier', cell: (copy) => [copy.in_memory && 'memory', copy.on_disk && 'disk'].filter(Boolean).join(', ') },
+  { title: 'Status', kind: 'number', cell: ({ status }) => status },
+  { title: 'Size', kind: 'number', cell: (copy) => bytes(copy.bytes) },
+  { title: 'Age', kind: 'number', cell: ({ age_ms }) => duration(age_ms) },
+  {
+    title: 'Time left',
+    kind: 'number',
+    cell: ({ ttl_ms, state }) => (ttl_ms > 0 && !state.endsWith('purged') ? duration(ttl_ms) : '–'),
+  },
+  {
+    title: 'Variant',
+    kind: 'long',
+    cell: ({ variant, codings, selected }) => (
+      <>
+        {variant.join('; ') || 'the only one'}
+        {codings.length > 0 && <small>also as {codings.join(', ')}</small>}
+        {!selected && <small>not for this request</small>}
+      </>
+    ),
+  },
+];
+
+export const Cache = ({ route, mesh }) => (
+  <>
+    <Why url={route.url} />
+    <MissReasons route={route} services={mesh.services} />
+  </>
+);
+
+function Why({ url }) {
+  // Headers may hold cookies, so they stay out of the page's address.
+  const [{ headers, turn }, setAsked] = useState({ turn: 0 });
+  const { data, error } = useAnswer(url && 'v1/why', { url, headers }, turn);
+  function ask(fields) {
+    navigate({ url: fields.url.trim() });
+    setAsked({ headers: lines(fields.headers), turn: turn + 1 });
+  }
+  return (
+    <Card title="Why is it cached, or not?" note="Nothing is fetched.">
+      <Form action="Explain" onSubmit={ask}>
+        <div class="columns">
+          <Field key={url} label="URL" name="url" required defaultValue={url} placeholder="https://example.org/page" />
+          <Field label="Headers, one per line" as="textarea" name="headers" rows="1" placeholder="Cookie: session=1" />
+        </div>
+      </Form>
+      <div class="stack result" role="status">
+        <Failure error={error} />
+        {data && (
+          <>
+            <div class={`notice ${data.cached ? 'good' : 'warn'}`}>
+              <b>
+                {data.url} is {data.cached ? 'a hit' : 'not a hit'}.
+              </b>{' '}
+              <Prose text={data.summary} />
+              {data.remedy && (
+                <p>
+                  <b>Remedy:</b> <Prose text={data.remedy} />
+                </p>
+              )}
+            </div>
+            <Missing nodes={data.missing} />
+            {data.copies.length > 0 && <Table columns={COPY_COLUMNS} rows={data.copies} />}
+          </>
+        )}
+      </div>
+    </Card>
+  );
+}
+
+function MissReasons({ route, services = [] }) {
+  const { data, error } = useAnalytics(route, 'v1/analytics/top?limit=50&');
+  const rows = data?.miss_reasons;
+  const columns = [
+    { title: 'Reason', cell: ({ reason }) => <b>{reason}</b> },
+    { title: 'Service', cell: ({ service }) => service },
+    {
+      title: 'Requests',
+      kind: 'number',
+      cell: ({ requests }) => <Meter ratio={requests / rows[0].requests}>{count(requests)}</Meter>,
+    },
+    { title: 'Meaning', kind: 'long', cell: ({ meaning }) => <Prose text={meaning} /> },
+    { title: 'Remedy', kind: 'long', cell: ({ remedy }) => <Prose text={remedy} /> },
+  ];
+  return (
+    <Card
+      title="Miss reasons"
+      note={data && `estimates, from ${moment(1000 * data.from)}`}
+      actions={
+        <Filter label="Service" name="service" value={route.service} choices={services.map(({ name }) => name)} />
+      }
+    >
+      <Failure error={error} />
+      <Table columns={columns} rows={rows} pageSize={12} empty="There were no misses in this time range." />
+    </Card>
+  );
+}

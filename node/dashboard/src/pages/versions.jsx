@@ -1,0 +1,148 @@
+// The versions of a service, and its staged change.
+
+import { query, request, usePoll } from '../api.js';
+import { count, moment, percent, some } from '../format.js';
+import { Author, Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Dialog, DialogButton } from '../parts/forms.jsx';
+
+const TONES = { running: 'info', waiting: 'warn', promoted: 'good', undone: 'bad' };
+const share = (name) => (row) => percent(row[name] / row.requests);
+const COUNT_COLUMNS = [
+  { title: 'Period', cell: ({ period }) => period },
+  { title: 'Requests', kind: 'number', cell: ({ requests }) => count(requests) },
+  { title: '5xx', kind: 'number', cell: share('server_errors') },
+  { title: '4xx', kind: 'number', cell: share('client_errors') },
+];
+
+export const pathOf = (name) => `v1/services/${encodeURIComponent(name)}`;
+export const isStaged = ({ state }) => state === 'running' || state === 'waiting';
+
+export function History({ name }) {
+  const { data, error } = usePoll(`${pathOf(name)}/history`, 5000);
+  const versions = data?.versions;
+  // Only a token that may change the service sees its definitions.
+  const mayChange = versions?.some(({ definition }) => definition);
+  const current = versions?.find(({ current }) => current)?.version;
+  function Actions({ version, definition }) {
+    const earlier = versions.find((other) => other.version < version)?.version;
+    return (
+      <>
+        {earlier !== undefined && (
+          <DialogButton
+            label="Changes"
+            subject={`of version ${version}`}
+            dialog={Changes}
+            {...{ name, from: earlier, to: version }}
+          />
+        )}
+        {version !== current && definition && (
+          <DialogButton
+            label="Roll back"
+            subject={`to version ${version}`}
+            dialog={RollBack}
+            {...{ name, current, version }}
+          />
+        )}
+      </>
+    );
+  }
+  const columns = [
+    {
+      title: 'Version',
+      cell: ({ version, current }) => (
+        <>
+          <b>{version}</b> {current && <Badge tone="good" text="current" />}
+        </>
+      ),
+    },
+    { title: 'Action', cell: ({ action, restores }) => (action === 'rollback' ? `rollback to ${restores}` : action) },
+    { title: 'Time', cell: ({ time }) => (time ? moment(time) : '–') },
+    { title: 'Author', cell: ({ action, author }) => (action === 'file' ? '–' : <Author {...author} />) },
+    { title: 'Actions', kind: 'actions', cell: (version) => mayChange && Actions(version) },
+  ];
+  return (
+    <Card title="Versions">
+      <Failure error={error} />
+      {(data || !error) && (
+        <Table columns={columns} rows={versions} rowKey={({ version }) => version} empty="There is no version." />
+      )}
+    </Card>
+  );
+}
+
+export function Staged({ staged }) {
+  const { name, region, pop, state, reason, author, started_at, promote_at, baseline, observed, missing } = staged;
+  const rows = [
+    { period: 'Before the change', ...baseline },
+    { period: 'With the change', ...observed },
+  ];
+  const actions = isStaged(staged) && (
+    <>
+      <DialogButton label="Abort" dialog={End} name={name} verb="abort" />
+      <DialogButton label="Promote" kind="primary" dialog={End} name={name} verb="promote" />
+    </>
+  );
+  return (
+    <Card title="Staged change" note={<Badge tone={TONES[state] ?? 'idle'} text={state} />} actions={actions}>
+      <div class="stack">
+        <div>
+          On <b>{`${region}/${pop}`}</b> from {moment(started_at)}, by <Author {...author} />
+        </div>
+        {state === 'running' && (
+          <p class="muted">
+            {promote_at ? `It goes to all nodes at ${moment(promote_at)}` : 'It waits for a promotion'}, and is undone
+            if errors rise.
+          </p>
+        )}
+        {reason && <p class={`notice ${TONES[state] ?? 'idle'}`}>{reason}</p>}
+        {isStaged(staged) && missing.length > 0 && <p class="notice warn">Not served by {some(missing)}.</p>}
+        <Table columns={COUNT_COLUMNS} rows={rows} />
+      </div>
+    </Card>
+  );
+}
+
+function Diff({ name, from, to }) {
+  const range = query({ from: from?.toString(), to: `${to}` });
+  const { data, error } = usePoll(`${pathOf(name)}/diff?${range}`, 60_000);
+  const tones = { '+': 'toned good', '-': 'toned bad', '@': 'muted' };
+  if (!data?.diff)
+    return error ? <Failure error={error} /> : <p class="empty">{data ? 'Nothing differs.' : 'Loading…'}</p>;
+  return (
+    <pre class="diff" tabindex="0">
+      {data.diff.split('\n').map((line) => (
+        <div class={tones[line[0]]}>{line}</div>
+      ))}
+    </pre>
+  );
+}
+
+const Changes = ({ onClose, ...range }) => (
+  <Dialog title={`From version ${range.from} to ${range.to}`} onClose={onClose}>
+    <Diff {...range} />
+  </Dialog>
+);
+
+const RollBack = ({ name, current, version, onClose }) => (
+  <Dialog
+    title={`Return ${name} to version ${version}?`}
+    action="Roll back on all nodes"
+    isDangerous
+    onSubmit={() => request('POST', `${pathOf(name)}/rollback`, { version })}
+    onClose={onClose}
+  >
+    <Diff name={name} from={current} to={version} />
+  </Dialog>
+);
+
+const End = ({ name, verb, onClose }) => (
+  <Dialog
+    title={verb === 'promote' ? `Serve this change of ${name} everywhere?` : `Discard this change of ${name}?`}
+    action={verb === 'promote' ? 'Promote to all nodes' : 'Abort the change'}
+    isDangerous
+    onSubmit={() => request('POST', `${pathOf(name)}/staged/${verb}`, {})}
+    onClose={onClose}
+  >
+    <Diff name={name} to="staged" />
+  </Dialog>
+);
