@@ -27,6 +27,8 @@ use super::{
 
 /// A survey evaluates about so many objects of each tier.
 const OBJECTS_MAX: usize = 100_000;
+/// It reads so many however slow the machine is, since fewer would say little.
+const OBJECTS_MIN: usize = 2_048;
 /// The time for each tier.
 const TIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for all, with the wait for other surveys.
@@ -141,7 +143,7 @@ impl Scan {
                 if position(key) > until {
                     return Ok((count, until));
                 }
-                if read == self.objects_max || begun.elapsed() > TIER_TIMEOUT {
+                if read == self.objects_max || is_late(read, begun) {
                     return Ok((count, position(key)));
                 }
                 read += 1;
@@ -159,7 +161,7 @@ impl Scan {
     fn memory(&mut self, until: u64, counted: &HashSet<u64>) -> (Count, f64) {
         let (mut count, tiers, begun) = (Count::default(), Arc::clone(&self.tiers), Instant::now());
         for (visited, head) in tiers.memory.heads().enumerate() {
-            if (visited + 1) % BATCH == 0 && begun.elapsed() > TIER_TIMEOUT {
+            if is_late(visited, begun) {
                 return (count, visited as f64 / tiers.memory.entries().max(visited as u64 + 1) as f64);
             }
             let is_sampled = |(key, _): &(Key, _)| position(*key) <= until && !self.keys.contains(key);
@@ -193,6 +195,10 @@ impl Scan {
         }
         true
     }
+}
+
+fn is_late(read: usize, begun: Instant) -> bool {
+    read >= OBJECTS_MIN && read.is_multiple_of(BATCH) && begun.elapsed() > TIER_TIMEOUT
 }
 
 fn position(key: Key) -> u64 {
