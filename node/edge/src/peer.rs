@@ -176,6 +176,11 @@ async fn reply(
         // Fetches may only come from a lower hop.
         return Err(Refusal::NotServed);
     }
+    // An earlier release in another PoP forwards the name that its client sent, which may be that of a staged definition.
+    if routed.0.staged().is_some() && !shared.mesh.as_ref().is_some_and(|mesh| mesh.view().is_in_ring(&from))
+    {
+        return Err(Refusal::NotServed);
+    }
     if is_loop(shared, &request) {
         return Err(Refusal::Failed("loop".to_owned()));
     }

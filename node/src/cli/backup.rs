@@ -93,7 +93,7 @@ pub(super) async fn backup(options: BackupOptions) -> Result<u8, ClientError> {
     report(
         &options.client,
         &format!("wrote {}", path.display()),
-        [mesh.catalog.len(), mesh.certificates.len(), buckets.len()],
+        [mesh.records(), mesh.certificates.len(), buckets.len()],
     )
 }
 

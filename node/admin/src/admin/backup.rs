@@ -6,7 +6,7 @@ use axum::{
     Json,
     extract::{Request, State},
 };
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
@@ -16,7 +16,7 @@ use starling_proto::{
 };
 
 use super::{Answer, Api, ApiError, extract::json_within};
-use crate::services::staging::STAGED;
+use crate::services::{history::VERSION, staging::STAGED};
 
 const BODY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,6 +48,18 @@ pub struct SavedRecord {
 pub struct Restored {
     pub records: usize,
     pub certificates: usize,
+}
+
+impl Backup {
+    /// The number of services and records, as a restore reports it.
+    pub fn records(&self) -> usize {
+        self.catalog.iter().filter(|saved| is_counted(&saved.name)).count()
+    }
+}
+
+/// A version counts as a part of its service.
+fn is_counted(name: &str) -> bool {
+    name.split_once('/').is_none_or(|(kind, _)| kind != VERSION)
 }
 
 /// Nodes, regions and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name that ends with a slash
@@ -90,8 +102,11 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
         super::rules::demand_enforcement(&api.state, definition).await?;
     }
     let certificates = api.state.certificates.import(backup.certificates).await?;
-    let commits =
-        stream::iter(changes).map(|change| api.state.records.restore(change)).buffer_unordered(COMMITS_MAX);
+    let restore = |change: ServiceChange| {
+        let is_counted = is_counted(&change.name);
+        api.state.records.restore(change).map_ok(move |is_new| is_new && is_counted)
+    };
+    let commits = stream::iter(changes).map(restore).buffer_unordered(COMMITS_MAX);
     let records = commits.boxed().try_fold(0, async |count, is_new| Ok(count + usize::from(is_new))).await?;
     Ok(Json(Restored { records, certificates }))
 }

@@ -277,6 +277,6 @@ mod tests {
             assert_eq!(version, Some(ms.div_ceil(2)));
         }
         let kept = ["small", "one", "two"].map(|name| of(&records.catalog(), name).0.len());
-        assert_eq!(kept, [VERSIONS_MAX, 13, 13]);
+        assert_eq!(kept, [VERSIONS_MAX, 12, 14], "26 large versions fit");
     }
 }

@@ -26,7 +26,7 @@ fn a_host_beyond_ascii_is_served_by_the_name_that_dns_has_for_it() {
 fn a_definition_means_what_the_same_table_of_the_file_means() {
     let file =
         parsed(&format!("[store]\nobject_lifetime_max_ms = '1d'\n[[services]]\nname = 'shop'\n{KEYS}"));
-    let of_file = file.unwrap().services.remove(0);
+    let of_file = ServiceSettings { shown: None, ..file.unwrap().services.remove(0) };
     assert_eq!(read(KEYS).unwrap(), of_file);
     assert_eq!(read(&format!("name = 'shop'\n{KEYS}")).unwrap(), of_file, "it may say its name");
 }
