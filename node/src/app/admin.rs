@@ -52,6 +52,7 @@ impl Deps<'_> {
             purges.clone(),
             listeners.certificates(),
             core.roster.clone(),
+            Arc::clone(&view),
         );
         let peers = telemetry::Peers { view: Arc::clone(&view), link: core.link() };
         let following = telemetry.start(peers, observe, stop.child_token());

@@ -46,7 +46,8 @@ pub(super) fn check(file: &Path) -> u8 {
 
 /// The sources of a node that starts with this file, and with these variables beside those of this process.
 pub(super) fn sources_of(file: &Path, variables: &[(&str, &str)]) -> Sources {
-    let node = NodeOptions::augment_args(clap::Command::new("starling config check"));
+    let node =
+        NodeOptions::augment_args(clap::Command::new("starling config check").args_override_self(true));
     // Some flags have variables of their own, which the parser would take only from the process.
     let flags =
         variables.iter().filter(|(name, _)| *name != "STARLING_CONFIG").filter_map(|(name, value)| {

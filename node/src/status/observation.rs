@@ -1,11 +1,17 @@
 //! The input of the alert rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use starling_proto::members::View;
 
 use crate::{
     clock::unix_ms,
     edge::{Edge, Services},
     front::Certificates,
+    identity::warning_of_ticket,
     purges::Purges,
     roster::{Problem, RosterManager},
     store::Store,
@@ -21,6 +27,7 @@ pub fn observer(
     purges: Purges,
     certificates: Vec<Certificates>,
     roster: Option<RosterManager>,
+    view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
 ) -> Observe {
     Box::new(move |watched| {
         let certificates = certificates.iter().flat_map(Certificates::validity);
@@ -29,11 +36,22 @@ pub fn observer(
         Observation {
             certificates: ending.collect(),
             purged: purges.latest(),
-            problems: roster.iter().flat_map(RosterManager::problems).map(alert).collect(),
+            problems: roster
+                .iter()
+                .flat_map(RosterManager::problems)
+                .chain(of_ticket(&view()))
+                .map(alert)
+                .collect(),
             applied: (*store.stamp()).clone(),
             ..of_services(&edge.services(), watched)
         }
     })
+}
+
+fn of_ticket(view: &View) -> Option<Problem> {
+    let claim = &view.members.get(&view.me)?.profile.ticket.claim;
+    let text = format!("{}: {}", claim.name, warning_of_ticket(claim.expires_ms, unix_ms())?);
+    Some(Problem { kind: "TicketExpiring", subject: Some(("node", claim.name.clone())), text })
 }
 
 fn alert(Problem { kind, subject, text }: Problem) -> (BTreeMap<String, String>, String) {
