@@ -106,8 +106,9 @@ fn next_voters(
         .filter(|node| seen.get(node).is_some_and(|seen| seen.liveness == Liveness::Alive && seen.caught_up));
     let candidates: Vec<NodeId> = sound.iter().copied().chain(ready).collect();
     let stayed = voters.iter().filter(|node| !has_left(node)).count();
-    // Unresponsive voters are not removed without a replacement.
-    let count = odd(candidates.len().min(bounds.voters_max)).max(odd(stayed.min(bounds.voters_max)));
+    let is_present = |node: &&NodeId| **node == me || liveness(node) == Liveness::Alive;
+    // Only live nodes make the group grow, and unresponsive voters are not removed without a replacement.
+    let count = odd(candidates.iter().filter(is_present).count().min(bounds.voters_max)).max(odd(stayed.min(bounds.voters_max)));
     let pop = |node: &NodeId| seen.get(node).map_or("", |seen| seen.pop.as_str());
     let mut chosen = spread(&candidates, count, |node| (*node != me, !voters.contains(node)), pop);
     for silent in voters.iter().filter(|node| is_lost(node) && !has_left(node)) {
@@ -115,7 +116,7 @@ fn next_voters(
             chosen.insert(*silent);
         }
     }
-    let present = chosen.iter().filter(|node| **node == me || liveness(node) == Liveness::Alive).count();
+    let present = chosen.iter().filter(is_present).count();
     if present * 2 > chosen.len() { chosen } else { voters.clone() }
 }
 
@@ -229,6 +230,18 @@ mod tests {
         assert_eq!((voters, learners), (ids(&[1, 2, 4]), ids(&[])));
     }
 
+    /// Five voters would keep the dead one for good, because four nodes have no spare.
+    #[test]
+    fn a_silent_voter_does_not_make_the_group_grow() {
+        let mut seen = region(&[(1, "a"), (2, "a"), (3, "a"), (4, "a"), (5, "a")]);
+        let (mut voters, mut learners) = (ids(&[1, 2, 3]), BTreeSet::new());
+        for silent_ms in [0, 5_000] {
+            seen.get_mut(&id(3)).unwrap().liveness = Liveness::Silent(silent_ms);
+            settle(&mut voters, &mut learners, &seen, id(1));
+        }
+        assert_eq!((voters, learners), (ids(&[1, 2, 4]), ids(&[5])));
+    }
+
     #[test]
     fn a_departing_voter_is_replaced_at_once_and_a_lagging_learner_does_not_vote() {
         let mut seen = region(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
@@ -286,6 +299,8 @@ mod tests {
                 set.iter().filter(|node| seen[node].liveness == Liveness::Alive).count() * 2 > set.len()
             };
             prop_assert!(lives(&voters) || voters == before);
+            let alive = seen.values().filter(|node| node.liveness == Liveness::Alive).count();
+            prop_assert!(voters.len() <= before.len().max(alive), "only live nodes make it grow");
             prop_assert!(voters == before || (voters.len() % 2 == 1 && voters.len() <= 5) || voters.len() < before.len(),
                 "{:?} {:?}", before, voters);
         }
