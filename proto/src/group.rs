@@ -108,7 +108,8 @@ fn next_voters(
     let stayed = voters.iter().filter(|node| !has_left(node)).count();
     let is_present = |node: &&NodeId| **node == me || liveness(node) == Liveness::Alive;
     // Only live nodes make the group grow, and unresponsive voters are not removed without a replacement.
-    let count = odd(candidates.iter().filter(is_present).count().min(bounds.voters_max)).max(odd(stayed.min(bounds.voters_max)));
+    let count = odd(candidates.iter().filter(is_present).count().min(bounds.voters_max))
+        .max(odd(stayed.min(bounds.voters_max)));
     let pop = |node: &NodeId| seen.get(node).map_or("", |seen| seen.pop.as_str());
     let mut chosen = spread(&candidates, count, |node| (*node != me, !voters.contains(node)), pop);
     for silent in voters.iter().filter(|node| is_lost(node) && !has_left(node)) {

@@ -25,7 +25,7 @@ pub struct Passes(pub [u8; 32]);
 
 /// Whether a browser loads the request as a page, and can therefore show a challenge.
 pub fn is_navigation(request: &Request) -> bool {
-    let path = request.target.split('?').next().unwrap_or_default().trim_end_matches('/');
+    let path = starling_proto::cache::key::split_query(&request.target).0.trim_end_matches('/');
     let is_for_programs = [".xml", ".rss", ".atom", ".json", ".txt", "/feed", "/rss", "/atom"]
         .iter()
         .any(|end| path.ends_with(end))

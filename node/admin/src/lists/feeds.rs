@@ -133,7 +133,7 @@ impl Lists {
 
 /// A query may hold a key.
 pub fn without_query(url: &str) -> &str {
-    url.split('?').next().unwrap_or_default()
+    starling_proto::cache::key::split_query(url).0
 }
 
 /// Returns the URL and its server.
