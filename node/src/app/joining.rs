@@ -24,6 +24,7 @@ pub(super) fn start(core: &Core, config: &Config, sources: Option<&Sources>) {
             key,
             ticket_lifetime_ms,
             secret_file: given.and_then(|given| given.secret_file),
+            audit: core.audit.clone(),
             config_file: sources.and_then(|sources| sources.file.clone()),
             invites: invites.clone(),
             view: mesh.gossip.view(),

@@ -17,6 +17,7 @@ use tokio::{
 
 use super::protocol::{ANSWER_TIMEOUT, ClusterKey, Grant, REQUEST_BYTES_MAX, Request, Statement};
 use crate::{
+    audit::Audit,
     clock::Clock,
     invites::Invites,
     link::JoinConnection,
@@ -48,6 +49,7 @@ pub(crate) struct Signer {
     pub secret_file: Option<PathBuf>,
     pub config_file: Option<PathBuf>,
     pub invites: Invites,
+    pub audit: Audit,
     pub view: watch::Receiver<Arc<View>>,
     pub clock: Clock,
     pub counters: Arc<Counters>,
@@ -121,6 +123,11 @@ impl Signer {
                 let invite = self.invites.redeem(&secret, (node, &name), view.me, now).await?;
                 self.counters.joined.increment();
                 tracing::info!(name, %node, invite, "a machine is admitted");
+                self.audit.record_own(
+                    "admitMachine",
+                    None,
+                    format!("{name} is {node}, by the invite {invite}"),
+                );
                 Ok(grant)
             }
         }

@@ -100,6 +100,13 @@ async fn only_a_valid_token_admits_a_machine_and_its_ticket_renews_itself() {
     cluster(&second, &["invites", "revoke", &row[..8]]).await;
     assert!(machine.refusal(&reusable).await.contains("the token was revoked"));
 
+    let backup = first.admin_get("/v1/backup").await;
+    assert!(
+        backup.status == 200 && !backup.text().contains("invite"),
+        "a rebuilt cluster takes no old token"
+    );
+    assert!(first.admin_get("/v1/audit").await.text().contains("admitMachine"));
+
     // After two renewals, the first ticket has expired.
     for node in [&second, &third] {
         let renewals = async || {

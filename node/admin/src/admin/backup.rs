@@ -16,7 +16,10 @@ use starling_proto::{
 };
 
 use super::{Answer, Api, ApiError, extract::json_within};
-use crate::services::{history::VERSION, staging::STAGED};
+use crate::{
+    invites,
+    services::{history::VERSION, staging::STAGED},
+};
 
 const BODY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,11 +65,12 @@ fn is_counted(name: &str) -> bool {
     name.split_once('/').is_none_or(|(kind, _)| kind != VERSION)
 }
 
-/// Nodes, regions and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name that ends with a slash
-/// marks how far deletions are forgotten.
+/// Nodes, regions, invites and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name
+/// that ends with a slash marks how far deletions are forgotten.
 fn is_portable(name: &str) -> bool {
-    name.split_once('/')
-        .is_none_or(|(kind, key)| !key.is_empty() && ![NODE, RETIRED, STAGED, Record::BUCKET].contains(&kind))
+    let is_local =
+        |kind| [NODE, RETIRED, STAGED, Record::BUCKET].contains(&kind) || invites::KINDS.contains(&kind);
+    name.split_once('/').is_none_or(|(kind, key)| !key.is_empty() && !is_local(kind))
 }
 
 pub(super) async fn backup(State(api): State<Api>) -> Answer<Json<Backup>> {

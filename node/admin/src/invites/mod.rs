@@ -29,6 +29,8 @@ pub use self::token::{InviteToken, TokenError};
 const INVITE: &str = "invite";
 const USE: &str = "invite-use";
 const SIGNER: &str = "signer";
+/// These records belong to one cluster.
+pub(crate) const KINDS: [&str; 3] = [INVITE, USE, SIGNER];
 
 /// The most machines that a limited invite admits. An unlimited one remembers this many.
 pub const USES_MAX: usize = 100;

@@ -4,6 +4,7 @@ import { date, some, words } from '../format.js';
 import { Card, Failure, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
 import { TimeLeft } from './certificates.jsx';
+import { Invites } from './invites.jsx';
 
 const SCOPES = {
   read: 'status, analytics and logs',
@@ -56,6 +57,7 @@ export function Tokens() {
       >
         <Table columns={columns} rows={data?.tokens} rowKey={({ name }) => name} empty="There is no token yet." />
       </Card>
+      <Invites />
     </>
   );
 }
