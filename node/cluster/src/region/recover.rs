@@ -79,6 +79,15 @@ impl Member {
         let Some(head) = self.head(ASK_TIMEOUT, true).await else {
             return Some(format!("region {region} has no leader with a quorum"));
         };
+        // Until the last entry of a change is committed, the new voters cannot elect a leader without the former ones.
+        let is_changing = self.running().is_some_and(|running| {
+            let metrics = running.metrics();
+            let config = &metrics.membership_config;
+            config.membership().get_joint_config().len() > 1 || *config.log_id() > metrics.last_applied
+        });
+        if is_changing {
+            return Some(format!("the voters of region {region} are changing"));
+        }
         let voters = self.voters();
         if voters == [me] && self.region().len() > 1 {
             return Some(format!(

@@ -182,8 +182,11 @@ async fn the_only_voter_may_go_once_a_drain_has_handed_over() {
     let mut mesh = forgetful().args(&["--region-expect", "2"]).pop("eu", "lon", 2).start().await;
     let voter = mesh.led("eu", 1).await;
     mesh.converged().await;
-    let refusal = mesh.node(&voter).admin_get("/v1/removable").await.expect_status(503).text();
-    assert!(refusal.contains("only voter"), "{refusal}");
+    let refusal = async || {
+        let refusal = mesh.node(&voter).admin_get("/v1/removable").await.expect_status(503).text();
+        refusal.contains("only voter").then_some(()).ok_or(refusal)
+    };
+    until("the learner is in the group, and the voter is still needed", refusal).await;
     command(mesh.node(&voter), &["drain", "--wait"]).await;
     mesh.kill9(&voter).await;
     let other = mesh.led("eu", 1).await;
