@@ -153,9 +153,10 @@ pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, Config
     let catch_all = services::catch_all(&sources.origins, &mut document);
     let services_digest = services::digest(&document, &sources.origins);
     let outline = Outline::of(&document.root);
+    let written = shown::written(&document.root);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
     config.services_digest = services_digest;
-    shown::add(&mut config.services, text);
+    shown::add(&mut config.services, written);
     config.notes.extend(outline.notes());
     config.outline = outline;
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));

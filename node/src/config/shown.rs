@@ -1,26 +1,45 @@
 //! The services of the file as the API shows them. Whoever may call the API need not be allowed to read the file, so secrets are
 //! left out.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
+use starling_proto::settings::{self, Content};
 use toml::{Table, Value};
 
 use crate::edge::ServiceSettings;
 
 const HIDDEN: &str = "(hidden)";
 
-/// Gives each service its TOML from the text of a valid file.
-pub(super) fn add(services: &mut [ServiceSettings], file: &str) {
-    let written = match file.parse::<Table>().ok().and_then(|mut file| file.remove("services")) {
-        Some(Value::Array(tables)) => tables,
-        other => Vec::from_iter(other),
-    };
-    let named = |mut table: Value| Some((table.as_table_mut()?.remove("name")?.as_str()?.to_owned(), table));
-    let mut written: HashMap<_, _> = written.into_iter().filter_map(named).collect();
+/// The TOML of each service in a file, by name. It converts one service at a time, because a file may have very many.
+pub(super) fn written(root: &settings::Value) -> HashMap<String, Arc<str>> {
+    let services = root.entry("services").map_or(&[][..], |services| services.value.items());
+    let named =
+        |mut table: Value| Some((table.as_table_mut()?.remove("name")?.as_str()?.to_owned(), text(table)?));
+    services.iter().map(to_toml).filter_map(named).collect()
+}
+
+/// Gives each service its TOML.
+pub(super) fn add(services: &mut [ServiceSettings], mut written: HashMap<String, Arc<str>>) {
     for service in services {
-        let mut table = written.remove(&service.name).unwrap_or_else(|| of_flags(service));
-        hide("", &mut table);
-        service.shown = table.as_table().map(|table| table.to_string().into());
+        service.shown = written.remove(&service.name).or_else(|| text(of_flags(service)));
+    }
+}
+
+fn text(mut table: Value) -> Option<Arc<str>> {
+    hide("", &mut table);
+    table.as_table().map(|table| table.to_string().into())
+}
+
+fn to_toml(value: &settings::Value) -> Value {
+    match &value.content {
+        Content::Text(text) => text.as_str().into(),
+        Content::Bare(text) => text.parse().unwrap_or_else(|_| text.as_str().into()),
+        // No key takes one.
+        Content::Date => HIDDEN.into(),
+        Content::List(items) => Value::Array(items.iter().map(to_toml).collect()),
+        Content::Table(entries) => {
+            Value::Table(entries.iter().map(|entry| (entry.name.clone(), to_toml(&entry.value))).collect())
+        }
     }
 }
 
@@ -62,7 +81,7 @@ fn is_secret(parent: &str, key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::document::Document, *};
 
     #[test]
     fn no_secret_of_the_file_is_shown() {
@@ -78,7 +97,7 @@ mod tests {
             basic_auth.users = ["ann:S3CRET"]
             forward_auth.url = "http://auth/?key=S3CRET""#;
         let mut services = [ServiceSettings { name: "shop".to_owned(), ..ServiceSettings::default() }];
-        add(&mut services, file);
+        add(&mut services, written(&Document::parse("file", file, "").unwrap().root));
         let shown = services[0].shown.as_deref().unwrap();
         assert!(
             !shown.contains("S3CRET") && shown.contains("DENY") && shown.contains("authorization"),
