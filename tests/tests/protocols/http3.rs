@@ -28,10 +28,10 @@ async fn cached_responses_are_served_over_http3_which_is_advertised() {
 
     let client =
         H3Client::connect(&ca, address, HOST).await.expect("the UDP port of the same number answers");
-    for path in ["/old", "/b"] {
-        assert_eq!(client.get(path).await.expect("an answer"), b"content");
+    for _ in 0..2 {
+        assert_eq!(client.get("/old").await.expect("an answer"), b"content");
     }
-    assert_eq!((origin.count("/old"), origin.count("/b")), (0, 1), "a rule has rewritten the first request");
+    assert_eq!((origin.count("/old"), origin.count("/b")), (0, 1), "a rule has rewritten the request");
     let received = node.metrics().await.get("starling_requests_received_total", &[("version", "3")]);
     assert_eq!(received, Some(2.0));
 }

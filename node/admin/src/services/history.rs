@@ -217,7 +217,7 @@ fn short(node: NodeId) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{audit::AuthorKind, services::tests::records};
+    use crate::audit::AuthorKind;
 
     async fn set(records: &Records, name: &str, ms: u64, definition: &str) -> ServiceChange {
         let change = ServiceChange {
@@ -245,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn stored_concurrent_and_unrecorded_changes_each_have_one_number() {
         const FIXTURE: &str = r#"{"number":7,"change":"0000000000010000000000000000","time_ms":1,"author":{"kind":"token","name":"ci","user":null},"action":"rollback","restores":5,"definition":"a"}"#;
-        let records = records();
+        let records = Records::in_memory();
         let concurrent = FIXTURE.replace("0001", "0002").replace(r#""a""#, r#""b""#);
         for (key, value) in [("shop/ffffffff/0", FIXTURE.to_owned()), ("shop/eeeeeeee/0", concurrent)] {
             records.set(VERSION, key, Some(value), None).await.unwrap();
@@ -267,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_history_is_bounded_and_large_services_do_not_displace_a_small_one() {
-        let records = records();
+        let records = Records::in_memory();
         for ms in 1..=30 {
             set_and_record(&records, "small", ms, &ms.to_string()).await;
         }

@@ -147,14 +147,13 @@ mod tests {
     use starling_proto::purge::ServiceChange;
 
     use super::*;
-    use crate::services::tests::records;
 
     const FIXTURE: &str = r#"{"id":"","region":"eu","pop":"lon","author":{"kind":"local","name":null,"user":"ann"},"started_ms":1,"duration_ms":300000,"base":null,"definition":"new","state":"running","reason":null,"baseline":{"requests":9,"server_errors":1,"client_errors":2,"unanswered":0},"observed":{"requests":0,"server_errors":0,"client_errors":0,"unanswered":0}}"#;
 
     #[tokio::test]
     async fn a_deletion_beats_the_promotion_that_it_races() {
         for is_deletion_first in [true, false] {
-            let records = records();
+            let records = Records::in_memory();
             records.set(STAGED, "shop", Some(FIXTURE.to_owned()), None).await.unwrap();
             let staged = StagedRecord::running(&records.catalog(), "shop").unwrap();
             let change = |at, definition| ServiceChange { name: "shop".to_owned(), at, definition };

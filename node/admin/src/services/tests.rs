@@ -261,15 +261,3 @@ fn a_change_is_after_all_that_is_known_also_when_the_clock_is_behind() {
     let ahead = service_change(known, node(9), 2_000, "a".to_owned(), None);
     assert_eq!(ahead.at, Hlc { ms: 2_000, count: 0, node: node(9) });
 }
-
-/// Records that are applied at once and stored nowhere.
-pub(super) fn records() -> starling_base::records::Records {
-    let (sender, catalog) = watch::channel(Arc::<Catalog>::default());
-    let commit: Commit = Arc::new(move |change| {
-        let entry =
-            Entry { region: Region::new("eu"), version: Version::default(), at_ms: 0, key: 0, change };
-        sender.send_if_modified(|catalog| Arc::make_mut(catalog).apply(&entry));
-        Box::pin(async move { Ok(entry.id()) })
-    });
-    starling_base::records::Records::new(catalog, NodeId::default(), Clock::start(), commit)
-}

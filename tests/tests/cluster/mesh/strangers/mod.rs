@@ -114,7 +114,8 @@ async fn a_node_without_a_valid_ticket_is_refused_and_learns_nothing() {
     let stolen = owner.path().join("ticket");
     cluster.admit(FOR_A_YEAR, &data(&owner), &stolen).await;
     let node = with_ticket(stranger(&mesh), &cluster, &stolen);
-    gets_nowhere(&mut mesh, "stolen ticket", node, dir, &["the ticket is that of"]).await;
+    gets_nowhere(&mut mesh, "stolen ticket", node, dir, &["copy the node.key that belongs to the ticket"])
+        .await;
 }
 
 /// A node checks its own ticket when it starts; this one is still good then, and no longer when it meets the mesh.
