@@ -6,7 +6,7 @@ use starling_proto::ticket::Admission;
 
 use super::core::Core;
 use crate::{
-    config::{self, Config, Sources},
+    config::{Config, Sources},
     invites::Invites,
     join::{Membership, Renewal, Signer},
 };
@@ -19,11 +19,10 @@ pub(super) fn start(core: &Core, config: &Config, sources: Option<&Sources>) {
     let (invites, clock) = (Invites(core.records.clone()), core.clock);
     let ticket_lifetime_ms = settings.ticket_lifetime_ms;
     if let Some(key) = settings.cluster_key.clone() {
-        let given = sources.and_then(|sources| config::given(sources).ok());
         let signer = Signer {
             key,
             ticket_lifetime_ms,
-            secret_file: given.and_then(|given| given.secret_file),
+            secret_file: config.outline.file("mesh.secret_file"),
             audit: core.audit.clone(),
             config_file: sources.and_then(|sources| sources.file.clone()),
             invites: invites.clone(),

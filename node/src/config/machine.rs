@@ -1,6 +1,6 @@
 //! The values that come from the machine: the node's membership of a mesh, and sizes that are given as shares.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 use starling_proto::settings::{Content, Declared, Reader, Source, Value};
@@ -21,37 +21,27 @@ pub(crate) struct Given {
     pub pop: Option<String>,
     /// Whether a ticket or a cluster key is set.
     pub has_credentials: bool,
-    /// The membership supplies it if the operator does not.
-    pub secret_file: Option<PathBuf>,
 }
 
 pub(crate) fn given(sources: &Sources) -> Result<Given, ConfigError> {
     let (name, text) = super::file(sources)?;
     let mut root = Document::parse(&name, &text, "")?.root;
     overrides::apply(&mut root, sources);
-    let text = |root: &Value, path| match &find(root, path)?.content {
+    let text = |path| match &find(&root, path)?.content {
         Content::Text(text) | Content::Bare(text) => Some(text.clone()),
         _ => None,
     };
-    let [name, region, pop] = ["node.name", "node.region", "node.pop"].map(|path| text(&root, path));
+    let [name, region, pop] = ["node.name", "node.region", "node.pop"].map(text);
     let credentials = ["node.ticket", "node.cluster_key", "node.cluster_key_pub"];
-    let (node, has_credentials) = (node(&root), credentials.iter().any(|path| find(&root, path).is_some()));
-    apply(&mut root);
-    Ok(Given {
-        node,
-        name,
-        region,
-        pop,
-        has_credentials,
-        secret_file: text(&root, "mesh.secret_file").map(PathBuf::from),
-    })
+    let has_credentials = credentials.iter().any(|path| find(&root, path).is_some());
+    Ok(Given { node: node(&root), name, region, pop, has_credentials })
 }
 
 /// Sets the keys of the membership that nothing else has set, and turns shares into sizes.
 pub(super) fn apply(root: &mut Value) -> Option<Problem> {
     let data = node(root).data;
     resolve_share(root, "store.memory_bytes_max", metrics::memory_limit);
-    resolve_share(root, "store.disk_bytes_max", || file_system_bytes(&data));
+    resolve_share(root, "store.disk_bytes_max", || Some(Disk::of(&data)?.bytes));
 
     let membership = Membership::of(&data);
     let file = membership.file().display().to_string();
@@ -86,9 +76,20 @@ fn resolve_share(root: &mut Value, path: &str, whole: impl FnOnce() -> Option<u6
     }
 }
 
-/// The size of the file system on which a directory lies, or will lie.
-fn file_system_bytes(dir: &Path) -> Option<u64> {
-    let disk = std::path::absolute(dir).ok()?.ancestors().find_map(|dir| statvfs(dir).ok())?;
-    #[allow(clippy::useless_conversion, reason = "their width differs from system to system")]
-    Some(u64::saturating_mul(disk.blocks().into(), disk.fragment_size().into()))
+/// The size of a file system.
+#[derive(Clone, Copy)]
+pub(crate) struct Disk {
+    pub bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl Disk {
+    /// The file system on which a directory lies, or will lie.
+    pub fn of(dir: &Path) -> Option<Self> {
+        let disk = std::path::absolute(dir).ok()?.ancestors().find_map(|dir| statvfs(dir).ok())?;
+        #[allow(clippy::useless_conversion, reason = "their width differs from system to system")]
+        let [all, free, unit]: [u64; 3] =
+            [disk.blocks().into(), disk.blocks_available().into(), disk.fragment_size().into()];
+        Some(Self { bytes: all.saturating_mul(unit), free_bytes: free.saturating_mul(unit) })
+    }
 }

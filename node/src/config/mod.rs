@@ -40,7 +40,7 @@ pub use starling_proto::settings::{
 };
 
 use self::document::Document;
-pub(crate) use self::machine::{Given, given};
+pub(crate) use self::machine::{Disk, Given, given};
 pub use self::{
     outline::{Outline, without_url_details},
     problem::{ConfigError, Place, Problem},
@@ -53,6 +53,11 @@ use crate::{
     anycast::{self, Sidecar, sidecar},
     text,
 };
+
+/// The file of the package and the container.
+pub(crate) const PACKAGED_FILE: &str = "/etc/starling/node.toml";
+/// It stands in for a value that may be secret.
+const HIDDEN: &str = "(hidden)";
 
 /// Where a configuration comes from.
 #[derive(Clone, Debug, Default)]

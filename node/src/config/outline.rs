@@ -3,15 +3,18 @@
 //! A value is kept only if its key is on a list, so a new key is hidden until somebody adds it there.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    collections::BTreeSet,
+    path::{Path, PathBuf},
     sync::{Arc, LazyLock},
 };
 
 use regex::Regex;
 use starling_proto::settings::{Content, Value, join};
 
-use super::schema::{SCHEMA, split};
+use super::{
+    HIDDEN,
+    schema::{SCHEMA, split},
+};
 
 /// Keys with these endings hold sizes, times and counts.
 const SHOWN_ENDINGS: [&str; 6] = ["_ms", "_s", "_max", "_min", "_bytes", "_percent"];
@@ -30,56 +33,67 @@ const SHOWN_URLS: [&str; 2] = ["services.origins", "services.origins.url"];
 const FILES: [&str; 6] =
     ["node.cert", "node.key", "node.ticket", "node.cluster_key", "node.cluster_key_pub", "geo.files"];
 const WRITTEN_FILES: [&str; 2] = ["log.access_file", "anycast.bird.file"];
-const HIDDEN: &str = "(hidden)";
 
-/// The settings by their path, such as `services[0].hosts[1]`. Clones share them.
+/// The settings, sorted by their path. Clones share them. A node keeps several for each service, so they are compact.
 #[derive(Clone, Debug, Default)]
-pub struct Outline(Arc<BTreeMap<String, Setting>>);
+pub struct Outline(Arc<Vec<Setting>>);
 
 #[derive(Debug)]
 struct Setting {
+    /// Such as `services[0].hosts[1]`.
+    path: Box<str>,
     /// The path without indexes.
     key: &'static str,
-    shown: Option<String>,
-    file: Option<PathBuf>,
+    shown: Option<Box<str>>,
+    file: Option<Box<Path>>,
     /// It detects changes of hidden values, and never leaves the process.
     hash: blake3::Hash,
 }
 
 impl Outline {
     pub(super) fn of(root: &Value) -> Self {
-        let mut settings = BTreeMap::new();
+        let mut settings = Vec::new();
         collect(root, "", "", &mut settings);
+        settings.sort_unstable_by(|one, other| one.path.cmp(&other.path));
         Self(Arc::new(settings))
     }
 
     /// One `path = value` for each setting. Those of services come last, because they may be many.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         let part =
-            move |wanted| self.0.iter().filter(move |(path, _)| path.starts_with("services") == wanted);
-        let line = |(path, setting): (&String, &Setting)| {
-            format!("{path} = {}", setting.shown.as_deref().unwrap_or(HIDDEN))
+            move |wanted| self.0.iter().filter(move |setting| setting.path.starts_with("services") == wanted);
+        let line = |Setting { path, shown, .. }: &Setting| {
+            format!("{path} = {}", shown.as_deref().unwrap_or(HIDDEN))
         };
         part(false).chain(part(true)).map(line)
     }
 
     /// The keys that were added, removed or changed.
     pub fn changed_since(&self, earlier: &Self) -> BTreeSet<&'static str> {
-        let hash = |outline: &Self, path: &str| outline.0.get(path).map(|setting| setting.hash);
+        let hash = |outline: &Self, path: &str| outline.get(path).map(|setting| setting.hash);
         let all = self.0.iter().chain(earlier.0.iter());
-        all.filter(|(path, _)| hash(self, path) != hash(earlier, path))
-            .map(|(_, setting)| setting.key)
+        all.filter(|setting| hash(self, &setting.path) != hash(earlier, &setting.path))
+            .map(|setting| setting.key)
             .collect()
     }
 
+    /// The file that a key names.
+    pub fn file(&self, path: &str) -> Option<PathBuf> {
+        self.get(path)?.file.as_deref().map(Path::to_owned)
+    }
+
     pub fn files(&self) -> BTreeSet<PathBuf> {
-        self.0.values().filter_map(|setting| setting.file.clone()).collect()
+        self.0.iter().filter_map(|setting| setting.file.as_deref().map(Path::to_owned)).collect()
+    }
+
+    fn get(&self, path: &str) -> Option<&Setting> {
+        self.0.binary_search_by(|setting| (*setting.path).cmp(path)).ok().map(|at| &self.0[at])
     }
 
     /// Warns of lifetimes such as 300 or 3600, which are seconds in HTTP and milliseconds here.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        self.0.iter().filter_map(|(path, setting)| {
-            let name = split(setting.key).1;
+        self.0.iter().filter_map(|setting| {
+            let (path, name) = (&setting.path, split(setting.key).1);
             let number: u64 = setting.shown.as_ref()?.parse().ok()?;
             ((name.ends_with("ttl_ms") || name.starts_with("stale_")) && !number.is_multiple_of(1_000)).then(|| {
                 format!("`{path}` is {number} milliseconds: write \"{number}s\" for seconds, or \"{number}ms\"")
@@ -97,7 +111,7 @@ pub fn without_url_details(text: &str) -> String {
 }
 
 /// Unknown keys are left out, because a line that was pasted by mistake may be one.
-fn collect(value: &Value, key: &'static str, path: &str, settings: &mut BTreeMap<String, Setting>) {
+fn collect(value: &Value, key: &'static str, path: &str, settings: &mut Vec<Setting>) {
     match &value.content {
         Content::Table(entries) => {
             for entry in entries {
@@ -107,32 +121,29 @@ fn collect(value: &Value, key: &'static str, path: &str, settings: &mut BTreeMap
                 }
             }
         }
-        Content::List(items) if items.is_empty() => {
-            drop(settings.insert(path.to_owned(), Setting::new(key, "[]")))
-        }
+        Content::List(items) if items.is_empty() => settings.push(Setting::new(path, key, "[]")),
         Content::List(items) => {
             for (index, item) in items.iter().enumerate() {
                 collect(item, key, &format!("{path}[{index}]"), settings);
             }
         }
-        Content::Text(text) | Content::Bare(text) => {
-            drop(settings.insert(path.to_owned(), Setting::new(key, text)))
-        }
+        Content::Text(text) | Content::Bare(text) => settings.push(Setting::new(path, key, text)),
         Content::Date => {}
     }
 }
 
 impl Setting {
-    fn new(key: &'static str, text: &str) -> Self {
+    fn new(path: &str, key: &'static str, text: &str) -> Self {
         let is_shown = SHOWN_ENDINGS.iter().any(|ending| key.ends_with(ending))
             || SHOWN.split(' ').any(|shown| shown == key);
         // A password with a slash in it would pass for a host.
         let is_url = SHOWN_URLS.contains(&key) && text.contains("://") && !text.contains('@');
         let is_file = key.ends_with("_file") || key.ends_with(".file") || FILES.contains(&key);
         Self {
+            path: path.into(),
             key,
-            shown: (is_shown || is_url).then(|| without_url_details(text).escape_debug().to_string()),
-            file: (is_file && !WRITTEN_FILES.contains(&key)).then(|| text.into()),
+            shown: (is_shown || is_url).then(|| without_url_details(text).escape_debug().to_string().into()),
+            file: (is_file && !WRITTEN_FILES.contains(&key)).then(|| Path::new(text).into()),
             hash: blake3::hash(text.as_bytes()),
         }
     }

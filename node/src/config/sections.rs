@@ -103,7 +103,9 @@ impl Config {
     pub fn take_services(&mut self) -> Vec<ServiceSettings> {
         let shared = (!self.rules.is_empty())
             .then(|| ServiceSettings::of_shared_rules(std::mem::take(&mut self.rules)));
-        self.services.drain(..).chain(shared).collect()
+        let mut services = std::mem::take(&mut self.services);
+        services.extend(shared);
+        services
     }
 
     fn complete_storage(&mut self, root: &Section<'_>) {

@@ -2,16 +2,13 @@
 
 use std::path::PathBuf;
 
-use nix::sys::{
-    resource::{Resource, getrlimit},
-    statvfs::statvfs,
-};
+use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use crate::{
     admin::Finding,
     cli::size,
-    config::Config,
+    config::{Config, Disk},
     listen::{self, QUIC_BYTES},
     metrics::memory_limit,
     process::open_files,
@@ -28,12 +25,6 @@ pub struct Needs {
     uses_quic: bool,
 }
 
-#[derive(Clone, Copy)]
-struct Disk {
-    bytes: u64,
-    free_bytes: u64,
-}
-
 impl Needs {
     pub fn of(config: &Config) -> Self {
         Self {
@@ -48,7 +39,10 @@ impl Needs {
     /// Checks memory and disk. `used_bytes` is the present size of the disk cache, if that is known.
     pub fn sizes(&self, used_bytes: Option<u64>) -> Vec<Finding> {
         let of_memory = memory_limit().and_then(|limit| self.of_memory(limit));
-        of_memory.into_iter().chain(self.disk().and_then(|disk| self.of_disk(disk, used_bytes))).collect()
+        of_memory
+            .into_iter()
+            .chain(Disk::of(&self.data).and_then(|disk| self.of_disk(disk, used_bytes)))
+            .collect()
     }
 
     /// Checks descriptors and UDP buffers, which only the node's own process can do.
@@ -68,7 +62,7 @@ impl Needs {
 
     /// The figures behind the findings.
     pub(super) fn limits(&self) -> Value {
-        let disk = self.disk();
+        let disk = Disk::of(&self.data);
         json!({
             "kernel": std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim(),
             "architecture": std::env::consts::ARCH,
@@ -112,15 +106,6 @@ impl Needs {
             "allow {needed} (systemd: LimitNOFILE; a shell: ulimit -Hn), or lower `limits.connections_max`"
         );
         (clients < wanted).then(|| Finding::warning("limits", problem, remedy))
-    }
-
-    /// The file system that has the data directory, or will have it.
-    fn disk(&self) -> Option<Disk> {
-        let disk = std::path::absolute(&self.data).ok()?.ancestors().find_map(|path| statvfs(path).ok())?;
-        #[allow(clippy::useless_conversion, reason = "their width differs from system to system")]
-        let [all, free, unit]: [u64; 3] =
-            [disk.blocks().into(), disk.blocks_available().into(), disk.fragment_size().into()];
-        Some(Disk { bytes: all.saturating_mul(unit), free_bytes: free.saturating_mul(unit) })
     }
 }
 

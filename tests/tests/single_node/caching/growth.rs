@@ -31,7 +31,7 @@ async fn a_service_with_an_https_origin_takes_a_few_kilobytes() {
         node.rss_peak_bytes()
     };
     let each = (peak_bytes(10_010).await - peak_bytes(10).await) / 10_000;
-    assert!(each < 14_000, "{each} bytes");
+    assert!(each < 12_000, "{each} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
