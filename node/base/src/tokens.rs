@@ -168,6 +168,12 @@ impl Tokens {
         }
         Err(refusal)
     }
+
+    /// The token that allows a `PURGE` of this service on a client listener. Fastly's clients send it in a field of their own.
+    pub fn authorise_purge(&self, headers: &HeaderMap, service: &str) -> Option<Arc<Token>> {
+        let presented = headers.get("fastly-key").map(|key| key.as_bytes()).or_else(|| bearer(headers));
+        self.authorise_presented(presented, Scope::Purge).ok().filter(|token| token.covers(service))
+    }
 }
 
 impl Token {

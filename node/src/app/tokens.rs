@@ -5,11 +5,7 @@ use std::sync::Arc;
 use starling_proto::ticket::Admission;
 
 use crate::{
-    edge::PurgeGuard,
-    identity::Identity,
-    mesh::MeshSettings,
-    secret::ClusterSecret,
-    tokens::{Scope, Tokens, bearer},
+    edge::PurgeGuard, identity::Identity, mesh::MeshSettings, secret::ClusterSecret, tokens::Tokens,
 };
 
 /// The key for secrets in the catalog where the operator gave no cluster secret. A mesh with tickets has none.
@@ -31,8 +27,5 @@ pub fn secret_of_members(identity: &Identity) -> ClusterSecret {
 
 /// Without tokens, client listeners refuse `PURGE`. Even a loopback client may be a proxy for a stranger.
 pub fn purge_guard(tokens: Tokens) -> PurgeGuard {
-    Arc::new(move |headers, service| {
-        let presented = headers.get("fastly-key").map(|key| key.as_bytes()).or_else(|| bearer(headers));
-        tokens.authorise_presented(presented, Scope::Purge).is_ok_and(|token| token.covers(service))
-    })
+    Arc::new(move |headers, service| tokens.authorise_purge(headers, service).is_some())
 }

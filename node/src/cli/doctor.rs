@@ -15,15 +15,12 @@ use super::{
     show,
 };
 use crate::{
-    admin::{DIAGNOSIS_TIMEOUT, Diagnosis, Finding, StatusReport},
+    admin::{DIAGNOSIS_TIMEOUT, Diagnosis, Finding, Severity, StatusReport},
     config::{self, Sources},
     doctor,
     output::complain,
     text,
 };
-
-/// The file of the package and the container.
-const PACKAGED_CONFIG: &str = "/etc/starling/node.toml";
 
 #[derive(Args, Debug)]
 #[command(
@@ -46,7 +43,7 @@ pub struct DoctorOptions {
 
 pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
     let packaged =
-        Some(Path::new(PACKAGED_CONFIG)).filter(|file| options.client.admin.is_none() && file.exists());
+        Some(Path::new(config::PACKAGED_FILE)).filter(|file| options.client.admin.is_none() && file.exists());
     let sources = options.config.as_deref().or(packaged).map(sources_of_service);
     if options.client.admin.is_none() {
         let address = sources.as_ref().and_then(|sources| config::load_admin(sources).ok());
@@ -58,11 +55,10 @@ pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
         Err(
             error @ (ClientError::Unreachable { .. }
             | ClientError::TimedOut { .. }
-            | ClientError::Lost { .. }),
+            | ClientError::Lost { .. }
+            | ClientError::NoNode { .. }
+            | ClientError::Malformed { .. }),
         ) => without_node(&error, sources.as_ref()),
-        Err(error @ (ClientError::NoNode { .. } | ClientError::Malformed { .. })) => {
-            without_node(&error, sources.as_ref())
-        }
         Err(error) => return Err(error),
     };
     show::print(&json!(diagnosis), options.client.json, |_| show::diagnosis(&diagnosis));
@@ -104,7 +100,7 @@ fn without_node(error: &ClientError, sources: Option<&Sources>) -> Diagnosis {
         return Diagnosis { findings: vec![finding], ..Diagnosis::default() };
     }
     let mut findings = sources.map(doctor::obstacles).unwrap_or_default();
-    let has_obstacle = Diagnosis { findings: findings.clone(), ..Diagnosis::default() }.has_failure();
+    let has_obstacle = findings.iter().any(|finding| finding.severity == Severity::Failure);
     let remedy = match (sources, error) {
         (_, ClientError::TimedOut { .. }) => {
             "the process may hang or be stopped: read its log, and restart it"

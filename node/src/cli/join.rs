@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{ClientOptions, DONE, FAILED, TIMED_OUT, client::Client, cluster::name};
 use crate::{
-    clock::Clock,
-    config::{self, Given, Sources},
+    clock::unix_ms,
+    config::{self, Given, PACKAGED_FILE, Sources},
     identity,
     invites::InviteToken,
     join::{self, Member, Membership, Request, config_file},
@@ -26,8 +26,7 @@ use crate::{
 };
 
 const MESH_PORT: u16 = 7000;
-/// The package's service reads this file.
-const SERVICE_CONFIG: &str = "/etc/starling/node.toml";
+
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
@@ -137,11 +136,11 @@ struct Machine {
 
 impl Machine {
     fn read(options: MachineOptions) -> anyhow::Result<Self> {
-        let is_packaged = Path::new(SERVICE_CONFIG).try_exists().unwrap_or(true);
+        let is_packaged = Path::new(PACKAGED_FILE).try_exists().unwrap_or(true);
         let file = options
             .config
             .clone()
-            .unwrap_or(if is_packaged { SERVICE_CONFIG } else { "starling.toml" }.into());
+            .unwrap_or(if is_packaged { PACKAGED_FILE } else { "starling.toml" }.into());
         let text = match text::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             text => Some(text.with_context(|| format!("{} cannot be read", file.display()))?),
@@ -178,8 +177,7 @@ impl Machine {
     async fn join(self, token: &InviteToken, may_shield: bool) -> anyhow::Result<Option<Self>> {
         if self.membership.cluster() != Some(token.cluster) {
             self.ensure_no_member()?;
-        } else if !self.membership.ticket().is_some_and(|ticket| ticket.has_expired(Clock::start().wall_ms()))
-        {
+        } else if !self.membership.ticket().is_some_and(|ticket| ticket.has_expired(unix_ms())) {
             print_line("this machine is a member of that mesh already");
             return Ok(None);
         }
@@ -263,7 +261,7 @@ impl Machine {
 
     /// Restarts the package's service, and waits until its node is ready.
     async fn start(&self) -> anyhow::Result<u8> {
-        let is_service = self.file == Path::new(SERVICE_CONFIG) && Path::new("/run/systemd/system").exists();
+        let is_service = self.file == Path::new(PACKAGED_FILE) && Path::new("/run/systemd/system").exists();
         if !is_service || self.options.no_restart {
             let by_hand = format!("starling node --config {}", self.file.display());
             print_line(format_args!(

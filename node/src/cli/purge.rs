@@ -277,7 +277,7 @@ async fn preview(client: &Client, parts: Vec<PurgeBody>, json: bool) -> Result<u
     for part in parts {
         let answer = client.post("/v1/purge-preview", &serde_json::json!(part), 2 * NETWORK_TIMEOUT).await;
         let answer = answer.map_err(with_flags).map_err(unless_earlier_release)?;
-        let more = serde_json::from_value(answer).map_err(|error| client.malformed(error))?;
+        let more = client.parse(answer)?;
         match &mut sum {
             Some(sum) => sum.add(more),
             None => sum = Some(more),

@@ -17,7 +17,7 @@ use starling_proto::{
 use tokio::time::timeout;
 
 use crate::{
-    clock::Clock,
+    clock::unix_ms,
     identity::{self, IdentityError},
     link::JoinConnection,
 };
@@ -183,8 +183,7 @@ async fn ask_one(
         serde_json::from_slice(&answer).context("gave an unreadable answer")?;
     let grant = answer.map_err(anyhow::Error::msg).context("refuses")?;
     let ticket: Ticket = grant.ticket.parse().context("sent no ticket")?;
-    let checked =
-        Admission::Cluster(cluster).check(&ticket, me, Ipv4Addr::LOCALHOST.into(), Clock::start().wall_ms());
+    let checked = Admission::Cluster(cluster).check(&ticket, me, Ipv4Addr::LOCALHOST.into(), unix_ms());
     checked.context("sent a ticket that is not valid here; compare the clocks")?;
     Ok(Granted { grant, ticket, local: connection.local.ip().to_canonical() })
 }

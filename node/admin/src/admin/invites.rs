@@ -1,7 +1,5 @@
 //! `/v1/invites`: the tokens with which machines join the mesh.
 
-use std::time::Duration;
-
 use axum::{
     Json,
     extract::{Path, State},
@@ -16,12 +14,12 @@ use starling_proto::{Authority, NodeId, UnixMs};
 use super::{
     Answer, Api, ApiError,
     extract::JsonBody,
+    operations::SET_TIMEOUT,
     router::{Access::Global, Route, route},
     routes::COMMIT_ERRORS,
 };
 use crate::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
 
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const ADDRESSES_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 260;
 
@@ -75,7 +73,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         route(Method::GET, "/v1/invites", Global(&[Admin]), list)
             .named("listInvites", "List the invites, without their tokens")
-            .status(200, "The invites. One that has ended stays for at least a week."),
+            .status(200, "The invites. One that has ended stays for a week, unless its room is needed."),
         route(Method::POST, "/v1/invites", Global(&[Admin]), create)
             .named("createInvite", "Create a token with which machines join the mesh")
             .status(201, "The invite, with its token.")
@@ -123,7 +121,7 @@ async fn create(
     let expires_ms = now.saturating_add(new.lifetime_ms.unwrap_or(3_600_000));
     let limit = uses.map(|uses| Limit { uses, signer: first.to_string() });
     let create = async move { invites.create(limit, expires_ms, now).await }.boxed();
-    let (id, secret, entry) = api.state.operations.run(COMMIT_TIMEOUT, create).await?;
+    let (id, secret, entry) = api.state.operations.run(SET_TIMEOUT, create).await?;
     // The signer must know the invite before a machine presents it.
     api.applied(entry).await;
     let token = Some(InviteToken { cluster: cluster.id, secret, addresses }.to_string());
@@ -134,7 +132,7 @@ async fn create(
 async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<InviteStatus>> {
     let (invites, now, revoked) = (Invites(api.state.records.clone()), api.state.clock.wall_ms(), id.clone());
     let revoke = async move { invites.revoke(&revoked, now).await }.boxed();
-    if let Some(entry) = api.state.operations.run(COMMIT_TIMEOUT, revoke).await? {
+    if let Some(entry) = api.state.operations.run(SET_TIMEOUT, revoke).await? {
         api.applied(entry).await;
     }
     one(&api, &id).map(Json)

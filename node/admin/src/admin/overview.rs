@@ -27,7 +27,7 @@ use super::{
     announce::WithAliases, extract::JsonBody, span,
 };
 use crate::{
-    analytics::{Missing, Peers, RecentPurge},
+    analytics::{EARLIER_RELEASE, Missing, Peers, RecentPurge},
     audit::{AuditEntry, AuditFilter},
 };
 
@@ -201,7 +201,7 @@ impl AdminState {
             {
                 Ok(answer) => answers.push((claim, answer)),
                 Err(reason) => {
-                    let reason = reason.replace(UNKNOWN_REQUEST, "it runs an earlier release");
+                    let reason = reason.replace(UNKNOWN_REQUEST, EARLIER_RELEASE);
                     missing.push(Missing { node: claim.name, reason });
                 }
             }

@@ -16,9 +16,9 @@ use starling_base::{
     access_log::timestamp,
     clock::unix_now,
     metrics::{Collector, Counter, Scrape, expose},
-    tokens::{Scope, Tokens, bearer},
+    tokens::Tokens,
 };
-use starling_edge::PurgeObserver;
+use starling_edge::{PurgeObserver, describe_selector};
 use starling_proto::purge::{Mode, Selector};
 use tokio::sync::Notify;
 
@@ -164,10 +164,9 @@ impl Audit {
     pub fn purge_observer(&self, tokens: Tokens) -> PurgeObserver {
         let audit = self.clone();
         Box::new(move |headers, address, purge| {
-            let presented = headers.get("fastly-key").map(|key| key.as_bytes()).or_else(|| bearer(headers));
-            let (kind, name) = match tokens.authorise_presented(presented, Scope::Purge) {
-                Ok(token) if token.covers(&purge.service) => (AuthorKind::Token, token.name.clone()),
-                _ => (AuthorKind::Address, address.to_string()),
+            let (kind, name) = match tokens.authorise_purge(headers, &purge.service) {
+                Some(token) => (AuthorKind::Token, token.name.clone()),
+                None => (AuthorKind::Address, address.to_string()),
             };
             let entry = AuditEntry {
                 kind: AuditKind::Purge,
@@ -307,16 +306,11 @@ pub(crate) fn describe_purge(selectors: &[Selector], mode: Mode) -> String {
         (name, _) => format!("{name}=..."),
     };
     let describe = |selector: &Selector| match selector {
-        Selector::Url(url) => match url.split_once('?') {
-            Some((path, query)) => {
-                format!("url {path}?{}", Vec::from_iter(query.split('&').map(shorten)).join("&"))
-            }
-            None => format!("url {url}"),
-        },
-        Selector::Tag(tag) => format!("tag {tag}"),
-        Selector::Host(host) => format!("host {host}"),
-        Selector::Prefix(prefix) => format!("prefix {prefix}"),
+        Selector::Url(url) if let Some((path, query)) = url.split_once('?') => {
+            format!("url {path}?{}", Vec::from_iter(query.split('&').map(shorten)).join("&"))
+        }
         Selector::Service => "all".to_owned(),
+        other => describe_selector(other),
     };
     let soft = if mode == Mode::Soft { "soft: " } else { "" };
     let count =
