@@ -1,1 +1,21 @@
+#![doc = include_str!("../README.md")]
 
+mod colour;
+mod container;
+mod decode;
+mod effects;
+mod encode;
+mod error;
+mod format;
+mod options;
+mod orientation;
+mod picture;
+mod plan;
+#[cfg(test)]
+mod tests;
+mod transform;
+
+pub use error::{ImageError, OptionError};
+pub use format::Format;
+pub use options::Options;
+pub use transform::{Transformed, transform};

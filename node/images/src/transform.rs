@@ -1,0 +1,162 @@
+//! From an original to a variant: the checks, and the order of the steps.
+
+use std::panic::{self, AssertUnwindSafe};
+
+use crate::container::Container;
+use crate::decode::{self, Decoder};
+use crate::encode::{Encoding, encode};
+use crate::picture::{Picture, area};
+use crate::plan::{Plan, Rectangle};
+use crate::{Format, ImageError, Options, effects};
+
+const ORIGINAL_SIDE_MAX: u32 = 65_535;
+/// The longest side that WebP can describe.
+const RESULT_SIDE_MAX: u32 = 16_383;
+const RESULT_PIXELS_MAX: u64 = 25_000_000;
+/// What decoding and scaling may hold at once. The later steps stay below it by `RESULT_PIXELS_MAX`.
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
+const PLACEHOLDER_SIGMA: f64 = 1.2;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Transformed {
+    /// The format can differ from the one that was asked for.
+    Made { bytes: Vec<u8>, format: Format },
+    /// The original is the best response.
+    Unchanged,
+}
+
+/// Makes a variant on the calling thread, which can take seconds. An original of more than `pixels_max` pixels is refused.
+pub fn transform(original: &[u8], options: &Options, pixels_max: u64) -> Result<Transformed, ImageError> {
+    without_panic(|| match Container::read(original)? {
+        Some(container) => transform_image(container, options, pixels_max),
+        None => Ok(Transformed::Unchanged),
+    })
+}
+
+pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, ImageError>) -> Result<T, ImageError> {
+    // Nothing that the work can change outlives it.
+    panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| {
+        let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
+        Err(ImageError::failed(format!("a codec panicked: {}", text.unwrap_or("no message"))))
+    })
+}
+
+fn transform_image(
+    original: Container,
+    options: &Options,
+    pixels_max: u64,
+) -> Result<Transformed, ImageError> {
+    let format = options.format().unwrap_or(original.format);
+    // A client that names one of the old formats may read no other. One that reads WebP or AVIF also reads the original.
+    let needs_format = format != original.format && !matches!(format, Format::Webp | Format::Avif);
+    if original.is_animated && !options.still && !needs_format {
+        return Ok(pass_through(original));
+    }
+    let mut decoder = decode::open(original.format, original.bytes)?;
+    check_original(decoder.size(), original.format, pixels_max)?;
+    let plan = Plan::new(decoder.size(), original.orientation, options)?;
+    let original_will_do = !needs_format
+        && !original.is_animated
+        && original.can_lose_metadata()
+        && !options.changes_pixels()
+        && plan == Plan::new(decoder.size(), original.orientation, &Options::default())?;
+    let divisor = decoder.reduce(plan.shrink());
+    match check_plan(&plan, &*decoder, divisor) {
+        Err(_) if original_will_do => return Ok(pass_through(original)),
+        checked => checked?,
+    }
+    let is_pristine = !decoder.is_lossy() && !options.placeholder;
+    let picture = render(decoder, divisor, &plan, options)?;
+    let (bytes, format) = encode(picture, &Encoding { format, quality: options.quality(), is_pristine })?;
+    if original_will_do {
+        let original_bytes = original.bytes.len();
+        let passed = pass_through(original);
+        let passed_bytes =
+            if let Transformed::Made { bytes, .. } = &passed { bytes.len() } else { original_bytes };
+        if passed_bytes <= bytes.len() {
+            return Ok(passed);
+        }
+    }
+    Ok(Transformed::Made { bytes, format })
+}
+
+/// The original's own pixels, without the metadata that could tell where they were taken.
+fn pass_through(original: Container) -> Transformed {
+    let format = original.format;
+    original.without_metadata().map_or(Transformed::Unchanged, |bytes| Transformed::Made { bytes, format })
+}
+
+fn check_original(size: [u32; 2], format: Format, pixels_max: u64) -> Result<(), ImageError> {
+    let [width, height] = size;
+    if area(size) == 0 {
+        return Err(ImageError::damaged(format, "its header gives no size"));
+    }
+    if area(size) > pixels_max || width.max(height) > ORIGINAL_SIDE_MAX {
+        return Err(ImageError::TooManyPixels { width, height, side_max: ORIGINAL_SIDE_MAX, pixels_max });
+    }
+    Ok(())
+}
+
+fn check_plan(plan: &Plan, decoder: &dyn Decoder, divisor: u32) -> Result<(), ImageError> {
+    for size @ [width, height] in [plan.canvas, plan.orientation.size(plan.scaled)] {
+        if area(size) > RESULT_PIXELS_MAX || width.max(height) > RESULT_SIDE_MAX {
+            let (side_max, pixels_max) = (RESULT_SIDE_MAX, RESULT_PIXELS_MAX);
+            return Err(ImageError::ResultTooLarge { width, height, side_max, pixels_max });
+        }
+    }
+    // The resizer scales the height first, so it holds a picture of the old width and the new height.
+    let decoded = decoder.size().map(|side| side.div_ceil(divisor));
+    let scaling = 4 * (area(decoded) + area([decoded[0], plan.scaled[1]]) + area(plan.scaled));
+    match scaling.max(decoder.memory_bytes()) {
+        ..=MEMORY_BYTES_MAX => Ok(()),
+        needed => Err(ImageError::TooMuchMemory {
+            needed_mib: needed.div_ceil(1 << 20),
+            limit_mib: MEMORY_BYTES_MAX >> 20,
+        }),
+    }
+}
+
+/// Shrinks first, so that all other steps work on few pixels.
+fn render(
+    decoder: Box<dyn Decoder + '_>,
+    divisor: u32,
+    plan: &Plan,
+    options: &Options,
+) -> Result<Picture, ImageError> {
+    let may_have_alpha = decoder.may_have_alpha();
+    let (mut picture, colours) = decoder.decode()?;
+    let is_opaque = !may_have_alpha || picture.is_opaque();
+    let sigma = match options.blur {
+        _ if options.placeholder => PLACEHOLDER_SIGMA,
+        0 => 0.0,
+        radius => 0.5 + f64::from(radius) / 2.0,
+    };
+    let mixes_pixels = plan.window.size != plan.scaled.map(f64::from) || sigma > 0.0 || options.sharpen > 0;
+    let premultiplies = mixes_pixels && !is_opaque;
+    if premultiplies {
+        picture.premultiply()?;
+    }
+    let [at, size] =
+        [plan.window.at, plan.window.size].map(|pair| pair.map(|side| side / f64::from(divisor)));
+    picture = picture.resized(Rectangle { at, size }, plan.scaled)?.oriented(plan.orientation);
+    if sigma > 0.0 {
+        picture = effects::blur(picture, sigma);
+    }
+    if options.sharpen > 0 {
+        picture = effects::sharpen(picture, options.sharpen);
+    }
+    if premultiplies {
+        picture.unpremultiply()?;
+    }
+    colours.convert(&mut picture)?;
+    if options.adjusts_colours() {
+        effects::adjust(&mut picture, options);
+    }
+    if !plan.fills_canvas() {
+        picture = picture.on_canvas(plan.canvas, plan.corner);
+    }
+    if let Some(background) = options.background.or((is_opaque && !plan.fills_canvas()).then_some([255; 4])) {
+        picture.underlay(background);
+    }
+    Ok(picture)
+}
