@@ -151,6 +151,14 @@ fn init(dir: &Path, may_exist: bool) -> anyhow::Result<Written> {
         [KEY_FILE, PUBLIC_FILE, SECRET_FILE].map(|name| dir.join(name));
     let is_kept = |file: &Path| may_exist && file.exists();
     let is_complete = [&key_file, &public_file, &secret_file].iter().all(|file| is_kept(file));
+    // The manual advises to move the key away.
+    if public_file.exists() && !key_file.exists() {
+        bail!(
+            "{} belongs to a cluster whose key is not here: bring back {}, or choose another directory",
+            public_file.display(),
+            key_file.display()
+        );
+    }
     let key = if is_kept(&key_file) { ClusterKey::read(&key_file) } else { ClusterKey::create(&key_file) };
     let key = key.map_err(|error| match error {
         IdentityError::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {

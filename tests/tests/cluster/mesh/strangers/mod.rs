@@ -240,6 +240,12 @@ async fn keys_are_for_their_owner_alone_and_are_not_written_over() {
     assert!(!text.contains(String::from_utf8_lossy(&secret).trim()), "a ticket holds no secret");
     let output = starling(&[&admit[..], &["--key", &key]].concat()).await;
     assert_ne!(output.code, Some(0), "a ticket is for some node: {}", output.stdout);
+
+    let public = std::fs::read(format!("{cluster}/cluster.pub")).unwrap();
+    std::fs::rename(&key, path("offline.key")).unwrap();
+    let output = starling(&[&init[..], &["--if-missing"]].concat()).await;
+    assert!(output.stderr.contains("whose key is not here"), "{}", output.stdout);
+    assert_eq!(std::fs::read(format!("{cluster}/cluster.pub")).unwrap(), public);
 }
 
 fn mode(file: &str) -> u32 {
