@@ -6,6 +6,7 @@
 //! | `/demo/large?bytes=BYTES`, `/static/BYTES/…` | cacheable for an hour |
 //! | `/cors/BYTES/…` | the same, with `Vary: Origin` |
 //! | `/account/BYTES/…` | `private, no-store` |
+//! | `/esi/…` | the cacheable HTML in that folder; a file named `page` is an ESI template |
 //!
 //! `BYTES` is a power of two up to 8 MiB.
 
@@ -74,6 +75,14 @@ impl Behind {
         add_header Access-Control-Allow-Origin $http_origin;
         add_header Vary Origin;
         try_files /$1 =404;
+    }}
+    location /esi/ {{
+        default_type text/html;
+        add_header Cache-Control max-age=3600;
+        location ~ /page$ {{
+            add_header Cache-Control max-age=3600;
+            add_header Surrogate-Control 'content="ESI/1.0"';
+        }}
     }}
     location ~ ^/account/(\d+)/ {{
         add_header Cache-Control "private, no-store";

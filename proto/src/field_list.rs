@@ -228,7 +228,7 @@ impl FieldList {
     }
 
     /// Applies an edit of lists to a copy of a map.
-    pub(crate) fn edit_map(headers: &HeaderMap, edit: impl FnOnce(&mut Self)) -> HeaderMap {
+    pub fn edit_map(headers: &HeaderMap, edit: impl FnOnce(&mut Self)) -> HeaderMap {
         let mut fields = Self::from(headers);
         edit(&mut fields);
         fields.to_map()

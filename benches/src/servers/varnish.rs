@@ -12,6 +12,11 @@ pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     let vcl = dir.join("side-by-side.vcl");
     let (host, port) = (setup.origin.ip(), setup.origin.port());
     let mut text = format!("vcl 4.1;\nbackend origin {{ .host = \"{host}\"; .port = \"{port}\"; }}\n");
+    text += r#"sub vcl_backend_response {
+    if (beresp.http.surrogate-control ~ "ESI/1.0") { set beresp.do_esi = true; }
+    if (bereq.url ~ "^/esi/gzip/") { set beresp.do_gzip = true; }
+}
+"#;
     if setup.has_rules {
         let (name, value) = RESPONSE_HEADER;
         text += &format!(

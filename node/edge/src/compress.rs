@@ -26,6 +26,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{
     CompressionSettings,
+    content::esi,
     pipeline::Exchange,
     request::RequestContext,
     service::Service,
@@ -68,6 +69,7 @@ pub fn is_compressible(service: &Service, status: u16, headers: &impl Lines, byt
     let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
     enabled
         && encoding::compressible(status, headers, bytes, &CompressionRules { bytes_min, bytes_max, types })
+        && !esi::is_template(headers)
 }
 
 /// The sibling that was made from just this response.

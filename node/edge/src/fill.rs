@@ -35,6 +35,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     Shared,
     collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
+    content::recipe,
     fetch_history::FetchEnd,
     forward::{self, Forward},
     service::Service,
@@ -140,7 +141,8 @@ impl Fill {
 
     /// Suspends collapsing for this key if the reason also applies to other requests.
     fn remember(&self, reason: NoStoreReason) {
-        if self.part == Part::Whole && !reason.is_of_request() {
+        // A derived object is withheld while a pool is full, and must still be made by one node afterwards.
+        if self.part == Part::Whole && !reason.is_of_request() && !recipe::is_derived(&self.request) {
             self.shared.fills.remember_unshareable(self.key.key, self.shared.clock.now_ms());
         }
     }

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 
 use super::{
     Shared,
+    content::recipe::RECIPE,
     rules::{KEY, TARGET, VALUE, origin_target},
     service::Service,
     types::{Interim, Request, RequestBody},
@@ -133,7 +134,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     let (policy, is_safe) = (&service.settings.policy, request.method.is_safe());
     let is_dropped = |name: &[u8]| match name {
         b"expect" => true,
-        _ if [TARGET, KEY, VALUE].iter().any(|known| known.as_bytes() == name) => true,
+        _ if [TARGET, KEY, VALUE, RECIPE].iter().any(|known| known.as_bytes() == name) => true,
         b"accept-encoding" => !is_bypassed,
         // The client's cache directives are forwarded only if they are honoured here.
         b"cache-control" | b"pragma" => !is_bypassed && !policy.honour_request_directives,
@@ -151,8 +152,11 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     fields.add("x-forwarded-host", key::normalise_host(&request.authority));
     fields.add("x-forwarded-proto", request.scheme.as_str());
     mark(shared, request.version, &mut fields);
-    if policy.read_surrogate_control {
-        fields.set("surrogate-capability", "starling=\"Surrogate/1.0\"");
+    match (policy.read_surrogate_control, service.settings.offers_esi()) {
+        (true, true) => fields.set("surrogate-capability", "starling=\"Surrogate/1.0 ESI/1.0\""),
+        (true, false) => fields.set("surrogate-capability", "starling=\"Surrogate/1.0\""),
+        (false, true) => fields.set("surrogate-capability", "starling=\"ESI/1.0\""),
+        (false, false) => {}
     }
     if !is_bypassed {
         encoding::origin_accept_encoding(&request.fields)

@@ -20,6 +20,7 @@
 //! | `peer` | requests from other nodes |
 //! | `mesh` | mesh members and popular keys |
 //! | `stream`, `compress` | bodies with gaps, and content codings |
+//! | `content` | image variants, dictionary deltas, ESI and rewritten HTML |
 //! | `trust` | whether stored objects may be trusted, by service |
 //! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
@@ -35,6 +36,7 @@ mod advice;
 mod cache_result;
 mod collapse;
 mod compress;
+pub mod content;
 mod fetch_history;
 mod fill;
 mod forward;
@@ -163,6 +165,8 @@ struct Shared {
     limiter: rules::limiter::Limiter,
     hashing: rules::authenticate::Hashing,
     overload: overload::Overload,
+    pool: content::Pool,
+    esi: content::esi::Caches,
     clock: Clock,
     fills: InFlightFetches,
     fetches: fetch_history::FetchHistory,
@@ -213,6 +217,8 @@ impl Edge {
             limiter: Default::default(),
             hashing: Default::default(),
             overload: Default::default(),
+            pool: Default::default(),
+            esi: Default::default(),
             clock: parts.clock,
             fills: InFlightFetches::default(),
             fetches: Default::default(),

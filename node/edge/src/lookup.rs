@@ -25,6 +25,7 @@ use super::{
     Shared,
     cache_result::{CacheResult, Outcome},
     compress,
+    content::recipe,
     forward::CONDITIONS,
     hit::Declined,
     pipeline::{Delivery, Exchange, select},
@@ -65,7 +66,7 @@ pub(super) async fn from_owner(ctx: &RequestContext, reason: FetchReason) -> Opt
     let lookup = FullLookup {
         is_https: request.scheme == Scheme::Https,
         authority: request.authority.clone(),
-        target: request.target.clone(),
+        target: recipe::target_for_peers(request).into_owned(),
         fields: Some(wire::write_lines(&sent)).filter(|lines| lines.len() <= FIELDS_BYTES_MAX)?,
     };
     let (owner, found) = mesh.lookups.push(shared, &view, owner, (key.key, lookup))?;

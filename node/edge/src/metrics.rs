@@ -71,6 +71,7 @@ impl Collector for Edge {
     fn collect(&self, out: &mut Scrape) {
         let counters = self.counters();
         counters.expose(out);
+        self.0.pool.expose(out);
         let requests = Outcome::ALL.map(|outcome| (outcome.as_str(), counters.requests_with(&[outcome])));
         let body_bytes =
             Outcome::ALL.map(|outcome| (outcome.as_str(), &counters.body_bytes[outcome as usize]));
@@ -144,6 +145,15 @@ fn expose_service(counters: &ServiceCounters, out: &mut Scrape) {
         counter starling_service_responses_total = By("class", CLASSES.map(|(class, digit)| (class, counters.class(digit))));
         /// Body bytes that a service sent to clients.
         counter starling_service_response_body_bytes_total = counters.body_bytes();
+    }
+    for saved in counters.content() {
+        let labels = [("feature", saved.feature.as_str())];
+        expose! { out;
+            /// Responses that `images`, `esi`, `html` or `dictionaries` made.
+            counter starling_content_responses_total = [(&labels[..], saved.responses)];
+            /// Bytes that they saved: for clients with images and dictionaries, and for the origin with ESI.
+            counter starling_content_saved_bytes_total = [(&labels[..], saved.bytes)];
+        }
     }
 }
 

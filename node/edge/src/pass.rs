@@ -21,6 +21,10 @@ use starling_store::{NewObject, Object};
 
 use super::{
     cache_result::{CacheResult, Outcome},
+    content::{
+        Derivation,
+        recipe::{self, Recipe},
+    },
     fill,
     forward::{self, Forward},
     pipeline::select,
@@ -120,6 +124,12 @@ async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) 
         };
         return Box::pin(ctx.upstream(ctx.offset()).ask(&upstream_request)).await;
     }
+    if let Some(recipe @ Recipe::Image(..)) = Recipe::of(&ctx.request) {
+        let RequestContext { shared, service, requester, request, bypass, .. } = ctx;
+        let derivation =
+            Derivation { shared, service, requester, request, forward: &forward, bypass: *bypass };
+        return Box::pin(derivation.answer(recipe)).await;
+    }
     let request = match body {
         Some(body) => forward.request_with(body, ctx.request.body_bytes, interim),
         None => forward.request(interim),
@@ -161,14 +171,14 @@ async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fe
 async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
     let groups = invalidate::groups(&ctx.request.method, reply.status, &reply.headers);
     for groups in groups.chunks(Purge::SELECTORS_MAX) {
-        let order = Purge {
-            service: ctx.service.settings.name.clone(),
-            selectors: groups.iter().cloned().map(Selector::Tag).collect(),
-            mode: Mode::Hard,
-        };
-        if let Err(error) = ctx.shared.purges.purge_without_receipt(order).await {
-            tracing::error!(%error, url = %ctx.key.url, request_id = ctx.requester.request_id, "the cache groups that the origin named could not be invalidated");
-        }
+        purge(ctx, groups.iter().cloned().map(Selector::Tag).collect()).await;
+    }
+}
+
+async fn purge(ctx: &RequestContext, selectors: Vec<Selector>) {
+    let order = Purge { service: ctx.service.settings.name.clone(), selectors, mode: Mode::Hard };
+    if let Err(error) = ctx.shared.purges.purge_without_receipt(order).await {
+        tracing::error!(%error, url = %ctx.key.url, request_id = ctx.requester.request_id, "what the origin has changed could not be invalidated");
     }
 }
 
@@ -183,6 +193,10 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
     );
     for target in targets {
         let key = select::key(&ctx.service, &ctx.request, &target);
+        // Derived objects have other keys, which only a purge finds.
+        if recipe::may_be_original(&ctx.service.settings, &target) {
+            purge(ctx, vec![Selector::Url(key.url.clone())]).await;
+        }
         ctx.shared.fills.invalidate(&key.key);
         if let Some(mesh) = &ctx.shared.mesh {
             mesh.note_change(key.key, ctx.shared.clock.now_ms());

@@ -36,6 +36,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{
     Shared,
     cache_result::{CacheResult, Outcome},
+    content::esi,
     fill,
     pipeline::{body, is_loop, select},
     recorder::PeerRecord,
@@ -123,8 +124,15 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
     let work = Work::begin(shared);
     let limit = Duration::from_millis(fetch.deadline_ms.into());
     let mut record = PeerRecord::default();
+    // A release that names no service would send a template to its client.
+    let assembles = fetch.request.headers.iter().any(|(name, _)| name == wire::SERVICE_FIELD);
     let served = match &work {
         Ok(_) => match tokio::time::timeout(limit, reply(shared, from, fetch, &mut record)).await {
+            Ok(Ok((reply, _)))
+                if !assembles && reply.head.headers.iter().any(|(name, _)| name == esi::MARK) =>
+            {
+                Err(Refusal::NotServed)
+            }
             Ok(served) => served,
             Err(_) => {
                 record.answered(504, Some("head-timeout"));

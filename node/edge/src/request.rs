@@ -16,6 +16,7 @@
 mod admission;
 mod as_sent;
 mod fetch;
+mod source;
 
 use std::{
     ops::Range,

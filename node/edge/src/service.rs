@@ -36,6 +36,8 @@ pub struct Service {
     pub(super) rules: Arc<Rules>,
     /// How a request to a peer names this service and the rules that derived it.
     pub(super) name_for_peers: String,
+    /// Pages are stored as they were rewritten, so other hosts or settings of `html` need other keys.
+    pub(super) html_mark: Option<Box<str>>,
     pub(super) derived: Derived,
     /// A derived service for each further pool of origins.
     pub(super) routes: Vec<Arc<Service>>,
@@ -164,6 +166,9 @@ impl Service {
         Self {
             name: settings.name.as_str().into(),
             name_for_peers: [&*settings.name, &mark, if rules.has_written { ";" } else { "" }].concat(),
+            html_mark: settings.html.as_ref().map(|html| {
+                blake3::hash(format!("{html:?}{:?}", settings.hosts).as_bytes()).to_hex()[..16].into()
+            }),
             pipeline: Pipeline::compile(&settings),
             settings,
             pool,

@@ -9,7 +9,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::{cache_result::Outcome, latency};
+use super::{cache_result::Outcome, content::Feature, latency};
 use starling_base::{metrics::Counter, per_core::PerCoreArc};
 use starling_origin::{Usage, UsageMeter};
 
@@ -30,6 +30,7 @@ pub struct ServiceCounters {
     /// The load on its origins since the analytics took it.
     pub(super) origin: UsageMeter,
     pub(super) strain: crate::overload::Strain,
+    pub(super) savings: crate::content::Savings,
     /// It is allocated at the first request, so that an idle service costs little.
     unreported: OnceLock<Box<Unreported>>,
 }
@@ -42,6 +43,8 @@ struct Unreported {
     /// The tally's own counters only grow. These are their values when they were last taken.
     requests_taken: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
     body_bytes_taken: AtomicU64,
+    /// Responses and saved bytes.
+    content_taken: [[AtomicU64; 2]; Feature::ALL.len()],
 }
 
 /// The increase between two readings.
@@ -57,6 +60,8 @@ pub struct Increase {
     pub upstream_hits: u64,
     /// The load on the origins.
     pub origin: Usage,
+    /// A feature that makes content, its responses, and the bytes that it saved.
+    pub content: Vec<(&'static str, u64, u64)>,
 }
 
 impl ServiceCounters {
@@ -77,21 +82,24 @@ impl ServiceCounters {
         let mut increase =
             Increase { origin: std::mem::take(&mut *self.origin.lock()), ..Increase::default() };
         if let Some(unreported) = self.unreported.get() {
-            let growth = |counter: &Counter, taken: &AtomicU64| {
-                let (now, before) = (counter.get(), taken.load(Relaxed));
-                taken.store(now, Relaxed);
-                now - before
-            };
+            let growth = |now: u64, taken: &AtomicU64| now - taken.swap(now, Relaxed);
             for (place, outcome) in Outcome::ALL.iter().enumerate() {
                 for class in 0..CLASSES {
-                    let more = growth(&self.requests[place][class], &unreported.requests_taken[place][class]);
+                    let more =
+                        growth(self.requests[place][class].get(), &unreported.requests_taken[place][class]);
                     increase.requests.extend((more > 0).then_some((outcome.as_str(), class as u8, more)));
                 }
             }
             let used = (0..).zip(&unreported.latency).filter(|(_, count)| count.get() > 0);
             increase.latency = used.map(|(bucket, count)| (bucket, take(count))).collect();
-            increase.body_bytes = growth(&self.body_bytes, &unreported.body_bytes_taken);
+            increase.body_bytes = growth(self.body_bytes.get(), &unreported.body_bytes_taken);
             increase.upstream_hits = take(&unreported.upstream_hits);
+            for saved in self.content() {
+                let [responses, bytes] = &unreported.content_taken[saved.feature as usize];
+                let more =
+                    (saved.feature.as_str(), growth(saved.responses, responses), growth(saved.bytes, bytes));
+                increase.content.extend((more.1 + more.2 > 0).then_some(more));
+            }
         }
         (increase != Increase::default()).then_some(increase)
     }
@@ -103,6 +111,7 @@ impl ServiceCounters {
                 upstream_hits: Counter::default(),
                 requests_taken: Default::default(),
                 body_bytes_taken: AtomicU64::default(),
+                content_taken: Default::default(),
             })
         })
     }
@@ -118,6 +127,11 @@ impl ServiceCounters {
     /// Finished requests whose status begins with this digit, from 1 to 5.
     pub fn class(&self, digit: usize) -> u64 {
         self.requests.iter().map(|of_outcome| of_outcome[digit].get()).sum()
+    }
+
+    /// What images, ESI, HTML rewriting and dictionaries have made and saved.
+    pub fn content(&self) -> impl Iterator<Item = crate::content::Saved> {
+        self.savings.totals()
     }
 
     /// Body bytes handed to clients.

@@ -14,6 +14,7 @@ use starling_proto::{
 };
 
 use super::{
+    content::{HtmlSettings, ImageSettings, dictionaries::VersionedPath},
     pipeline::error_page::ErrorPage,
     routes::{Redirect, Route},
     rules::{ALL, Edit, PRESETS, Rule},
@@ -45,6 +46,13 @@ starling_proto::settings! {
         /// errors keep `Cache-Control: no-store`. Stored responses stay as the origin sent them.
         response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
         compression: CompressionSettings = table(),
+        images: Option<ImageSettings> = optional_table(),
+        html: Option<HtmlSettings> = optional_table(),
+        /// The edge assembles [pages with includes](esi.md). `false` turns that off.
+        esi: Option<bool> = boolean().optional().shown("where the origin announces it"),
+        /// A browser that has an earlier version of these files [gets only the difference](dictionaries.md), as with
+        /// `"/assets/app.*.js"`.
+        dictionaries: Vec<VersionedPath> = VersionedPath::format().list(),
         routes: Vec<Route> = tables(),
         rules: Arc<[Arc<Rule>]> = Rule::list(),
         /// The service gets the [rules for this application](rules.md#presets), after its own.

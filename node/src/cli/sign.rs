@@ -1,6 +1,9 @@
 //! `starling sign`: makes a signed URL or cookie. It asks no node.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Error, Result, ensure};
 use clap::{Args, ValueEnum};
@@ -52,19 +55,22 @@ pub enum SignFormat {
 
 pub(super) fn sign(options: &SignOptions) -> Result<String> {
     let url = target_url(&options.url).map_err(Error::msg)?;
-    let (signatures, prefix) = (signatures(options)?, options.prefix.as_deref());
+    let simulator = options.config.as_deref().map(simulator).transpose()?;
+    let (signatures, prefix) = (signatures(options, simulator.as_ref())?, options.prefix.as_deref());
     let target = key::encode(&url.path_and_query);
     let target = signatures.strip(&target).unwrap_or_else(|| target.into_owned());
+    let original = simulator.and_then(|simulator| simulator.original_target(&url.authority, &target));
+    let signed = original.as_ref().unwrap_or(&target);
     // A token has no escape for these.
     let is_prefix = |prefix: &str| {
-        target.starts_with(&*key::encode(prefix))
+        signed.starts_with(&*key::encode(prefix))
             && prefix.starts_with('/')
             && !prefix.contains(['*', '?', '!'])
     };
     ensure!(prefix.is_none_or(is_prefix), "--prefix must begin the URL's path, and have no `*`, `?` or `!`");
     let expires_s = (unix_now() + options.duration).as_secs_f64().ceil() as u64;
     let token = signatures
-        .sign(&Grant { authority: &url.authority, target: &target, prefix, expires_s })
+        .sign(&Grant { authority: &url.authority, target: signed, prefix, expires_s })
         .map_err(Error::msg)?;
     let separator = if target.contains('?') { '&' } else { '?' };
     Ok(if options.cookie {
@@ -74,11 +80,14 @@ pub(super) fn sign(options: &SignOptions) -> Result<String> {
     })
 }
 
-fn signatures(options: &SignOptions) -> Result<Signatures> {
-    if let Some(file) = &options.config {
-        let (services, _) = config::parse_draft(&file.display().to_string(), &read_file(file)?)?;
+fn simulator(file: &Path) -> Result<Simulator> {
+    let (services, _) = config::parse_draft(&file.display().to_string(), &read_file(file)?)?;
+    Ok(Simulator::new(Services::build(services)?, Protection::default()))
+}
+
+fn signatures(options: &SignOptions, simulator: Option<&Simulator>) -> Result<Signatures> {
+    if let Some(simulator) = simulator {
         let request = TrialRequest { url: options.url.clone(), ..TrialRequest::default() }.build();
-        let simulator = Simulator::new(Services::build(services)?, Protection::default());
         return request
             .ok()
             .and_then(|request| simulator.signatures_for(request))

@@ -5,6 +5,7 @@
 
 mod http2;
 mod http3;
+mod markup;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -13,7 +14,7 @@ use starling_proto::wire::{Call, Gossip, Hello, Reply};
 
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 16] = [
     ("http1", starling_front::fuzz::request),
     ("chunks", starling_front::fuzz::chunks),
     ("proxy", starling_front::fuzz::proxy_header),
@@ -21,6 +22,8 @@ pub const TARGETS: [(&str, Target); 14] = [
     ("hpack", http2::header_blocks),
     ("http3", http3::frames),
     ("dns", starling_anycast::dns::fuzz::query),
+    ("esi", markup::esi),
+    ("html", markup::html),
     ("hello", |bytes| drop(wire::round_trip::<Hello>(bytes))),
     ("call", |bytes| drop(wire::round_trip::<Call>(bytes))),
     ("reply", |bytes| drop(wire::round_trip::<Reply>(bytes))),

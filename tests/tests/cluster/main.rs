@@ -8,3 +8,4 @@ mod mesh_harness;
 mod region;
 mod routes;
 mod rules;
+mod variants;

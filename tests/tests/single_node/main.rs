@@ -5,6 +5,7 @@ mod config_and_cli;
 mod doctor;
 mod manual;
 mod messages;
+mod pages;
 mod rules;
 mod structure;
 mod terms;

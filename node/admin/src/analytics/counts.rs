@@ -16,6 +16,10 @@ pub(super) mod column {
     pub const ORIGIN_BYTES: u8 = 10;
     pub const ORIGIN_RESPONSES: u8 = 11;
     pub const ORIGIN_MICROS: u8 = 12;
+    /// Plus the place in [`FEATURES`](super::FEATURES).
+    pub const CONTENT_RESPONSES: u8 = 16;
+    /// Plus the same place.
+    pub const CONTENT_SAVED_BYTES: u8 = 24;
     /// Plus the place in [`OUTCOMES`](super::OUTCOMES).
     pub const OUTCOME: u8 = 32;
     /// Plus the latency bucket.
@@ -25,6 +29,8 @@ pub(super) mod column {
 /// The cache results, in the order of their columns.
 pub(super) const OUTCOMES: [&str; 7] =
     ["hit", "stale", "revalidated", "miss", "uncacheable", "pass", "answered"];
+/// The features that make content, in the order of their columns.
+pub(super) const FEATURES: [&str; 4] = ["images", "esi", "html", "dictionaries"];
 /// Services that come and go can exceed the edge's limit within one interval.
 const SERVICES_MAX: usize = 2_000;
 
@@ -95,6 +101,12 @@ impl From<&Increase> for Counts {
         }
         for (bucket, requests) in &increase.latency {
             counts.add(column::LATENCY + bucket, *requests);
+        }
+        for (feature, responses, saved_bytes) in &increase.content {
+            if let Some(place) = FEATURES.iter().position(|known| known == feature) {
+                counts.add(column::CONTENT_RESPONSES + place as u8, *responses);
+                counts.add(column::CONTENT_SAVED_BYTES + place as u8, *saved_bytes);
+            }
         }
         counts.add(column::BYTES, increase.body_bytes);
         counts.add(column::UPSTREAM_HITS, increase.upstream_hits);

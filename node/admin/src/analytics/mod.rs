@@ -58,7 +58,10 @@ pub use self::{
     peers::Peers,
     purges::RecentPurge,
     query::Filter,
-    report::{Coverage, Figures, Group, MissReason, Missing, TopPlace, TopReport, TopUrl, TrafficReport},
+    report::{
+        ContentFigures, Coverage, Figures, Group, MissReason, Missing, TopPlace, TopReport, TopUrl,
+        TrafficReport,
+    },
     table::Window,
 };
 

@@ -9,7 +9,7 @@ use starling_edge::Advice;
 use starling_proto::UnixMs;
 
 use super::{
-    counts::{Block, ByService, Counts, OUTCOMES, column},
+    counts::{Block, ByService, Counts, FEATURES, OUTCOMES, column},
     places::Places,
     query::{Summaries, Traffic},
     reasons::Reasons,
@@ -82,6 +82,16 @@ pub struct Figures {
     pub latency_ms: Percentiles,
     /// The load on the origins.
     pub origin: OriginFigures,
+    /// Those of `images`, `esi`, `html` and `dictionaries` that made responses.
+    #[serde(default)]
+    pub content: BTreeMap<String, ContentFigures>,
+}
+
+/// The effect of a feature that makes content.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ContentFigures {
+    pub responses: u64,
+    pub saved_bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -290,7 +300,13 @@ impl Figures {
         let hits = requests.min(cache["hit"] + cache["stale"] + counts.get(column::UPSTREAM_HITS));
         let [p50, p95, p99] = [0.5, 0.95, 0.99].map(|share| counts.percentile_ms(share));
         let origin_us = ratio(counts.get(column::ORIGIN_MICROS), counts.get(column::ORIGIN_RESPONSES));
+        let content = FEATURES.iter().zip(0..).map(|(&name, place)| {
+            let responses = counts.get(column::CONTENT_RESPONSES + place);
+            let saved_bytes = counts.get(column::CONTENT_SAVED_BYTES + place);
+            (name.to_owned(), ContentFigures { responses, saved_bytes })
+        });
         Self {
+            content: content.filter(|(_, figures)| figures.responses > 0).collect(),
             requests,
             bytes: counts.get(column::BYTES),
             hits,

@@ -3,7 +3,7 @@ import { percent, plural, rate } from '../format.js';
 import { sum } from '../mesh.js';
 import { Badge, Card, Table } from '../parts/basics.jsx';
 import { Chart } from '../parts/chart.jsx';
-import { FIGURE_COLUMNS, GRAPHS, Totals } from '../parts/figures.jsx';
+import { FIGURE_COLUMNS, GRAPHS, Savings, Totals } from '../parts/figures.jsx';
 import { Icon } from '../parts/icon.jsx';
 import { WorldMap } from '../parts/map.jsx';
 import { useAnalytics } from '../parts/range.jsx';
@@ -60,6 +60,7 @@ export function Overview({ route, mesh }) {
           empty="There were no requests in this time range."
         />
       </Card>
+      <Savings report={traffic.data} />
     </>
   );
 }

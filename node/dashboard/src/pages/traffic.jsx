@@ -1,7 +1,7 @@
 import { count, duration, moment, some } from '../format.js';
 import { Badge, Card, Failure, Meter, Table } from '../parts/basics.jsx';
 import { Chart } from '../parts/chart.jsx';
-import { FIGURE_COLUMNS, GRAPHS, Totals } from '../parts/figures.jsx';
+import { FIGURE_COLUMNS, GRAPHS, Savings, Totals } from '../parts/figures.jsx';
 import { Filter } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link } from '../route.js';
@@ -54,6 +54,7 @@ export function Traffic({ route, mesh }) {
       <Card title={pop ? 'By node' : 'By PoP'}>
         <Table columns={[place, ...FIGURE_COLUMNS]} rows={traffic.data?.[pop ? 'nodes' : 'pops']} empty={NO_REQUESTS} />
       </Card>
+      <Savings report={traffic.data} />
       <Failure error={!traffic.error && top.error} />
       <div class="columns">
         <TopList title="Top URLs" from={top.data?.from} rows={top.data?.urls} />

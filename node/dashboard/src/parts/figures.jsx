@@ -1,8 +1,8 @@
 // How the figures of an analytics report are shown: as tiles, graphs and table columns.
 
-import { bitrate, bytes, count, millis, percent, rate, some } from '../format.js';
+import { bitrate, bytes, count, millis, percent, plural, rate, some } from '../format.js';
 import { rateOf } from '../mesh.js';
-import { Failure, Meter, Missing } from './basics.jsx';
+import { Card, Failure, Meter, Missing, Table } from './basics.jsx';
 
 const line = (label, tone, value) => ({ label, tone, value });
 const perSecond = (label, tone, amount) => line(label, tone, (point, seconds) => amount(point) / seconds);
@@ -95,6 +95,35 @@ export function Totals({ poll: { data, error, isLoading } }) {
       </dl>
       {data && <Coverage {...data.coverage} />}
     </>
+  );
+}
+
+const FEATURES = { images: 'Images', esi: 'ESI', html: 'HTML rewriting', dictionaries: 'Dictionaries' };
+
+const SAVING_COLUMNS = [
+  { title: 'Service', cell: ({ name }) => name },
+  ...Object.entries(FEATURES).map(([feature, title]) => ({
+    title,
+    kind: 'number',
+    cell: ({ content: { [feature]: made } }) => (
+      <>
+        {bytes(made?.saved_bytes)}
+        {made && <small>{plural(made.responses, 'response')}</small>}
+      </>
+    ),
+  })),
+];
+
+/** What the features that make content saved. It is absent if none is used. */
+export function Savings({ report }) {
+  const services = report?.services.filter(({ content }) => Object.keys(content).length > 0) ?? [];
+  const total = services.length > 1 ? [{ ...report.total, name: 'All services' }] : [];
+  return (
+    services.length > 0 && (
+      <Card title="Bytes saved">
+        <Table columns={SAVING_COLUMNS} rows={[...total, ...services]} pageSize={8} />
+      </Card>
+    )
   );
 }
 

@@ -18,7 +18,7 @@ use starling_proto::{
 use starling_store::Body;
 
 use super::{Delivery, Exchange};
-use crate::{cache_result::CacheResult, compress, types::ClientBody};
+use crate::{cache_result::CacheResult, compress, content::esi, types::ClientBody};
 
 /// The bytes that follow a head.
 pub enum Content {
@@ -94,6 +94,8 @@ impl Exchange<'_> {
         let fields = &mut response.fields;
         match precondition::evaluate_fields(&self.request.fields, fields, response_ms) {
             Precondition::Proceed => return true,
+            // The validators of a template say nothing about its fragments.
+            _ if esi::is_template(fields) => return true,
             Precondition::NotModified => {
                 response.status = StatusCode::NOT_MODIFIED;
                 let age = fields.get("age").and_then(fields::delta_seconds).unwrap_or_default();
@@ -147,6 +149,7 @@ impl Exchange<'_> {
         let part = first..last.checked_add(1)?;
         let applies = status == StatusCode::OK
             && self.request.method == Method::GET
+            && !esi::is_template(stored)
             && precondition::if_range_holds_for_fields(asked, stored);
         // The length comes last, since `has` ignores what lies beyond a known end.
         (applies && body.has(part.clone()) && body.total().is_none()).then_some(part)
@@ -155,7 +158,11 @@ impl Exchange<'_> {
     /// Which part of a stored response the request gets (RFC 9110 section 14.2).
     pub fn ranges(&self, status: StatusCode, stored: &FieldList, total: Option<u64>) -> Selected {
         let asked = &self.request.fields;
-        let applies = || asked.has("range") && precondition::if_range_holds_for_fields(asked, stored);
+        let applies = || {
+            asked.has("range")
+                && !esi::is_template(stored)
+                && precondition::if_range_holds_for_fields(asked, stored)
+        };
         match total {
             Some(total) if status == StatusCode::OK && applies() => {
                 range::select(&self.request.method, asked, total)

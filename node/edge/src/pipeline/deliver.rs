@@ -10,6 +10,7 @@ use super::Exchange;
 use crate::{
     Outcome, Service, Shared,
     cache_result::{CacheResult, Path},
+    content::recipe,
     mesh::Mesh,
     request_log::{Labels, LogEntry},
     rules::Decision,
@@ -49,6 +50,9 @@ impl Exit<'_> {
     /// Applies the service's filters, adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.
     pub fn deliver(self, mut delivery: Delivery, decision: &mut Decision, mut entry: LogEntry) -> Response {
         let Self { shared, service, request, requester, key } = self;
+        if let Some(service) = service.filter(|service| service.settings.derives()) {
+            recipe::finish(service, request, delivery.status, &mut delivery.fields);
+        }
         let ruled = service.filter(|service| !service.rules.is_empty());
         if let Some(service) = ruled {
             decision.review(shared, service, request, &mut delivery);

@@ -40,7 +40,7 @@ pub use self::{
     filters::{
         challenges::ChallengeAnswers,
         https::to_https,
-        loops::is_loop,
+        loops::{allow_second_pass, is_loop},
         purge::{PurgeGuard, PurgeObserver},
     },
     select::Exchange,

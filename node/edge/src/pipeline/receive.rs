@@ -8,12 +8,18 @@
 //!          without waiting    ┊   in the connection's or the stream's task
 //! ```
 //!
-//! The three shortcuts serve only what the state machine would, and by the same stages.
+//! The three shortcuts serve only what the state machine would, and by the same stages. A response with an ESI template
+//! is assembled before `deliver`, and each of its fragments begins here again.
 
 use std::{sync::Arc, time::Instant};
 
+use futures_util::FutureExt;
 use http::StatusCode;
-use starling_proto::cache::{fields, reuse::FetchReason};
+use smallvec::SmallVec;
+use starling_proto::{
+    FieldList,
+    cache::{fields, reuse::FetchReason},
+};
 use tokio::sync::mpsc;
 
 use super::{
@@ -25,12 +31,16 @@ use super::{
 use crate::{
     Service, Shared,
     cache_result::Path,
+    content::{
+        esi::{self, Inherited, Page},
+        recipe,
+    },
     lookup,
     request::{End, RequestContext, Step},
     request_log::LogEntry,
     respond,
     rules::{
-        Decision, Mode,
+        Decision, Mode, Protection,
         checks::{Checks, Progress},
     },
     synthetic::Synthetic,
@@ -43,8 +53,35 @@ struct Received {
     request: Request,
     requester: Requester,
     decision: Decision,
-    entry: LogEntry,
+    recipient: Recipient,
     has_shortcuts: bool,
+}
+
+/// Who gets the response.
+enum Recipient {
+    Client(LogEntry, Inherited),
+    Page(Arc<Page>),
+}
+
+impl Recipient {
+    #[inline(always)]
+    fn deliver(self, exit: Exit<'_>, delivery: Delivery, decision: &mut Decision) -> Response {
+        match self {
+            Self::Client(entry, _) => exit.deliver(delivery, decision, entry),
+            Self::Page(page) => page.receive(&exit, delivery, decision),
+        }
+    }
+
+    /// Delivers a response that may be a template.
+    async fn finish(self, ctx: &mut RequestContext, mut delivery: Delivery) -> Response {
+        if let Self::Client(_, inherited) = &self
+            && esi::is_template(&delivery.fields)
+        {
+            delivery = Box::pin(esi::assemble(ctx, inherited, delivery)).await;
+        }
+        let mut decision = std::mem::take(&mut ctx.decision);
+        self.deliver(ctx.exchange().exit(&ctx.requester), delivery, &mut decision)
+    }
 }
 
 /// Takes a request as far as it gets without waiting. Without `has_shortcuts`, the state machine does all the work.
@@ -55,24 +92,51 @@ pub fn begin(
     has_shortcuts: bool,
     mode: Mode,
 ) -> Begun {
-    let (services, protection) = (shared.services.load(), shared.protection.load());
+    let protection = shared.protection.load();
     protection.prepare(&mut request);
+    request.fields.remove(esi::DEPTH);
     let requester = shared.recorder.identify(&request);
     let entry = shared.request_log.open(&request, &requester, arrived);
-    let mut received = Received { request, requester, decision: Decision::default(), entry, has_shortcuts };
-    let Received { request, decision, entry, .. } = &mut received;
+    let recipient = Recipient::Client(entry, Inherited { mode, has_shortcuts, cookies: None });
+    let received = Received { request, requester, decision: Decision::default(), recipient, has_shortcuts };
+    route(shared, &protection, received, mode)
+}
+
+/// The same for a fragment of a page.
+pub fn begin_fragment(shared: &Arc<Shared>, mut request: Request, page: &Arc<Page>) -> Begun {
+    let protection = shared.protection.load();
+    protection.prepare(&mut request);
+    let (requester, has_shortcuts) = (page.requester.clone(), page.has_shortcuts);
+    let recipient = Recipient::Page(Arc::clone(page));
+    let received = Received { request, requester, decision: Decision::default(), recipient, has_shortcuts };
+    route(shared, &protection, received, page.mode)
+}
+
+#[inline(always)]
+fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, mode: Mode) -> Begun {
+    let services = shared.services.load();
+    let Received { request, decision, recipient, .. } = &mut received;
     let Some(service) = services.for_authority(&request.authority) else {
         let delivery = challenges::answer(shared, request).unwrap_or_else(|| unknown_host(request));
         return Begun::Answered(received.answer(shared, None, delivery.by(Path::Fast)));
     };
-    shared.request_log.sampler().observe_place(&service.name, &request.fields);
+    if let Recipient::Client(_, inherited) = recipient {
+        shared.request_log.sampler().observe_place(&service.name, &request.fields);
+        if service.rules.has_written {
+            inherited.cookies = request.fields.has("cookie").then(|| cookies(&request.fields));
+        }
+    }
     let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
+    let answer =
+        answer.or_else(|| recipe::apply(service, request).err().map(|refusal| Answer::now(*refusal)));
     let mut results = Vec::new();
     if !service.rules.is_empty() {
         let mode = if answer.is_some() { Mode::Answered } else { mode };
-        results = service.rules.decide(request, &shared.context(&protection, service, mode), decision, None);
+        results = service.rules.decide(request, &shared.context(protection, service, mode), decision, None);
         // Also a request that is refused before its signature is checked must not leave that in the log.
-        service.rules.unsigned(&request.target, decision).inspect(|target| entry.note_target(target));
+        if let Recipient::Client(entry, _) = recipient {
+            service.rules.unsigned(&request.target, decision).inspect(|target| entry.note_target(target));
+        }
     }
     match answer {
         None => {}
@@ -108,7 +172,7 @@ pub fn begin(
 impl Received {
     fn answer(mut self, shared: &Arc<Shared>, service: Option<&Service>, delivery: Delivery) -> Response {
         let exit = Exit { shared, service, request: &self.request, requester: &self.requester, key: None };
-        exit.deliver(delivery, &mut self.decision, self.entry)
+        self.recipient.deliver(exit, delivery, &mut self.decision)
     }
 
     async fn check(
@@ -142,7 +206,7 @@ impl Received {
                 Delivery::from(answer.1).by(Path::Fast),
             ));
         }
-        let Self { request, requester, mut decision, entry, has_shortcuts } = self;
+        let Self { request, requester, mut decision, recipient, has_shortcuts } = self;
         let (bypass, key) = (
             select::bypass(service, &request, decision.bypass),
             select::key(service, &request, &request.target),
@@ -152,14 +216,15 @@ impl Received {
         }
         let has_shortcuts =
             has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);
+        let mut template = None;
         if has_shortcuts {
             let exchange = Exchange::new(shared, service, &request, &key);
             if let Some(hit) = exchange.serve(|| shared.store.held(&key.key)) {
-                return Begun::Answered(exchange.exit(&requester).deliver(
-                    hit.by(Path::Fast),
-                    &mut decision,
-                    entry,
-                ));
+                if !esi::is_template(&hit.fields) {
+                    let exit = exchange.exit(&requester);
+                    return Begun::Answered(recipient.deliver(exit, hit.by(Path::Fast), &mut decision));
+                }
+                template = Some(Box::new(hit.by(Path::Fast)));
             }
         }
         let mut ctx = Box::new(RequestContext::new(
@@ -170,14 +235,19 @@ impl Received {
             requester,
         ));
         ctx.decision = decision;
+        if let Some(template) = template {
+            let mut page = async move { recipient.finish(&mut ctx, *template).await }.boxed();
+            return (&mut page)
+                .now_or_never()
+                .map_or_else(|| Begun::Waits(Box::new(|_, _| page)), Begun::Answered);
+        }
         Begun::later(move |body, interim| async move {
             ctx.interim = Some(interim);
             let delivery = match ctx.service.staged().filter(|_| bypass.is_none()).cloned() {
                 Some(change) => Box::pin(change.timed(wait(&mut ctx, body, has_shortcuts))).await,
                 None => wait(&mut ctx, body, has_shortcuts).await,
             };
-            let mut decision = std::mem::take(&mut ctx.decision);
-            ctx.exchange().exit(&ctx.requester).deliver(delivery, &mut decision, entry)
+            recipient.finish(&mut ctx, delivery).await
         })
     }
 }
@@ -235,6 +305,10 @@ async fn from_disk(ctx: &mut RequestContext) -> Result<Delivery, Step> {
         }
     }
     Err(ctx.lookup().await)
+}
+
+fn cookies(fields: &FieldList) -> Vec<u8> {
+    fields.all("cookie").collect::<SmallVec<[_; 1]>>().join(&b"; "[..])
 }
 
 fn unknown_host(request: &Request) -> Delivery {

@@ -20,7 +20,9 @@ use starling_store::{Object, Variants};
 
 use super::deliver::Exit;
 use crate::{
-    Service, Services, Shared, forward,
+    Service, Services, Shared,
+    content::recipe::{self, RECIPE},
+    forward,
     rules::{self, Decision, KEY, Mode, TARGET},
     types::Request,
     upstream::Requester,
@@ -55,9 +57,12 @@ pub fn for_peer<'a>(
     services: &'a Services,
     request: &mut Request,
 ) -> Option<(Cow<'a, Arc<Service>>, Bypass)> {
-    let (service, named) = (services.for_authority(&request.authority)?, request.fields.get(SERVICE_FIELD));
+    let service = services.for_authority(&request.authority)?;
+    let named = request.fields.get(SERVICE_FIELD);
     let is_staged = named.is_some_and(|name| name.starts_with(service.name_for_peers.as_bytes()));
     let service = service.unstaged.as_ref().filter(|_| !is_staged).unwrap_or(service);
+    recipe::accept_from_peer(&service.settings, request).then_some(())?;
+    let named = request.fields.get(SERVICE_FIELD);
     let mut decision = Decision::default();
     let derived = if service.rules.has_written {
         service.named_by(named?)?
@@ -89,6 +94,14 @@ pub fn key(service: &Service, request: &Request, target: &str) -> PrimaryKey {
         let rewritten = fields.has(TARGET).then(|| key::keyed_target(rules::origin_target(request), rules));
         let parts = fields.all(KEY).map(|value| ('k', value));
         key.extend(rewritten.iter().map(|target| ('r', target.as_bytes())).chain(parts));
+    }
+    if service.settings.derives()
+        && let Some(recipe) = fields.get(RECIPE)
+    {
+        key.extend([('d', recipe)]);
+    }
+    if let Some(html) = &service.html_mark {
+        key.extend([('h', html.as_bytes())]);
     }
     if let Some(change) = service.staged() {
         key.extend([('g', change.id.as_bytes())]);

@@ -14,6 +14,7 @@ use starling_proto::{
 
 use crate::{
     Freshness, Shared,
+    content::pages::PageRequest,
     service::Service,
     upstream::{Reply, Requester},
 };
@@ -28,6 +29,24 @@ const LOOKUPS_MAX: usize = 4;
 impl Shared {
     /// Asks the source. `stamp` was taken before this call.
     pub(crate) async fn ask_source(
+        &self,
+        requester: &Requester,
+        service: &Service,
+        mut request: Request,
+        stamp: Stamp,
+    ) -> Result<Reply, FetchError> {
+        let mut page = PageRequest::note(service, &mut request);
+        let reply = loop {
+            let reply = self.ask_bucket_or_origin(requester, service, request, Arc::clone(&stamp)).await?;
+            match page.again(service, &reply) {
+                Some(whole) => request = whole,
+                None => break reply,
+            }
+        };
+        page.finish(service, reply).await
+    }
+
+    async fn ask_bucket_or_origin(
         &self,
         requester: &Requester,
         service: &Service,

@@ -8,6 +8,7 @@ use starling_proto::cache::fields;
 use super::{Answer, select};
 use crate::{
     Advice, Finding, RuleTrace, Service, Shared,
+    content::recipe,
     rules::{Decision, Mode},
     types::Request,
 };
@@ -20,6 +21,11 @@ pub fn run(
 ) -> (Arc<Service>, Option<Finding>) {
     let protection = shared.protection.load();
     protection.prepare(request);
+    let by_filter = by_filter(shared, service, request);
+    let by_options = recipe::apply(service, request).err().map(|refusal| {
+        let summary = format!("The node refuses the options of this image with {}.", refusal.status.as_u16());
+        Finding::new("answered", summary, Some("Request the URL: the response names the option."))
+    });
     let decide = |request: &mut Request, mode| {
         let (context, mut decision, mut trace) =
             (shared.context(&protection, service, mode), Decision::default(), Vec::new());
@@ -33,7 +39,7 @@ pub fn run(
         let remedy = "Change that rule or route. `starling rules explain URL` shows why it matches.";
         Finding::new("answered", summary, Some(remedy))
     });
-    let answered = by_filter(shared, service, request).or(by_rule);
+    let answered = by_filter.or(by_options).or(by_rule);
 
     // No rule refuses this pass, so it finds the object of a URL that needs a signature.
     let (results, decision, trace) = decide(request, Mode::Trusted);

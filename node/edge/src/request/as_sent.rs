@@ -18,6 +18,7 @@ use super::{RequestContext, Step};
 use crate::{
     cache_result::{CacheResult, Outcome},
     collapse::Part,
+    content::recipe,
     fetch_history::FetchEnd,
     fill,
     forward::{self, CONDITIONS, Forward},
@@ -44,7 +45,7 @@ impl RequestContext {
 
     /// Why a fetch for the cache would be in vain, if it would also have to be repeated.
     pub(super) fn expected_no_store(&self) -> Option<NoStoreReason> {
-        if self.requester.hop == Hop::Client && self.is_signed() {
+        if self.asks_for_client() && self.is_signed() {
             return Some(NoStoreReason::Authorization);
         }
         let remembered = self.shared.fills.passed(&self.key.key, self.shared.clock.now_ms())?;
@@ -56,10 +57,15 @@ impl RequestContext {
     pub(super) fn is_changed_by_fetch(&self, part: &Part) -> bool {
         let request = &self.request;
         let is_dropped = |name: &str| request.fields.has(name) && (name != "range" || *part == Part::Whole);
-        self.requester.hop == Hop::Client
+        self.asks_for_client()
             && (request.method != Method::GET
                 || CONDITIONS.into_iter().any(is_dropped)
                 || forward::spelled(crate::rules::origin_target(request)) != self.forwarded().path_and_query)
+    }
+
+    /// Whether this node's client wants a response of the origin, which a derived object is not.
+    fn asks_for_client(&self) -> bool {
+        self.requester.hop == Hop::Client && !recipe::is_derived(&self.request)
     }
 
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {

@@ -17,7 +17,7 @@ use super::{
     readings::{Mask, USUAL},
     set::Compiled,
 };
-use crate::{Scheme, Service, Services, types::Request};
+use crate::{Scheme, Service, Services, content::recipe, types::Request};
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
@@ -26,7 +26,7 @@ pub struct Explanation {
     pub rules: Vec<RuleTrace>,
     /// What the request must pass first.
     pub checks: Vec<String>,
-    /// The status, if a rule answers.
+    /// The status, if a rule answers or the options of an image are refused.
     pub status: Option<u16>,
     /// The rule that answers, or else the first with `log_only` that matches.
     pub rule: Option<String>,
@@ -172,8 +172,19 @@ impl Services {
 
 impl Service {
     /// Adds the URLs under which these are stored once rules have dropped parameters of them. A rule that reads more than the
-    /// URL may or may not have applied, so the URL is added after each such rule too.
+    /// URL may or may not have applied, so the URL is added after each such rule too. The URL of an image's variant stands
+    /// for the original.
     pub fn complete_purge(&self, selectors: &mut Vec<Selector>) {
+        let original = |url: &str| {
+            let (host, target) = url.split_at(url.find('/')?);
+            Some(format!("{host}{}", recipe::original_target(&self.settings, host, target)?))
+        };
+        let originals = selectors.iter().filter_map(|selector| match selector {
+            Selector::Url(url) => original(url).map(Selector::Url),
+            Selector::Prefix(prefix) => original(prefix).map(Selector::Prefix),
+            _ => None,
+        });
+        selectors.extend(originals.collect::<Vec<_>>());
         let edits =
             |rule: &&Rule| rule.signed.is_some() || rule.keep_query.is_some() || rule.drop_query.is_some();
         let rules: Vec<&Rule> =
@@ -223,11 +234,12 @@ fn explain(
     trace: Option<&mut Vec<RuleTrace>>,
 ) -> (Explanation, Decision) {
     let mut decision = Decision::default();
+    let refused = recipe::apply(service, request).err().map(|refusal| refusal.status);
     let results = service.rules.decide(request, context, &mut decision, trace);
     let rewritten =
         results.iter().find(|(name, _)| *name == TARGET).map(|(_, target)| String::from_utf8_lossy(target));
     let derived = service.with_parts(&decision.parts);
-    let answer = decision.answer.as_deref();
+    let answer = decision.answer.as_deref().filter(|_| refused.is_none());
     let describe = |check: &super::checks::Check| {
         let rule = &service.rules.get(check.position).rule;
         let what = match check.kind {
@@ -249,7 +261,7 @@ fn explain(
         service: service.name.to_string(),
         rules: Vec::new(),
         checks: decision.checks.iter().map(describe).chain(signature).collect(),
-        status: answer.map(|(_, answer)| answer.status.as_u16()),
+        status: refused.or(answer.map(|(_, answer)| answer.status)).map(|status| status.as_u16()),
         rule: answer
             .map(|(position, _)| *position)
             .or(decision.logged)
@@ -278,6 +290,11 @@ impl Simulator {
 
     pub fn explain(&self, request: Request, now: UnixMs) -> Option<Explanation> {
         self.services.explain(request, &self.protection, now)
+    }
+
+    /// The target of the original, if this one names a variant of an image. Signatures cover that.
+    pub fn original_target(&self, authority: &str, target: &str) -> Option<String> {
+        recipe::original_target(&self.services.for_authority(authority)?.settings, authority, target)
     }
 
     /// The signatures that a rule asks a request for.

@@ -3,12 +3,14 @@
 //! Each file covers one topic, using `fixture` and `origin`.
 
 mod caching;
+mod derived;
 mod failing;
 mod fast_path;
 mod fixture;
 mod gaps;
 mod lookups;
 mod origin;
+mod pages;
 mod personal;
 mod purges;
 mod reload;

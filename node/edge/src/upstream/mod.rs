@@ -38,7 +38,15 @@ pub use self::{
     reply::{Reply, ReplyBody, UpstreamCacheStatus},
     request::{Requester, UpstreamRequest, range_cut},
 };
-use super::{Shared, mesh::Mesh, service::Service};
+use super::{
+    Shared,
+    content::{
+        DERIVED, Derivation,
+        recipe::{self, Recipe},
+    },
+    mesh::Mesh,
+    service::Service,
+};
 
 /// A healthy peer answers a stored-only fetch immediately.
 const STORED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,6 +86,8 @@ enum UpstreamError {
     Outdated,
     #[error("the peer's response may belong to a release that this node has not applied")]
     Ahead,
+    #[error("the peer runs a release without derived objects")]
+    Underived,
     #[error("the peer's response is invalid: {0}")]
     Invalid(wire::HeadError),
 }
@@ -216,6 +226,12 @@ impl Upstream {
     }
 
     async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+        let UpstreamRequest { request, forward, .. } = upstream_request;
+        if let Some(recipe) = Recipe::of(request) {
+            let Self { shared, service, requester, .. } = self;
+            let derivation = Derivation { shared, service, requester, request, forward, bypass: None };
+            return Box::pin(derivation.answer(recipe)).await;
+        }
         let counters = self.shared.mesh.as_ref().map(|mesh| mesh.counters.to(UpstreamKind::Origin));
         if let Some(counters) = counters {
             counters.asked.increment();
@@ -388,6 +404,9 @@ impl Upstream {
         let received_ms = self.shared.clock.now_ms();
         let mut reply = Reply::of_peer(answer, name, kind.hop(), (sent_ms, received_ms))
             .map_err(UpstreamError::Invalid)?;
+        if recipe::is_derived(upstream_request.request) && !reply.headers.contains_key(DERIVED) {
+            return Err(UpstreamError::Underived);
+        }
         let is_bodiless = upstream_request.forward.method == http::Method::HEAD;
         // A body of unknown length may be a stream, whose first piece must not wait.
         if !is_bodiless && !reply.is_resumable() && reply.headers.contains_key(http::header::CONTENT_LENGTH) {

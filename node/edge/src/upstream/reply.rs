@@ -17,9 +17,10 @@ use starling_proto::{
     ring::Hop,
     wire::HeadError,
 };
+use starling_store::Object;
 
 use super::{PeerAnswer, PeerBody, error_label};
-use crate::pipeline::source::BUCKET;
+use crate::{content::Stream, pipeline::source::BUCKET};
 
 /// The `Cache-Status` members of upstream nodes, if any.
 pub type UpstreamCacheStatus = Option<Arc<str>>;
@@ -51,6 +52,8 @@ enum ReplySource {
     ByOrigin(i64),
     /// `None` if the peer marked the response as unshareable.
     ByPeer(Option<Shared>),
+    /// With the age that its stored original had on arrival; `None` if it must not be stored.
+    ByThisNode(Option<u64>),
 }
 
 /// A peer's metadata for a shareable response.
@@ -78,6 +81,8 @@ pub enum ReplyBody {
     Origin(ResponseBody),
     /// From a bucket. The mutex only makes it `Sync`.
     Bucket(Mutex<ByteStream>),
+    /// From this node's cache, or made here. The mutex only makes it `Sync`.
+    Made(Mutex<Stream>),
     /// Buffered chunks, then the rest. The mutex only makes it `Sync`.
     Peer(VecDeque<Bytes>, Mutex<PeerBody>),
 }
@@ -104,6 +109,40 @@ impl Reply {
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
         let (fed_by, given) = (Hop::Origin, ReplySource::ByOrigin(0));
         Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
+    }
+
+    /// A response of this node for one request.
+    pub fn of_node(node: &crate::Shared, status: StatusCode, headers: HeaderMap, body: Stream) -> Self {
+        let now = node.clock.now_ms();
+        Self {
+            status,
+            headers,
+            body: ReplyBody::made(body),
+            source: node.node.as_str().into(),
+            upper: None,
+            stamp: Stamp::default(),
+            request_ms: now,
+            response_ms: now,
+            fed_by: Hop::Origin,
+            given: ReplySource::ByThisNode(None),
+        }
+    }
+
+    /// A stored response as it came from the origin.
+    pub fn of_object(node: &crate::Shared, object: &Object, body: Stream) -> Self {
+        let (head, stamp) = (&object.head, Arc::clone(&object.stamp));
+        let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
+        let mut headers = head.headers.to_map();
+        // Older releases stored cookies.
+        headers.remove(header::SET_COOKIE);
+        let given = ReplySource::ByThisNode(Some(head.initial_age_ms));
+        let (request_ms, response_ms) = (head.request_ms, head.response_ms);
+        Self { stamp, request_ms, response_ms, given, ..Self::of_node(node, status, headers, body) }
+    }
+
+    /// Keeps the response out of the store, whatever the service's policy says.
+    pub fn make_private(&mut self) {
+        self.given = ReplySource::ByThisNode(None);
     }
 
     /// Converts the response of the peer `name`, given when the request was sent and answered.
@@ -163,16 +202,16 @@ impl Reply {
         matches!(self.given, ReplySource::ByPeer(_))
     }
 
-    /// Whether a peer marked the response as being for this client only.
+    /// Whether a node marked the response as being for this client only.
     pub fn is_private(&self) -> bool {
-        matches!(self.given, ReplySource::ByPeer(None))
+        matches!(self.given, ReplySource::ByPeer(None) | ReplySource::ByThisNode(None))
     }
 
     /// The peer's metadata, if the response is shareable.
     pub fn shared(&self) -> Option<&Shared> {
         match &self.given {
             ReplySource::ByPeer(shared) => shared.as_ref(),
-            ReplySource::ByOrigin(_) => None,
+            ReplySource::ByOrigin(_) | ReplySource::ByThisNode(_) => None,
         }
     }
 
@@ -185,6 +224,7 @@ impl Reply {
     pub fn given_age_ms(&self) -> Option<u64> {
         match &self.given {
             ReplySource::ByPeer(shared) => shared.as_ref().map(|shared| shared.initial_age_ms),
+            ReplySource::ByThisNode(age_ms) => *age_ms,
             ReplySource::ByOrigin(0) => None,
             ReplySource::ByOrigin(step_ms) => Some(self.age_by_clock_ms(*step_ms)),
         }
@@ -209,6 +249,10 @@ impl Reply {
 }
 
 impl ReplyBody {
+    pub fn made(body: Stream) -> Self {
+        Self::Made(Mutex::new(body))
+    }
+
     /// The next bytes; `None` once the body is whole. After an error, `None` too.
     pub async fn next(&mut self) -> Option<Result<Bytes, Truncated>> {
         match self {
@@ -219,6 +263,10 @@ impl ReplyBody {
             Self::Bucket(body) => {
                 let chunk = body.get_mut().next().await?;
                 Some(chunk.map_err(|error| Truncated { why: "bucket-unavailable", text: error.to_string() }))
+            }
+            Self::Made(body) => {
+                let chunk = body.get_mut().next().await?;
+                Some(chunk.map_err(|error| Truncated { why: "source-failed", text: error.0.to_string() }))
             }
             Self::Peer(held, rest) => {
                 if let Some(chunk) = held.pop_front() {
@@ -239,7 +287,7 @@ impl ReplyBody {
     pub fn trailers(&mut self) -> Option<HeaderMap> {
         match self {
             Self::Origin(body) => body.trailers(),
-            Self::Peer(..) | Self::Bucket(_) => None,
+            Self::Peer(..) | Self::Bucket(_) | Self::Made(_) => None,
         }
     }
 
@@ -252,7 +300,7 @@ impl ReplyBody {
     pub fn take_tunnel(&mut self) -> Option<Tunnel> {
         match self {
             Self::Origin(body) => body.take_tunnel(),
-            Self::Peer(..) | Self::Bucket(_) => None,
+            Self::Peer(..) | Self::Bucket(_) | Self::Made(_) => None,
         }
     }
 

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 use super::super::{
     Shared,
+    content::recipe,
     forward::{self, Forward},
     types::{Interim, Request, Scheme},
 };
@@ -74,7 +75,7 @@ impl UpstreamRequest<'_> {
             method: self.forward.method.clone(),
             is_https: self.request.scheme == Scheme::Https,
             authority: self.request.authority.clone(),
-            path_and_query: self.request.target.clone(),
+            path_and_query: recipe::target_for_peers(self.request).into_owned(),
             version: self.request.version,
             headers,
             client: self.request.peer,

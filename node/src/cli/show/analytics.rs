@@ -30,7 +30,8 @@ pub(in crate::cli) fn stats(answer: &Value) -> String {
         ];
         let mut services = report.services;
         services.push(Group { name: "(total)".to_owned(), figures: report.total });
-        [heading, lines.concat(), groups("SERVICE", &services), groups("POP", &report.pops)].join("\n")
+        let parts = [heading, lines.concat(), groups("SERVICE", &services), groups("POP", &report.pops)];
+        parts.into_iter().chain(savings(&services)).collect::<Vec<_>>().join("\n")
     })
 }
 
@@ -110,6 +111,18 @@ fn groups(head: &'static str, groups: &[Group]) -> String {
     let mut columns = [head, "REQUESTS", "SENT", "HITS", "4XX", "5XX", "P50", "P99", "ORIGIN"].map(Right);
     columns[0] = Left(head);
     table(columns, &groups.iter().map(row).collect::<Vec<_>>())
+}
+
+/// What images, includes, rewriting and dictionaries saved, if any is used.
+fn savings(services: &[Group]) -> Option<String> {
+    let rows = services.iter().flat_map(|Group { name, figures }| {
+        figures.content.iter().map(|(feature, made)| {
+            [name.clone(), feature.clone(), made.responses.to_string(), size(made.saved_bytes)]
+        })
+    });
+    let (columns, rows) =
+        ([Left("SERVICE"), Left("CONTENT"), Right("RESPONSES"), Right("SAVED")], Vec::from_iter(rows));
+    (!rows.is_empty()).then(|| table(columns, &rows))
 }
 
 fn class(figures: &Figures, class: &str) -> u64 {

@@ -62,7 +62,9 @@ pub(in crate::cli) fn explanation(answer: &Value, shows_all: bool) -> String {
             (Some(status), Some(location)) => {
                 format!("result: {status} to {location}, by {}", found.rule.unwrap_or_default())
             }
-            (Some(status), None) => format!("result: {status}, by {}", found.rule.unwrap_or_default()),
+            (Some(status), None) => {
+                format!("result: {status}, by {}", found.rule.as_deref().unwrap_or("the image's options"))
+            }
             (None, _) if found.bypass => {
                 format!("result: {} from {source}, bypassing the cache", found.target)
             }

@@ -3,7 +3,7 @@
 use std::{env, path::PathBuf};
 
 use serde_json::{Value, json};
-use starling_tests::{Node, Reply, TestOrigin, require, workspace};
+use starling_tests::{Node, Reply, TestOrigin, content, require, workspace};
 use tokio::process::Command;
 
 /// The path of Chromium.
@@ -58,4 +58,54 @@ async fn a_browser_passes_the_challenge_and_the_dashboard_shows_its_rule() {
         None,
         "the pass is the node's own"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_shows_images_and_runs_a_delta_and_the_dashboard_shows_the_savings() {
+    const PAGE: &str = r#"<script src="/assets/app.v1.js"></script><esi:include src="/heading"/>"#;
+    let browser = Browser::find();
+    let origin = TestOrigin::start(|request| {
+        let file = |media_type, body: Vec<u8>| Reply::cacheable(body).header("content-type", media_type);
+        let script = |version| format!("/*{:x}*/ var version = '{version}';", content(1, 30_000)).into();
+        match request.path() {
+            "/" => file("text/html", PAGE.into()),
+            "/heading" => file("text/plain", "<h1>Welcome</h1>".into()),
+            "/a.png" => file("image/png", four_colours()),
+            "/assets/app.v1.js" => file("text/javascript", script("v1")),
+            "/assets/app.v2.js" => file("text/javascript", script("v2")),
+            _ => Reply::new(404).header("cache-control", "no-store"),
+        }
+    })
+    .await;
+    let service = format!(
+        "[[services]]\nname = \"shop\"\nhosts = [\"*\"]\norigins = [{:?}]\nimages = {{ convert = true }}\nesi = true\n\
+         html = {{ lazy_images = true }}\ndictionaries = [\"/assets/app.*.js\"]",
+        origin.url()
+    );
+    let node = Node::builder().toml(service).start().await;
+    let images = json!([
+        { "path": "/a.png", "type": "image/webp", "size": [240, 160] },
+        { "path": "/cdn-cgi/image/width=120,format=auto/a.png", "type": "image/webp", "size": [120, 80] },
+        { "path": "/cdn-cgi/image/width=60,height=60,fit=cover,format=jpeg/a.png", "type": "image/jpeg", "size": [60, 60] },
+        { "path": "/a.png?width=90&format=avif", "type": "image/avif", "size": [90, 60] },
+    ]);
+    let site = format!("http://{}", node.http());
+    let given = json!({ "admin": node.admin_url(), "site": site, "images": images, "colours": COLOURS });
+    browser.play("content.js", &given).await;
+}
+
+const COLOURS: [[u8; 3]; 4] = [[200, 30, 30], [30, 160, 60], [40, 60, 210], [230, 220, 180]];
+
+/// A PNG with a colour in each quarter, and noise that makes it large.
+fn four_colours() -> Vec<u8> {
+    let (width, height) = (240, 160);
+    let quarters = (0..height).flat_map(|y| (0..width).map(move |x| 2 * (2 * y / height) + 2 * x / width));
+    let noise = content(2, 3 * width * height);
+    let pixels =
+        quarters.flat_map(|quarter| COLOURS[quarter]).zip(noise).map(|(value, noise)| value + noise % 8);
+    let mut file = Vec::new();
+    let mut encoder = png::Encoder::new(&mut file, width as u32, height as u32);
+    encoder.set_color(png::ColorType::Rgb);
+    encoder.write_header().unwrap().write_image_data(&pixels.collect::<Vec<_>>()).unwrap();
+    file
 }

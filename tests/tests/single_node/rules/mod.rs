@@ -6,6 +6,7 @@ mod import;
 pub(crate) mod places;
 mod presets;
 mod protection;
+mod variants;
 
 use starling_tests::{Node, Output, Received, Reply, Request, Response, TestOrigin, starling};
 

@@ -1,0 +1,362 @@
+//! The source of derived objects: image variants and dictionary deltas.
+//!
+//! The node that would ask the origin gets the original by a subrequest through the cache. Its answer has the original's
+//! stamp, times and fields, so it expires and is purged with the original at every hop. A subrequest has no recipe and
+//! never waits for a derived object, so it may start again at the client's hop.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use http::{StatusCode, header};
+use starling_images::{Options, Transformed};
+use starling_origin::{FetchError, FetchErrorKind};
+use starling_proto::{
+    FieldList,
+    cache::{encoding, fields},
+    ring::Hop,
+};
+
+use super::{
+    Collected, Stream, collect, decoded,
+    dictionaries::{self, Dictionary},
+    pool::Reservation,
+    recipe::{Occasion, RECIPE, Recipe},
+    subrequest,
+};
+use crate::{
+    Service, Shared,
+    fill::content_length,
+    forward::Forward,
+    pipeline::{
+        allow_second_pass,
+        select::{self, Bypass},
+    },
+    request::RequestContext,
+    respond::body_stream,
+    rules::{self, Decision, Mode},
+    types::Request,
+    upstream::{Reply, ReplyBody, Requester},
+};
+
+/// Marks every answer to a recipe. A peer's answer without it comes from a release that knows none.
+pub const DERIVED: &str = "starling-derived";
+/// How many bytes shorter the body is than what the client would have got otherwise.
+pub const SAVED: &str = "starling-saved";
+/// So many answers to dictionaries that the node cannot find are stored for one file.
+const FALLBACKS_MAX: usize = 64;
+
+/// A request for a derived object, at the node that makes it.
+pub struct Derivation<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub service: &'a Arc<Service>,
+    pub requester: &'a Requester,
+    pub request: &'a Request,
+    /// It has the conditions of a revalidation.
+    pub forward: &'a Forward,
+    pub bypass: Bypass,
+}
+
+/// What becomes of an original.
+enum Made {
+    Body {
+        bytes: Vec<u8>,
+        field: (&'static str, &'static str),
+        saved_bytes: u64,
+    },
+    /// The requester has the derived object.
+    NotModified,
+    /// The original is stored in the derived object's place.
+    Unchanged,
+    /// The original is sent, and no node stores it there.
+    Declined,
+    /// The client must not store it either.
+    Busy,
+    TooMany,
+    Refused(StatusCode, String),
+}
+
+/// A response whose head is being edited.
+struct Original {
+    reply: Reply,
+    fields: FieldList,
+}
+
+impl Derivation<'_> {
+    pub async fn answer(&self, recipe: Recipe) -> Result<Reply, FetchError> {
+        let mut request = subrequest(self.request, self.request.target.clone());
+        if matches!(recipe, Recipe::Image(..)) {
+            // An origin that negotiates could choose a format that the node cannot read.
+            request.fields.set("accept", "*/*");
+        }
+        let mut original = self.fetch(self.service, self.bypass, request).await;
+        if original.reply.status == StatusCode::OK {
+            let made = match recipe {
+                Recipe::Image(occasion, options) => self.image(&mut original, occasion, options).await?,
+                Recipe::Delta(dictionary) => self.delta(&mut original, dictionary).await?,
+            };
+            self.count(&made);
+            original.turn_into(made);
+        }
+        original.fields.set(DERIVED, "1");
+        original.reply.headers = original.fields.to_map();
+        Ok(original.reply)
+    }
+
+    async fn fetch(&self, service: &Arc<Service>, bypass: Bypass, mut request: Request) -> Original {
+        allow_second_pass(&mut request.fields);
+        let key = select::key(service, &request, &request.target);
+        let requester = Requester { hop: Hop::Client, node: None, ..self.requester.clone() };
+        let ctx = RequestContext::new(
+            Arc::clone(self.shared),
+            (Arc::clone(service), bypass),
+            request,
+            key,
+            requester,
+        );
+        let reply = ctx.into_source().await;
+        Original { fields: FieldList::from(&reply.headers), reply }
+    }
+
+    async fn image(
+        &self,
+        original: &mut Original,
+        occasion: Occasion,
+        options: Options,
+    ) -> Result<Made, FetchError> {
+        let Some(images) = &self.service.settings.images else { return Ok(Made::Declined) };
+        original.stop_varying_by_accept();
+        let (is_converted, pixels_max) = (occasion == Occasion::Converted, images.pixels_max);
+        let falls_back = is_converted || options.falls_back();
+        // Nobody asked for a conversion, so it is worth its time only if the result is stored.
+        if is_converted && (original.is_protected() || original.reply.is_private()) {
+            return Ok(Made::Declined);
+        }
+        if !self.admits(original, images.variants_max) {
+            return Ok(Made::TooMany);
+        }
+        let Some(mut reservation) = self.shared.pool.reserve() else { return Ok(Made::Busy) };
+        let source = match original.read(&mut reservation, 0, images.bytes_max).await? {
+            Read::Whole(bytes) => bytes,
+            Read::Busy => return Ok(Made::Busy),
+            Read::TooLong if !falls_back => {
+                let text =
+                    format!("the original is longer than {} bytes (`images.bytes_max`)", images.bytes_max);
+                return Ok(Made::Refused(StatusCode::PAYLOAD_TOO_LARGE, text));
+            }
+            Read::TooLong | Read::Undecodable => return Ok(Made::Declined),
+        };
+        if self.validates(original, &source) {
+            return Ok(Made::NotModified);
+        }
+        let job = move || match starling_images::transform(&source, &options, pixels_max) {
+            Ok(Transformed::Made { bytes, format }) => Made::Body {
+                saved_bytes: source.len().saturating_sub(bytes.len()) as u64,
+                bytes,
+                field: ("content-type", format.media_type()),
+            },
+            Ok(Transformed::Unchanged) => Made::Unchanged,
+            Err(_) if falls_back => Made::Unchanged,
+            Err(error) if error.is_too_large() => {
+                Made::Refused(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
+            }
+            Err(error) => Made::Refused(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
+        };
+        Ok(self.shared.pool.run(reservation, job).await.unwrap_or(Made::Busy))
+    }
+
+    async fn delta(&self, original: &mut Original, dictionary: Dictionary) -> Result<Made, FetchError> {
+        let is_readable =
+            !dictionary.is_cross_origin || original.fields.get("access-control-allow-origin") == Some(b"*");
+        // The length of a personal response could reveal its content (RFC 9842 section 9.2).
+        if original.reply.is_private()
+            || original.is_protected()
+            || !is_readable
+            || super::esi::is_template(&original.fields)
+        {
+            return Ok(Made::Declined);
+        }
+        let Some(mut reservation) = self.shared.pool.reserve() else { return Ok(Made::Busy) };
+        let Read::Whole(new) = original.read(&mut reservation, 0, dictionaries::BYTES_MAX).await? else {
+            return Ok(Made::Declined);
+        };
+        if self.validates(original, &new) {
+            return Ok(Made::NotModified);
+        }
+        let old = self.earlier_version(&dictionary, &mut reservation, new.len()).await;
+        // A client can name any dictionary, so the copies of the original that stand in for a delta are limited.
+        let Some(old) = old.filter(|old| dictionary.is(old)) else {
+            return Ok(if self.admits(original, FALLBACKS_MAX) { Made::Unchanged } else { Made::Declined });
+        };
+        let job = move || match dictionary.delta(&old, &new) {
+            Ok(Some((bytes, saved_bytes))) => {
+                Made::Body { bytes, field: ("content-encoding", "dcz"), saved_bytes }
+            }
+            Ok(None) | Err(_) => Made::Unchanged,
+        };
+        Ok(self.shared.pool.run(reservation, job).await.unwrap_or(Made::Busy))
+    }
+
+    /// The file that a dictionary names, under the rules for its own path.
+    async fn earlier_version(
+        &self,
+        dictionary: &Dictionary,
+        reservation: &mut Reservation,
+        held: usize,
+    ) -> Option<Bytes> {
+        let mut request = subrequest(self.request, dictionary.target.clone());
+        rules::remove_results(&mut request.fields);
+        let (services, protection) = (self.shared.services.load_full(), self.shared.protection.load_full());
+        let (service, mut decision) = (services.for_authority(&request.authority)?, Decision::default());
+        let context = self.shared.context(&protection, service, Mode::Trial);
+        let results = service.rules.decide(&mut request, &context, &mut decision, None);
+        results.iter().for_each(|(name, value)| request.fields.add(name, value));
+        if decision.answer.is_some() || decision.bypass {
+            return None;
+        }
+        let mut old = self.fetch(&service.with_parts(&decision.parts), None, request).await;
+        match old.read(reservation, held, dictionaries::BYTES_MAX).await {
+            Ok(Read::Whole(bytes)) => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// Gives the response the tag of this source and recipe, and returns whether the requester has that tag. The tag is
+    /// weak, because another release may encode other bytes.
+    fn validates(&self, original: &mut Original, source: &[u8]) -> bool {
+        let hash = blake3::Hasher::new().update(self.recipe()).update(source).finalize();
+        let etag = format!("W/\"{}\"", &hash.to_hex()[..32]);
+        original.fields.set("etag", &etag);
+        let known = self.forward.headers.get_all(header::IF_NONE_MATCH);
+        // A stored object must not adopt the stamp of an original that is not stored itself.
+        !original.reply.is_private()
+            && known.iter().flat_map(|line| fields::list(line.as_bytes())).any(|tag| tag == etag.as_bytes())
+    }
+
+    /// A purge gives the next copy of the original another stamp, so its variants are counted anew.
+    fn admits(&self, original: &Original, count_max: usize) -> bool {
+        let url = (&self.service.name, &self.request.authority, &self.forward.path_and_query);
+        self.shared.pool.admits((url, &original.reply.stamp), self.recipe(), count_max)
+    }
+
+    fn recipe(&self) -> &[u8] {
+        self.request.fields.get(RECIPE).unwrap_or_default()
+    }
+
+    fn count(&self, made: &Made) {
+        let counters = &self.shared.pool.counters;
+        match made {
+            Made::Body { .. } => counters.made.increment(),
+            Made::NotModified => {}
+            Made::Unchanged | Made::Declined => counters.unchanged.increment(),
+            Made::Busy => counters.busy.increment(),
+            Made::TooMany => counters.too_many.increment(),
+            Made::Refused(..) => counters.refused.increment(),
+        }
+    }
+}
+
+enum Read {
+    Whole(Bytes),
+    TooLong,
+    Busy,
+    Undecodable,
+}
+
+impl Original {
+    fn turn_into(&mut self, made: Made) {
+        match made {
+            Made::Body { bytes, field: (name, value), saved_bytes } => {
+                self.fields.set(name, value);
+                self.fields.set_number(SAVED, saved_bytes);
+                self.set_body(bytes.into());
+            }
+            Made::NotModified => {
+                self.reply.status = StatusCode::NOT_MODIFIED;
+                self.set_body(Bytes::new());
+                self.fields.retain(|name| !matches!(name, b"content-type" | b"content-length"));
+            }
+            Made::Unchanged => {}
+            Made::Declined => self.reply.make_private(),
+            Made::Busy | Made::TooMany => self.withhold(),
+            Made::Refused(status, text) => {
+                self.reply.status = status;
+                self.fields.clear();
+                self.fields.add("content-type", "text/plain; charset=utf-8");
+                self.set_body(format!("{} {text}\n", status.as_u16()).into());
+                self.withhold();
+            }
+        }
+    }
+
+    /// Reads the decoded body into a reservation that holds `held` bytes already. The reply keeps all of the body in any case.
+    async fn read(
+        &mut self,
+        reservation: &mut Reservation,
+        held: usize,
+        bytes_max: u64,
+    ) -> Result<Read, FetchError> {
+        if content_length(&self.reply.headers).is_some_and(|bytes| bytes > bytes_max) {
+            return Ok(Read::TooLong);
+        }
+        let coding = self.fields.get("content-encoding").map(<[u8]>::to_vec);
+        if coding.is_some() && encoding::encoded_as(&self.fields).is_none() {
+            return Ok(Read::Undecodable);
+        }
+        let body = std::mem::replace(&mut self.reply.body, ReplyBody::made(stream::empty().boxed()));
+        let body: Stream = decoded(coding.as_deref(), body_stream(body, None)).expect("the coding is known");
+        let of_bytes = ["accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"];
+        let of_coding = ["content-encoding", "content-length", "etag"];
+        of_bytes.into_iter().chain(of_coding).for_each(|name| self.fields.remove(name));
+        let mut is_short = true;
+        let allows = |bytes: usize| {
+            is_short = bytes as u64 <= bytes_max;
+            is_short && reservation.grow_to(held + bytes)
+        };
+        match collect(body, allows).await {
+            Ok(Collected::Whole(bytes)) => {
+                self.set_body(bytes.clone());
+                Ok(Read::Whole(bytes))
+            }
+            Ok(Collected::TooLong(body)) => {
+                self.reply.body = ReplyBody::made(body);
+                Ok(if is_short { Read::Busy } else { Read::TooLong })
+            }
+            Err(error) => Err(FetchError {
+                kind: FetchErrorKind::Reset,
+                origin: Arc::clone(&self.reply.source),
+                source: Some(error.into()),
+            }),
+        }
+    }
+
+    fn set_body(&mut self, bytes: Bytes) {
+        self.fields.set_number("content-length", bytes.len() as u64);
+        self.reply.body = ReplyBody::made(stream::iter([Ok(bytes)]).boxed());
+    }
+
+    /// Keeps the response out of every cache, so that the next request gets the derived object.
+    fn withhold(&mut self) {
+        self.fields.retain(|name| {
+            !matches!(name, b"etag" | b"last-modified" | b"expires" | b"cdn-cache-control" | b"accept-ranges")
+        });
+        self.fields.set("cache-control", "no-store");
+        self.reply.make_private();
+    }
+
+    /// RFC 9111 section 5.2.2.6.
+    fn is_protected(&self) -> bool {
+        self.fields
+            .all("cache-control")
+            .flat_map(fields::list)
+            .any(|one| one.eq_ignore_ascii_case(b"no-transform"))
+    }
+
+    /// The original was chosen without the client's `Accept`.
+    fn stop_varying_by_accept(&mut self) {
+        let names = self.fields.all("vary").flat_map(fields::list);
+        let others =
+            names.filter(|name| !name.eq_ignore_ascii_case(b"accept")).collect::<Vec<_>>().join(&b", "[..]);
+        if others.is_empty() { self.fields.remove("vary") } else { self.fields.set("vary", others) }
+    }
+}

@@ -1,0 +1,149 @@
+//! Assembles pages from templates and fragments, at the client's node.
+//!
+//! The source marks a template (`pages.rs`), which is then stored and passed between nodes like any response. Only the
+//! assembled page gets a content coding, and it has no validators and no ranges.
+
+mod caches;
+mod fragments;
+mod lifetime;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderName, Method, StatusCode};
+use starling_proto::cache::{
+    encoding::{self, Coding},
+    packed::Lines,
+};
+use tokio::sync::mpsc;
+
+pub(crate) use self::{caches::Caches, fragments::Page};
+use self::{fragments::Rendering, lifetime::Lifetime};
+use super::Stream;
+use crate::{
+    ServiceSettings, Shared,
+    cache_result::Path,
+    compress,
+    pipeline::Delivery,
+    request::RequestContext,
+    rules::Mode,
+    synthetic::Synthetic,
+    types::{BodyError, ClientBody},
+};
+
+/// The response field of a template. It holds the hash of the body.
+pub(crate) const MARK: &str = "starling-esi";
+/// The request field of a fragment, with its depth. It is removed from what clients send.
+pub(crate) const DEPTH: &str = "starling-esi-depth";
+pub(super) const TEMPLATE_BYTES_MAX: usize = 4 << 20;
+/// A page that takes longer is sent as it becomes ready.
+const HEAD_TIMEOUT: Duration = Duration::from_millis(100);
+/// A longer page is not copied into one piece.
+const JOINED_BYTES_MAX: usize = 1 << 20;
+
+impl ServiceSettings {
+    /// Whether HTML and XML are templates without the origin's announcement.
+    pub(crate) fn always_has_esi(&self) -> bool {
+        self.esi.unwrap_or(self.preset == Some("magento"))
+    }
+
+    /// Whether the origin may announce templates.
+    pub(crate) fn offers_esi(&self) -> bool {
+        self.always_has_esi() || (self.esi.is_none() && self.policy.read_surrogate_control)
+    }
+}
+
+#[inline]
+pub(crate) fn is_template(fields: &impl Lines) -> bool {
+    static NAME: HeaderName = HeaderName::from_static(MARK);
+    fields.first(&NAME).is_some()
+}
+
+/// What fragments inherit from a client's request, beside the request that its rules have left.
+pub(crate) struct Inherited {
+    pub mode: Mode,
+    pub has_shortcuts: bool,
+    /// A rule may remove cookies from a page's request that its fragments need.
+    pub cookies: Option<Vec<u8>>,
+}
+
+/// Turns the response with a template into the page. It does not wait if all fragments are hits in memory.
+pub(crate) async fn assemble(
+    ctx: &RequestContext,
+    inherited: &Inherited,
+    mut response: Delivery,
+) -> Delivery {
+    let template_bytes = response.body.bytes().filter(|_| fragments::is_from_cache(&response.result));
+    let (head, body) = (response.fields.clone(), std::mem::replace(&mut response.body, ClientBody::empty()));
+    for name in [MARK, "etag", "last-modified", "content-length", "content-encoding", "accept-ranges"] {
+        response.fields.remove(name);
+    }
+    if ctx.request.method == Method::HEAD {
+        Lifetime::unknown().limit(&mut response.fields);
+        return response;
+    }
+    let page = Page::new(ctx, inherited, template_bytes.unwrap_or(0));
+    let mut rendering = match page.begin(&head, body, response.ttl_s.is_some()).await {
+        Ok(rendering) => rendering,
+        Err(error) => {
+            return Synthetic::new(StatusCode::BAD_GATEWAY, error.as_str(), error.to_string()).into();
+        }
+    };
+    let mut pieces = Vec::new();
+    let render = async {
+        while let Some(part) = rendering.next().await {
+            pieces.extend(part.into_iter().flatten().filter(|piece| !piece.is_empty()));
+        }
+    };
+    let is_whole = tokio::time::timeout(HEAD_TIMEOUT, render).await.is_ok();
+    let (lifetime, failure, has_waited) = page.outcome();
+    if has_waited && response.result.path == Path::Fast {
+        response.result.path = Path::General;
+    }
+    let lifetime = if is_whole { lifetime } else { Lifetime::unknown() };
+    lifetime.limit(&mut response.fields);
+    response.result.detail = failure.or(response.result.detail);
+
+    let bytes = is_whole.then(|| pieces.iter().map(Bytes::len).sum::<usize>());
+    let length = bytes.map(|bytes| bytes as u64);
+    let mut coding = Coding::Identity;
+    if compress::is_compressible(&ctx.service, response.status.as_u16(), &response.fields, length) {
+        coding = ctx.exchange().accepted().best(&compress::OFFERED);
+        encoding::mark_encoded(&mut response.fields, coding);
+    }
+    response.body = if bytes.is_some_and(|bytes| bytes <= JOINED_BYTES_MAX) {
+        let is_shared = response.ttl_s.is_some() && !lifetime.is_personal;
+        ClientBody::full(ctx.shared.esi.encoded(is_shared.then_some(ctx.key.key), &pieces, coding).await)
+    } else {
+        let page = stream::iter(pieces).map(Ok).chain(in_background(&ctx.shared, rendering)).boxed();
+        ClientBody::stream(compress::encode(page, coding), length.filter(|_| coding == Coding::Identity))
+    };
+    response.body.bytes().into_iter().for_each(|bytes| response.fields.set_number("content-length", bytes));
+    response
+}
+
+/// The rest of a page. A task fetches it, so that the fragments of a slow client do not time out.
+fn in_background(shared: &Arc<Shared>, mut rendering: Rendering) -> Stream {
+    let parts = rendering.len();
+    let (sender, mut receiver) = mpsc::channel(parts + 1);
+    shared.spawn(async move {
+        let forward = async {
+            while let Some(part) = rendering.next().await {
+                // The channel has room for all parts, so this fails only if the client has left.
+                let _ = sender.try_send(part.unwrap_or_default());
+            }
+        };
+        tokio::select! {
+            () = forward => {}
+            () = sender.closed() => {}
+        }
+    });
+    let stopped = || BodyError("the node stopped before the page was assembled".into());
+    let parts = stream::poll_fn(move |cx| receiver.poll_recv(cx).map(|part| Some(part.ok_or_else(stopped))))
+        .take(parts);
+    parts
+        .map_ok(|part| stream::iter(part.into_iter().filter(|piece| !piece.is_empty()).map(Ok)))
+        .try_flatten()
+        .boxed()
+}

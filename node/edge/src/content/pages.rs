@@ -1,0 +1,260 @@
+//! What becomes of a page at its source: HTML is rewritten, and an ESI template is marked. All tiers store the result.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, future, stream};
+use http::{HeaderMap, Method, StatusCode, header};
+use http_body_util::{BodyExt, Empty};
+use starling_markup::{
+    esi::has_markup,
+    html::{Options, Rewriter},
+};
+use starling_origin::{FetchError, FetchErrorKind, Request};
+use starling_proto::{
+    Authority, FieldList,
+    cache::{fields, precondition},
+};
+
+use super::{Feature, HtmlSettings, Stream, decoded, esi};
+use crate::{
+    Service,
+    pipeline::Delivery,
+    respond::body_stream,
+    synthetic::Synthetic,
+    types::BodyError,
+    upstream::{Reply, ReplyBody},
+};
+
+/// A page that may be a template is held back until it is whole, but no longer than this.
+const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(30);
+/// With `esi = true`, these types are searched for markup. Others may hold what visitors wrote, unescaped.
+const ESI_TYPES: [&str; 6] = [
+    "text/html",
+    "application/xhtml+xml",
+    "text/xml",
+    "application/xml",
+    "application/rss+xml",
+    "application/atom+xml",
+];
+/// Fields that describe the origin's bytes.
+const OF_THE_BYTES: [&str; 7] = [
+    "content-encoding",
+    "content-length",
+    "accept-ranges",
+    "content-md5",
+    "digest",
+    "content-digest",
+    "repr-digest",
+];
+
+/// What the response to a request for the source depends on.
+pub(crate) struct PageRequest {
+    is_head: bool,
+    /// Whether it revalidates a page that was changed here.
+    has_weakened_etag: bool,
+    /// The host of a request over HTTPS, if the service rewrites links.
+    https_host: Option<String>,
+    /// The same request without its range.
+    whole: Option<Box<Request>>,
+}
+
+impl PageRequest {
+    /// Also gives the request the origin's own entity tag back.
+    pub fn note(service: &Service, request: &mut Request) -> Self {
+        let etag =
+            request.headers.get(header::IF_NONE_MATCH).filter(|etag| etag.as_bytes().starts_with(b"W/"));
+        let has_weakened_etag = etag.is_some_and(|etag| {
+            precondition::lists_weakened(&FieldList::from_iter([("if-none-match", etag)]), "if-none-match")
+        });
+        if has_weakened_etag {
+            request.headers = FieldList::edit_map(&request.headers, precondition::restore_etags);
+        }
+        let is_https = || request.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+        let https_links = service.settings.html.as_ref().is_some_and(|html| html.https_links) && is_https();
+        let is_partial = request.method == Method::GET
+            && request.body_bytes == Some(0)
+            && request.headers.contains_key(header::RANGE);
+        Self {
+            is_head: request.method == Method::HEAD,
+            has_weakened_etag,
+            https_host: https_links.then(|| Authority::split(&request.host).name().to_owned()),
+            whole: is_partial.then(|| Box::new(without_range(request))),
+        }
+    }
+
+    /// The request to send instead, if the reply is a part of a page that changes here.
+    pub fn again(&mut self, service: &Service, reply: &Reply) -> Option<Request> {
+        let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
+        self.whole
+            .take()
+            .filter(|_| is_part && Work::of(service, &reply.headers).is_some())
+            .map(|whole| *whole)
+    }
+
+    pub async fn finish(self, service: &Service, mut reply: Reply) -> Result<Reply, FetchError> {
+        reply.headers.remove(esi::MARK);
+        match reply.status.as_u16() {
+            304 if self.has_weakened_etag => {
+                reply.headers = FieldList::edit_map(&reply.headers, precondition::weaken_etag);
+                Ok(reply)
+            }
+            ..200 | 204..=206 | 304 => Ok(reply),
+            _ => match Work::of(service, &reply.headers) {
+                Some(work) => Box::pin(self.change(service, work, reply)).await,
+                None => Ok(reply),
+            },
+        }
+    }
+
+    async fn change(self, service: &Service, work: Work<'_>, mut reply: Reply) -> Result<Reply, FetchError> {
+        let mut head = FieldList::from(&reply.headers);
+        let coding = fields::joined(&head, &header::CONTENT_ENCODING);
+        OF_THE_BYTES.into_iter().for_each(|name| head.remove(name));
+        precondition::weaken_etag(&mut head);
+        // A redirect or an error may name a coding and have no body.
+        let is_empty = reply.headers.get(header::CONTENT_LENGTH).is_some_and(|bytes| bytes == "0");
+        if is_empty || decoded(coding.as_deref(), stream::empty().boxed()).is_none() {
+            return Ok(reply);
+        }
+        if !self.is_head {
+            reply.verify_digest();
+            let mut body =
+                decoded(coding.as_deref(), body_stream(reply.body, None)).expect("the coding is known");
+            if let Some(html) = work.html {
+                service.count_content(Feature::Html, 0);
+                body = rewritten(body, self.options(service, html, &head));
+            }
+            if work.is_esi {
+                let origin = Arc::clone(&reply.source);
+                let failed = |error: BodyError| FetchError {
+                    kind: FetchErrorKind::Reset,
+                    origin,
+                    source: Some(error.into()),
+                };
+                body = match marked(body, &mut head).await.map_err(failed)? {
+                    Some(body) => body,
+                    None => refusal(&mut reply.status, &mut head),
+                };
+            }
+            reply.body = ReplyBody::made(body);
+        }
+        reply.headers = head.to_map();
+        Ok(reply)
+    }
+
+    fn options(self, service: &Service, html: &HtmlSettings, head: &FieldList) -> Options {
+        let listed = service.settings.hosts.iter().chain(&html.https_hosts).filter(|host| *host != "*");
+        let with_listed = |host| listed.map(|host| host.to_ascii_lowercase()).chain([host]).collect();
+        let policy = [header::CONTENT_SECURITY_POLICY, header::CONTENT_SECURITY_POLICY_REPORT_ONLY]
+            .iter()
+            .find_map(|name| fields::joined(head, name));
+        Options {
+            https_hosts: self.https_host.map(with_listed).unwrap_or_default(),
+            eager_images: html.lazy_images.then_some(html.eager_images),
+            script: html.script.clone(),
+            policy: String::from_utf8_lossy(&policy.unwrap_or_default()).into_owned(),
+        }
+    }
+}
+
+/// What is to be done to a response.
+struct Work<'a> {
+    html: Option<&'a HtmlSettings>,
+    is_esi: bool,
+}
+
+impl<'a> Work<'a> {
+    fn of(service: &'a Service, headers: &HeaderMap) -> Option<Self> {
+        let settings = &service.settings;
+        let is_announced = settings.offers_esi() && announces_esi(headers);
+        if !is_announced && !settings.always_has_esi() && settings.html.is_none() {
+            return None;
+        }
+        let declared = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let declared = declared.unwrap_or_default().to_ascii_lowercase();
+        let media_type = declared.split(';').next().unwrap_or_default().trim();
+        let is_esi = (is_announced && media_type != "text/event-stream")
+            || (settings.always_has_esi() && ESI_TYPES.contains(&media_type));
+        let extends_ascii = !["utf-16", "iso-2022"].iter().any(|charset| declared.contains(charset));
+        let mut directives =
+            headers.get_all(header::CACHE_CONTROL).iter().flat_map(|line| fields::list(line.as_bytes()));
+        let may_change = !directives.any(|directive| directive.eq_ignore_ascii_case(b"no-transform"));
+        let html =
+            settings.html.as_ref().filter(|_| media_type == "text/html" && extends_ascii && may_change);
+        (is_esi || html.is_some()).then_some(Self { html, is_esi })
+    }
+}
+
+/// Edge Architecture Specification section 4.2.4. A directive for another surrogate does not count.
+fn announces_esi(headers: &HeaderMap) -> bool {
+    let mut directives =
+        headers.get_all(fields::SURROGATE_CONTROL).iter().flat_map(|line| fields::list(line.as_bytes()));
+    directives.any(|directive| {
+        let directive = String::from_utf8_lossy(directive).to_ascii_lowercase();
+        let (directive, target) = directive.split_once(';').unwrap_or((&directive, "starling"));
+        directive.starts_with("content=") && directive.contains("esi/1.0") && target.trim() == "starling"
+    })
+}
+
+fn without_range(request: &Request) -> Request {
+    let mut headers = request.headers.clone();
+    headers.remove(header::RANGE);
+    headers.remove(header::IF_RANGE);
+    Request {
+        method: Method::GET,
+        path_and_query: request.path_and_query.clone(),
+        host: request.host.clone(),
+        headers,
+        body: Empty::new().map_err(|never| match never {}).boxed_unsync(),
+        body_bytes: Some(0),
+        client: request.client,
+        upgrade: None,
+        interim: None,
+    }
+}
+
+fn rewritten(body: Stream, options: Options) -> Stream {
+    let chunks = stream::try_unfold(Some((body, Rewriter::new(options))), |state| async move {
+        let Some((mut body, mut rewriter)) = state else { return Ok(None) };
+        Ok(Some(match body.try_next().await? {
+            Some(chunk) => (rewriter.write(chunk), Some((body, rewriter))),
+            None => (rewriter.end(), None),
+        }))
+    });
+    chunks.try_filter(|chunk| future::ready(!chunk.is_empty())).boxed()
+}
+
+/// Marks the head if the body is a template. Returns `None` for a template that is too long or too slow.
+async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Option<Stream>, BodyError> {
+    let mut page = Vec::new();
+    let read = async {
+        while page.len() <= esi::TEMPLATE_BYTES_MAX {
+            let Some(chunk) = body.try_next().await? else { return Ok(true) };
+            page.extend_from_slice(&chunk);
+        }
+        Ok::<_, BodyError>(false)
+    };
+    let is_whole = tokio::time::timeout(TEMPLATE_TIMEOUT, read).await.unwrap_or(Ok(false))?;
+    if has_markup(&page) {
+        if !is_whole {
+            return Ok(None);
+        }
+        head.set(esi::MARK, blake3::hash(&page).to_hex().as_str());
+    }
+    if is_whole {
+        head.set_number("content-length", page.len() as u64);
+        body = stream::empty().boxed();
+    }
+    page.shrink_to_fit();
+    Ok(Some(stream::iter((!page.is_empty()).then(|| Ok(Bytes::from(page)))).chain(body).boxed()))
+}
+
+fn refusal(status: &mut StatusCode, head: &mut FieldList) -> Stream {
+    let (mebibytes, seconds) = (esi::TEMPLATE_BYTES_MAX >> 20, TEMPLATE_TIMEOUT.as_secs());
+    let text =
+        format!("a page with ESI markup must have at most {mebibytes} MiB, and arrive within {seconds} s");
+    let mut answer = Delivery::from(Synthetic::new(StatusCode::BAD_GATEWAY, "esi-limit", text));
+    (*status, *head) = (answer.status, answer.fields);
+    stream::iter(answer.body.take_full().map(Ok)).boxed()
+}
