@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     client::Protocol,
     faults::Fault,
-    versioned::{Object, Scope},
+    versioned::{Derived, Object, Scope},
 };
 
 /// Microseconds of CLOCK_MONOTONIC since the run began.
@@ -128,6 +128,20 @@ pub enum Kind {
     Range(u64, u64),
     /// `If-None-Match` with this version.
     Unless(u64),
+    /// The whole of something that is derived from the object's originals.
+    Derived(Derived),
+    /// The same request, which the node answered with the original.
+    Underived(Derived),
+}
+
+impl Kind {
+    /// The path and query of the request.
+    pub fn target(&self, object: &Object) -> String {
+        match self {
+            Self::Derived(derived) | Self::Underived(derived) => derived.target(object),
+            Self::Whole | Self::Range(..) | Self::Unless(_) => object.target(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

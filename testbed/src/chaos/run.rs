@@ -36,7 +36,7 @@ use crate::{
     cluster::{Cluster, Progress, State},
     faults::{Faults, Nodes},
     topology::Topology,
-    versioned::Host,
+    versioned::{Derived, Host},
 };
 
 use super::{
@@ -92,6 +92,9 @@ pub struct Workload {
     /// The share of range requests. All shares run from 0 to 1.
     pub ranges: f64,
     pub conditionals: f64,
+    /// The share of requests for derived objects. Nodes of earlier releases refuse the settings that these need.
+    #[serde(default)]
+    pub derived: f64,
     pub h2: f64,
     pub soft: f64,
     pub through: Nodes,
@@ -107,6 +110,12 @@ impl Workload {
         }
         if self.records_per_s > 0.0 {
             records::allow_certificates(topology);
+        }
+        if self.derived > 0.0 {
+            let services = topology.node.get_mut("services").and_then(toml::Value::as_array_mut);
+            for service in services.into_iter().flatten().filter_map(toml::Value::as_table_mut) {
+                service.extend(Derived::SETTINGS.parse::<toml::Table>().expect("it is TOML"));
+            }
         }
     }
 }
@@ -125,6 +134,7 @@ impl Default for Workload {
             zipf: 0.9,
             ranges: 0.15,
             conditionals: 0.15,
+            derived: 0.0,
             h2: 0.3,
             soft: 0.1,
             through: Nodes("all".to_owned()),
@@ -154,7 +164,7 @@ pub async fn run(
     let through = faults.resolve(&workload.through).await?;
     let clock = Clock(std::time::Instant::now());
     let (recorder, writer) = recorder::begin(&settings.history)?;
-    let mesh = Mesh::new(cluster, clock, recorder, objects, &through, workload.moves)?;
+    let mesh = Mesh::new(cluster, clock, recorder, objects, &through, workload)?;
     let mesh = Arc::new(mesh);
     mesh.recorder.record(Event::Run(line(&cluster.state(), settings))).await;
     let on_progress = Mutex::new(on_progress);

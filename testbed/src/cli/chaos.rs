@@ -32,6 +32,7 @@ Examples:
   testbed/chaos --seed 7 --topology three-regions
   testbed/chaos --seed 1 --runs 60               seeds 1 to 60
   testbed/chaos --pushes-per-s 4                 with releases and uploads, and their rules
+  testbed/chaos --derived-percent 30             with objects that nodes derive, and their rule
   testbed/chaos --machines                       with lost disks, replaced machines and a retired region
   testbed/chaos --hours 8 --netns                a soak, in a network of namespaces (as root)
   testbed/chaos --history FILE                   check a recorded history";
@@ -75,6 +76,9 @@ pub struct Chaos {
     /// New services, tokens and certificates per second
     #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), value_name = "N", value_parser = rate)]
     records_per_s: f64,
+    /// The share of requests for image variants, pages with includes and dictionary deltas
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=70))]
+    derived_percent: u8,
     /// Inject the faults of machines instead of those of processes and links, by default in `two-regions` with pushes and records
     #[arg(long)]
     machines: bool,
@@ -173,7 +177,15 @@ impl Chaos {
 
     fn workload(&self) -> run::Workload {
         let Self { reads_per_s, purges_per_s, pushes_per_s, records_per_s, .. } = *self;
-        run::Workload { reads_per_s, purges_per_s, pushes_per_s, records_per_s, ..run::Workload::default() }
+        let derived = f64::from(self.derived_percent) / 100.0;
+        run::Workload {
+            reads_per_s,
+            purges_per_s,
+            pushes_per_s,
+            records_per_s,
+            derived,
+            ..run::Workload::default()
+        }
     }
 
     /// The command that does the same again.
@@ -183,7 +195,8 @@ impl Chaos {
         let (reads, purges) = (self.reads_per_s, self.purges_per_s);
         again +=
             &format!(" --reads-per-s {reads} --purges-per-s {purges} --pushes-per-s {}", self.pushes_per_s);
-        again += &format!(" --records-per-s {}", self.records_per_s);
+        again +=
+            &format!(" --records-per-s {} --derived-percent {}", self.records_per_s, self.derived_percent);
         for (flag, is_on) in [("--machines", self.machines), ("--netns", self.netns), ("--calm", self.calm)] {
             if is_on {
                 again += " ";

@@ -15,7 +15,7 @@ use super::{Amount, Bound, Condition, Counted, Expect, Fixture, Per, Scenario, W
 const LINES: &str = "scenario, topology, pop, former, link, set, network, reads, purges, pushes, records, clients, at, lasts, settles, expect";
 
 const READS: &str = "\"hosts available+strict+stale\", \"up to 64KiB\", \"zipf 0.9\", \"30% over h2\", \
-                     \"10% ranges\", \"10% conditional\", \"through NODES\"";
+                     \"10% ranges\", \"10% conditional\", \"10% derived\", \"through NODES\"";
 
 const EXPECTS: &str = "\"no WHAT\", \"some WHAT\", \"at most N WHAT\", \"at least N WHAT\", \"WHAT only at NODES\", \
                        \"all nodes converge within TIME\", \"origin asked at most N times\", \"coverage\"";
@@ -68,6 +68,7 @@ pub(super) fn workload() -> Workload {
         zipf: 0.9,
         ranges: 0.05,
         conditionals: 0.05,
+        derived: 0.0,
         h2: 0.2,
         soft: 0.0,
         through: Nodes("all".to_owned()),
@@ -343,12 +344,13 @@ fn reads(workload: &mut Workload, text: &str) -> Result<(), String> {
             [part, "over", "h2"] => workload.h2 = words::percent(part)? / 100.0,
             [part, "ranges"] => workload.ranges = words::percent(part)? / 100.0,
             [part, "conditional"] => workload.conditionals = words::percent(part)? / 100.0,
+            [part, "derived"] => workload.derived = words::percent(part)? / 100.0,
             ["through", nodes] => workload.through = Nodes(nodes.to_owned()),
             _ => return Err(format!("{clause:?} is not known; there are {READS}")),
         }
     }
-    if workload.ranges + workload.conditionals > 1.0 {
-        return Err("ranges and conditionals add up to more than 100%".to_owned());
+    if workload.ranges + workload.conditionals + workload.derived > 1.0 {
+        return Err("ranges, conditionals and derived objects add up to more than 100%".to_owned());
     }
     Ok(())
 }

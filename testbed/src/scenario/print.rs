@@ -29,7 +29,7 @@ impl Display for Scenario {
         let hosts: Vec<&str> = workload.hosts.iter().map(|host| host.service()).collect();
         writeln!(
             out,
-            "reads {}/s of {} objects, hosts {}, up to {}, zipf {}, {} over h2, {} ranges, {} conditional, through {}",
+            "reads {}/s of {} objects, hosts {}, up to {}, zipf {}, {} over h2, {} ranges, {} conditional, {} derived, through {}",
             workload.reads_per_s,
             workload.groups * workload.names,
             hosts.join("+"),
@@ -38,6 +38,7 @@ impl Display for Scenario {
             words::part_text(workload.h2),
             words::part_text(workload.ranges),
             words::part_text(workload.conditionals),
+            words::part_text(workload.derived),
             workload.through.0,
         )?;
         writeln!(out, "purges {}/s, {} soft", workload.purges_per_s, words::part_text(workload.soft))?;

@@ -8,20 +8,25 @@
 //! of their [`Host`]. A request gets the version that was current on arrival, even if its response is delayed. So a
 //! slow response races later purges.
 //!
+//! Each object also has originals, such as `/o/GROUP/NAME.png`, from which nodes make [`Derived`] responses.
+//!
 //! [`VersionedOrigin`] is the client of the control API below `/control/`.
 
 mod client;
 mod content_versions;
+mod derived;
 mod object;
 mod server;
 mod store;
 
 pub use client::VersionedOrigin;
 pub use content_versions::ContentVersions;
+pub use derived::Derived;
 pub use object::{Host, Integrity, Object, Scope};
 pub use server::{Behaviour, Stats};
 pub use store::VersionStoreError;
 
+pub(crate) use derived::{Content, Original};
 pub(crate) use server::Server;
 
 pub const OBJECT_BYTES_MAX: u64 = 64 << 20;

@@ -23,7 +23,8 @@ use crate::{
 };
 
 use super::{
-    ContentVersions, Host, JSON_BYTES_MAX, OBJECT_BYTES_MAX, Object, VersionStoreError,
+    ContentVersions, Host, JSON_BYTES_MAX, OBJECT_BYTES_MAX, Object, Original, VersionStoreError,
+    derived::{DICTIONARY, dictionary},
     store::{NextError, VersionStore},
 };
 
@@ -108,8 +109,12 @@ impl Server {
         if !matches!(head.method, Method::GET | Method::HEAD) {
             return entity::message(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD here\n");
         }
-        let object = match wanted(&head) {
-            Ok(object) => object,
+        if head.uri.path() == DICTIONARY {
+            let head = Response::builder().header(CACHE_CONTROL, Host::Available.cache_control());
+            return respond(head, body::full(dictionary()));
+        }
+        let (object, original) = match wanted(&head) {
+            Ok(wanted) => wanted,
             Err(refused) => return refused.into_response(),
         };
         self.stats.lock().asked(&object, client_ip);
@@ -125,6 +130,9 @@ impl Server {
         if head.method == Method::HEAD {
             // RFC 9110 section 14.2: ranges are of GET only.
             head.headers.remove(RANGE);
+        }
+        if let Some(original) = original {
+            return send_original(original, &object, version, &head.headers);
         }
         match representation(&object, version).plan(&head.headers) {
             Plan::Done(response) => response,
@@ -201,8 +209,8 @@ fn control_command(path: &str) -> Option<&str> {
         .map(aliases::current)
 }
 
-/// The object that a request is for.
-fn wanted(head: &Parts) -> Result<Object, Refused> {
+/// The object that a request is for, and which of its originals.
+fn wanted(head: &Parts) -> Result<(Object, Option<Original>), Refused> {
     let absent = || refused(StatusCode::NOT_FOUND, "objects are /o/GROUP/NAME?bytes=N");
     let authority = match head.uri.authority() {
         Some(authority) => authority.as_str(),
@@ -210,12 +218,15 @@ fn wanted(head: &Parts) -> Result<Object, Refused> {
     };
     let path = head.uri.path().strip_prefix("/o/").ok_or_else(absent)?;
     let (group, name) = path.split_once('/').ok_or_else(absent)?;
+    let (name, extension) = name.split_once('.').map_or((name, None), |(name, rest)| (name, Some(rest)));
+    let known = |extension| Original::ALL.into_iter().find(|original| original.media().0 == extension);
+    let original = extension.map(|extension| known(extension).ok_or_else(absent)).transpose()?;
     let (group, name) = (number(group).ok_or_else(absent)?, number(name).ok_or_else(absent)?);
     let query = head.uri.query().unwrap_or_default();
     let bytes = query.split('&').find_map(|pair| pair.strip_prefix("bytes="));
     let bytes = bytes.map_or(Some(OBJECT_BYTES), |bytes| bytes.parse().ok());
     match bytes.filter(|bytes| *bytes <= OBJECT_BYTES_MAX) {
-        Some(bytes) => Ok(Object { host: Host::named(authority), group, name, bytes }),
+        Some(bytes) => Ok((Object { host: Host::named(authority), group, name, bytes }, original)),
         None => Err(refused(StatusCode::BAD_REQUEST, format!("`bytes` is at most {OBJECT_BYTES_MAX}"))),
     }
 }
@@ -243,6 +254,21 @@ fn representation(object: &Object, version: u64) -> Entity {
         bytes: object.bytes,
         content_type: "application/octet-stream",
         fields,
+    }
+}
+
+fn send_original(original: Original, object: &Object, version: u64, request: &HeaderMap) -> Response<Body> {
+    let content = Bytes::from(original.body(object, version));
+    let (bytes, content_type) = (content.len() as u64, original.media().1);
+    let mut entity = Entity { bytes, content_type, ..representation(object, version) };
+    if original == Original::Page {
+        entity.fields.insert("surrogate-control", HeaderValue::from_static("content=\"ESI/1.0\""));
+    }
+    match entity.plan(request) {
+        Plan::Done(response) => response,
+        Plan::Send(head, range) => {
+            respond(head, body::full(content.slice(range.start as usize..range.end as usize)))
+        }
     }
 }
 

@@ -21,7 +21,7 @@ async fn a_short_run_passes(seed: u64) {
     let seed = seed.to_string();
     let arguments =
         ["chaos", "--seed", &seed, "--seconds", "30", "--topology", "laptop", "--first-port", &port];
-    let told = bed.done(&[&arguments[..], &["--out", &out_text]].concat()).await;
+    let told = bed.done(&[&arguments[..], &["--derived-percent", "30", "--out", &out_text]].concat()).await;
     assert!(told.contains("passed"), "{told}");
     assert_eq!(bed.processes(), Vec::<String>::new());
     let kept: Vec<String> = walk(&out);

@@ -6,6 +6,7 @@ use crate::{
     chaos::history::{By, Ended, Event, Kind, Outcome, Purge, Read},
     client::Protocol,
     faults::{DiskState, Fault, OriginState},
+    versioned::Derived,
 };
 
 use super::{Coverage, index::Index};
@@ -111,6 +112,10 @@ pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
             }
         }
     }
+    if count("derived_reads") + count("derived_not_made") > 0 {
+        let unproven = Derived::ALL.map(after_known).into_iter().filter(|name| count(name) == 0);
+        lacks.extend(unproven.map(|name| format!("{name}: 0 of at least 1")));
+    }
     if index.healed_us.is_none() {
         lacks.push("the faults were never healed".to_owned());
     }
@@ -129,6 +134,11 @@ pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
             count("logged_in_another_epoch")
         ));
     }
+}
+
+/// The counter of derived responses from a node that was known to have applied a purge of their originals.
+pub fn after_known(derived: Derived) -> String {
+    format!("derived_{}_after_known", derived.name())
 }
 
 /// A fault's counter name, and whether it does harm rather than repair.
@@ -223,6 +233,8 @@ impl Counts {
             Kind::Whole => "wholes",
             Kind::Range(..) => "ranges",
             Kind::Unless(_) => "conditionals",
+            Kind::Derived(_) => "derived_reads",
+            Kind::Underived(_) => "derived_not_made",
         });
         match &read.outcome {
             Outcome::Answered { status, .. } => {

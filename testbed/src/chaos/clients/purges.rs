@@ -9,7 +9,7 @@ use crate::{
     chaos::history::{By, Ended, Purge},
     client::{HttpResponse, RequestError},
     cluster::Admin,
-    versioned::{Object, Scope},
+    versioned::{Object, Original, Scope},
 };
 
 use super::Clock;
@@ -26,6 +26,8 @@ pub struct Purging {
     pub by: By,
     /// The object's length, which is part of its URL.
     pub bytes: u64,
+    /// Whether a purge by URL also names the originals of the object. It never names what is derived from them.
+    pub with_originals: bool,
     pub soft: bool,
     pub wait: String,
     pub timeout: Duration,
@@ -63,9 +65,14 @@ pub async fn purge(clock: Clock, node: &str, admin: &Admin, purging: &Purging) -
 impl Purging {
     /// The request body. It fails if the selector kind does not fit the scope.
     pub(super) fn body(&self) -> Result<Value, String> {
+        let mut originals = Vec::new();
         let (host, field, named) = match (&self.scope, self.by) {
             (Scope::Object(host, group, name), By::Url) => {
                 let object = Object { host: *host, group: *group, name: *name, bytes: self.bytes };
+                if self.with_originals {
+                    originals
+                        .extend(Original::ALL.map(|one| format!("{}{}", host.name(), one.target(&object))));
+                }
                 (*host, "urls", Some(object.url()))
             }
             (Scope::Object(host, _, name), By::Tag) => (*host, "tags", Some(format!("k-{name}"))),
@@ -84,7 +91,7 @@ impl Purging {
         };
         Ok(json!({
             "service": host.service(),
-            field: named.map_or(Value::Bool(true), |named| json!([named])),
+            field: named.map_or(Value::Bool(true), |named| json!([vec![named], originals].concat())),
             "soft": self.soft,
             "wait": self.wait,
             "timeout_ms": u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::{
     chaos::history::{Kind, Outcome, Read},
     client::{Client, HttpRequest, HttpResponse, Protocol},
-    versioned::{Integrity, Object},
+    versioned::{Content, Derived, Integrity, Object},
 };
 
 use super::Clock;
@@ -29,17 +29,25 @@ pub struct Wanted {
 impl Reader {
     /// Sends one request and verifies the response.
     pub async fn read(&self, node: &str, http: SocketAddr, wanted: &Wanted) -> Read {
-        let mut ask = HttpRequest::get(http, wanted.object.host.name(), &wanted.object.target());
+        let mut ask = HttpRequest::get(http, wanted.object.host.name(), &wanted.kind.target(&wanted.object));
         ask.protocol = wanted.protocol;
         ask = match wanted.kind {
             Kind::Whole => ask,
+            Kind::Derived(derived) | Kind::Underived(derived) => {
+                HttpRequest { fields: derived.fields(), ..ask }
+            }
             Kind::Range(from, to) => ask.field("range", format!("bytes={from}-{}", to.saturating_sub(1))),
             Kind::Unless(version) => ask.field("if-none-match", format!("\"{version}\"")),
         };
         let at_us = self.clock.now_us();
-        let outcome = match self.client.ask(&ask).await {
-            Ok(answer) => answered(wanted, &answer),
-            Err(failed) => Outcome::Failed { why: failed.what, is_unanswered: failed.is_unanswered },
+        let (kind, outcome) = match (self.client.ask(&ask).await, wanted.kind.clone()) {
+            (Ok(answer), Kind::Derived(derived)) if answer.status == 200 => {
+                of_derived(derived, &wanted.object, &answer)
+            }
+            (Ok(answer), kind) => (kind, answered(wanted, &answer)),
+            (Err(failed), kind) => {
+                (kind, Outcome::Failed { why: failed.what, is_unanswered: failed.is_unanswered })
+            }
         };
         Read {
             wanted: wanted.wanted,
@@ -47,7 +55,7 @@ impl Reader {
             node: node.to_owned(),
             object: wanted.object.clone(),
             protocol: wanted.protocol,
-            kind: wanted.kind.clone(),
+            kind,
             at_us,
             done_us: self.clock.now_us(),
             is_last: wanted.is_last,
@@ -69,6 +77,18 @@ pub(super) fn answered(wanted: &Wanted, answer: &HttpResponse) -> Outcome {
         Err(why) => (None, Some(why)),
     };
     Outcome::Answered { status, version, damaged, cache }
+}
+
+/// Classifies a 200 to a request for a derived object. Its `ETag` is the node's own.
+fn of_derived(derived: Derived, object: &Object, answer: &HttpResponse) -> (Kind, Outcome) {
+    let named = answer.field("x-content-version").and_then(|field| field.parse().ok());
+    let (kind, version, damaged) = match named.map(|version| derived.check(object, version, &answer.body)) {
+        Some(Ok(Content { version, is_derived: true })) => (Kind::Derived(derived), Some(version), None),
+        Some(Ok(Content { version, is_derived: false })) => (Kind::Underived(derived), Some(version), None),
+        checked => (Kind::Derived(derived), named, checked.and_then(Result::err)),
+    };
+    let cache = answer.field("cache-status").unwrap_or_default().to_owned();
+    (kind, Outcome::Answered { status: 200, version, damaged, cache })
 }
 
 /// The content version, on which both headers must agree.

@@ -90,6 +90,7 @@ fn purging(scope: Scope, by: By) -> Purging {
         bytes: 10,
         soft: false,
         wait: "fenced".to_owned(),
+        with_originals: false,
         timeout: Duration::from_secs(2),
     }
 }

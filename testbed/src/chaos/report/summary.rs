@@ -95,6 +95,12 @@ fn reads(out: &mut String, index: &Index<'_>, judged: &CheckReport) -> std::fmt:
     let kinds = ["wholes", "ranges", "conditionals", "reads_h1", "reads_h2", "not_modified", "reads_last"];
     writeln!(out, "  {}", describe_violations(judged, &kinds))?;
     writeln!(out, "  {}", describe_violations(judged, &["reads_after_known", "reads_after_fenced"]))?;
+    let derived =
+        judged.coverage.counts.keys().map(String::as_str).filter(|name| name.starts_with("derived_"));
+    let derived: Vec<&str> = derived.collect();
+    if !derived.is_empty() {
+        writeln!(out, "  {}", describe_violations(judged, &derived))?;
+    }
     let (mut places, mut failures) = (BTreeMap::<&str, u64>::new(), BTreeMap::<String, u64>::new());
     let mut latencies = Vec::new();
     for read in index.reads() {

@@ -22,10 +22,11 @@ use crate::{
     },
     client::{Client, Protocol},
     cluster::{Admin, Cluster},
-    versioned::{Host, Object, Scope, VersionedOrigin},
+    versioned::{Derived, Host, Object, Scope, VersionedOrigin},
 };
 
 use super::{
+    Workload,
     recorder::Recorder,
     requests::{Objects, ReadKind, Request},
 };
@@ -72,6 +73,8 @@ pub(super) struct Mesh {
     /// The indexes in `nodes` that clients use.
     pub through: Vec<usize>,
     pub moves: bool,
+    /// Whether derived objects are read.
+    pub has_derived: bool,
     pub versioned: VersionedOrigin,
     /// The write lock is held while the origin stops or starts, so that no publication goes unrecorded.
     pub origin_running: RwLock<bool>,
@@ -100,7 +103,7 @@ impl Mesh {
         recorder: Recorder,
         objects: Objects,
         through: &[String],
-        moves: bool,
+        workload: &Workload,
     ) -> anyhow::Result<Self> {
         let state = cluster.state();
         let mut nodes = Vec::with_capacity(state.nodes.len());
@@ -121,7 +124,8 @@ impl Mesh {
             recorder,
             nodes,
             through,
-            moves,
+            moves: workload.moves,
+            has_derived: workload.derived > 0.0,
             versioned: VersionedOrigin::at(state.origin.address),
             origin_running: RwLock::new(true),
             objects,
@@ -144,6 +148,7 @@ impl Mesh {
         let kind = match request.read_kind {
             ReadKind::Whole => Kind::Whole,
             ReadKind::Range(from, to) => Kind::Range(from, to),
+            ReadKind::Derived(derived) => Kind::Derived(derived),
             ReadKind::Conditional { is_older } => {
                 let version = if is_older { seen.before.or(seen.last) } else { seen.last };
                 version.map_or(Kind::Whole, Kind::Unless)
@@ -161,11 +166,13 @@ impl Mesh {
         self.counts.reads_failed.fetch_add(1, Relaxed);
     }
 
-    /// Reads a whole object at one specific node.
+    /// Reads a whole object at one specific node, and before it one of its derived objects, in turn.
     pub async fn probe(&self, node: usize, object: &Object, protocol: Protocol, is_last: bool) {
-        self.counts.probes.fetch_add(1, Relaxed);
-        let wanted = Wanted { protocol, is_last, ..self.wanted(object.clone()) };
-        self.ask(node, &wanted).await;
+        let turn = self.counts.probes.fetch_add(1, Relaxed) as usize;
+        let derived = self.has_derived.then_some(Kind::Derived(Derived::ALL[turn % Derived::ALL.len()]));
+        for kind in derived.into_iter().chain([Kind::Whole]) {
+            self.ask(node, &Wanted { kind, protocol, is_last, ..self.wanted(object.clone()) }).await;
+        }
     }
 
     /// Spawns a probe, unless too many are in flight.

@@ -55,6 +55,7 @@ pub(super) async fn carry_out(
         scope: plan.scope,
         by: plan.by,
         bytes: plan.bytes,
+        with_originals: mesh.has_derived,
         soft: plan.soft,
         wait: plan.wait.to_owned(),
         timeout: TIMEOUT,

@@ -10,7 +10,7 @@ use rand_distr::{Distribution, Exp1, Zipf};
 use crate::{
     chaos::history::By,
     client::Protocol,
-    versioned::{Host, Object, Scope},
+    versioned::{Derived, Host, Object, Scope},
 };
 
 use super::Workload;
@@ -91,6 +91,7 @@ pub(super) enum ReadKind {
     Conditional {
         is_older: bool,
     },
+    Derived(Derived),
 }
 
 pub(super) struct Requests {
@@ -113,6 +114,8 @@ impl Requests {
             ReadKind::Range(from, rng.random_range(from + 1..=object.bytes))
         } else if kind < workload.ranges + workload.conditionals {
             ReadKind::Conditional { is_older: rng.random_bool(0.3) }
+        } else if kind < workload.ranges + workload.conditionals + workload.derived {
+            ReadKind::Derived(Derived::ALL[rng.random_range(0..Derived::ALL.len())])
         } else {
             ReadKind::Whole
         };

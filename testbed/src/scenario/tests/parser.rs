@@ -21,7 +21,7 @@ pop nyc of us, 1 node
 network
 link lon nyc delay 40ms loss 1%
 set region.fence_ms = \"3s\"
-reads 100/s of 200 objects, hosts strict+stale, up to 64KiB, zipf 1.1, 30% over h2, 12.5% ranges, 7% conditional, through lon+nyc-1
+reads 100/s of 200 objects, hosts strict+stale, up to 64KiB, zipf 1.1, 30% over h2, 12.5% ranges, 7% conditional, 5% derived, through lon+nyc-1
 purges 0.5/s, 20% soft
 clients move
 at 500ms warm all

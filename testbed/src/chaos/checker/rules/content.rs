@@ -6,6 +6,7 @@ use crate::{
     chaos::{
         checker::{
             Coverage, Index,
+            coverage::after_known,
             findings::Findings,
             index::{Committed, Node},
             knowledge::{Evidence, Id, Position, Source, Span},
@@ -28,6 +29,15 @@ pub fn shown(read: &Read) -> Option<u64> {
         (Outcome::Answered { status: 304, version, .. }, _) => *version,
         _ => None,
     }
+}
+
+/// **Derived.** P1, P5 and *fresh* also hold for what a node derives from an original, though purges name only that. Their
+/// violations by such reads have this name.
+///
+/// A correct mesh cannot break this. A variant or delta has the stamp, tags and purge URL of its original, and a page is assembled
+/// from objects that the node judges as any others.
+fn rule_of(read: &Read, rule: &'static str) -> &'static str {
+    if matches!(read.kind, Kind::Derived(_)) { "derived" } else { rule }
 }
 
 /// **P1, no way back.** Once a node is known to have applied a hard purge, no read that starts later at that node
@@ -57,9 +67,12 @@ pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: 
                 continue;
             };
             judged += 1;
+            if let Kind::Derived(derived) = read.kind {
+                *coverage.counts.entry(after_known(derived)).or_default() += 1;
+            }
             let least = index.content_versions.had(&read.object, demand.purge.first_us);
             if version < least {
-                findings.add("P1", read.at_us, || {
+                findings.add(rule_of(read, "P1"), read.at_us, || {
                     let source = match demand.why.source {
                         Source::Reported => {
                             format!("reported version {}/{}", demand.why.region, demand.why.place)
@@ -156,7 +169,7 @@ pub fn fenced_everywhere(index: &Index<'_>, findings: &mut Findings, coverage: &
         judged += 1;
         let least = index.content_versions.had(&read.object, demand.purge.first_us);
         if version < least {
-            findings.add("P5", read.at_us, || {
+            findings.add(rule_of(read, "P5"), read.at_us, || {
                 let why = format!("it was fenced everywhere by {}", seconds(demand.why));
                 too_old(read, version, least, &demand.purge, &why)
             });
@@ -184,7 +197,7 @@ pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
         let Some(version) = shown(read) else { return };
         let least = index.content_versions.had(&read.object, demand.purge.first_us);
         if version < least {
-            findings.add("fresh", read.at_us, || {
+            findings.add(rule_of(read, "fresh"), read.at_us, || {
                 too_old(read, version, least, &demand.purge, "the mesh had healed and settled")
             });
         }
@@ -280,17 +293,19 @@ fn sweep<'a>(
 /// Describes a read so that it can be found in the history.
 fn asked(read: &Read) -> String {
     let kind = match read.kind {
-        Kind::Whole => String::new(),
+        Kind::Whole | Kind::Derived(_) => String::new(),
+        Kind::Underived(_) => ", answered with the original".to_owned(),
         Kind::Range(from, to) => format!(", bytes {from}..{to}"),
         Kind::Unless(version) => format!(", unless version {version}"),
     };
     let last = if read.is_last { ", a last one" } else { "" };
     format!(
-        "read {}.{} at {} of {} ({:?}{kind}{last}, from {} to {})",
+        "read {}.{} at {} of http://{}{} ({:?}{kind}{last}, from {} to {})",
         read.wanted,
         read.attempt,
         read.node,
-        read.object.url(),
+        read.object.host.name(),
+        read.kind.target(&read.object),
         read.protocol,
         seconds(read.at_us),
         seconds(read.done_us)

@@ -7,6 +7,7 @@
 //! 50..60 knows NODE eu/1/7 us/1/3
 //! 70..80 read NODE strict/1/2 = 5        a version; or a status such as 503!, or broken, or damaged 5
 //! 70..80 read NODE strict/1/2 unless 5 = 304 5       or range = 5; or range = whole 5
+//! 70..80 read NODE strict/1/2 variant = 5            or original = 5, if the node did not make it
 //! 70..80 last NODE strict/1/2 = 5
 //! 80..90 old-disk NODE                   power-cut, kill, keep-disk; old-disk alone is one of which nodes are not known
 //! 95 healed
@@ -19,7 +20,7 @@ use crate::{
     chaos::history::{By, Ended, Event, Kind, Outcome, Purge, Read, Run},
     client::Protocol,
     faults::{Fault, Nodes},
-    versioned::{Host, Object, Scope},
+    versioned::{Derived, Host, Object, Scope},
 };
 
 /// The nodes of each history: `a` and `b` in `eu`, `c` in `us`.
@@ -96,6 +97,8 @@ fn event(number: u64, line: &str) -> Option<Event> {
             let kind = match rest[2..at] {
                 [] => Kind::Whole,
                 ["range"] => Kind::Range(10, 20),
+                ["variant"] => Kind::Derived(Derived::ImageByPath),
+                ["original"] => Kind::Underived(Derived::ImageByPath),
                 ["unless", version] => Kind::Unless(version.parse().ok()?),
                 _ => return None,
             };
@@ -148,7 +151,7 @@ fn event(number: u64, line: &str) -> Option<Event> {
 fn outcome(kind: &Kind, words: &[&str]) -> Option<Outcome> {
     let usual = match kind {
         Kind::Range(..) => 206,
-        Kind::Whole | Kind::Unless(_) => 200,
+        _ => 200,
     };
     let (status, version, damaged) = match words {
         ["broken"] => {

@@ -1,5 +1,6 @@
 //! Tests of the checker on synthetic histories.
 
+mod derived;
 pub mod language;
 mod model;
 mod much;

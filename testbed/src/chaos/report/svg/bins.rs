@@ -10,7 +10,7 @@ use crate::chaos::{
 const BINS_MAX: u64 = 270;
 
 /// The rules that say when a read was too old.
-const READ_RULES: [&str; 3] = ["P1", "P5", "fresh"];
+const READ_RULES: [&str; 4] = ["P1", "P5", "fresh", "derived"];
 
 pub struct Bins {
     pub bin_us: Micros,
