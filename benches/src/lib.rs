@@ -18,6 +18,7 @@
 //! | [`report`], [`plot`] | tables, JSON and charts |
 //! | [`policies`] | eviction policies to compare with |
 //! | [`mesh`] | a simulated mesh, phase by phase |
+//! | [`modsecurity`] | the firewall's engine beside ModSecurity |
 //! | [`push`] | simulated purge propagation |
 //!
 //! Everything is on loopback; what is started here is ended here, also when this process is interrupted.
@@ -29,6 +30,7 @@ pub mod h2load;
 pub mod interrupt;
 pub mod machine;
 pub mod mesh;
+pub mod modsecurity;
 pub mod origin;
 pub mod plot;
 pub mod policies;

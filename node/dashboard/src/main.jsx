@@ -20,6 +20,7 @@ import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
 import { Tokens } from './pages/tokens.jsx';
 import { Traffic } from './pages/traffic.jsx';
+import { Waf } from './pages/waf.jsx';
 import { Failure } from './parts/basics.jsx';
 import { Field, Form } from './parts/forms.jsx';
 import { Icon } from './parts/icon.jsx';
@@ -34,6 +35,7 @@ const PAGES = [
   { id: 'logs', title: 'Logs', View: Logs },
   { id: 'services', title: 'Services', View: Services, hasRange: true },
   { id: 'rules', title: 'Rules', View: Rules },
+  { id: 'waf', title: 'Firewall', View: Waf },
   { id: 'purges', title: 'Purges', View: Purges },
   { id: 'network', title: 'Network', View: Network, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },

@@ -16,6 +16,7 @@
 mod admission;
 mod as_sent;
 mod fetch;
+mod firewall;
 
 use std::{
     ops::Range,
@@ -74,6 +75,8 @@ pub enum Step {
     Lookup,
     /// Decide whether the stored object can be served.
     Evaluate(Arc<Object>),
+    /// Pass the firewall, and then evaluate this stale object again, which starts its revalidation.
+    Inspect(Arc<Object>),
     /// Fetch, collapsed with equivalent requests.
     Fetch(Option<Arc<Object>>, FetchReason),
     /// Fetch without collapsing.
@@ -119,6 +122,8 @@ pub struct RequestContext {
     pub decision: rules::Decision,
     /// The request need not pass [`Self::admit`] any more. A peer's has passed it at the client's node.
     is_admitted: bool,
+    /// The same for the firewall.
+    is_inspected: bool,
     /// The request as the origin sees it, built lazily.
     forwarded: OnceLock<Arc<Forward>>,
     /// See [`select::directives`].
@@ -142,6 +147,7 @@ impl RequestContext {
         Self {
             directives: select::directives(&service, &request),
             is_admitted: requester.hop != starling_proto::ring::Hop::Client,
+            is_inspected: requester.hop != starling_proto::ring::Hop::Client,
             decision: rules::Decision::default(),
             shared,
             service,
@@ -173,10 +179,16 @@ impl RequestContext {
         let mut admitted = None;
         loop {
             if !self.is_admitted && step.leaves_cache() {
-                match self.admit(&step).await {
+                match self.admit(&step, body).await {
                     Ok(place) => admitted = place,
                     Err(refusal) => return End::Synthetic(*refusal),
                 }
+            }
+            if self.awaits_inspection()
+                && self.reaches_origin(&step)
+                && let Err(refusal) = Box::pin(self.inspect(body)).await
+            {
+                return End::Synthetic(*refusal);
             }
             if let Some((admitted, status)) =
                 step.status().and_then(|status| Some((admitted.take()?, status)))
@@ -185,7 +197,7 @@ impl RequestContext {
             }
             step = match step {
                 Step::Lookup => self.lookup().await,
-                Step::Evaluate(object) => self.evaluate(object),
+                Step::Evaluate(object) | Step::Inspect(object) => self.evaluate(object),
                 Step::Fetch(stored, reason) => self.fetch(stored, reason).await,
                 Step::FetchAlone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
                 Step::Pass(reason, stored) => {
@@ -294,7 +306,11 @@ impl RequestContext {
             Decision::Serve => self.serve(object, None),
             Decision::ServeStale(reason) => self.serve(object, Some(reason)),
             Decision::ServeStaleAndRevalidate(reason) => {
-                self.revalidate_behind(&object);
+                if !self.awaits_inspection() {
+                    self.revalidate_behind(&object);
+                } else if !self.shared.fills.has(&self.key.key) {
+                    return Step::Inspect(object);
+                }
                 self.serve(object, Some(reason))
             }
             Decision::Revalidate(reason) if self.request.method == Method::HEAD => {

@@ -49,6 +49,8 @@ starling_proto::settings! {
         rules: Arc<[Arc<Rule>]> = Rule::list(),
         /// The service gets the [rules for this application](rules.md#presets), after its own.
         preset: Option<&'static str> = choice(&PRESETS.map(|(name, _)| (name, name))).optional(),
+        waf: Option<Arc<starling_firewall::Settings>> =
+            optional_table::<starling_firewall::Settings>().convert(|waf, _| waf.map(Arc::new)),
         error_pages: Vec<ErrorPage> = tables(),
         /// The node answers all visitors with 503 and its error page. Purges and certificate orders still work.
         maintenance: bool = boolean().default(false),

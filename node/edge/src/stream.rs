@@ -9,9 +9,10 @@ use std::{ops::Range, sync::Arc};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
+use starling_firewall::{Outgoing, Refusal};
 use starling_proto::{cache::range::ContentRange, ring::Hop};
 use starling_store::{BodyReader, Object, ReadError};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 
 use super::{
     Shared, fill,
@@ -51,6 +52,8 @@ pub struct Refill {
     requester: Requester,
     request: Arc<Request>,
     is_bypassed: bool,
+    /// A hit has not passed the firewall, and may yet turn out to have a gap.
+    uninspected: Option<Box<(Outgoing, OnceCell<Result<(), Refusal>>)>>,
 }
 
 impl Refill {
@@ -61,6 +64,7 @@ impl Refill {
             requester: ctx.requester.clone(),
             request: Arc::clone(&ctx.request),
             is_bypassed: ctx.bypass.is_some(),
+            uninspected: ctx.uninspected().map(|outgoing| Box::new((outgoing, OnceCell::new()))),
         }
     }
 
@@ -98,6 +102,10 @@ impl Refill {
         let (Some(etag), total) = (object.head.strong_etag(), object.body.total()) else {
             return Err(RefillError::NoValidator);
         };
+        if let Some((outgoing, result)) = self.uninspected.as_deref() {
+            let inspect = || async { self.shared.firewall.inspect(outgoing.clone(), None, &mut None).await };
+            result.get_or_init(inspect).await.map_err(|refusal| RefillError::Upstream(refusal.reason))?;
+        }
         let mut forward = Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed);
         let field = format!("bytes={}-{}", range.start, range.end - 1);
         forward

@@ -95,6 +95,8 @@ impl Deps<'_> {
 
     fn reporter(&self) -> Reporter {
         let Self { config, core, .. } = *self;
+        let (is_settled, firewall, records) =
+            (self.reconciler.is_settled(), core.edge.firewall().clone(), core.records.clone());
         Reporter {
             labels: core.labels.clone(),
             clock: core.clock,
@@ -119,7 +121,7 @@ impl Deps<'_> {
             buckets: core.buckets.clone(),
             file: self.reconciler.of_file(),
             lists: core.lists.clone(),
-            are_services_settled: Box::new(self.reconciler.is_settled()),
+            are_services_settled: Box::new(move || is_settled() && firewall.is_current(&records)),
             applied: Arc::clone(&self.reload.applied),
             was_ready: false.into(),
         }
@@ -134,6 +136,7 @@ impl Deps<'_> {
         metrics.register(core.purges.clone());
         metrics.register(core.buckets.clone());
         metrics.register(core.edge.clone());
+        metrics.register(core.edge.firewall().clone());
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
         metrics.register(core.audit.clone());

@@ -166,6 +166,10 @@ impl Core {
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
         edge.observe_purges(audit.purge_observer(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
+        edge.firewall().catch_up(&records).await;
+        tasks.spawn(
+            stop.child_token().run_until_cancelled_owned(edge.firewall().clone().follow(records.clone())),
+        );
         let (draining, ending) = Default::default();
         let core = Self {
             clock,

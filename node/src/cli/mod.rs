@@ -33,6 +33,7 @@ mod staged;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod waf;
 mod warm;
 mod watch;
 mod why;
@@ -68,6 +69,7 @@ pub use self::{
     sign::SignOptions,
     staged::StageOptions,
     tokens::{TokensCommand, TokensOptions},
+    waf::WafOptions,
     warm::WarmOptions,
     watch::WatchOptions,
     why::{TrialOptions, WhyOptions},
@@ -133,6 +135,8 @@ pub enum Command {
     Rules(RulesOptions),
     /// Show the lists that rules read, or change them on all nodes
     Lists(ListsOptions),
+    /// Show the matches of the web application firewall, exclude its false alarms, or set its rules
+    Waf(WafOptions),
     /// Make a signed URL or cookie
     Sign(SignOptions),
     /// Translate the configuration of another server
@@ -355,6 +359,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Audit(options) => audit::run(options).await,
         Command::Rules(options) => rules::run(options).await,
         Command::Lists(options) => lists::run(options).await,
+        Command::Waf(options) => waf::run(options).await,
         Command::Tokens(options) => tokens::run(options).await,
         Command::Certificates(options) => certificates::run(options).await,
         Command::Routes(options) => routes::run(options).await,

@@ -13,6 +13,7 @@ mod rules;
 mod services;
 mod table;
 mod tokens;
+pub(super) mod waf;
 mod why;
 
 use std::fmt::Write;

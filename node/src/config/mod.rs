@@ -26,6 +26,7 @@ mod services;
 mod shown;
 #[cfg(test)]
 mod tests;
+mod waf;
 
 use std::{
     collections::BTreeMap,

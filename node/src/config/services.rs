@@ -114,6 +114,7 @@ pub(super) fn complete_all(services: &mut [ServiceSettings], root: &Section<'_>,
         }
         complete(service, &section, &mut hosts, lifetime_max_ms);
     }
+    super::waf::compile(services, root);
 }
 
 /// `hosts` maps each host that is taken to its service.

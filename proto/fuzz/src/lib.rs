@@ -13,7 +13,7 @@ use starling_proto::wire::{Call, Gossip, Hello, Reply};
 
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 20] = [
     ("http1", starling_front::fuzz::request),
     ("chunks", starling_front::fuzz::chunks),
     ("proxy", starling_front::fuzz::proxy_header),
@@ -28,4 +28,10 @@ pub const TARGETS: [(&str, Target); 14] = [
     ("fetch", wire::fetch),
     ("answer", wire::answer),
     ("ticket", wire::ticket),
+    ("form", starling_waf::fuzz::form),
+    ("multipart", starling_waf::fuzz::multipart),
+    ("json", starling_waf::fuzz::json),
+    ("xml", starling_waf::fuzz::xml),
+    ("value", starling_waf::fuzz::value),
+    ("seclang", starling_waf::fuzz::rules),
 ];

@@ -9,3 +9,4 @@ mod monitoring;
 mod service_manager;
 mod telemetry;
 mod vendors;
+mod waf;

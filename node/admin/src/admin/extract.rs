@@ -58,7 +58,11 @@ pub(super) async fn body_of(request: Request<Body>) -> Result<Bytes, ApiError> {
     body_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await
 }
 
-async fn body_within(request: Request<Body>, bytes_max: usize, timeout: Duration) -> Result<Bytes, ApiError> {
+pub(super) async fn body_within(
+    request: Request<Body>,
+    bytes_max: usize,
+    timeout: Duration,
+) -> Result<Bytes, ApiError> {
     tokio::time::timeout(timeout, to_bytes(request.into_body(), bytes_max))
         .await
         .map_err(|_| {

@@ -40,6 +40,7 @@ mod telemetry;
 mod tests;
 mod tokens;
 mod vendors;
+mod waf;
 mod why;
 
 use std::{
@@ -82,6 +83,7 @@ pub use rules::{RulesReport, TrialRequest, without_rules};
 pub use services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
+pub use waf::{WafChange, WafMatches, WafReport, WafSuggestions};
 pub use why::{WhyReport, span};
 
 pub use crate::services::{CheckService, ServiceSource, ServiceView, ServiceViews};

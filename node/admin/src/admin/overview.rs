@@ -3,7 +3,7 @@
 //! The node that is asked checks the token, and relays the request over the link, whose peers hold tickets. The messages
 //! are JSON, so that neighbouring releases can add fields.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use axum::{
     Json,
@@ -53,6 +53,8 @@ pub(super) enum Relayed {
     Drain { draining: bool, body: DrainBody },
     Inspect(TrialRequest),
     Survey { service: String, selectors: Vec<Selector> },
+    WafSettle,
+    WafEvents { services: Option<BTreeSet<String>>, limit: usize },
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -225,6 +227,10 @@ impl AdminState {
             Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),
             Relayed::Survey { service, selectors } => {
                 self.survey(&service, &selectors).await.map(|survey| json!(survey))
+            }
+            Relayed::WafSettle => self.settle_waf().await.map(|failures| json!(failures)),
+            Relayed::WafEvents { services, limit } => {
+                self.observed(services, limit).map(|found| json!(found))
             }
             Relayed::Staged => Ok(json!(self.staged_here())),
             Relayed::Audit(filter) => match self.audit.read(filter).await {

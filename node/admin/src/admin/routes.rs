@@ -7,6 +7,7 @@ mod changes;
 mod doctor;
 mod inspection;
 mod protection;
+mod waf;
 
 use http::Method;
 use serde_json::{Map, Value};
@@ -36,6 +37,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         catalog(),
         changes::routes(),
         protection::routes(),
+        waf::routes(),
         observability(),
         doctor::routes(),
         pushed_content(),

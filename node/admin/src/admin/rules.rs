@@ -161,7 +161,8 @@ pub(super) async fn reset(State(api): State<Api>) -> Answer<Changed> {
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
-    let has_rules = |table: toml::Table| table.contains_key("rules") || table.contains_key("preset");
+    let has_rules =
+        |table: toml::Table| ["rules", "preset", "waf"].iter().any(|key| table.contains_key(*key));
     let Some(lists) = state.lists.as_ref().filter(|_| definition.parse().is_ok_and(has_rules)) else {
         return Ok(());
     };

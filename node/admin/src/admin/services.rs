@@ -174,6 +174,7 @@ async fn commit(api: &Api, name: String, definition: Option<String>, cause: Caus
 
 async fn check(api: &Api, name: &str, definition: &str) -> Answer<()> {
     (api.state.check)(name, definition).map_err(invalid)?;
+    super::waf::demand_set(&api.state, definition)?;
     super::rules::demand_enforcement(&api.state, definition).await
 }
 

@@ -50,6 +50,7 @@ impl Exit<'_> {
     pub fn deliver(self, mut delivery: Delivery, decision: &mut Decision, mut entry: LogEntry) -> Response {
         let Self { shared, service, request, requester, key } = self;
         let ruled = service.filter(|service| !service.rules.is_empty());
+        let waf_rule = decision.inspected.take().and_then(|inspected| inspected.close(delivery.status));
         if let Some(service) = ruled {
             decision.review(shared, service, request, &mut delivery);
         }
@@ -59,6 +60,9 @@ impl Exit<'_> {
         if let Some(service) = ruled {
             decision.edit_response(shared, service, request, &mut delivery);
             entry.note_rule(|| decision.logged.map(|position| service.rules.name(position)));
+        }
+        if waf_rule.is_some() {
+            entry.note_rule(|| waf_rule);
         }
         let Delivery { status, mut fields, mut body, result, ttl_s } = delivery;
         for filter in service.iter().flat_map(|service| &service.pipeline.0) {

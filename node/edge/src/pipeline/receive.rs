@@ -67,6 +67,9 @@ pub fn begin(
     };
     shared.request_log.sampler().observe_place(&service.name, &request.fields);
     let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
+    if mode == Mode::Trusted {
+        decision.waf = starling_firewall::Mode::Off;
+    }
     let mut results = Vec::new();
     if !service.rules.is_empty() {
         let mode = if answer.is_some() { Mode::Answered } else { mode };

@@ -1,7 +1,8 @@
-//! What a client's request must pass when it is about to leave the cache: limits on misses, challenges, and shedding.
+//! What a client's request must pass when it is about to leave the cache: limits on misses, challenges, the firewall, and
+//! shedding.
 
 use super::{RequestContext, Step};
-use crate::{overload::Admitted, rules::checks::Checks, synthetic::Synthetic};
+use crate::{overload::Admitted, rules::checks::Checks, synthetic::Synthetic, types::RequestBody};
 
 impl Step {
     /// A shared revalidation does not count, since clients cannot cause more of them.
@@ -21,14 +22,22 @@ impl Step {
 }
 
 impl RequestContext {
-    pub(super) async fn admit(&mut self, step: &Step) -> Result<Option<Admitted>, Box<Synthetic>> {
+    pub(super) async fn admit(
+        &mut self,
+        step: &Step,
+        body: &mut Option<RequestBody>,
+    ) -> Result<Option<Admitted>, Box<Synthetic>> {
         self.is_admitted = true;
-        let Self { shared, service, request, decision, key, .. } = self;
+        let Self { shared, service, request, decision, .. } = self;
         if !decision.checks.is_empty() {
             let mut checks = Checks { shared, service, decision, is_miss: true };
             let progress = checks.start(request, 0);
             Box::pin(checks.finish(request, progress)).await?;
         }
+        if self.awaits_inspection() {
+            Box::pin(self.inspect(body)).await?;
+        }
+        let Self { shared, service, request, key, .. } = self;
         // A request that joins a fetch adds no work.
         if matches!(step, Step::Fetch(..)) && shared.fills.has(&key.key) {
             return Ok(None);

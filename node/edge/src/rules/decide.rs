@@ -1,7 +1,7 @@
 //! One pass over the rules of a request. It edits the request, and returns what else is to be done.
 //!
-//! Where origins may read the path in several ways, an action that protects needs a match in one reading, a lifetime needs
-//! it in all, and every other action in the usual one.
+//! Where origins may read the path in several ways, an action that protects needs a match in one reading, a lifetime and
+//! `waf` need it in all, and every other action in the usual one.
 
 use std::sync::{LazyLock, atomic::Ordering::Relaxed};
 
@@ -64,6 +64,10 @@ pub struct Decision {
     /// What changes the fetch.
     pub parts: SmallVec<[Part; 4]>,
     pub bypass: bool,
+    /// The highest mode that rules leave to the firewall.
+    pub waf: starling_firewall::Mode,
+    /// What the firewall found.
+    pub inspected: Option<Box<starling_firewall::Inspected>>,
     /// What the request must pass, in order.
     pub checks: SmallVec<[Check; 2]>,
     /// The rules that have a part in the response.
@@ -250,6 +254,9 @@ impl Pass<'_> {
             return;
         }
         decision.bypass |= rule.bypass;
+        if let Some(mode) = rule.waf.filter(|_| matched == all) {
+            decision.waf = decision.waf.min(mode);
+        }
         // An override has a prefix of its own, which is compared with all readings when the response is stored.
         let has_lifetime = rule
             .lifetime

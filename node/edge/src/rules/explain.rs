@@ -166,7 +166,8 @@ impl Services {
 
     /// Whether any service has a rule that an earlier release would not enforce.
     pub fn has_written_rules(&self) -> bool {
-        !self.shared_rules().is_empty() || self.iter().any(|service| service.rules.has_written)
+        !self.shared_rules().is_empty()
+            || self.iter().any(|service| service.rules.has_written || service.settings.waf.is_some())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::StatusCode;
+use starling_firewall::Mode;
 use starling_origin::PoolSettings;
 use starling_proto::{
     cache::policy::TtlOverride,
@@ -26,11 +27,12 @@ pub const PRESETS: [(&str, &str); 5] = [
 ];
 
 /// The keys that do something, in the order in which a rule does it.
-const ACTIONS: [&str; 21] = [
+const ACTIONS: [&str; 22] = [
     "limit",
     "basic_auth",
     "forward_auth",
     "challenge",
+    "waf",
     "respond",
     "redirect",
     "origins",
@@ -106,6 +108,8 @@ starling_proto::settings! {
             ("pressure", Some(Challenge::Pressure)), ("misses", Some(Challenge::Misses)), ("always", Some(Challenge::Always)),
             ("true", Some(Challenge::Pressure)), ("false", None),
         ]).default(false),
+        /// The service's [firewall](waf.md#rules) is `"off"` for the request, or only set to `"detect"`.
+        waf: Option<Mode> = choice(&[("off", Mode::Off), ("detect", Mode::Detect)]).optional(),
         signed: Option<Signatures> = optional_table(),
         basic_auth: Option<BasicAuth> = optional_table(),
         forward_auth: Option<ForwardAuth> = optional_table(),

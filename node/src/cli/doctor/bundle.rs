@@ -7,8 +7,8 @@ use std::{
     path::Path,
 };
 
-use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
+use starling_firewall::tar;
 
 use crate::{
     admin::Diagnosis,
@@ -20,7 +20,6 @@ use crate::{
 /// These responses hold names, addresses and numbers. The metrics also have the URLs of origins, which are cut.
 const RESPONSES: [(&str, &str); 3] =
     [("peers.json", "/v1/peers"), ("regions.json", "/v1/regions"), ("metrics.txt", "/metrics")];
-const BLOCK_BYTES: usize = 512;
 
 pub(super) async fn write(
     file: &Path,
@@ -47,28 +46,7 @@ pub(super) async fn write(
             files.push((name, text));
         }
     }
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?;
-    let mut archive = GzEncoder::new(file, Compression::default());
-    for (name, text) in files {
-        archive.write_all(&header(&format!("starling-doctor/{name}"), text.len()))?;
-        archive.write_all(text.as_bytes())?;
-        archive.write_all(&[0; BLOCK_BYTES][..text.len().next_multiple_of(BLOCK_BYTES) - text.len()])?;
-    }
-    archive.write_all(&[0; 2 * BLOCK_BYTES])?;
-    archive.finish().map(drop)
-}
-
-/// The ustar header of a regular file (POSIX.1, pax).
-fn header(name: &str, bytes: usize) -> [u8; BLOCK_BYTES] {
-    let mut header = [0; BLOCK_BYTES];
-    let owner = 0;
-    // The checksum counts its own field as spaces.
-    let numbers =
-        format!("0000644\0{owner:07}\0{owner:07}\0{bytes:011o}\0{:011o}\0        0", unix_now().as_secs());
-    for (offset, field) in [(0, name), (100, &numbers), (257, "ustar"), (263, "00")] {
-        header[offset..][..field.len()].copy_from_slice(field.as_bytes());
-    }
-    let checksum: u32 = header.iter().copied().map(u32::from).sum();
-    header[148..155].copy_from_slice(format!("{checksum:06o}\0").as_bytes());
-    header
+    let named = |(name, text): (&str, String)| (format!("starling-doctor/{name}"), text.into_bytes());
+    let archive = tar::pack(&Vec::from_iter(files.into_iter().map(named)), unix_now().as_secs())?;
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?.write_all(&archive)
 }

@@ -1,6 +1,6 @@
 //! Compares the analytics and the dashboard with counts taken by clients and origins.
 
-mod browser;
+pub(crate) mod browser;
 mod day;
 mod mesh;
 mod node;

@@ -1,7 +1,9 @@
 //! Real applications behind a mesh of three nodes. Each script starts its application, and visits it through the nodes.
 
 mod long {
-    use starling_tests::{Mesh, free_port, python, require, workspace};
+    use starling_tests::{Mesh, binary, free_port, python, require, workspace};
+
+    use crate::waf;
 
     /// `service` continues the table of a service for `site.test`.
     async fn run(need: &str, script: &str, service: &str) {
@@ -10,19 +12,26 @@ mod long {
         let toml = format!(
             "[[services]]\nname = 'site'\nhosts = ['site.test']\norigins = ['http://127.0.0.1:{port}']\n{service}"
         );
-        let mesh =
-            Mesh::builder().patient().pop("eu", "lon", 2).pop("eu", "ams", 1).toml(&toml).start().await;
+        let builder = Mesh::builder().patient().args(&["--set", "node.trusted_proxies=127.0.0.1"]);
+        let mesh = builder.pop("eu", "lon", 2).pop("eu", "ams", 1).toml(&toml).start().await;
         mesh.led("eu", 3).await;
         mesh.converged().await;
         let nodes: Vec<String> = mesh.running().map(|node| node.http().to_string()).collect();
         let mut python = python("tests/tests/operations/applications", home.path());
         python.arg(script).env("NODES", nodes.join(" ")).env("ORIGIN_PORT", port.to_string());
+        python.env("STARLING", binary()).env("ADMIN", mesh.node("lon-1").admin_url()).env("CRS", waf::CRS);
         assert!(python.env("TOOLS", workspace().join("target/tools")).status().await.unwrap().success());
     }
 
     #[tokio::test]
     async fn mediawiki_shows_each_edit_at_all_nodes_and_no_page_of_another_user() {
         run("mediawiki", "mediawiki.py", "purge_from = ['127.0.0.1']").await;
+    }
+
+    #[tokio::test]
+    async fn mediawiki_is_edited_behind_a_blocking_firewall_with_the_suggested_exclusions() {
+        require(waf::NEED);
+        run("mediawiki", "mediawiki_waf.py", "").await;
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ use super::{
     versions::between,
 };
 use crate::{
-    admin::{Answer, Api, ApiError, audit, extract::json_within, rules::demand_enforcement},
+    admin::{Answer, Api, ApiError, audit, extract::json_within, rules::demand_enforcement, waf::demand_set},
     audit::AuditEntry,
     services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
 };
@@ -146,6 +146,7 @@ async fn check(
         {
             unchanged.push(name);
         } else {
+            demand_set(&api.state, &definition)?;
             demand_enforcement(&api.state, &definition).await?;
             edits.push((name, Some(definition)));
         }

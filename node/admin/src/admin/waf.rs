@@ -1,0 +1,263 @@
+//! `/v1/waf`: the firewall's rule sets and exclusions.
+
+pub(super) mod matches;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Extension, Json,
+    extract::{Path, Request, State},
+};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::records::CommitError;
+use starling_firewall::{EXCLUSIONS, Exclusion, Files, Firewall, SETS, Set};
+use starling_proto::settings::formats::{NAME_RULE, is_name};
+
+pub use self::matches::{WafMatches, WafSuggestions};
+use super::{
+    AdminState, Answer, Api, ApiError, audit,
+    auth::Permit,
+    extract::{JsonBody, body_within, demand_type},
+    overview::Relayed,
+};
+use crate::analytics::Missing;
+
+pub(super) const ARCHIVE: &str = "application/gzip";
+const ARCHIVE_BYTES_MAX: usize = 16 << 20;
+/// The time to read an archive, or to commit a change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const EXCLUSIONS_MAX: usize = 500;
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WafReport {
+    /// The services that have a firewall.
+    pub services: Vec<WafService>,
+    /// The sets of the mesh.
+    pub sets: Vec<WafSet>,
+    pub exclusions: Vec<ListedExclusion>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WafService {
+    pub name: String,
+    /// `detect` or `block`.
+    pub mode: String,
+    pub paranoia: u8,
+    pub threshold: u32,
+    /// Its name is the value of `rules`.
+    pub set: WafSet,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WafSet {
+    pub name: String,
+    /// The number of its rules. There is none if this node lacks the set.
+    pub rules: Option<usize>,
+    pub version: Option<String>,
+    /// Why this node does not use its latest version.
+    pub problem: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListedExclusion {
+    pub service: String,
+    /// An exclusion in the service's definition has none.
+    pub id: Option<String>,
+    pub exclusion: Exclusion,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewExclusions {
+    exclusions: Vec<Exclusion>,
+}
+
+/// The result of a change of a set or of exclusions.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WafChange {
+    /// What was changed.
+    pub summary: String,
+    /// The nodes that are not known to use the change yet.
+    pub missing: Vec<Missing>,
+}
+
+impl AdminState {
+    pub(super) fn firewall(&self) -> Answer<&Firewall> {
+        Ok(self.lists()?.edge().firewall())
+    }
+
+    /// Waits until requests see this node's catalog. Returns the sets that it cannot use, with the reasons.
+    pub(super) async fn settle_waf(&self) -> Answer<Vec<(String, String)>> {
+        let firewall = self.firewall()?;
+        firewall.catch_up(&self.records).await;
+        Ok(firewall.failures().into_iter().collect())
+    }
+}
+
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+) -> Answer<Json<WafReport>> {
+    let (firewall, all) = (api.state.firewall()?, api.state.lists()?.edge().services());
+    let (mut sets, failures) = (Vec::new(), firewall.failures());
+    let describe = |name: &str, set: Option<Arc<Set>>| WafSet {
+        name: name.to_owned(),
+        rules: set.as_ref().map(|set| set.rules()),
+        version: set.as_ref().and_then(|set| set.version()).map(str::to_owned),
+        problem: failures.get(name).cloned(),
+    };
+    if permit.demand_all().is_ok() {
+        let (catalog, mut compiled) = (api.state.records.catalog(), firewall.sets());
+        let stored = catalog.records(SETS).filter(|record| record.value.is_some());
+        sets.extend(stored.map(|record| describe(&record.key, compiled.remove(&record.key))));
+    }
+    let (mut services, mut exclusions) = (Vec::new(), Vec::new());
+    for (name, settings) in all.firewalls().filter(|(name, _)| permit.covers(name)) {
+        services.push(WafService {
+            name: name.to_owned(),
+            mode: settings.mode.as_str().to_owned(),
+            paranoia: settings.paranoia,
+            threshold: settings.threshold,
+            set: describe(&settings.rules, firewall.set_of(settings)),
+        });
+        let listed = |exclusion| ListedExclusion { service: name.to_owned(), id: None, exclusion };
+        exclusions.extend(settings.exclusions.iter().cloned().map(listed));
+    }
+    for (service, added) in firewall.exclusions().into_iter().filter(|(name, _)| permit.covers(name)) {
+        let listed =
+            |one: Exclusion| ListedExclusion { service: service.clone(), id: Some(one.id()), exclusion: one };
+        exclusions.extend(added.into_iter().map(listed));
+    }
+    sets.sort_by(|one, other| one.name.cmp(&other.name));
+    services.sort_by(|one, other| one.name.cmp(&other.name));
+    exclusions.sort_by(|one, other| {
+        (&one.service, &one.exclusion.path).cmp(&(&other.service, &other.exclusion.path))
+    });
+    Ok(Json(WafReport { services, sets, exclusions }))
+}
+
+pub(super) async fn put_set(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Answer<Json<WafChange>> {
+    if !is_name(&name) {
+        return Err(ApiError::field("name", NAME_RULE));
+    }
+    demand_type(request.headers(), ARCHIVE)?;
+    let archive = body_within(request, ARCHIVE_BYTES_MAX, CHANGE_TIMEOUT).await?;
+    let check = move || {
+        let files = Files::of_archive(&archive)?;
+        Ok((files.to_record()?, files.compile()?))
+    };
+    let checked = tokio::task::spawn_blocking(check).await;
+    // While `set` lives, this node need not compile the record again.
+    let (value, set) =
+        checked.map_err(|error| ApiError::unavailable(error.to_string()))?.map_err(|why: String| {
+            ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", format!("nothing has changed: {why}"))
+        })?;
+    let version = set.version().map(|version| format!(" of {version}")).unwrap_or_default();
+    let summary = format!("set {name}, with {} rules{version}", set.rules());
+    commit(&api, None, summary, SETS, vec![(name, Some(value))]).await
+}
+
+pub(super) async fn delete_set(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<WafChange>> {
+    if !has(&api.state, SETS, &name) {
+        return Err(ApiError::not_found(format!("there is no set {name:?}")));
+    }
+    let services = api.state.lists()?.edge().services();
+    if let Some((service, _)) = services.firewalls().find(|(_, settings)| settings.rules == name) {
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            "in-use",
+            format!("the service {service} uses this set"),
+        ));
+    }
+    commit(&api, None, format!("deleted {name}"), SETS, vec![(name, None)]).await
+}
+
+pub(super) async fn exclude(
+    State(api): State<Api>,
+    Path(service): Path<String>,
+    JsonBody(NewExclusions { exclusions }): JsonBody<NewExclusions>,
+) -> Answer<Json<WafChange>> {
+    let (firewall, services) = (api.state.firewall()?, api.state.lists()?.edge().services());
+    let settings = services.by_name(&service).and_then(|service| service.settings.waf.clone());
+    let settings =
+        settings.ok_or_else(|| ApiError::not_found(format!("no service {service:?} has a firewall")))?;
+    let (set, mut all) =
+        (firewall.set_of(&settings), firewall.exclusions().remove(&service).unwrap_or_default());
+    all.retain(|known| !exclusions.contains(known));
+    if exclusions.is_empty() || all.len() + exclusions.len() > EXCLUSIONS_MAX {
+        return Err(ApiError::field(
+            "exclusions",
+            format!("a service can get 1 to {EXCLUSIONS_MAX} exclusions"),
+        ));
+    }
+    for exclusion in &exclusions {
+        exclusion.check().map_err(|(key, why)| ApiError::field(key, why))?;
+        set.iter().try_for_each(|set| set.check(exclusion)).map_err(|why| ApiError::field("rules", why))?;
+    }
+    let added: Vec<_> =
+        exclusions.iter().map(|one| format!("added {} {}", one.id(), one.to_json())).collect();
+    let record = |one: &Exclusion| (format!("{service}/{}", one.id()), Some(one.to_json()));
+    commit(&api, Some(&service), added.join("\n"), EXCLUSIONS, exclusions.iter().map(record).collect()).await
+}
+
+pub(super) async fn remove_exclusion(
+    State(api): State<Api>,
+    Path((service, id)): Path<(String, String)>,
+) -> Answer<Json<WafChange>> {
+    let key = format!("{service}/{id}");
+    if !has(&api.state, EXCLUSIONS, &key) {
+        return Err(ApiError::not_found(format!("the service {service:?} has no exclusion {id:?}")));
+    }
+    commit(&api, Some(&service), format!("removed {id}"), EXCLUSIONS, vec![(key, None)]).await
+}
+
+/// Refuses a definition that names a set which the mesh lacks, since a slip would close the service.
+pub(super) fn demand_set(state: &AdminState, definition: &str) -> Answer<()> {
+    let table: toml::Table = definition.parse().unwrap_or_default();
+    match table.get("waf").and_then(|waf| waf.get("rules")?.as_str()) {
+        Some(name) if is_name(name) && !has(state, SETS, name) => Err(ApiError::field(
+            "waf.rules",
+            format!("the mesh has no set {name:?}: `starling waf rules set` gives it one"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn has(state: &AdminState, kind: &str, key: &str) -> bool {
+    state.records.catalog().record(kind, key).is_some_and(|record| record.value.is_some())
+}
+
+/// Writes records, and waits until all nodes use them.
+async fn commit(
+    api: &Api,
+    service: Option<&str>,
+    summary: String,
+    kind: &'static str,
+    writes: Vec<(String, Option<String>)>,
+) -> Answer<Json<WafChange>> {
+    audit::note(service, summary.clone());
+    let (records, keys) =
+        (api.state.records.clone(), Vec::from_iter(writes.iter().map(|(key, _)| key.clone())));
+    let write = async move {
+        let mut last = None;
+        for (key, value) in writes {
+            last = Some(records.set(kind, &key, value, None).await?);
+        }
+        last.ok_or_else(|| CommitError::Refused("there is nothing to change".to_owned()))
+    };
+    let (_, behind) = api.applied(api.state.operations.run(CHANGE_TIMEOUT, write).await?).await;
+    let (answers, mut missing) = api.state.ask_all::<Vec<(String, String)>>(Relayed::WafSettle).await;
+    for (node, failures) in answers {
+        let failure = failures.into_iter().find(|(name, _)| keys.contains(name)).map(|(_, why)| why);
+        let reason =
+            failure.or_else(|| behind.contains(&node.name).then(|| "it has not applied it yet".to_owned()));
+        missing.extend(reason.map(|reason| Missing { node: node.name, reason }));
+    }
+    Ok(Json(WafChange { summary, missing }))
+}

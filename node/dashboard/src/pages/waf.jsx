@@ -1,0 +1,139 @@
+import { useState } from 'preact/hooks';
+import { request, usePoll } from '../api.js';
+import { count, moment, plural } from '../format.js';
+import { Badge, Card, Failure, Missing, Table } from '../parts/basics.jsx';
+import { Dialog, DialogButton, useSearch } from '../parts/forms.jsx';
+
+const PARTS = ['parameter', 'cookie', 'header'];
+
+const rulesOf = ({ rules = [], tags = [] }) => [...rules, ...tags].join(', ');
+const pathOf = ({ path }) => path ?? 'all paths';
+const pathFor = (service) => `v1/waf/exclusions/${encodeURIComponent(service)}`;
+
+function partOf(exclusion) {
+  const kind = PARTS.find((kind) => exclusion[kind]);
+  return kind ? `${kind} ${exclusion[kind]}` : 'the whole request';
+}
+
+const EXCLUSION_COLUMNS = [
+  { title: 'Service', cell: ({ service }) => service },
+  { title: 'Path', kind: 'long', cell: ({ exclusion }) => pathOf(exclusion) },
+  { title: 'Part', kind: 'long', cell: ({ exclusion }) => partOf(exclusion) },
+  { title: 'Rules', kind: 'long', cell: ({ exclusion }) => rulesOf(exclusion) },
+];
+
+export function Waf({ mesh }) {
+  const report = usePoll('v1/waf', 10_000);
+  const isUsed = report.data?.services.length > 0;
+  const matches = usePoll(isUsed && 'v1/waf/matches?limit=200', 5_000);
+  const suggested = usePoll(isUsed && 'v1/waf/suggestions', 30_000);
+  const [change, setChange] = useState();
+  const search = useSearch('Service, path, rule or client');
+  if (!report.data) return <Failure error={report.error} />;
+  if (!isUsed) return <p class="empty">No service has a firewall. Its definition turns one on with [waf].</p>;
+  const action = (label, dialog, isOffered) => ({
+    title: 'Actions',
+    kind: 'actions',
+    cell: (row) =>
+      !mesh.isLimited &&
+      isOffered(row) && (
+        <DialogButton label={label} subject={rulesOf(row.exclusion)} dialog={dialog} row={row} onDone={setChange} />
+      ),
+  });
+  const exclude = action('Exclude', Exclude, ({ exclusion }) => exclusion);
+  const suggestionColumns = [
+    ...EXCLUSION_COLUMNS,
+    { title: 'Clients', kind: 'number', cell: ({ clients }) => count(clients) },
+    { title: 'Frees', kind: 'number', cell: ({ frees, requests }) => `${count(frees)} of ${count(requests)}` },
+    exclude,
+  ];
+  const matchColumns = [
+    { title: 'Time', cell: ({ event }) => moment(event.time) },
+    { title: 'Request', kind: 'long', cell: ({ event }) => <RequestOf {...event} /> },
+    { title: 'Result', cell: ({ event }) => <Result {...event} /> },
+    { title: 'Rule', kind: 'long', cell: ({ rule, message }) => `${rule} ${message}` },
+    { title: 'Match', kind: 'long', cell: (match) => <Match {...match} /> },
+    exclude,
+  ];
+  const rows = matches.data?.events
+    .flatMap((event) => event.matches.map((match) => ({ ...match, service: event.service, event })))
+    .filter(({ event, rule }) => search.matches(`${event.service} ${event.path} ${rule} ${event.client}`));
+  const { requests, freed, suggestions } = suggested.data ?? {};
+  const modes = report.data.services.map(({ name, mode }) => `${name}: ${mode}`).join(', ');
+  return (
+    <>
+      <Failure error={report.error ?? matches.error ?? suggested.error} />
+      <Missing nodes={[...(matches.data?.missing ?? []), ...(change?.missing ?? [])]} />
+      <Card
+        title="Suggestions"
+        note={suggestions && `together they free ${count(freed)} of ${plural(requests, 'request')}`}
+      >
+        <Table columns={suggestionColumns} rows={suggestions} empty="No match looks like ordinary use." />
+      </Card>
+      <Card title="Matches" note="the latest at all nodes" actions={search.field}>
+        <Table columns={matchColumns} rows={rows} empty="There is no match." pageSize={20} />
+      </Card>
+      <Card title="Exclusions" note={modes}>
+        <Table
+          columns={[...EXCLUSION_COLUMNS, action('Remove', Remove, ({ id }) => id)]}
+          rows={report.data.exclusions}
+          empty="There is no exclusion yet."
+        />
+      </Card>
+    </>
+  );
+}
+
+const RequestOf = ({ method, path, service, client, request_id }) => (
+  <>
+    {method} {path}
+    <small>
+      {service}, from {client}, id {request_id}
+    </small>
+  </>
+);
+
+const Result = ({ blocked, status }) =>
+  blocked ? <Badge tone="bad" text="blocked" /> : <Badge tone="warn" text={`detected, ${status ?? 'no response'}`} />;
+
+const Match = ({ variable, value }) => (
+  <>
+    {variable}
+    <small>{value === null ? 'the value is not kept' : <code>{value}</code>}</small>
+  </>
+);
+
+const Scope = ({ service, exclusion }) => (
+  <p>
+    Rules <b>{rulesOf(exclusion)}</b>, for <b>{partOf(exclusion)}</b> at <b>{pathOf(exclusion)}</b> of {service}.
+  </p>
+);
+
+const Exclude = ({ row: { service, exclusion, example }, onDone, onClose }) => (
+  <Dialog
+    title="Exclude these rules?"
+    action="Exclude on all nodes"
+    isDangerous
+    onSubmit={() => request('POST', pathFor(service), { exclusions: [exclusion] }).then(onDone)}
+    onClose={onClose}
+  >
+    <Scope service={service} exclusion={exclusion} />
+    {example && (
+      <p>
+        They matched <code>{example}</code>, for example.
+      </p>
+    )}
+    <p>An attack that only they would find there reaches the origin from now on.</p>
+  </Dialog>
+);
+
+const Remove = ({ row, onDone, onClose }) => (
+  <Dialog
+    title="Remove this exclusion?"
+    action="Remove on all nodes"
+    onSubmit={() => request('DELETE', `${pathFor(row.service)}/${row.id}`).then(onDone)}
+    onClose={onClose}
+  >
+    <Scope {...row} />
+  </Dialog>
+);

@@ -1,0 +1,63 @@
+//! Hands a client's request to the firewall before any of it reaches the origin.
+
+use std::sync::Arc;
+
+use starling_firewall::{Firewall, Mode, Outgoing, Settings};
+
+use super::{RequestContext, Step};
+use crate::{Edge, Services, rules::origin_target, synthetic::Synthetic, types::RequestBody};
+
+impl Edge {
+    pub fn firewall(&self) -> &Firewall {
+        &self.0.firewall
+    }
+}
+
+impl Services {
+    /// The names and settings of the services that have a firewall.
+    pub fn firewalls(&self) -> impl Iterator<Item = (&str, &Settings)> {
+        self.iter().filter_map(|service| Some((&*service.name, service.settings.waf.as_deref()?)))
+    }
+}
+
+impl RequestContext {
+    /// The request as the firewall takes it, unless it needs no inspection or has had it.
+    pub fn uninspected(&self) -> Option<Outgoing> {
+        let settings = self.service.settings.waf.as_ref().filter(|_| self.awaits_inspection())?;
+        Some(Outgoing {
+            service: Arc::clone(&self.service.name),
+            settings: Arc::clone(settings),
+            mode: settings.mode.min(self.decision.waf),
+            request: Arc::clone(&self.request),
+            target: origin_target(&self.request).to_owned(),
+            request_id: self.requester.request_id,
+        })
+    }
+
+    pub(super) fn awaits_inspection(&self) -> bool {
+        !self.is_inspected && self.service.settings.waf.is_some() && self.decision.waf != Mode::Off
+    }
+
+    /// A revalidation, and the fetch of a gap, carry the client's fields too.
+    pub(super) fn reaches_origin(&self, step: &Step) -> bool {
+        match step {
+            Step::Fetch(..) | Step::Skip(..) | Step::Inspect(_) => true,
+            Step::Deliver(object, _) => {
+                !object.body.is_arriving() && self.part_of(object).is_some_and(|part| !object.body.has(part))
+            }
+            _ => step.leaves_cache(),
+        }
+    }
+
+    pub(super) async fn inspect(&mut self, body: &mut Option<RequestBody>) -> Result<(), Box<Synthetic>> {
+        let Some(outgoing) = self.uninspected() else { return Ok(()) };
+        self.is_inspected = true;
+        // Only a request that bypasses the cache takes its body along.
+        let body = body.as_mut().filter(|_| self.bypass.is_some());
+        let inspected = self.shared.firewall.inspect(outgoing, body, &mut self.decision.inspected).await;
+        inspected.map_err(|refusal| {
+            let text = format!("{}; its request id is {}", refusal.text, self.requester.request_id);
+            Box::new(Synthetic::new(refusal.status, refusal.reason, text))
+        })
+    }
+}

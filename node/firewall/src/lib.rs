@@ -1,0 +1,25 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod body;
+mod event;
+mod exclusion;
+mod history;
+mod inspect;
+mod metrics;
+mod set;
+mod settings;
+mod stored;
+mod suggest;
+pub mod tar;
+
+pub use self::{
+    event::{Event, Match},
+    exclusion::Exclusion,
+    history::{ClientCounts, Inspected, Observed},
+    inspect::{Firewall, Outgoing, Refusal},
+    set::{Files, Set},
+    settings::{Mode, Settings},
+    stored::{EXCLUSIONS, SETS},
+    suggest::{Suggestion, Suggestions, suggest},
+};

@@ -1,0 +1,96 @@
+//! The keys of `[services.waf]`.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use starling_proto::settings::{Section, formats};
+
+use crate::{Exclusion, Set};
+
+starling_proto::settings! {
+    /// The [web application firewall](waf.md) inspects the requests that go to the origin.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Settings {
+        /// This names a set of `starling waf rules set`. With a `/` it is a directory, which is read at each start and reload.
+        rules: String = text().required(),
+        /// `"detect"` records the requests that reach the threshold, and `"block"` also refuses them.
+        mode: Mode = choice(&[("detect", Mode::Detect), ("block", Mode::Block)]).default("detect"),
+        /// A higher paranoia level runs more rules, which raise more false alarms.
+        paranoia: u8 = number(1..=4).default(1),
+        /// A request is an attack from this anomaly score on. A critical match adds 5.
+        threshold: u32 = number(1..=10_000).default(5),
+        /// This much of a body is inspected.
+        body_bytes_max: usize = bytes(1..=8 << 20).default("128KiB"),
+        /// The node waits this long for those bytes.
+        body_timeout as "body_timeout_ms": Duration = duration().default("10s"),
+        /// This many parameters are inspected. Each value in JSON is one.
+        parameters_max: usize = number(1..=100_000).default(1_000),
+        /// A request [beyond one of these three limits](waf.md#limits) is judged by its `"start"`, or `"refuse"` refuses it.
+        refuses_oversize as "oversize": bool = choice(&[("start", false), ("refuse", true)]).default("start"),
+        /// An inspection may take this long, with its wait for a core.
+        timeout as "timeout_ms": Duration = duration().default("2s"),
+        /// A request that cannot be inspected in time gets 503 if this is `"closed"`, and goes to the origin if it is `"open"`.
+        fails_closed as "fail": bool = choice(&[("closed", true), ("open", false)]).default("closed"),
+        /// An [exclusion](waf.md#exclusions) keeps rules from some requests, or from one part of them.
+        exclusions: Vec<Exclusion> = tables_of(ExclusionKeys::build),
+        /// The set in the directory, which the reader of the configuration fills in.
+        set: Option<Arc<Set>> = internal(|| None),
+    }
+    then Self::check;
+
+    /// The written form of an [`Exclusion`].
+    #[derive(Debug)]
+    struct ExclusionKeys {
+        /// The rules with these ids are excluded.
+        rules: Vec<u32> = number(1..).list(),
+        /// So are those with these tags, such as `"attack-sqli"`.
+        tags: Vec<String> = text().list(),
+        /// The origin is asked for this path. A final `*` makes it a prefix.
+        path: Option<String> = text().optional().shown("all"),
+        /// The rules skip only this parameter of the query or the body. `*` is a wildcard.
+        parameter: Option<String> = text().optional(),
+        /// The rules skip only this cookie.
+        cookie: Option<String> = text().optional(),
+        /// The rules skip only this field.
+        header: Option<String> = text().optional(),
+    }
+}
+
+/// A rule can only lower the mode of its service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mode {
+    Off,
+    Detect,
+    #[default]
+    Block,
+}
+
+impl Mode {
+    pub fn as_str(self) -> &'static str {
+        ["off", "detect", "block"][self as usize]
+    }
+}
+
+impl Settings {
+    pub fn directory(&self) -> Option<&Path> {
+        self.rules.contains('/').then(|| Path::new(&self.rules))
+    }
+
+    fn check(&mut self, section: &Section<'_>) {
+        if self.directory().is_some() {
+            let message =
+                "a service of the whole mesh names no files: name a set of `starling waf rules set`";
+            section.ensure(section.allows_files(), "rules", message);
+        } else if section.is_set("rules") {
+            let message = "this is neither the name of a set nor a directory, which has a `/`";
+            section.ensure(formats::is_name(&self.rules), "rules", message);
+        }
+    }
+}
+
+impl ExclusionKeys {
+    fn build(self, section: &Section<'_>) -> Option<Exclusion> {
+        let Self { rules, tags, path, parameter, cookie, header } = self;
+        let exclusion = Exclusion { rules, tags, path, parameter, cookie, header };
+        exclusion.check().map_err(|(key, why)| section.problem(key, why)).ok().map(|()| exclusion)
+    }
+}

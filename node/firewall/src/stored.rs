@@ -1,0 +1,141 @@
+//! The sets and exclusions that the catalog brings to all nodes.
+//!
+//! | kind | key | value |
+//! | --- | --- | --- |
+//! | `waf-set` | `NAME` | a `.tar.gz` archive in Base64 |
+//! | `waf-exclusion` | `SERVICE/ID` | an [`Exclusion`] in JSON |
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use starling_base::records::Records;
+use starling_proto::purge::Catalog;
+
+use crate::{Exclusion, Files, Firewall, Set, Settings};
+
+pub const SETS: &str = "waf-set";
+pub const EXCLUSIONS: &str = "waf-exclusion";
+
+#[derive(Clone, Default)]
+pub(crate) struct Stored {
+    /// The catalog that all this follows.
+    catalog: Arc<Catalog>,
+    sets: BTreeMap<String, Arc<Set>>,
+    /// Why the latest version of a set is not in use.
+    failures: BTreeMap<String, String>,
+    /// By service.
+    pub exclusions: BTreeMap<String, Vec<Exclusion>>,
+}
+
+impl Firewall {
+    /// Follows the catalog until it is dropped.
+    pub async fn follow(self, records: Records) {
+        let mut catalog = records.watch();
+        loop {
+            self.catch_up(&records).await;
+            if catalog.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns when requests see all that the catalog has now.
+    pub async fn catch_up(&self, records: &Records) {
+        if !self.is_current(records) {
+            let (firewall, records) = (self.clone(), records.clone());
+            // A panic is reported by the runtime, and leaves all as it was.
+            let _ = tokio::task::spawn_blocking(move || firewall.load(&records)).await;
+        }
+    }
+
+    pub fn is_current(&self, records: &Records) -> bool {
+        let (now, stored) = (records.catalog(), self.0.stored.load());
+        [SETS, EXCLUSIONS].iter().all(|kind| now.changed_records(&stored.catalog, kind).is_empty())
+    }
+
+    /// The set that a service uses.
+    pub fn set_of(&self, settings: &Settings) -> Option<Arc<Set>> {
+        settings.set.clone().or_else(|| self.0.stored.load().sets.get(&settings.rules).cloned())
+    }
+
+    /// The sets of the mesh that this node has compiled.
+    pub fn sets(&self) -> BTreeMap<String, Arc<Set>> {
+        self.0.stored.load().sets.clone()
+    }
+
+    /// Why this node does not use the latest version of a set, by its name.
+    pub fn failures(&self) -> BTreeMap<String, String> {
+        self.0.stored.load().failures.clone()
+    }
+
+    /// The exclusions that were added at run time, by service.
+    pub fn exclusions(&self) -> BTreeMap<String, Vec<Exclusion>> {
+        self.0.stored.load().exclusions.clone()
+    }
+
+    /// Lines for `problems` in the status, given the services that have a firewall.
+    pub fn problems<'a>(&self, services: impl Iterator<Item = (&'a str, &'a Settings)>) -> Vec<String> {
+        let stored = self.0.stored.load();
+        let failed = stored.failures.iter().map(|(name, why)| match stored.sets.contains_key(name) {
+            true => format!("the node keeps the previous WAF rules {name}: {why}"),
+            false => format!("the node cannot use the WAF rules {name}: {why}"),
+        });
+        let lacking = services.filter(|(_, settings)| self.set_of(settings).is_none());
+        let lacking = lacking.map(|(service, Settings { rules, mode, .. })| {
+            let effect = if *mode == crate::Mode::Block { "answers misses with 503" } else { "inspects nothing" };
+            format!("service {service} {effect}, because it lacks the WAF rules {rules}: see `starling waf rules set`")
+        });
+        failed.chain(lacking).collect()
+    }
+
+    fn load(&self, records: &Records) {
+        let _loading = self.0.loading.lock();
+        let (catalog, mut stored) = (records.catalog(), Stored::clone(&self.0.stored.load()));
+        let earlier = std::mem::replace(&mut stored.catalog, Arc::clone(&catalog));
+        for name in catalog.changed_records(&earlier, SETS) {
+            stored.failures.remove(name);
+            let value = catalog.record(SETS, name).and_then(|record| record.value.as_deref());
+            match value.map(|value| Files::of_record(value)?.compile()) {
+                None => drop(stored.sets.remove(name)),
+                Some(Ok(set)) => drop(stored.sets.insert(name.to_owned(), set)),
+                Some(Err(why)) => {
+                    tracing::error!(set = name, why, "a set of WAF rules does not go live");
+                    stored.failures.insert(name.to_owned(), why);
+                }
+            }
+        }
+        stored.exclusions.clear();
+        for record in catalog.records(EXCLUSIONS) {
+            let (Some((service, _)), Some(value)) = (record.key.split_once('/'), &record.value) else {
+                continue;
+            };
+            match serde_json::from_str::<Exclusion>(value) {
+                Ok(exclusion) => stored.exclusions.entry(service.to_owned()).or_default().push(exclusion),
+                Err(error) => tracing::warn!(key = record.key, %error, "a WAF exclusion is left out"),
+            }
+        }
+        self.0.stored.store(Arc::new(stored));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn records_of_the_first_format_are_read_and_an_unknown_member_voids_an_exclusion() {
+        let archive = "H4sIAAAAAAACA0vUS87PS2OgKTAAAjMTEzANBOi0gYGhMYINEjc0MDIzY1AwYKADKC0uSSwCWk8NTyJ7boiA4NRkv/ySjMy8dC6GUTAKRsEoGAUjBwAAW7k3qAAIAAA=";
+        assert!(Files::of_record(archive).is_ok());
+        let (firewall, records) = (Firewall::default(), Records::in_memory());
+        for (kind, key, value) in [
+            (SETS, "crs", archive),
+            (EXCLUSIONS, "wiki/1", r#"{"rules":[942100],"path":"/api.php","parameter":"text"}"#),
+            (EXCLUSIONS, "wiki/2", r#"{"rules":[942100],"method":"PUT"}"#),
+        ] {
+            records.set(kind, key, Some(value.to_owned()), None).await.unwrap();
+        }
+        firewall.catch_up(&records).await;
+        let [exclusion] = &firewall.exclusions()["wiki"][..] else { panic!("one exclusion is known") };
+        assert_eq!(exclusion.part(), Some(("parameter", "text")));
+        assert!(firewall.sets().is_empty() && firewall.failures()["crs"].contains("a.conf"));
+    }
+}

@@ -1,0 +1,292 @@
+//! Proposes exclusions for the matches that look like ordinary use.
+//!
+//! The text of a match cannot show that, since an article about SQL looks like an injection. So the clients are judged, and a
+//! place needs several ordinary ones. A place is a parameter at a path, or a rule at a path if its match has no parameter.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    net::IpAddr,
+    ops::Range,
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{ClientCounts, Event, Exclusion, Match, Observed, history::client_of};
+
+/// The Core Rule Set recognises scanners with these rules.
+const SCANNER_RULES: Range<u32> = 913_000..914_000;
+/// A client that trips rules in more parameters than this is probing.
+const PARTS_MAX: usize = 10;
+/// A prefix has at most so many segments.
+const SEGMENTS_MAX: usize = 5;
+
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Suggestions {
+    /// The one that concerns the most requests comes first.
+    pub suggestions: Vec<Suggestion>,
+    /// The recorded requests that reach the threshold with the present exclusions.
+    pub requests: usize,
+    /// How many of them all suggestions together free.
+    pub freed: usize,
+    /// How many of the others there are, by the reason why they do not look like ordinary use.
+    pub left: BTreeMap<String, usize>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WafSuggestion")]
+pub struct Suggestion {
+    pub service: String,
+    pub exclusion: Exclusion,
+    /// The ordinary clients with these matches.
+    pub clients: usize,
+    /// The recorded requests with these matches.
+    pub requests: usize,
+    /// How many of them fall below the threshold with this exclusion alone.
+    pub frees: usize,
+    /// The message of each rule.
+    pub messages: Vec<String>,
+    /// A matching text, unless all may be secret.
+    pub example: Option<String>,
+}
+
+type Client<'a> = (&'a str, IpAddr);
+type Found<'a> = (&'a Event, &'a Match, &'a Exclusion);
+
+/// `present` gives the exclusions that a service has already. A place needs `clients_min` ordinary clients.
+pub fn suggest(
+    observed: &Observed,
+    present: impl Fn(&str) -> Vec<Exclusion>,
+    clients_min: usize,
+) -> Suggestions {
+    let (mut result, scanners) = (Suggestions::default(), scanners(observed));
+    let mut services = BTreeMap::<_, Vec<_>>::new();
+    observed.events.iter().for_each(|event| services.entry(&*event.service).or_default().push(event));
+    for (service, mut events) in services {
+        let present = present(service);
+        events.retain(|event| !is_freed(event, present.iter()));
+        let ordinary = events.iter().filter(|event| objection(event, &scanners).is_none());
+        let found = ordinary
+            .flat_map(|event| event.matches.iter().map(move |found| (*event, found)))
+            .filter_map(|(event, found)| Some((event, found, found.exclusion.as_ref()?)))
+            .filter(|(.., narrowest)| !present.iter().any(|known| known.covers(narrowest)));
+        let proposed: Vec<_> = places(found.collect(), clients_min)
+            .into_iter()
+            .map(|(place, group)| Suggestion::new(place, &group, &events, &present))
+            .collect();
+        result.requests += events.len();
+        for event in events {
+            if is_freed(event, present.iter().chain(proposed.iter().map(|one| &one.exclusion))) {
+                result.freed += 1;
+            } else {
+                let reason =
+                    objection(event, &scanners).unwrap_or("too few ordinary clients have such a match");
+                *result.left.entry(reason.to_owned()).or_default() += 1;
+            }
+        }
+        result.suggestions.extend(proposed);
+    }
+    result.suggestions.sort_by_key(|one| std::cmp::Reverse(one.requests));
+    result
+}
+
+impl Suggestion {
+    fn new(place: Exclusion, group: &[Found<'_>], events: &[&Event], present: &[Exclusion]) -> Self {
+        let rules =
+            BTreeMap::from_iter(group.iter().map(|(_, found, _)| (found.rule, found.message.clone())));
+        let exclusion = Exclusion { rules: rules.keys().copied().collect(), ..place };
+        let is_concerned = |event: &&&Event| event.matches.iter().any(|found| prevents(&exclusion, found));
+        let concerned: Vec<_> = events.iter().filter(is_concerned).collect();
+        Self {
+            service: group[0].0.service.clone(),
+            clients: clients(group),
+            requests: concerned.len(),
+            frees: concerned
+                .iter()
+                .filter(|event| is_freed(event, present.iter().chain([&exclusion])))
+                .count(),
+            messages: rules.into_values().collect(),
+            example: group.iter().find_map(|(_, found, _)| found.value.clone()),
+            exclusion,
+        }
+    }
+}
+
+/// Why a request does not look like ordinary use.
+fn objection(event: &Event, scanners: &HashSet<Client<'_>>) -> Option<&'static str> {
+    match () {
+        () if scanners.contains(&client(event)) => Some("the client behaves like a scanner"),
+        () if event.blocked => Some("blocked, so the origin's response is unknown"),
+        () if event.status.is_none_or(|status| status >= 400) => {
+            Some("the origin did not accept the request")
+        }
+        () if !event.has_session => Some("no cookie, credentials or page of the site is behind the request"),
+        () => None,
+    }
+}
+
+fn scanners(observed: &Observed) -> HashSet<Client<'_>> {
+    let mut counts = HashMap::<Client<'_>, ClientCounts>::new();
+    for (service, address, at_node) in &observed.clients {
+        let sum = counts.entry((service, *address)).or_default();
+        (sum.clean, sum.others) = (sum.clean + at_node.clean, sum.others + at_node.others);
+    }
+    let (mut scanners, mut parts) = (HashSet::new(), HashMap::<_, HashSet<_>>::new());
+    for event in &observed.events {
+        let parts = parts.entry(client(event)).or_default();
+        parts.extend(event.matches.iter().map(|found| without_indices(&found.variable)));
+        if parts.len() > PARTS_MAX
+            || event.matches.iter().any(|found| SCANNER_RULES.contains(&found.rule))
+            || counts.get(&client(event)).is_none_or(|counts| counts.others > counts.clean)
+        {
+            scanners.insert(client(event));
+        }
+    }
+    scanners
+}
+
+/// Groups matches by the narrowest place that has enough clients: a path, then ever shorter prefixes, and at last all
+/// paths, which is only for cookies and fields.
+fn places(mut open: Vec<Found<'_>>, clients_min: usize) -> Vec<(Exclusion, Vec<Found<'_>>)> {
+    let mut places = Vec::new();
+    for segments in (0..=SEGMENTS_MAX + 1).rev() {
+        let mut groups = BTreeMap::<Exclusion, Vec<_>>::new();
+        for found @ (.., narrowest) in std::mem::take(&mut open) {
+            let path = narrowest.path.as_deref().unwrap_or_default();
+            let path = match (segments, path.match_indices('/').nth(segments)) {
+                (0, _) if narrowest.cookie.is_some() || narrowest.header.is_some() => None,
+                (1..=SEGMENTS_MAX, Some((at, _))) => Some(format!("{}*", &path[..=at])),
+                _ => Some(path.to_owned()),
+            };
+            let rules = if narrowest.part().is_some() { Vec::new() } else { narrowest.rules.clone() };
+            let parameter = narrowest.parameter.as_deref().map(without_indices);
+            groups.entry(Exclusion { rules, path, parameter, ..narrowest.clone() }).or_default().push(found);
+        }
+        for (place, group) in groups {
+            if clients(&group) >= clients_min { places.push((place, group)) } else { open.extend(group) }
+        }
+    }
+    places
+}
+
+/// The items of a list are one parameter: `posts[*][text]`, or `json.posts.array_*.text`.
+fn without_indices(name: &str) -> String {
+    let mut pattern = String::new();
+    for c in name.chars() {
+        match c.is_ascii_digit() {
+            true if pattern.ends_with('*') => {}
+            true if pattern.ends_with('[') || pattern.ends_with("array_") => pattern.push('*'),
+            _ => pattern.push(c),
+        }
+    }
+    pattern
+}
+
+fn is_freed<'a>(event: &Event, exclusions: impl Iterator<Item = &'a Exclusion> + Clone) -> bool {
+    let (gone, rest): (Vec<&Match>, Vec<_>) =
+        event.matches.iter().partition(|found| exclusions.clone().any(|one| prevents(one, found)));
+    let score = event.score.saturating_sub(gone.iter().map(|found| found.score).sum());
+    !gone.is_empty() && score < event.threshold && rest.iter().all(|found| found.score > 0)
+}
+
+fn prevents(exclusion: &Exclusion, found: &Match) -> bool {
+    found.exclusion.as_ref().is_some_and(|narrowest| exclusion.covers(narrowest))
+}
+
+fn client(event: &Event) -> Client<'_> {
+    (&event.service, client_of(event.client))
+}
+
+fn clients(group: &[Found<'_>]) -> usize {
+    BTreeSet::from_iter(group.iter().map(|(event, ..)| client(event))).len()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    /// An accepted request with a critical match for each rule and parameter.
+    pub fn event(client: u32, path: &str, matches: &[(u32, &str)]) -> Event {
+        let convert = |&(rule, name): &(u32, &str)| Match {
+            rule,
+            message: String::new(),
+            score: 5,
+            variable: format!("ARGS:{name}"),
+            value: None,
+            exclusion: Some(exclusion(&[rule], path, name)),
+        };
+        Event {
+            time: String::new(),
+            request_id: String::new(),
+            service: "site".to_owned(),
+            client: Ipv4Addr::from(client).into(),
+            method: "POST".to_owned(),
+            path: path.to_owned(),
+            has_session: true,
+            blocked: false,
+            status: Some(200),
+            score: 5 * matches.len() as u32,
+            threshold: 5,
+            matches: matches.iter().map(convert).collect(),
+        }
+    }
+
+    fn exclusion(rules: &[u32], path: &str, name: &str) -> Exclusion {
+        let (path, parameter) = (Some(path.to_owned()), Some(name.to_owned()));
+        Exclusion { rules: rules.to_vec(), path, parameter, ..Exclusion::default() }
+    }
+
+    fn suggested(events: impl IntoIterator<Item = Event>, clean: u64, present: &[Exclusion]) -> Suggestions {
+        let events = Vec::from_iter(events);
+        let counts = |event: &Event| (event.service.clone(), event.client, ClientCounts { clean, others: 1 });
+        suggest(&Observed { clients: events.iter().map(counts).collect(), events }, |_| present.to_vec(), 3)
+    }
+
+    #[test]
+    fn the_narrowest_place_with_enough_clients_is_proposed() {
+        let events = [
+            event(1, "/a/edit", &[(941100, "text")]),
+            event(2, "/a/edit", &[(942100, "text")]),
+            event(3, "/a/edit", &[(942100, "text"), (942100, "title")]),
+            event(3, "/a/edit", &[(942100, "text")]),
+            event(1, "/a/posts/1/save", &[(932100, "blocks[0][html]")]),
+            event(2, "/a/posts/2/save", &[(932100, "blocks[12][html]")]),
+            event(3, "/a/posts/3", &[(932100, "blocks[0][html]")]),
+            event(1, "/x", &[(942100, "q")]),
+            event(2, "/y", &[(942100, "q")]),
+            event(3, "/z", &[(942100, "q")]),
+        ];
+        let found = suggested(events.clone(), 1, &[]);
+        let wanted = [
+            (exclusion(&[941100, 942100], "/a/edit", "text"), 4, 3),
+            (exclusion(&[932100], "/a/posts/*", "blocks[*][html]"), 3, 3),
+        ];
+        let proposed = found.suggestions.into_iter().map(|one| (one.exclusion, one.requests, one.frees));
+        assert_eq!(Vec::from_iter(proposed), wanted);
+        assert_eq!((found.requests, found.freed), (10, 6));
+        let after = suggested(events, 1, &wanted.map(|(exclusion, ..)| exclusion));
+        assert_eq!((after.suggestions.len(), after.requests), (0, 4));
+    }
+
+    #[test]
+    fn each_sign_of_a_scanner_prevents_a_suggestion() {
+        let count = |clean, change: fn(Event) -> Event| {
+            suggested((1..=3).map(|client| change(event(client, "/", &[(942100, "q")]))), clean, &[]).freed
+        };
+        assert_eq!((count(1, |event| event), count(0, |event| event)), (3, 0));
+        let signs: [fn(Event) -> Event; 6] = [
+            |one| Event { status: Some(404), ..one },
+            |one| Event { blocked: true, ..one },
+            |one| Event { has_session: false, ..one },
+            |one| Event { client: Ipv4Addr::LOCALHOST.into(), ..one },
+            |one| Event { client: one.client, ..event(0, "/", &[(913100, "q")]) },
+            |one| {
+                let matches = Vec::from_iter("a b c d e f g h i j k".split(' ').map(|name| (942100, name)));
+                Event { client: one.client, ..event(0, "/", &matches) }
+            },
+        ];
+        assert_eq!(signs.map(|sign| count(1, sign)), [0; 6]);
+    }
+}
