@@ -169,5 +169,5 @@ fn files_load_in_the_order_of_the_core_rule_set() {
 fn the_self_test_fails_a_set_that_blocks_too_little_or_too_much() {
     let error = |rules| RuleSet::compile(&[("a.conf", rules)]).unwrap().self_test().unwrap_err().to_string();
     assert!(error("SecRule ARGS @detectSQLi id:1,deny").ends_with("they do not block cross-site scripting"));
-    assert!(error("SecRule ARGS tea id:1,deny,msg:'No tea'").ends_with("rule 1 blocks plain JSON: No tea"));
+    assert!(error("SecRule ARGS tea id:1,deny,msg:Tea").ends_with("rule 1 blocks plain JSON: Tea"));
 }

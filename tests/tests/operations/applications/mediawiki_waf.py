@@ -38,7 +38,7 @@ def set_mode(mode: str) -> None:
 
 def visitor_at(address: str) -> Visitor:
     visitor = Visitor()
-    visitor.session.headers |= {"x-forwarded-for": address, "user-agent": "Mozilla/5.0 (X11; Linux x86_64) Firefox/128.0"}
+    visitor.session.headers.update({"x-forwarded-for": address, "user-agent": "Mozilla/5.0 (X11; Linux x86_64) Firefox/128.0"})
     return visitor
 
 
