@@ -102,7 +102,7 @@ fn ordinary(files: &Files, set: &RuleSet, options: &Options) -> Result<()> {
         let count = chosen.len() as u32;
         let ours = chosen.iter().map(|index| ours[*index]).sum::<Duration>() / count;
         let theirs = chosen.iter().map(|index| theirs[*index].cpu).sum::<Duration>() / count;
-        println!("| {name} | {count} | {ours:.0?} | {theirs:.2?} | 1/{:.0} |", theirs.div_duration_f64(ours));
+        println!("| {name} | {count} | {ours:.2?} | {theirs:.2?} | 1/{:.0} |", theirs.div_duration_f64(ours));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ struct Container {
 
 pub fn parse<'a>(body: &'a [u8], items: &mut Items<'a>) -> Result<(), Error> {
     let (mut input, mut name, mut open) = (Cursor(body), b"json".to_vec(), Vec::<Container>::new());
-    input.skip("\u{feff}".as_bytes());
+    input.allow("\u{feff}".as_bytes())?;
     loop {
         input.skip_spaces();
         let mut is_first = false;

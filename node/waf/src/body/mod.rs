@@ -110,6 +110,11 @@ impl<'a> Cursor<'a> {
         self.0.strip_prefix(text).map(|rest| self.0 = rest).is_some()
     }
 
+    /// Skips a text that may be absent, and that cannot end a body.
+    fn allow(&mut self, text: &[u8]) -> Result<(), Error> {
+        if !self.skip(text) && text.starts_with(self.0) { Err(Error::Incomplete) } else { Ok(()) }
+    }
+
     fn expect(&mut self, text: &[u8], otherwise: &'static str) -> Result<(), Error> {
         match self.skip(text) {
             true => Ok(()),

@@ -13,7 +13,7 @@ type Parameter<'a> = (&'a [u8], Cow<'a, [u8]>);
 pub fn parse<'a>(content_type: &[u8], body: &'a [u8], items: &mut Items<'a>) -> Result<(), Error> {
     let delimiter = delimiter(content_type).ok_or(Error::Malformed("multipart: the boundary is invalid"))?;
     let mut input = Cursor(body);
-    input.skip(b"\r\n");
+    input.allow(b"\r\n")?;
     input.expect(&delimiter, "multipart: text precedes the first boundary")?;
     loop {
         const INVALID: &str = "multipart: a boundary is not alone on its line";

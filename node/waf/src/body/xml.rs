@@ -22,7 +22,7 @@ pub fn parse<'a>(body: &'a [u8], items: &mut Items<'a>) -> Result<(), Error> {
 
 fn document<'a>(input: &mut Cursor<'a>, text: &mut Vec<u8>, items: &mut Items<'a>) -> Result<(), Error> {
     let (mut open, mut has_root) = (Vec::new(), false);
-    input.skip("\u{feff}".as_bytes());
+    input.allow("\u{feff}".as_bytes())?;
     loop {
         if open.is_empty() {
             input.skip_spaces();
