@@ -16,6 +16,7 @@
 mod admission;
 mod as_sent;
 mod fetch;
+mod firewall;
 mod source;
 
 use std::{
@@ -75,6 +76,8 @@ pub enum Step {
     Lookup,
     /// Decide whether the stored object can be served.
     Evaluate(Arc<Object>),
+    /// Pass the firewall, and then evaluate this stale object again, which starts its revalidation.
+    Inspect(Arc<Object>),
     /// Fetch, collapsed with equivalent requests.
     Fetch(Option<Arc<Object>>, FetchReason),
     /// Fetch without collapsing.
@@ -120,6 +123,8 @@ pub struct RequestContext {
     pub decision: rules::Decision,
     /// The request need not pass [`Self::admit`] any more. A peer's has passed it at the client's node.
     is_admitted: bool,
+    /// The same for the firewall.
+    is_inspected: bool,
     /// The request as the origin sees it, built lazily.
     forwarded: OnceLock<Arc<Forward>>,
     /// See [`select::directives`].
@@ -143,6 +148,7 @@ impl RequestContext {
         Self {
             directives: select::directives(&service, &request),
             is_admitted: requester.hop != starling_proto::ring::Hop::Client,
+            is_inspected: requester.hop != starling_proto::ring::Hop::Client,
             decision: rules::Decision::default(),
             shared,
             service,
@@ -174,10 +180,16 @@ impl RequestContext {
         let mut admitted = None;
         loop {
             if !self.is_admitted && step.leaves_cache() {
-                match self.admit(&step).await {
+                match self.admit(&step, body).await {
                     Ok(place) => admitted = place,
                     Err(refusal) => return End::Synthetic(*refusal),
                 }
+            }
+            if self.awaits_inspection()
+                && self.reaches_origin(&step)
+                && let Err(refusal) = Box::pin(self.inspect(body)).await
+            {
+                return End::Synthetic(*refusal);
             }
             if let Some((admitted, status)) =
                 step.status().and_then(|status| Some((admitted.take()?, status)))
@@ -186,7 +198,7 @@ impl RequestContext {
             }
             step = match step {
                 Step::Lookup => self.lookup().await,
-                Step::Evaluate(object) => self.evaluate(object),
+                Step::Evaluate(object) | Step::Inspect(object) => self.evaluate(object),
                 Step::Fetch(stored, reason) => self.fetch(stored, reason).await,
                 Step::FetchAlone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
                 Step::Pass(reason, stored) => {
@@ -295,7 +307,11 @@ impl RequestContext {
             Decision::Serve => self.serve(object, None),
             Decision::ServeStale(reason) => self.serve(object, Some(reason)),
             Decision::ServeStaleAndRevalidate(reason) => {
-                self.revalidate_behind(&object);
+                if !self.awaits_inspection() {
+                    self.revalidate_behind(&object);
+                } else if !self.shared.fills.has(&self.key.key) {
+                    return Step::Inspect(object);
+                }
                 self.serve(object, Some(reason))
             }
             Decision::Revalidate(reason) if self.request.method == Method::HEAD => {

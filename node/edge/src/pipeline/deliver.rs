@@ -54,6 +54,7 @@ impl Exit<'_> {
             recipe::finish(service, request, delivery.status, &mut delivery.fields);
         }
         let ruled = service.filter(|service| !service.rules.is_empty());
+        let waf_rule = decision.inspected.take().and_then(|inspected| inspected.close(delivery.status));
         if let Some(service) = ruled {
             decision.review(shared, service, request, &mut delivery);
         }
@@ -63,6 +64,9 @@ impl Exit<'_> {
         if let Some(service) = ruled {
             decision.edit_response(shared, service, request, &mut delivery);
             entry.note_rule(|| decision.logged.map(|position| service.rules.name(position)));
+        }
+        if waf_rule.is_some() {
+            entry.note_rule(|| waf_rule);
         }
         let Delivery { status, mut fields, mut body, result, ttl_s } = delivery;
         for filter in service.iter().flat_map(|service| &service.pipeline.0) {

@@ -129,6 +129,9 @@ fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, 
     let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
     let answer =
         answer.or_else(|| recipe::apply(service, request).err().map(|refusal| Answer::now(*refusal)));
+    if mode == Mode::Trusted {
+        decision.waf = starling_firewall::Mode::Off;
+    }
     let mut results = Vec::new();
     if !service.rules.is_empty() {
         let mode = if answer.is_some() { Mode::Answered } else { mode };
