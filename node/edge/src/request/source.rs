@@ -22,7 +22,7 @@ impl RequestContext {
     /// The future is boxed because the state machine calls this function, too.
     pub fn into_source(mut self) -> BoxFuture<'static, Reply> {
         // The request that needs this one has passed the checks.
-        self.is_admitted = true;
+        (self.is_admitted, self.is_inspected) = (true, true);
         async move {
             let mut step = self.first_step_for_source().await;
             loop {
