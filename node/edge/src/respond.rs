@@ -18,7 +18,9 @@ use tokio::sync::oneshot;
 
 use super::{
     cache_result::CacheResult,
-    compress, fill, hit,
+    compress,
+    content::recipe,
+    fill, hit,
     pipeline::{
         Delivery,
         body::{Content, client_fields, partial_head},
@@ -107,7 +109,7 @@ fn filling(ctx: &RequestContext, object: &Arc<Object>, range: Range<u64>) -> Fil
 /// Builds a response that is for this client only.
 pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> Delivery {
     let age_ms = reply.shared().map(|_| reply.age_ms(ctx.shared.clock.now_ms()));
-    let Reply { status, headers, mut body, source, upper, .. } = reply;
+    let Reply { status, headers, mut body, source, upper, response_ms, .. } = reply;
     (result.fwd_status, result.origin, result.upper) = (Some(status.as_u16()), Some(source), upper);
     let mut fields: FieldList =
         headers.iter().filter(|(name, _)| !fields::is_for_this_cache(name.as_ref())).collect();
@@ -141,7 +143,12 @@ pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) 
         }
         receiver.into_iter().fold(ClientBody::stream(stream, bytes), ClientBody::with_trailers)
     };
-    Delivery { status, fields, body, result, ttl_s: None }
+    let mut delivery = Delivery { status, fields, body, result, ttl_s: None };
+    // The origin was asked for the whole original, and has not seen the client's conditions.
+    if recipe::is_derived(&ctx.request) && !ctx.exchange().apply_preconditions(&mut delivery, response_ms) {
+        delivery.body = ClientBody::empty();
+    }
+    delivery
 }
 
 /// Streams a body, and then sends its trailers to `trailers`.

@@ -10,6 +10,8 @@ use starling_waf::{self as waf, Inspection, Part};
 
 use crate::{Exclusion, Mode, Outgoing};
 
+/// Without this rule, the rest of a malformed body would pass uninspected.
+const MALFORMED_BODY: u32 = 200_002;
 const TEXT_BYTES_MAX: usize = 200;
 /// A request with one of these words keeps no value at all, since a password may be inside any other value.
 const OF_PASSWORDS: [&str; 4] = ["passw", "passphrase", "pwd", "secret"];
@@ -71,7 +73,7 @@ pub struct Match {
     pub variable: String,
     /// The matching text, unless it may be secret.
     pub value: Option<String>,
-    /// The narrowest exclusion that prevents this match. An unusual path or name has none.
+    /// The narrowest exclusion that prevents this match. An unusual path or name has none, and neither has a malformed body.
     pub exclusion: Option<Exclusion>,
 }
 
@@ -137,7 +139,11 @@ impl Match {
             score: found.score,
             variable: if is_usual { found.variable.clone() } else { collection.to_owned() },
             value: is_shown.then(|| printable(&found.excerpt)),
-            exclusion: (is_usual && path.is_some() && exclusion.check().is_ok()).then_some(exclusion),
+            exclusion: (is_usual
+                && found.rule != MALFORMED_BODY
+                && path.is_some()
+                && exclusion.check().is_ok())
+            .then_some(exclusion),
         }
     }
 }

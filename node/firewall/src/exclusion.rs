@@ -51,11 +51,13 @@ impl Exclusion {
         if let Some((key, _)) = self.parts().nth(1).or(self.part().filter(|(_, name)| name.is_empty())) {
             return Err((key, "an exclusion names at most one `parameter`, `cookie` or `header`"));
         }
-        let is_path = |path: &str| path.starts_with('/') && !path.contains(['*', '?', ' ']);
+        let is_path =
+            |path: &str| path.starts_with('/') && path.is_ascii() && !path.contains(['*', '?', ' ']);
         match &self.path {
-            Some(path) if !is_path(path.strip_suffix('*').unwrap_or(path)) => {
-                Err(("path", "a path begins with `/`, has no query, and has a `*` only at its end"))
-            }
+            Some(path) if !is_path(path.strip_suffix('*').unwrap_or(path)) => Err((
+                "path",
+                "a path begins with `/`, is percent-encoded, has no query, and has a `*` only at its end",
+            )),
             _ => Ok(()),
         }
     }

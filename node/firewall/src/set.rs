@@ -39,8 +39,9 @@ impl Files {
             return Self::of_archive(&read_within(path, &mut { BYTES_MAX })?);
         }
         let (mut files, mut room) = (Vec::new(), BYTES_MAX);
-        // This file marks Debian's package.
-        let setup = path.join("owasp-crs.load").exists().then_some(Path::new(DEBIAN_SETUP));
+        // The first file marks Debian's package.
+        let lacks_setup = path.join("owasp-crs.load").exists() && !path.join("crs-setup.conf").exists();
+        let setup = lacks_setup.then_some(Path::new(DEBIAN_SETUP));
         for root in [path].into_iter().chain(setup) {
             let walk = WalkDir::new(root).follow_links(true).min_depth(1).max_depth(DEPTH_MAX).into_iter();
             for (count, entry) in

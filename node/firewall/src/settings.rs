@@ -22,7 +22,7 @@ starling_proto::settings! {
         body_bytes_max: usize = bytes(1..=8 << 20).default("128KiB"),
         /// The node waits this long for those bytes.
         body_timeout as "body_timeout_ms": Duration = duration().default("10s"),
-        /// This many parameters are inspected. Each value in JSON is one.
+        /// This many parameters of the query are inspected, and as many of the body. Each value in JSON is one.
         parameters_max: usize = number(1..=100_000).default(1_000),
         /// A request [beyond one of these three limits](waf.md#limits) is judged by its `"start"`, or `"refuse"` refuses it.
         refuses_oversize as "oversize": bool = choice(&[("start", false), ("refuse", true)]).default("start"),

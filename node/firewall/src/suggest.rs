@@ -20,6 +20,8 @@ const SCANNER_RULES: Range<u32> = 913_000..914_000;
 const PARTS_MAX: usize = 10;
 /// A prefix has at most so many segments.
 const SEGMENTS_MAX: usize = 5;
+/// An exclusion of these fields admits bodies that no parser reads, so it never covers more than one path.
+const OF_THE_BODY: [&str; 2] = ["content-type", "content-encoding"];
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Suggestions {
@@ -79,8 +81,12 @@ pub fn suggest(
             if is_freed(event, present.iter().chain(proposed.iter().map(|one| &one.exclusion))) {
                 result.freed += 1;
             } else {
-                let reason =
-                    objection(event, &scanners).unwrap_or("too few ordinary clients have such a match");
+                let reason = objection(event, &scanners).unwrap_or(
+                    match event.matches.iter().all(|found| found.exclusion.is_some()) {
+                        true => "too few ordinary clients have such a match",
+                        false => "the body is malformed, or the path or name is too unusual for an exclusion",
+                    },
+                );
                 *result.left.entry(reason.to_owned()).or_default() += 1;
             }
         }
@@ -154,6 +160,9 @@ fn places(mut open: Vec<Found<'_>>, clients_min: usize) -> Vec<(Exclusion, Vec<F
         for found @ (.., narrowest) in std::mem::take(&mut open) {
             let path = narrowest.path.as_deref().unwrap_or_default();
             let path = match (segments, path.match_indices('/').nth(segments)) {
+                _ if narrowest.header.as_deref().is_some_and(|name| OF_THE_BODY.contains(&name)) => {
+                    Some(path.to_owned())
+                }
                 (0, _) if narrowest.cookie.is_some() || narrowest.header.is_some() => None,
                 (1..=SEGMENTS_MAX, Some((at, _))) => Some(format!("{}*", &path[..=at])),
                 _ => Some(path.to_owned()),
@@ -268,6 +277,23 @@ pub(crate) mod tests {
         assert_eq!((found.requests, found.freed), (10, 6));
         let after = suggested(events, 1, &wanted.map(|(exclusion, ..)| exclusion));
         assert_eq!((after.suggestions.len(), after.requests), (0, 4));
+    }
+
+    #[test]
+    fn the_type_of_a_body_is_excluded_only_path_by_path() {
+        let freed = |name: &str, paths: [&str; 3]| {
+            let events = (1..).zip(paths).map(|(client, path)| {
+                let mut one = event(client, path, &[(920420, name)]);
+                let narrowest = one.matches[0].exclusion.as_mut().unwrap();
+                narrowest.header = narrowest.parameter.take();
+                one
+            });
+            suggested(events, 1, &[]).freed
+        };
+        let several = ["/a/1", "/a/2", "/a/3"];
+        let found =
+            [freed("content-type", ["/a"; 3]), freed("content-type", several), freed("accept", several)];
+        assert_eq!(found, [3, 0, 3]);
     }
 
     #[test]

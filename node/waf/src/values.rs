@@ -112,9 +112,8 @@ impl<'a> Values<'a> {
             self.set(Variable::Body, body);
         }
         self.set(Variable::BodyLength, body.len().to_string().into_bytes());
-        let left = arguments_max.saturating_sub(self.of(Variable::Args).len());
         let lists = [Variable::ArgsPost, Variable::ArgsPostNames];
-        let error = match self.format.and_then(|format| self.add_items(format, body, left, lists)) {
+        let error = match self.format.and_then(|format| self.add_items(format, body, arguments_max, lists)) {
             Some(Error::Incomplete) if !request.is_truncated => "the body ends too early",
             Some(Error::Malformed(reason)) => reason,
             _ => "",

@@ -211,7 +211,9 @@ impl Derivation<'_> {
         let context = self.shared.context(&protection, service, Mode::Trial);
         let results = service.rules.decide(&mut request, &context, &mut decision, None);
         results.iter().for_each(|(name, value)| request.fields.add(name, value));
-        if decision.answer.is_some() || decision.bypass {
+        // Other parts of the key may stand for a visitor whom only the new version's rules have identified.
+        let has_same_key = request.fields.all(rules::KEY).eq(self.request.fields.all(rules::KEY));
+        if decision.answer.is_some() || decision.bypass || !has_same_key {
             return None;
         }
         let mut old = self.fetch(&service.with_parts(&decision.parts), None, request).await;

@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, fmt};
 
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode, header};
 use starling_images::{Format, OptionError, Options};
 use starling_proto::{
     FieldList,
@@ -92,34 +92,49 @@ pub(crate) fn is_derived(request: &Request) -> bool {
     request.fields.has(RECIPE)
 }
 
-/// Turns a client's request for a derived object into one for its original, with a recipe.
+/// Turns a client's request for a derived object into one for its original, with a recipe. Returns the client's target,
+/// if it has options.
 #[inline]
-pub(crate) fn apply(service: &Service, request: &mut Request) -> Result<(), Box<Synthetic>> {
+pub(crate) fn apply(service: &Service, request: &mut Request) -> Result<Option<String>, Box<Synthetic>> {
     request.fields.remove(RECIPE);
     let settings = &service.settings;
     if !settings.derives() || !matches!(request.method, Method::GET | Method::HEAD) {
-        return Ok(());
+        return Ok(None);
     }
-    let image = settings.images.as_ref().map(|images| of_image(images, request)).transpose();
+    let mut replaced = None;
+    let image = settings.images.as_ref().map(|images| of_image(images, request, &mut replaced)).transpose();
     let image =
         image.map_err(|error| Synthetic::new(StatusCode::BAD_REQUEST, "image-options", error.to_string()))?;
     let delta = || Dictionary::offered(settings, request).map(Recipe::Delta);
     if let Some(recipe) = image.flatten().or_else(delta) {
         request.fields.add(RECIPE, recipe.to_string());
     }
-    Ok(())
+    Ok(replaced)
 }
 
-fn of_image(images: &ImageSettings, request: &mut Request) -> Result<Option<Recipe>, UrlError> {
+/// Gives a redirect that ends in the original's target the options back, so that it leads to the variant.
+pub(crate) fn restore_options(redirect: &mut Synthetic, original: &str, with_options: &str) {
+    let start =
+        redirect.headers.get(header::LOCATION).and_then(|url| url.to_str().ok()?.strip_suffix(original));
+    if let Some(Ok(location)) = start.map(|start| HeaderValue::try_from([start, with_options].concat())) {
+        redirect.headers.insert(header::LOCATION, location);
+    }
+}
+
+fn of_image(
+    images: &ImageSettings,
+    request: &mut Request,
+    replaced: &mut Option<String>,
+) -> Result<Option<Recipe>, UrlError> {
     let (mut options, is_named) = match split(&request.authority, &request.target)? {
         Some((options, original)) => {
-            request.target = original;
+            *replaced = Some(std::mem::replace(&mut request.target, original));
             (options, true)
         }
         None if is_converted(images, request) => (Options::automatic(), false),
         None => return Ok(None),
     };
-    let accept = fields::joined(&request.fields, &http::header::ACCEPT).unwrap_or_default();
+    let accept = fields::joined(&request.fields, &header::ACCEPT).unwrap_or_default();
     let varies = options.resolve(&accept, &images.formats, images.quality, &images.widths);
     Ok(match (is_named, varies) {
         (true, false) => Some(Recipe::Image(Occasion::Named, options)),

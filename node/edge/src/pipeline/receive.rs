@@ -127,8 +127,11 @@ fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, 
         }
     }
     let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
-    let answer =
-        answer.or_else(|| recipe::apply(service, request).err().map(|refusal| Answer::now(*refusal)));
+    let (answer, with_options) = match answer.is_none().then(|| recipe::apply(service, request)) {
+        None => (answer, None),
+        Some(Ok(with_options)) => (None, with_options),
+        Some(Err(refusal)) => (Some(Answer::now(*refusal)), None),
+    };
     if mode == Mode::Trusted {
         decision.waf = starling_firewall::Mode::Off;
     }
@@ -136,6 +139,9 @@ fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, 
     if !service.rules.is_empty() {
         let mode = if answer.is_some() { Mode::Answered } else { mode };
         results = service.rules.decide(request, &shared.context(protection, service, mode), decision, None);
+        if let (Some(with_options), Some(answer)) = (&with_options, &mut decision.answer) {
+            recipe::restore_options(&mut answer.1, &request.target, with_options);
+        }
         // Also a request that is refused before its signature is checked must not leave that in the log.
         if let Recipient::Client(entry, _) = recipient {
             service.rules.unsigned(&request.target, decision).inspect(|target| entry.note_target(target));

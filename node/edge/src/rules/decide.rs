@@ -77,7 +77,7 @@ pub struct Decision {
     /// The rule that the access log names.
     pub logged: Option<u32>,
     /// The rule that removed a signature from the request.
-    pub(super) signed: Option<u32>,
+    pub(crate) signed: Option<u32>,
     pub(super) has_pass: bool,
 }
 

@@ -10,7 +10,7 @@ use starling_proto::{
     purge::{Change, Mode, Purge, Selector},
     wire::SERVICE_FIELD,
 };
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
     fixture::{Fetched, Setup, TestMesh, ask, content, fetch, soon},
@@ -107,12 +107,13 @@ async fn a_region_makes_a_variant_once_and_every_purge_of_the_original_removes_i
 async fn a_purge_beats_the_variant_whose_original_is_on_its_way() {
     let (mesh, latch) = (mesh(with_images).await, Arc::new(Semaphore::new(0)));
     mesh.origin.put("/a.png", Page { within_body: Some((100, Arc::clone(&latch))), ..picture(8) });
-    let early = tokio::spawn(ask(mesh.edges[1].clone(), Method::GET, VARIANT.to_owned(), &[]));
+    let mut early = JoinSet::new();
+    early.spawn(ask(mesh.edges[1].clone(), Method::GET, VARIANT.to_owned(), &[]));
     soon(mesh.until_asked("/a.png", 1)).await;
     mesh.origin.put("/a.png", picture(16));
     purge_everywhere(&mesh, url("/a.png"), Mode::Hard).await;
     latch.add_permits(1);
-    assert_eq!(size(&soon(early).await.unwrap()), (8, 2));
+    assert_eq!(size(&soon(early.join_next()).await.unwrap().unwrap()), (8, 2));
     for node in 0..NODES {
         assert_eq!(size(&mesh.get(node, VARIANT).await), (8, 2));
     }
@@ -201,6 +202,12 @@ async fn an_impossible_variant_is_refused_with_its_reason_and_a_private_original
         assert_eq!((size(&own), own.field("cache-control")), ((8, 1), "private"));
     }
     assert_eq!(mesh.origin.count("/own.png"), NODES);
+    for target in ["/own.png", "/own.png?width=8"] {
+        let accept = ("accept", "image/webp");
+        let first = mesh.ask(1, Method::GET, target, &[accept]).await;
+        let again = mesh.ask(1, Method::GET, target, &[accept, ("if-none-match", first.field("etag"))]).await;
+        assert_eq!((again.status, again.whole().len()), (StatusCode::NOT_MODIFIED, 0), "{target}");
+    }
     mesh.close().await;
 }
 

@@ -49,11 +49,11 @@ pub struct Reply {
 
 enum ReplySource {
     /// With the step that the machine's clock has taken since the start.
-    ByOrigin(i64),
+    Origin(i64),
     /// `None` if the peer marked the response as unshareable.
-    ByPeer(Option<Shared>),
+    Peer(Option<Shared>),
     /// With the age that its stored original had on arrival; `None` if it must not be stored.
-    ByThisNode(Option<u64>),
+    ThisNode(Option<u64>),
 }
 
 /// A peer's metadata for a shareable response.
@@ -99,7 +99,7 @@ impl Reply {
             request_ms,
             response_ms: clock.now_ms(),
             fed_by: Hop::Origin,
-            given: ReplySource::ByOrigin(clock.step_ms()),
+            given: ReplySource::Origin(clock.step_ms()),
         }
     }
 
@@ -107,7 +107,7 @@ impl Reply {
     pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
         let SiteResponse { status, headers, body } = response;
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
-        let (fed_by, given) = (Hop::Origin, ReplySource::ByOrigin(0));
+        let (fed_by, given) = (Hop::Origin, ReplySource::Origin(0));
         Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
     }
 
@@ -124,7 +124,7 @@ impl Reply {
             request_ms: now,
             response_ms: now,
             fed_by: Hop::Origin,
-            given: ReplySource::ByThisNode(None),
+            given: ReplySource::ThisNode(None),
         }
     }
 
@@ -135,14 +135,14 @@ impl Reply {
         let mut headers = head.headers.to_map();
         // Older releases stored cookies.
         headers.remove(header::SET_COOKIE);
-        let given = ReplySource::ByThisNode(Some(head.initial_age_ms));
+        let given = ReplySource::ThisNode(Some(head.initial_age_ms));
         let (request_ms, response_ms) = (head.request_ms, head.response_ms);
         Self { stamp, request_ms, response_ms, given, ..Self::of_node(node, status, headers, body) }
     }
 
     /// Keeps the response out of the store, whatever the service's policy says.
     pub fn make_private(&mut self) {
-        self.given = ReplySource::ByThisNode(None);
+        self.given = ReplySource::ThisNode(None);
     }
 
     /// Converts the response of the peer `name`, given when the request was sent and answered.
@@ -187,7 +187,7 @@ impl Reply {
             request_ms: response_ms.saturating_sub(delay_ms),
             response_ms,
             fed_by,
-            given: ReplySource::ByPeer(shared),
+            given: ReplySource::Peer(shared),
         })
     }
 
@@ -199,19 +199,19 @@ impl Reply {
     }
 
     pub fn is_of_peer(&self) -> bool {
-        matches!(self.given, ReplySource::ByPeer(_))
+        matches!(self.given, ReplySource::Peer(_))
     }
 
     /// Whether a node marked the response as being for this client only.
     pub fn is_private(&self) -> bool {
-        matches!(self.given, ReplySource::ByPeer(None) | ReplySource::ByThisNode(None))
+        matches!(self.given, ReplySource::Peer(None) | ReplySource::ThisNode(None))
     }
 
     /// The peer's metadata, if the response is shareable.
     pub fn shared(&self) -> Option<&Shared> {
         match &self.given {
-            ReplySource::ByPeer(shared) => shared.as_ref(),
-            ReplySource::ByOrigin(_) | ReplySource::ByThisNode(_) => None,
+            ReplySource::Peer(shared) => shared.as_ref(),
+            ReplySource::Origin(_) | ReplySource::ThisNode(_) => None,
         }
     }
 
@@ -223,10 +223,10 @@ impl Reply {
     /// That age, unless it follows from the fields and the two times alone.
     pub fn given_age_ms(&self) -> Option<u64> {
         match &self.given {
-            ReplySource::ByPeer(shared) => shared.as_ref().map(|shared| shared.initial_age_ms),
-            ReplySource::ByThisNode(age_ms) => *age_ms,
-            ReplySource::ByOrigin(0) => None,
-            ReplySource::ByOrigin(step_ms) => Some(self.age_by_clock_ms(*step_ms)),
+            ReplySource::Peer(shared) => shared.as_ref().map(|shared| shared.initial_age_ms),
+            ReplySource::ThisNode(age_ms) => *age_ms,
+            ReplySource::Origin(0) => None,
+            ReplySource::Origin(step_ms) => Some(self.age_by_clock_ms(*step_ms)),
         }
     }
 

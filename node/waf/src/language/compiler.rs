@@ -33,6 +33,7 @@ pub fn compile(files: &[File]) -> Result<RuleSet, CompileError> {
         prefilter: prefilter::Builder::default(),
         drafts: Vec::new(),
         ids: HashSet::new(),
+        premature: Vec::new(),
         markers: Vec::new(),
         defaults: [(Outcome::Pass, true); 6],
         version: None,
@@ -56,6 +57,8 @@ struct Compiler<'a> {
     /// The rules for requests.
     drafts: Vec<Draft<'a>>,
     ids: HashSet<u32>,
+    /// The ids that a directive has selected before any of them was defined.
+    premature: Vec<RangeInclusive<u32>>,
     /// Each with the number of drafts before it.
     markers: Vec<(String, usize)>,
     /// For each phase, what `block` does, and whether matches are logged.
@@ -141,6 +144,12 @@ impl<'a> Compiler<'a> {
         let id = head.id.ok_or_else(|| at(location)("the rule has no id".into()))?;
         if !self.ids.insert(id) {
             return Err(at(location)(format!("another rule has the id {id}")));
+        }
+        if self.premature.iter().any(|ids| ids.contains(&id)) {
+            let reason = format!(
+                "an earlier directive changes the rule {id}: move that to a file named `*-after.conf`"
+            );
+            return Err(at(location)(reason));
         }
         let phase = head.phase.unwrap_or(2);
         let (default_outcome, logs) = self.defaults[usize::from(phase)];
@@ -248,6 +257,11 @@ impl<'a> Compiler<'a> {
 
     /// Adds targets to the earlier rules that are selected, or else removes those rules.
     fn update(&mut self, selection: &Selection, targets: Option<&str>) -> Result<(), String> {
+        if let Selection::Ids(ids) = selection
+            && !self.ids.iter().any(|id| ids.contains(id))
+        {
+            self.premature.push(ids.clone());
+        }
         let selected = self.drafts.iter_mut().filter(|draft| match selection {
             Selection::Ids(ids) => ids.contains(&draft.rule.id),
             Selection::Tag(tag) => draft.tags.contains(tag),

@@ -82,7 +82,9 @@ impl Operator {
             "pmf" | "pmfromfile" => {
                 let mut lines = Vec::new();
                 for file in operand.split_whitespace() {
-                    let data = (context.data)(file).ok_or_else(|| format!("the file `{file}` is missing"))?;
+                    let data = (context.data)(file).ok_or_else(|| {
+                        format!("the file `{file}` is missing, or its name does not end in `.data`")
+                    })?;
                     let data = data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data);
                     lines.extend(data.split(|byte| matches!(byte, b'\r' | b'\n')));
                 }

@@ -95,8 +95,8 @@ fn a_limit_is_named_and_keeps_the_verdict_on_the_rest() {
     let few = Options { arguments_max: 2, ..Options::default() };
     let summary = |inspection: Inspection| (inspection.is_blocked, inspection.exceeded);
     assert_eq!(summary(inspect(post("/?a", "b"), few)), (false, None));
-    assert_eq!(summary(inspect(post("/?a", "b&c=%65vil"), few)), (false, Some(Limit::Arguments)));
-    assert_eq!(summary(inspect(post("/?a", "b=%65vil&c"), few)), (true, Some(Limit::Arguments)));
+    assert_eq!(summary(inspect(post("/", "a&b&c=%65vil"), few)), (false, Some(Limit::Arguments)));
+    assert_eq!(summary(inspect(post("/?a&b&c", "d=%65vil"), few)), (true, Some(Limit::Arguments)));
 
     let (body, has_begun) = (format!("a=evil&b={}", "x".repeat(10_000)), Cell::new(false));
     assert_eq!(summary(set().inspect(&post("/", &body), &few, &|| true)), (false, Some(Limit::Time)));
@@ -136,6 +136,10 @@ fn a_directive_that_is_not_understood_is_refused_with_its_line() {
         let error = RuleSet::compile(&[("a.conf", text)]).unwrap_err().to_string();
         assert!(error.starts_with("a.conf:5: ") && error.contains(reason), "{error}");
     }
+    let files = [("a.conf", "SecRuleRemoveById 7"), ("b.conf", "SecAction id:7")];
+    assert!(
+        RuleSet::compile(&files).unwrap_err().to_string().contains("an earlier directive changes the rule 7")
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use starling_tests::{H2Client, H3Client};
+use starling_tests::{H2Client, H3Client, starling};
 
 use super::*;
 
@@ -115,6 +115,36 @@ async fn a_page_is_shared_no_more_than_its_fragments() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fragment_has_only_the_identity_and_signature_that_its_own_rules_check() {
+    let origin = origin_with(vec![include("/open") + &include("/guarded")], |request| match request.path() {
+        "/auth" => Reply::new(200).header("x-user", &request.joined("cookie")),
+        _ => Reply::cacheable(format!("[{}]", request.joined("x-user"))),
+    })
+    .await;
+    let keys = format!(
+        r#"esi = true
+        rules = [
+            {{ when = 'http.request.uri.path in {{"/page/0" "/guarded"}}', forward_auth = {{ url = "{}/auth", copy_headers = ["x-user"] }} }},
+            {{ when = 'http.request.uri.path eq "/paid"', signed = {{ keys = [{{ id = "a", key = "sixteen characters" }}] }} }},
+        ]"#,
+        origin.url()
+    );
+    let node = shop(&origin, &keys).start().await;
+    for name in ["ann", "bob"] {
+        assert_eq!(get(&node, "/page/0", &[("cookie", name)]).await.text(), format!("[][{name}]"));
+    }
+
+    let (url, config) = (format!("http://{HOST}/paid"), node.dir().join("starling.toml"));
+    let signed = starling(&["sign", &url, "--config", &config.to_string_lossy()]).await.stdout;
+    origin.answer(move |request| match request.path() {
+        "/paid" => Reply::cacheable("paid"),
+        _ => page(include(signed.trim())),
+    });
+    let paid = get(&node, "/article", &[]).await;
+    assert_eq!((&*paid.text(), &*paid.joined("cache-control")), ("paid", "private, no-cache"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn includes_obey_the_rules_and_limits_and_have_fallbacks() {
     let attempt = |attempt: String| {
         format!("<esi:try><esi:attempt>a{attempt}</esi:attempt><esi:except>except</esi:except></esi:try>")
@@ -129,6 +159,7 @@ async fn includes_obey_the_rules_and_limits_and_have_fallbacks() {
             "/b".into(),
         ),
         (attempt(include("/a")) + &attempt(include("/error")), "a/aexcept".into()),
+        (include(".././../a") + &include("./../b") + &include("//shop.example.org/c"), "/a/b/c".into()),
         (attempt(include("/long").repeat(17)), "except".into()),
     ];
     let mut templates: Vec<_> = cases.iter().map(|(template, _)| template.clone()).collect();
@@ -150,9 +181,9 @@ async fn includes_obey_the_rules_and_limits_and_have_fallbacks() {
     }
     get(&node, "/inner", &[("starling-esi-depth", "1")]).await.expect_status(403);
     assert!(get(&node, "/page/0", &[]).await.cache_status().contains("detail=esi-limit"));
-    assert!(get(&node, "/page/7", &[]).await.expect_status(502).text().contains("nested more than 16 deep"));
-    assert!(get(&node, "/page/8", &[]).await.expect_status(502).text().contains("at most 4 MiB"));
-    assert_eq!(get(&node, "/page/9", &[]).await.body.len(), 5 << 20);
+    assert!(get(&node, "/page/8", &[]).await.expect_status(502).text().contains("nested more than 16 deep"));
+    assert!(get(&node, "/page/9", &[]).await.expect_status(502).text().contains("at most 4 MiB"));
+    assert_eq!(get(&node, "/page/10", &[]).await.body.len(), 5 << 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]

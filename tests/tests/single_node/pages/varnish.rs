@@ -20,7 +20,7 @@ const TOKENS: &[&str] = &[
     "<esi:include\n  other=\"a\" src=\"/echo?a=1&amp;b=2&c\"/>",
     "<esi:include src=/text />",
     "<esi:include src=\"echo?a/b\"/>",
-    "<esi:include src=\"../echo\"></esi:include>",
+    "<esi:include src=\"echo\"></esi:include>",
     "<esi:include src=\"http://shop.example.org/echo\"/>",
     "<esi:include src=\"https://shop.example.org/echo\"/>",
     "<esi:include src=\"/gzip\"/>",

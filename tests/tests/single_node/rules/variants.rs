@@ -25,12 +25,19 @@ async fn a_variant_is_refused_signed_rewritten_and_bypassed_as_its_original_is()
             { when = 'http.request.uri.path wildcard "/paid/*"', signed = { keys = [{ id = "a", key = "sixteen characters" }] } },
             { when = 'http.request.uri.path eq "/moved.png"', rewrite = "/new.png" },
             { when = 'http.request.uri.path eq "/live.png"', bypass = true },
+            { when = 'http.request.uri.path eq "/away.png"', redirect = "https://www.example.org{uri}" },
         ]"#;
     let node = Node::builder().toml(file(&origin, keys)).start().await;
     for path in ["closed/a.png", "/closed/a.png", "open/../closed/a.png", "%63losed/a.png", "paid/a.png"] {
         get(&node, &format!("/cdn-cgi/image/width=8/{path}"), &[]).await.expect_status(403);
     }
     get(&node, "/closed/a.png?width=8", &[]).await.expect_status(403);
+    for target in ["/away.png?width=8&v=1", "/cdn-cgi/image/width=8/away.png"] {
+        assert_eq!(
+            get(&node, target, &[]).await.joined("location"),
+            format!("https://www.example.org{target}")
+        );
+    }
     assert_eq!(origin.total(), 0);
 
     let config = node.dir().join("starling.toml").display().to_string();

@@ -9,7 +9,7 @@ use futures_util::{
     future::{self, BoxFuture, Either, Ready},
     stream::{self, FuturesOrdered},
 };
-use http::{StatusCode, uri};
+use http::{HeaderName, StatusCode, uri};
 use http_body_util::{BodyExt, Empty};
 use memchr::memmem;
 use parking_lot::Mutex;
@@ -88,6 +88,8 @@ pub(crate) struct Page {
     service: Arc<Service>,
     /// What the request of each fragment begins as.
     request: Request,
+    /// The fields that the page's authenticator added. The key of a fragment has only those of its own.
+    vouched: Vec<HeaderName>,
     pub requester: Requester,
     pub mode: Mode,
     pub has_shortcuts: bool,
@@ -123,7 +125,10 @@ impl Page {
             request.fields.remove(name);
         }
         inherited.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
+        let rules = ctx.decision.checks.iter().map(|check| &ctx.service.rules.get(check.position).rule);
+        let authenticators = rules.filter_map(|rule| rule.forward_auth.as_ref());
         Arc::new(Self {
+            vouched: authenticators.flat_map(|auth| auth.copy_headers.clone()).collect(),
             shared: Arc::clone(&ctx.shared),
             service: Arc::clone(&ctx.service),
             request,
@@ -167,7 +172,7 @@ impl Page {
             let has_own_key =
                 request.fields.all(KEY).any(|part| !self.request.fields.all(KEY).any(|known| known == part))
                     && service.rules.iter().any(|(_, compiled)| !compiled.rule.key.is_empty());
-            is_personal = is_guarded || has_own_key;
+            is_personal = is_guarded || has_own_key || decision.signed.is_some();
         }
         let Delivery { status, fields, mut body, result, ttl_s } = fragment;
         let mut state = self.state.lock();
@@ -254,6 +259,7 @@ impl Page {
         let (authority, target) = self.resolve(url, &parent.url).ok_or(EsiError::Url)?;
         let mut request =
             Request { authority: authority.clone(), ..subrequest(&self.request, target.clone()) };
+        self.vouched.iter().for_each(|name| request.fields.remove(name.as_str()));
         request.fields.set_number(DEPTH, parent.depth + 1);
         let mut begun = receive::begin_fragment(&self.shared, request, self);
         if let Begun::Answered(Response { status, fields, body }) = &mut begun
@@ -342,11 +348,12 @@ impl Page {
     /// The authority and target of an include. It keeps the page's scheme, since Magento always writes `http://`.
     fn resolve(&self, url: &[u8], (authority, base): &(String, String)) -> Option<(String, String)> {
         let url = percent_encode(url.split(|byte| *byte == b'#').next()?, CONTROLS).to_string();
+        let url = if url.starts_with("//") { format!("http:{url}") } else { url };
         let url = key::encode(&url);
         let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| !scheme.contains(['/', '?']))
         else {
             let folder = split_query(base).0.rsplit_once('/')?.0;
-            let target = if url.starts_with('/') { url.into_owned() } else { format!("{folder}/{url}") };
+            let target = if url.starts_with('/') { url.into_owned() } else { joined(folder, &url) };
             return Some((authority.clone(), target));
         };
         let (authority, target) = rest.split_at(rest.find('/')?);
@@ -373,6 +380,17 @@ impl Drop for Page {
     fn drop(&mut self) {
         self.service.count_content(Feature::Esi, self.state.get_mut().cached_bytes);
     }
+}
+
+/// Resolves the leading dot segments of a relative URL, so that a purge of the plain URL finds the fragment.
+fn joined(mut folder: &str, mut relative: &str) -> String {
+    while let Some((dots @ ("." | ".."), rest)) = relative.split_once('/') {
+        if dots == ".." {
+            folder = folder.rsplit_once('/').unwrap_or_default().0;
+        }
+        relative = rest;
+    }
+    format!("{folder}/{relative}")
 }
 
 /// Whether the origin sent no body for this response.
