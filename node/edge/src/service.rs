@@ -38,6 +38,7 @@ pub struct Service {
     pub(super) name_for_peers: String,
     /// Pages are stored as they were rewritten, so other hosts or settings of `html` need other keys.
     pub(super) html_mark: Option<Box<str>>,
+    pub(super) recipes: crate::content::recipe::Recipes,
     pub(super) derived: Derived,
     /// A derived service for each further pool of origins.
     pub(super) routes: Vec<Arc<Service>>,
@@ -169,6 +170,7 @@ impl Service {
             html_mark: settings.html.as_ref().map(|html| {
                 blake3::hash(format!("{html:?}{:?}", settings.hosts).as_bytes()).to_hex()[..16].into()
             }),
+            recipes: Default::default(),
             pipeline: Pipeline::compile(&settings),
             settings,
             pool,

@@ -53,10 +53,10 @@ pub struct Refill {
     request: Arc<Request>,
     is_bypassed: bool,
     /// A hit has not passed the firewall, and may yet turn out to have a gap.
-    uninspected: Option<Box<(Outgoing, Verdict)>>,
+    uninspected: Option<Box<(Outgoing, Inspection)>>,
 }
 
-type Verdict = OnceCell<Result<(), Refusal>>;
+type Inspection = OnceCell<Result<(), Refusal>>;
 
 impl Refill {
     pub fn of(ctx: &RequestContext) -> Self {

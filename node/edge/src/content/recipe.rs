@@ -3,9 +3,14 @@
 //! The client's node turns the request into one for the original, and notes the recipe in a field that extends the key.
 //! Rules, signatures and purges thus see the original's URL, whichever variant is asked for.
 
-use std::{borrow::Cow, fmt};
+use std::{
+    borrow::Cow,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use http::{HeaderValue, Method, StatusCode, header};
+use quick_cache::sync::Cache;
 use starling_images::{Format, OptionError, Options};
 use starling_proto::{
     FieldList,
@@ -29,6 +34,9 @@ const PEER_PATH: &str = "/cdn-cgi/derived";
 /// Fastly's parameters apply to these files. Elsewhere, `width` and `format` belong to the application.
 const RESIZED: [&str; 5] = ["jpg", "jpeg", "png", "gif", "webp"];
 const CONVERTED: [&str; 3] = ["jpg", "jpeg", "png"];
+/// A service remembers the meaning of so many options, of at most this length.
+const KNOWN_MAX: usize = 256;
+const KNOWN_BYTES_MAX: usize = 512;
 
 pub(crate) enum Recipe {
     Image(Occasion, Options),
@@ -101,13 +109,15 @@ pub(crate) fn apply(service: &Service, request: &mut Request) -> Result<Option<S
     if !settings.derives() || !matches!(request.method, Method::GET | Method::HEAD) {
         return Ok(None);
     }
-    let mut replaced = None;
-    let image = settings.images.as_ref().map(|images| of_image(images, request, &mut replaced)).transpose();
     let image =
-        image.map_err(|error| Synthetic::new(StatusCode::BAD_REQUEST, "image-options", error.to_string()))?;
-    let delta = || Dictionary::offered(settings, request).map(Recipe::Delta);
-    if let Some(recipe) = image.flatten().or_else(delta) {
-        request.fields.add(RECIPE, recipe.to_string());
+        settings.images.as_ref().map(|images| for_image(&service.recipes, images, request)).transpose();
+    let refusal =
+        |error: UrlError| Synthetic::new(StatusCode::BAD_REQUEST, "image-options", error.to_string());
+    let replaced = image.map_err(refusal)?.flatten();
+    if !is_derived(request)
+        && let Some(dictionary) = Dictionary::offered(settings, request)
+    {
+        request.fields.add(RECIPE, Recipe::Delta(dictionary).to_string());
     }
     Ok(replaced)
 }
@@ -121,53 +131,112 @@ pub(crate) fn restore_options(redirect: &mut Synthetic, original: &str, with_opt
     }
 }
 
-fn of_image(
-    images: &ImageSettings,
-    request: &mut Request,
-    replaced: &mut Option<String>,
-) -> Result<Option<Recipe>, UrlError> {
-    let (mut options, is_named) = match split(&request.authority, &request.target)? {
-        Some((options, original)) => {
-            *replaced = Some(std::mem::replace(&mut request.target, original));
-            (options, true)
-        }
-        None if is_converted(images, request) => (Options::automatic(), false),
-        None => return Ok(None),
-    };
-    let accept = fields::joined(&request.fields, &header::ACCEPT).unwrap_or_default();
-    let varies = options.resolve(&accept, &images.formats, images.quality, &images.widths);
-    Ok(match (is_named, varies) {
-        (true, false) => Some(Recipe::Image(Occasion::Named, options)),
-        (true, true) => Some(Recipe::Image(Occasion::Negotiated, options)),
-        (false, _) => matches!(options.format(), Some(Format::Webp | Format::Avif))
-            .then(|| Recipe::Image(Occasion::Converted, options)),
-    })
+/// What options mean for one `Accept`. A site uses few of them, and reading them would add a tenth to a hit.
+#[derive(Default)]
+pub(crate) struct Recipes(OnceLock<Box<Cache<Vec<u8>, Arc<Meaning>>>>);
+
+struct Meaning {
+    recipe: Option<String>,
+    /// The other parameters, if there are options.
+    query: Option<String>,
 }
 
-/// The options in a target, and the target of the original.
-fn split(authority: &str, target: &str) -> Result<Option<(Options, String)>, UrlError> {
-    let (path, query) = split_query(target);
-    if let Some(rest) = path.strip_prefix(IMAGE_PATH) {
-        let (list, _) =
-            rest.split_once('/').filter(|(_, path)| !path.is_empty()).ok_or(UrlError::NoOriginal)?;
-        let source = &target[IMAGE_PATH.len() + list.len() + 1..];
-        let path = match source.strip_prefix("https://").or_else(|| source.strip_prefix("http://")) {
-            Some(url) => {
-                url.strip_prefix(authority).filter(|path| path.starts_with('/')).ok_or(UrlError::OtherHost)?
+/// The part of a target that may have options.
+#[derive(Clone, Copy)]
+enum Written<'a> {
+    List(&'a str),
+    Query(&'a str),
+}
+
+/// The image's part of [`apply`].
+fn for_image(
+    known: &Recipes,
+    images: &ImageSettings,
+    request: &mut Request,
+) -> Result<Option<String>, UrlError> {
+    let Some((written, start)) = split(&request.authority, &request.target)? else { return Ok(None) };
+    let converts = is_converted(images, request);
+    let (kind, text) = match written {
+        Written::List(list) => (b'l', list),
+        Written::Query("") if !converts => return Ok(None),
+        Written::Query(query) => (b'q', query),
+    };
+    let accept = fields::joined(&request.fields, &header::ACCEPT).unwrap_or_default();
+    let key = [&[kind, converts.into()], text.as_bytes(), b"\n", &accept].concat();
+    let known = known.0.get_or_init(|| Box::new(Cache::new(KNOWN_MAX)));
+    let meaning = match known.get(&key) {
+        Some(meaning) => meaning,
+        None => {
+            let meaning = Arc::new(Meaning::of(written, converts, &accept, images)?);
+            if key.len() <= KNOWN_BYTES_MAX {
+                known.insert(key, Arc::clone(&meaning));
             }
-            None => source,
-        };
-        return Ok(Some((Options::from_list(list)?, format!("/{}", path.strip_prefix('/').unwrap_or(path)))));
+            meaning
+        }
+    };
+    let original = meaning.query.as_ref().map(|query| joined(start, query));
+    meaning.recipe.iter().for_each(|recipe| request.fields.add(RECIPE, recipe));
+    Ok(original.map(|original| std::mem::replace(&mut request.target, original)))
+}
+
+impl Meaning {
+    fn of(
+        written: Written<'_>,
+        converts: bool,
+        accept: &[u8],
+        images: &ImageSettings,
+    ) -> Result<Self, OptionError> {
+        let (named, query) = written.read()?.unzip();
+        let recipe = named.or_else(|| converts.then(Options::automatic)).and_then(|mut options| {
+            let varies = options.resolve(accept, &images.formats, images.quality, &images.widths);
+            let occasion = match (&query, options.format()) {
+                (Some(_), _) if varies => Occasion::Negotiated,
+                (Some(_), _) => Occasion::Named,
+                (None, Some(Format::Webp | Format::Avif)) => Occasion::Converted,
+                (None, _) => return None,
+            };
+            Some(Recipe::Image(occasion, options).to_string())
+        });
+        Ok(Self { recipe, query })
     }
-    let Some(query) = query.filter(|_| has_extension(path, &RESIZED)) else { return Ok(None) };
-    let original = |rest: String| if rest.is_empty() { path.to_owned() } else { format!("{path}?{rest}") };
-    Ok(Options::from_query(query)?.map(|(options, rest)| (options, original(rest))))
+}
+
+impl Written<'_> {
+    /// The options and the other parameters.
+    fn read(self) -> Result<Option<(Options, String)>, OptionError> {
+        match self {
+            Self::List(list) => Ok(Some((Options::from_list(list)?, String::new()))),
+            Self::Query(query) => Options::from_query(query),
+        }
+    }
+}
+
+/// Where a target may have options, and how the original's target begins.
+fn split<'a>(authority: &str, target: &'a str) -> Result<Option<(Written<'a>, &'a str)>, UrlError> {
+    let (path, query) = split_query(target);
+    let Some(rest) = path.strip_prefix(IMAGE_PATH) else {
+        return Ok(has_extension(path, &RESIZED).then_some((Written::Query(query.unwrap_or_default()), path)));
+    };
+    let (list, _) = rest.split_once('/').filter(|(_, path)| !path.is_empty()).ok_or(UrlError::NoOriginal)?;
+    let source = &target[IMAGE_PATH.len() + list.len() + 1..];
+    let start = match source.strip_prefix("https://").or_else(|| source.strip_prefix("http://")) {
+        Some(url) => {
+            url.strip_prefix(authority).filter(|path| path.starts_with('/')).ok_or(UrlError::OtherHost)?
+        }
+        None => source,
+    };
+    Ok(Some((Written::List(list), start)))
+}
+
+fn joined(start: &str, query: &str) -> String {
+    ["/", start.strip_prefix('/').unwrap_or(start), if query.is_empty() { "" } else { "?" }, query].concat()
 }
 
 /// The target of the original, if `target` at this authority names a variant.
 pub fn original_target(settings: &ServiceSettings, authority: &str, target: &str) -> Option<String> {
     settings.images.as_ref()?;
-    split(authority, target).ok()?.map(|(_, original)| original)
+    let (written, start) = split(authority, target).ok()??;
+    written.read().ok()?.map(|(_, query)| joined(start, &query))
 }
 
 /// Whether this is the name of a file that objects are derived from.
