@@ -33,6 +33,7 @@ const BATCH: usize = 4;
 const PHASE: Duration = Duration::from_secs(3);
 /// So many clients ask for new variants, so that the pool is never idle.
 const MAKERS: usize = 3;
+const TURNS: usize = 10;
 const VARIANTS_PER_ORIGINAL: u32 = 8;
 const ACCEPT: &str = "Accept: image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8";
 
@@ -187,34 +188,46 @@ fn in_a_node(photograph: Vec<u8>, dir: &Path, rounds: usize) -> Result<()> {
     });
     let of_variant = format!("/cdn-cgi/image/width={WIDTH},format=auto/photograph.jpg");
     let plain = format!("/plain/{}", get_variant(&mut connect(node.http)?, &of_variant)?);
-    let (asked, mut figures) = (AtomicU32::new(0), [const { Vec::new() }; 5]);
+    let (asked, mut figures) = (AtomicU32::new(0), [const { Vec::new() }; 7]);
+    let cores = [setup.cores.server, setup.cores.generator];
+    cores.into_iter().for_each(keep_awake);
     for _ in 0..rounds {
-        let [variant_us, plain_us] = [&of_variant, &plain].map(|path| {
-            let before_us = node.process.cpu_us()?;
-            let count = hits(node.http, path, Duration::ZERO)?.len();
-            anyhow::Ok((node.process.cpu_us()? - before_us) / count as f64)
-        });
+        // Short turns spread the machine's noise over both.
+        let mut totals = [(0.0, 0); 2];
+        for turn in 0..2 * TURNS {
+            let (before_us, path) = (node.process.cpu_us()?, [&plain, &of_variant][turn % 2]);
+            totals[turn % 2].1 += hits(node.http, path, Duration::ZERO, PHASE / TURNS as u32)?.len();
+            totals[turn % 2].0 += node.process.cpu_us()? - before_us;
+        }
+        let mut round = totals.map(|(cpu_us, count)| cpu_us / count as f64).to_vec();
         let p99_us = || {
-            let times = hits(node.http, &plain, Duration::from_millis(1))?;
+            let times = hits(node.http, &plain, Duration::from_millis(1), PHASE)?;
             anyhow::Ok(times[times.len() * 99 / 100].as_secs_f64() * 1e6)
         };
-        let (quiet_us, before, begun) = (p99_us()?, asked.load(Relaxed), Instant::now());
-        let busy_us = thread::scope(|scope| {
-            let makers = [(); MAKERS].map(|()| scope.spawn(|| make_variants(node.http, &asked)));
-            let busy_us = p99_us();
-            makers.into_iter().try_for_each(|maker| maker.join().expect("a maker does not panic"))?;
-            busy_us
-        })?;
-        let per_second = f64::from(asked.load(Relaxed) - before) / begun.elapsed().as_secs_f64();
-        let round = [plain_us?, variant_us?, quiet_us, busy_us, per_second];
+        let before = asked.load(Relaxed);
+        let both = format!("{},{}", cores[0], cores[1]);
+        for [of_node, of_client] in [[both.clone(), both], cores.map(|core| core.to_string())] {
+            run("taskset", &["-apc", &of_node, &node.process.id().to_string()])?;
+            run("taskset", &["-pc", &of_client, &std::process::id().to_string()])?;
+            round.push(p99_us()?);
+            round.push(thread::scope(|scope| {
+                let makers = [(); MAKERS].map(|()| scope.spawn(|| make_variants(node.http, &asked)));
+                let busy_us = p99_us();
+                makers.into_iter().try_for_each(|maker| maker.join().expect("a maker does not panic"))?;
+                busy_us
+            })?);
+        }
+        round.push(f64::from(asked.load(Relaxed) - before));
         figures.iter_mut().zip(round).for_each(|(figures, figure)| figures.push(figure));
     }
     let names = [
         "CPU of a plain object's hit, us",
         "CPU of a hit of a variant of the same length, us",
-        "p99 of hits, us",
-        "p99 of hits while variants are made, us",
-        "variants made in a second",
+        "p99 of hits on two cores, us",
+        "the same while variants are made",
+        "p99 of hits on one core, us",
+        "the same while variants are made",
+        "variants made in a round",
     ];
     println!("| | Starling |\n|---|---:|");
     names.iter().zip(figures.map(middle)).for_each(|(name, figure)| println!("| {name} | {figure:.1} |"));
@@ -222,11 +235,11 @@ fn in_a_node(photograph: Vec<u8>, dir: &Path, rounds: usize) -> Result<()> {
 }
 
 /// The sorted times of the hits of one phase.
-fn hits(node: SocketAddr, path: &str, pause: Duration) -> Result<Vec<Duration>> {
+fn hits(node: SocketAddr, path: &str, pause: Duration, length: Duration) -> Result<Vec<Duration>> {
     let (mut connection, mut times) = (connect(node)?, Vec::new());
     get(&mut connection, path)?;
     let begun = Instant::now();
-    while begun.elapsed() < PHASE {
+    while begun.elapsed() < length {
         let sent = Instant::now();
         let head = get(&mut connection, path)?.head;
         times.push(sent.elapsed());
@@ -235,6 +248,19 @@ fn hits(node: SocketAddr, path: &str, pause: Duration) -> Result<Vec<Duration>> 
     }
     times.sort();
     Ok(times)
+}
+
+/// Fills a core's idle time, since a virtual core can take milliseconds to wake.
+fn keep_awake(core: usize) {
+    thread::spawn(move || {
+        let id = std::fs::read_link("/proc/thread-self").expect("Linux names the thread");
+        let id = id.file_name().unwrap_or_default().to_string_lossy();
+        run("taskset", &["-pc", &core.to_string(), &id]).expect("the core exists");
+        run("chrt", &["--idle", "-p", "0", &id]).expect("any thread may lower its priority");
+        loop {
+            std::hint::black_box(());
+        }
+    });
 }
 
 /// Asks for one new variant after the other during a phase.
