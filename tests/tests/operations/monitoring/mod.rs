@@ -29,7 +29,8 @@ impl Site {
     async fn start() -> Self {
         let origin = TestOrigin::start(|request| match request.target.as_str() {
             "/broken" => Reply::new(500),
-            _ => Reply::cacheable("x").header("content-type", "text/html"),
+            "/b" => Reply::cacheable("<!--esix-->").header("content-type", "text/html"),
+            _ => Reply::cacheable("x"),
         })
         .await;
         let router = Router::start(64500).await;
@@ -45,7 +46,7 @@ impl Site {
 name = "shop"
 hosts = ["shop.test", "waits.test"]
 origins = ["{}"]
-html = {{}}
+esi = true
 [[logs]]
 url = "http://127.0.0.1:{authority}"
 [acme]
