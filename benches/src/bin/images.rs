@@ -207,7 +207,7 @@ fn in_a_node(photograph: Vec<u8>, dir: &Path, rounds: usize) -> Result<()> {
         let before = asked.load(Relaxed);
         let both = format!("{},{}", cores[0], cores[1]);
         for [of_node, of_client] in [[both.clone(), both], cores.map(|core| core.to_string())] {
-            run("taskset", &["-apc", &of_node, &node.process.id().to_string()])?;
+            pin_threads(node.process.id(), &of_node)?;
             run("taskset", &["-pc", &of_client, &std::process::id().to_string()])?;
             round.push(p99_us()?);
             round.push(thread::scope(|scope| {
@@ -248,6 +248,18 @@ fn hits(node: SocketAddr, path: &str, pause: Duration, length: Duration) -> Resu
     }
     times.sort();
     Ok(times)
+}
+
+fn pin_threads(process: u32, cores: &str) -> Result<()> {
+    for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
+        let thread = thread?;
+        let pinned = run("taskset", &["-pc", cores, &thread.file_name().to_string_lossy()]);
+        // A thread of the pool ends with its variant.
+        if thread.path().exists() {
+            pinned?;
+        }
+    }
+    Ok(())
 }
 
 /// Fills a core's idle time, since a virtual core can take milliseconds to wake.
