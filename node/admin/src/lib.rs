@@ -2,8 +2,9 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod admin;
-pub mod analytics;
 pub mod audit;
 pub mod invites;
 pub mod lists;
 pub mod services;
+
+pub use starling_analytics as analytics;

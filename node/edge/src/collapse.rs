@@ -31,7 +31,7 @@ use starling_proto::{
 use starling_store::Object;
 use tokio::sync::watch;
 
-use super::upstream::UpstreamCacheStatus;
+use super::cache_result::UpstreamCacheStatus;
 
 const UNSHAREABLE_MS: u64 = 2_000;
 /// The first response that could be stored ends this time early.

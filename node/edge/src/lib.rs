@@ -22,18 +22,15 @@
 //! | `stream`, `compress` | bodies with gaps, and content codings |
 //! | `content` | image variants, dictionary deltas, ESI and rewritten HTML |
 //! | `trust` | whether stored objects may be trusted, by service |
-//! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
+//! | `request_log`, `metrics` | the access log, and the counters of the node |
 //! | `recorder` | the request id, the record for the access log, spans |
-//! | `inspect`, `fetch_history`, `advice` | for operators: what is stored for a request, how its last fetch ended, and what to change |
-//! | `sampling`, `latency` | analytics input: sampled URLs, errors, latency buckets |
+//! | `inspect`, `fetch_history` | for operators: what is stored for a request, and how its last fetch ended |
 //!
 //! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
 //! `link` carries peer requests. Hits and standalone nodes use neither ring nor link.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod advice;
-mod cache_result;
 mod collapse;
 mod compress;
 pub mod content;
@@ -42,7 +39,6 @@ mod fill;
 mod forward;
 mod hit;
 mod inspect;
-pub mod latency;
 mod lookup;
 mod mesh;
 mod metrics;
@@ -58,9 +54,7 @@ mod request_log;
 mod respond;
 mod routes;
 mod rules;
-mod sampling;
 mod service;
-mod service_counters;
 mod settings;
 mod staging;
 mod stream;
@@ -84,6 +78,7 @@ use starling_base::{access_log::AccessLog, clock::Clock, tracer::Tracer, trust::
 use starling_bucket::Buckets;
 use starling_cluster::purges::Purges;
 use starling_link as link;
+use starling_outcomes::{advice, cache_result, sampling, service_counters};
 use starling_proto::{Key, NodeId, wire};
 use starling_store::Store;
 use tokio::sync::Semaphore;
@@ -100,6 +95,7 @@ use self::{
     types::{Begun, ClientRequest, ClientResponse, Handler, Request},
 };
 pub use starling_base::handler as types;
+pub use starling_outcomes::latency;
 
 pub use self::{
     advice::Advice,

@@ -47,14 +47,6 @@ pub struct Overload {
     pub shed: Counter,
 }
 
-/// Whether an origin has lately been slow or overloaded.
-#[derive(Debug, Default)]
-pub struct Strain {
-    /// A moving average of the share of bad misses, in 256ths.
-    share: AtomicU32,
-    until_ms: AtomicU64,
-}
-
 /// A miss that was let through. It counts until it is dropped.
 pub struct Admitted {
     shared: Arc<Shared>,

@@ -119,7 +119,9 @@ impl Opened {
         if let Some(record) = &mut seen {
             recorder::decided(record, self.arrived.elapsed(), status.as_u16(), result, labels);
         }
-        self.shared.sampler.observe(labels, status.as_u16(), result);
+        if let Some(Service { name, counted, .. }) = labels.service {
+            self.shared.sampler.observe(name, &counted.counters, labels.url, status.as_u16(), result);
+        }
         // A tunnel may last for hours, and does not count as an in-flight request.
         let answered_ms = (status == StatusCode::SWITCHING_PROTOCOLS).then(|| {
             self.shared.counters.in_flight.decrement();

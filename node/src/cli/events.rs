@@ -10,7 +10,7 @@ use tracing_subscriber::{fmt::MakeWriter, util::SubscriberInitExt};
 use crate::config::{LogFormat, LogSettings};
 
 /// The library exports the modules of these crates. Any other crate `starling_NAME` is itself `starling::NAME`.
-const CRATES_OF_MODULES: [&str; 4] = ["admin", "base", "cluster", "rocksdb"];
+const CRATES_OF_MODULES: [&str; 5] = ["admin", "app", "base", "cluster", "rocksdb"];
 
 /// Installs the log subscriber. Only the first call in a process has an effect.
 pub fn log_to_stderr(log: &LogSettings) {
@@ -95,7 +95,10 @@ fn renamed(line: &str, target: &str, path: &str) -> String {
 mod tests {
     use super::*;
 
-    const PATHS: [(&str, &str); 5] = [
+    const PATHS: [(&str, &str); 8] = [
+        ("starling_app::app::reload", "starling::app::reload"),
+        ("starling_app::acme", "starling::acme"),
+        ("starling_analytics::query", "starling::analytics::query"),
         ("starling_cluster::region::member", "starling::region::member"),
         ("starling_admin::admin::purge", "starling::admin::purge"),
         ("starling_admin::services", "starling::services"),
@@ -105,7 +108,18 @@ mod tests {
 
     #[test]
     fn a_filter_selects_the_same_modules_as_in_a_single_crate() {
-        let filters = ["region", "admin", "services", "front", "front::h1", "front::h2", "store"];
+        let filters = [
+            "app",
+            "acme",
+            "analytics",
+            "region",
+            "admin",
+            "services",
+            "front",
+            "front::h1",
+            "front::h2",
+            "store",
+        ];
         for prefix in filters.map(|path| format!("starling::{path}")) {
             let filter: tracing_subscriber::filter::Targets =
                 filter_for_crates(&format!("{prefix}=debug,info")).parse().expect("it is a filter");

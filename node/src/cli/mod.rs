@@ -18,7 +18,6 @@ mod join;
 mod lists;
 mod logs;
 mod manual;
-mod node;
 mod peers;
 mod purge;
 mod push;
@@ -43,7 +42,6 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
-pub(crate) use self::show::size;
 pub use self::{
     analytics::{StatsOptions, TopOptions},
     apply::ApplyOptions,
@@ -58,7 +56,6 @@ pub use self::{
     join::{CreateOptions, JoinOptions, MachineOptions},
     lists::{ListsCommand, ListsOptions},
     logs::LogsOptions,
-    node::{KeyOptions, NodeOptions},
     peers::{PeersCommand, PeersOptions},
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
@@ -78,6 +75,7 @@ use self::{
     check::check,
     client::{Client, ClientError, escape},
 };
+pub use crate::config::flags::{KeyOptions, NodeOptions};
 use crate::{
     app, config, listen,
     output::{causes, complain, is_output_lost, print_line},

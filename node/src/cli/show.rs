@@ -16,6 +16,7 @@ mod tokens;
 pub(super) mod waf;
 mod why;
 
+pub(super) use crate::text::size;
 use std::fmt::Write;
 
 use serde_json::Value;
@@ -172,14 +173,4 @@ pub(super) fn config(config: &Config) -> String {
         );
     }
     text
-}
-
-pub(crate) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }

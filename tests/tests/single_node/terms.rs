@@ -34,8 +34,8 @@ const RETIRED_AS_FIRST_WORD: [&str; 4] = ["what", "whatever", "who", "whoever"];
 const RELEASED: &[(&str, &str)] = &[
     ("node/admin/src/admin/mesh.rs", "heard_ms_ago"),
     ("node/anycast/src/driver.rs", "is_told"),
-    ("node/src/acme/exchange.rs", "tell"),
-    ("node/src/certificates.rs", "tell"),
+    ("node/app/src/acme/exchange.rs", "tell"),
+    ("node/app/src/certificates.rs", "tell"),
     ("proto/src/cache", "Unsaid FreshnessUnsaid PostUnsaid StatusUnsaid"),
     ("proto/src/members", "Heard heard_ms"),
     ("proto/src/purge/replica.rs", "Told"),

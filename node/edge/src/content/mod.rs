@@ -8,7 +8,6 @@
 //! | `dictionaries` | differences between two versions of a file |
 //! | `pages` | what the source does to a page: rewritten HTML, and the mark of a template |
 //! | `esi` | pages from templates and fragments |
-//! | `savings` | what each feature saved |
 
 mod derive;
 pub mod dictionaries;
@@ -16,23 +15,19 @@ pub(crate) mod esi;
 pub(crate) mod pages;
 pub(crate) mod pool;
 pub mod recipe;
-mod savings;
 mod settings;
 
 use async_compression::tokio::bufread::{BrotliDecoder, GzipDecoder, ZstdDecoder};
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
+pub use starling_outcomes::savings::{Feature, Saved};
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
 
+pub use self::settings::{HtmlSettings, ImageSettings};
 pub(crate) use self::{
     derive::{DERIVED, Derivation},
     pool::Pool,
-    savings::Savings,
-};
-pub use self::{
-    savings::{Feature, Saved},
-    settings::{HtmlSettings, ImageSettings},
 };
 use crate::{
     forward::CONDITIONS,

@@ -122,7 +122,7 @@ impl PageRequest {
             let mut body =
                 decoded(coding.as_deref(), body_stream(reply.body, None)).expect("the coding is known");
             if let Some(html) = work.html {
-                service.count_content(Feature::Html, 0);
+                service.counted.counters.savings.count(Feature::Html, 0);
                 body = rewritten(body, self.options(service, html, &head));
             }
             if work.is_esi {

@@ -288,7 +288,7 @@ pub(crate) fn finish(service: &Service, request: &Request, status: StatusCode, f
     if let Some(bytes) = saved_bytes.filter(|_| status == StatusCode::OK && request.method == Method::GET) {
         let feature =
             if is_image || is_for(Occasion::Converted) { Feature::Images } else { Feature::Dictionaries };
-        service.count_content(feature, bytes);
+        service.counted.counters.savings.count(feature, bytes);
     }
     fields.remove(SAVED);
     fields.remove(DERIVED);

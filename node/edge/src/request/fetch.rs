@@ -17,11 +17,12 @@ use tokio::sync::oneshot;
 
 use super::{
     super::{
+        cache_result::UpstreamCacheStatus,
         cache_result::{CacheResult, Outcome},
         collapse::{self, CollapseKey, FetchOutcome, Joined, Part, Selecting, UpstreamStatus},
         fill::{Fill, FillResult, LeaderOnly},
         synthetic::Synthetic,
-        upstream::{Target, Upstream, UpstreamCacheStatus},
+        upstream::{Target, Upstream},
     },
     LOOKUPS_MAX, RequestContext, Step,
 };

@@ -35,7 +35,7 @@ use starling_proto::{
 pub(super) use self::kind::UpstreamKind;
 pub use self::{
     peers::{Accepted, PeerAnswer, PeerBody, Peers},
-    reply::{Reply, ReplyBody, UpstreamCacheStatus},
+    reply::{Reply, ReplyBody},
     request::{Requester, UpstreamRequest, range_cut},
 };
 use super::{

@@ -10,6 +10,7 @@ use starling_base::clock::Clock;
 use starling_bucket::{ByteStream, SiteResponse};
 use starling_link::AskError;
 use starling_origin::{Response, ResponseBody, Tunnel};
+use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     UnixMs,
     cache::{freshness, storing::strong_etag},
@@ -21,9 +22,6 @@ use starling_store::Object;
 
 use super::{PeerAnswer, PeerBody, error_label};
 use crate::{content::Stream, pipeline::source::BUCKET};
-
-/// The `Cache-Status` members of upstream nodes, if any.
-pub type UpstreamCacheStatus = Option<Arc<str>>;
 
 /// An answer of the origin, or of a peer.
 pub struct Reply {

@@ -9,6 +9,7 @@ use super::{
         table,
     },
 };
+use crate::text::printable;
 use crate::{
     access_log::timestamp,
     analytics::{Coverage, Figures, Group, TopReport, TopUrl, TrafficReport},
@@ -127,9 +128,4 @@ fn savings(services: &[Group]) -> Option<String> {
 
 fn class(figures: &Figures, class: &str) -> u64 {
     figures.status.get(class).copied().unwrap_or_default()
-}
-
-/// Clients choose URLs, and must not control the operator's terminal.
-pub(super) fn printable(url: &str) -> String {
-    url.replace(char::is_control, "\u{fffd}")
 }

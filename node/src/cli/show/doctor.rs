@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use super::analytics::printable;
 use crate::admin::{Diagnosis, Finding, Severity};
+use crate::text::printable;
 
 /// A finding names at most this many nodes.
 const NODES_MAX: usize = 6;

@@ -121,7 +121,7 @@ fn selectors(purge: &Value) -> Option<String> {
     if purge["soft"] == true {
         text.push_str(" (soft)");
     }
-    Some(super::analytics::printable(&text))
+    Some(crate::text::printable(&text))
 }
 
 /// `8 of 9 nodes`; empty when no node is known to be asked.

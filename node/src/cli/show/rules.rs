@@ -4,13 +4,13 @@ use serde_json::Value;
 use starling_proto::settings::units::show_millis;
 
 use super::{
-    analytics::printable,
     read,
     table::{
         Column::{Left, Right},
         table,
     },
 };
+use crate::text::printable;
 use crate::{
     admin::{ListChange, ListEntries, ListsReport, RulesReport},
     cli::rules::Report,

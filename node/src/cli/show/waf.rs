@@ -4,13 +4,13 @@ use serde_json::Value;
 use starling_firewall::{Exclusion, Suggestion};
 
 use super::{
-    analytics::printable,
     read,
     table::{
         Column::{Left, Right},
         table,
     },
 };
+use crate::text::printable;
 use crate::{
     admin::{WafMatches, WafReport, WafSuggestions},
     analytics::Missing,

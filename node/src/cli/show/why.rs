@@ -3,13 +3,13 @@
 use serde_json::Value;
 
 use super::{
-    analytics::printable,
     read, size,
     table::{
         Column::{Left, Right},
         table,
     },
 };
+use crate::text::printable;
 use crate::{
     admin::{WhyReport, span},
     edge::CachedCopy,

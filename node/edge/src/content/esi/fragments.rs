@@ -378,7 +378,7 @@ impl Visitor for Page {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        self.service.count_content(Feature::Esi, self.state.get_mut().cached_bytes);
+        self.service.counted.counters.savings.count(Feature::Esi, self.state.get_mut().cached_bytes);
     }
 }
 

@@ -15,7 +15,7 @@ use super::{Error, database::Source};
 /// Nodes that one query asks at a time.
 const CONCURRENCY: usize = 64;
 
-pub(crate) const EARLIER_RELEASE: &str = "it runs an earlier release";
+pub const EARLIER_RELEASE: &str = "it runs an earlier release";
 
 /// This node and the others.
 pub struct Peers {

@@ -20,9 +20,9 @@ use starling_proto::{
 use super::{ClusterKey, protocol::Grant};
 use crate::{identity, text};
 
-pub(crate) const KEY_FILE: &str = "cluster.key";
-pub(crate) const PUBLIC_FILE: &str = "cluster.pub";
-pub(crate) const SECRET_FILE: &str = "cluster.secret";
+pub const KEY_FILE: &str = "cluster.key";
+pub const PUBLIC_FILE: &str = "cluster.pub";
+pub const SECRET_FILE: &str = "cluster.secret";
 const TICKET_FILE: &str = "node.ticket";
 const PERMIT_FILE: &str = "renewal.permit";
 /// It is written last, so a directory without it counts as empty.
@@ -30,7 +30,7 @@ const MEMBER_FILE: &str = "member.toml";
 
 /// The content of `member.toml`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub struct Member {
     pub name: String,
     pub region: String,
     pub pop: String,
@@ -42,7 +42,7 @@ pub(crate) struct Member {
 
 /// The directory.
 #[derive(Clone)]
-pub(crate) struct Membership(PathBuf);
+pub struct Membership(PathBuf);
 
 impl Membership {
     pub fn of(data: &Path) -> Self {

@@ -5,7 +5,7 @@ use std::path::Path;
 use toml::{Table, Value};
 
 /// The file that the package installs. It serves a local port for all hosts, which a public node must not do.
-const PACKAGED: &str = include_str!("../../packaging/node.toml");
+const PACKAGED: &str = include_str!("../../../packaging/node.toml");
 
 /// The keys that describe one machine, by table.
 const OWN_KEYS: [(&str, &[&str]); 2] = [
@@ -13,12 +13,12 @@ const OWN_KEYS: [(&str, &[&str]); 2] = [
     ("mesh", &["advertise", "link_quic", "secret_file"]),
 ];
 
-pub(crate) fn is_untouched(text: &str) -> bool {
+pub fn is_untouched(text: &str) -> bool {
     text.trim().is_empty() || text == PACKAGED
 }
 
 /// The file of a cluster's first node.
-pub(crate) fn first(data: &Path, acme_email: Option<&str>) -> String {
+pub fn first(data: &Path, acme_email: Option<&str>) -> String {
     let acme = match acme_email {
         Some(email) => format!("[acme]\nemail = {}", Value::from(email)),
         None => "# [acme]\n# email = \"ops@example.org\"".to_owned(),
@@ -44,7 +44,7 @@ disk_bytes_max = "50%"
 }
 
 /// Another node's file for this machine. It keeps its comments if no key has to change.
-pub(crate) fn adopted(text: &str, data: &Path) -> Result<String, toml::de::Error> {
+pub fn adopted(text: &str, data: &Path) -> Result<String, toml::de::Error> {
     let theirs: Table = text.parse()?;
     let mut ours = theirs.clone();
     for (table, keys) in OWN_KEYS {

@@ -4,7 +4,7 @@ use starling_proto::settings::{Key, Shape};
 
 use crate::config::schema::{SCHEMA, split};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const COMMAND: &str = "UPDATE_DOCS=1 cargo test --workspace --lib config::tests::reference";
 
 #[test]

@@ -8,6 +8,7 @@
 //! | `sections`, `services` | which module reads which section, and the rules that span modules |
 //! | `schema`, `aliases` | all declared keys, and their released spellings |
 //! | `document`, `overrides` | the values of the file, and those of flags and variables |
+//! | `flags` | the options of `starling node` |
 //! | `machine` | the values that come from the data directory and the size of the machine |
 //! | `shown` | the services of the file as the API shows them |
 //! | `outline` | the keys that are set, without their secrets |
@@ -16,6 +17,7 @@
 
 mod aliases;
 mod document;
+pub mod flags;
 mod machine;
 mod outline;
 mod overrides;
@@ -41,7 +43,7 @@ pub use starling_proto::settings::{
 };
 
 use self::document::Document;
-pub(crate) use self::machine::{Disk, Given, given};
+pub use self::machine::{Disk, Given, given};
 pub use self::{
     outline::{Outline, without_url_details},
     problem::{ConfigError, Place, Problem},
@@ -56,7 +58,7 @@ use crate::{
 };
 
 /// The file of the package and the container.
-pub(crate) const PACKAGED_FILE: &str = "/etc/starling/node.toml";
+pub const PACKAGED_FILE: &str = "/etc/starling/node.toml";
 /// It stands in for a value that may be secret.
 const HIDDEN: &str = "(hidden)";
 

@@ -13,7 +13,7 @@ use super::{
 use crate::{identity::NodeSettings, join::Membership, metrics};
 
 /// What the operator has said about the machine, in a configuration that need not be valid yet.
-pub(crate) struct Given {
+pub struct Given {
     /// These have their defaults where nothing is set.
     pub node: NodeSettings,
     pub name: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) struct Given {
     pub has_credentials: bool,
 }
 
-pub(crate) fn given(sources: &Sources) -> Result<Given, ConfigError> {
+pub fn given(sources: &Sources) -> Result<Given, ConfigError> {
     let (name, text) = super::file(sources)?;
     let mut root = Document::parse(&name, &text, "")?.root;
     overrides::apply(&mut root, sources);
@@ -78,7 +78,7 @@ fn resolve_share(root: &mut Value, path: &str, whole: impl FnOnce() -> Option<u6
 
 /// The size of a file system.
 #[derive(Clone, Copy)]
-pub(crate) struct Disk {
+pub struct Disk {
     pub bytes: u64,
     pub free_bytes: u64,
 }

@@ -4,8 +4,6 @@ use std::sync::OnceLock;
 
 use starling_base::metrics::Counter;
 
-use crate::Service;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     Images,
@@ -51,11 +49,9 @@ impl Savings {
             })
             .filter(|saved| saved.responses > 0)
     }
-}
 
-impl Service {
-    pub(crate) fn count_content(&self, feature: Feature, saved_bytes: u64) {
-        let [responses, bytes] = &self.counted.counters.savings.0.get_or_init(Box::default)[feature as usize];
+    pub fn count(&self, feature: Feature, saved_bytes: u64) {
+        let [responses, bytes] = &self.0.get_or_init(Box::default)[feature as usize];
         responses.increment();
         bytes.add(saved_bytes);
     }

@@ -1,20 +1,5 @@
-//! Time series and top lists of the whole mesh.
-//!
-//! ```text
-//! edge counters ─▶ collector ─▶ database ─▶ replication ─▶ databases of two other nodes
-//!                                  └─▶ query: each live node answers for itself, and from its copies for the others
-//! ```
-//!
-//! | file | what it holds |
-//! | --- | --- |
-//! | `counts`, `top`, `places`, `reasons` | the values, and how two of them merge |
-//! | `table`, `database`, `codec` | resolutions and retention; the RocksDB; the encoding on disk and on the wire |
-//! | `collector`, `replication` | the two background tasks |
-//! | `query`, `report` | the answer for the mesh, and its JSON |
-//! | `peers` | calls to other nodes |
-//! | `purges` | the last purges of all regions |
-//!
-//! A node's history has one writer, the node itself. A query uses exactly one copy of each history, so nothing counts twice.
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod codec;
 mod collector;
@@ -47,7 +32,6 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::peers::EARLIER_RELEASE;
 use self::{
     collector::Collector,
     database::{Batch, Database},
@@ -55,7 +39,7 @@ use self::{
     replication::Replicas,
 };
 pub use self::{
-    peers::Peers,
+    peers::{EARLIER_RELEASE, Peers},
     purges::RecentPurge,
     query::Filter,
     report::{

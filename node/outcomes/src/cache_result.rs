@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use starling_proto::cache::status::HopStatus;
 
-use super::upstream::UpstreamCacheStatus;
+/// The `Cache-Status` members of upstream nodes, if any.
+pub type UpstreamCacheStatus = Option<Arc<str>>;
 
 /// A request's outcome. Logs, metrics and docs use the same labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

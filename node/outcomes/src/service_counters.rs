@@ -6,12 +6,17 @@
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 
-use super::{cache_result::Outcome, content::Feature, latency};
 use starling_base::{metrics::Counter, per_core::PerCoreArc};
 use starling_origin::{Usage, UsageMeter};
+
+use crate::{
+    cache_result::Outcome,
+    latency,
+    savings::{Feature, Saved, Savings},
+};
 
 /// How many services are counted each by itself.
 pub const SERVICES_MAX: usize = 1_000;
@@ -28,11 +33,19 @@ pub struct ServiceCounters {
     requests: [[Counter; CLASSES]; Outcome::ALL.len()],
     body_bytes: Counter,
     /// The load on its origins since the analytics took it.
-    pub(super) origin: UsageMeter,
-    pub(super) strain: crate::overload::Strain,
-    pub(super) savings: crate::content::Savings,
+    pub origin: UsageMeter,
+    pub strain: Strain,
+    pub savings: Savings,
     /// It is allocated at the first request, so that an idle service costs little.
     unreported: OnceLock<Box<Unreported>>,
+}
+
+/// Whether an origin has lately been slow or overloaded.
+#[derive(Debug, Default)]
+pub struct Strain {
+    /// A moving average of the share of bad misses, in 256ths.
+    pub share: AtomicU32,
+    pub until_ms: AtomicU64,
 }
 
 /// The data that analytics has not collected yet.
@@ -66,14 +79,14 @@ pub struct Increase {
 
 impl ServiceCounters {
     /// Counts a finished request. `outcome` is an index into [`Outcome::ALL`].
-    pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
+    pub fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
         let class = usize::from(status / 100);
         self.requests[outcome][if class < CLASSES { class } else { 0 }].increment();
         self.body_bytes.add(body_bytes);
         self.unreported().latency[latency::bucket((took_ms * 1_000.0) as u64)].increment();
     }
 
-    pub(super) fn count_upstream_hit(&self) {
+    pub fn count_upstream_hit(&self) {
         self.unreported().upstream_hits.increment();
     }
 
@@ -130,7 +143,7 @@ impl ServiceCounters {
     }
 
     /// What images, ESI, HTML rewriting and dictionaries have made and saved.
-    pub fn content(&self) -> impl Iterator<Item = crate::content::Saved> {
+    pub fn content(&self) -> impl Iterator<Item = Saved> {
         self.savings.totals()
     }
 
@@ -148,10 +161,10 @@ fn take(counter: &Counter) -> u64 {
 
 /// Where a service is counted.
 #[derive(Clone, Default)]
-pub(super) struct CounterSlot {
-    pub(super) counters: Arc<PerCoreArc<ServiceCounters>>,
+pub struct CounterSlot {
+    pub counters: Arc<PerCoreArc<ServiceCounters>>,
     /// Whether other services share these counters.
-    pub(super) is_shared: bool,
+    pub is_shared: bool,
 }
 
 #[cfg(test)]

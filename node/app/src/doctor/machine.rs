@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::{
     admin::Finding,
-    cli::size,
     config::{Config, Disk},
     listen::{self, QUIC_BYTES},
     metrics::memory_limit,
     process::open_files,
+    text::size,
 };
 
 /// Connections, buffers and the disk's index need the rest of the memory.

@@ -19,7 +19,7 @@
 //! | `membership` | the files that a member keeps in its data directory |
 //! | `config_file` | the configuration file of a new member |
 
-pub(crate) mod config_file;
+pub mod config_file;
 mod membership;
 mod protocol;
 mod renewal;
@@ -27,10 +27,11 @@ mod signer;
 #[cfg(test)]
 mod tests;
 
-pub use self::protocol::ClusterKey;
-pub(crate) use self::{
+pub use self::{
     membership::{KEY_FILE, Member, Membership, PUBLIC_FILE, SECRET_FILE},
-    protocol::{Request, ask},
+    protocol::{ClusterKey, Request, ask},
+};
+pub(crate) use self::{
     renewal::Renewal,
     signer::{Counters, Signer},
 };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use starling_proto::settings::{Flag, Key, Shape};
 
-use crate::config::{Override, Sources, settable_keys};
+use super::{Override, Sources, settable_keys};
 
 const AFTER_HELP: &str = "\
 You can set every key of the file with --set SECTION.KEY=VALUE or with the variable STARLING_SECTION_KEY. \
@@ -47,7 +47,7 @@ impl NodeOptions {
 }
 
 impl<const ALL: bool> KeyOptions<ALL> {
-    pub(super) fn flags(&self) -> BTreeMap<String, Override> {
+    pub fn flags(&self) -> BTreeMap<String, Override> {
         self.0.clone()
     }
 

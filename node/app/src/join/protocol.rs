@@ -32,7 +32,7 @@ const ANSWER_BYTES_MAX: u32 = 64 << 20;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Request {
+pub enum Request {
     Join {
         secret: [u8; 16],
         name: String,
@@ -48,7 +48,7 @@ pub(crate) enum Request {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Grant {
+pub struct Grant {
     pub ticket: String,
     /// The permit to renew the ticket.
     pub permit: String,
@@ -91,12 +91,12 @@ impl Statement {
 pub struct ClusterKey(Keypair);
 
 impl ClusterKey {
-    pub(crate) fn read(file: &Path) -> Result<Self, IdentityError> {
+    pub fn read(file: &Path) -> Result<Self, IdentityError> {
         identity::read_key(file).map(Self)
     }
 
     /// Generates a key in a new file.
-    pub(crate) fn create(file: &Path) -> Result<Self, IdentityError> {
+    pub fn create(file: &Path) -> Result<Self, IdentityError> {
         identity::make_key(file).map(Self)
     }
 
@@ -105,7 +105,7 @@ impl ClusterKey {
         NodeId::of(&self.0.public()).expect("a key file holds an ed25519 key")
     }
 
-    pub(crate) fn issue(&self, claim: Claim) -> Result<Ticket, TicketError> {
+    pub fn issue(&self, claim: Claim) -> Result<Ticket, TicketError> {
         Ticket::issue(claim, &self.0)
     }
 
@@ -115,7 +115,7 @@ impl ClusterKey {
 }
 
 /// A signer's answer.
-pub(crate) struct Granted {
+pub struct Granted {
     pub grant: Grant,
     /// It is valid for this node.
     pub ticket: Ticket,
@@ -124,7 +124,7 @@ pub(crate) struct Granted {
 }
 
 /// Asks the signers at these addresses in turn, until one grants the request. The error has the reason of each.
-pub(crate) async fn ask(
+pub async fn ask(
     addresses: &[String],
     cluster: NodeId,
     keypair: &Keypair,

@@ -24,7 +24,7 @@ fn problems(text: &str) -> Vec<String> {
 fn sources(arguments: &str, variables: &[(&str, &str)]) -> Sources {
     use clap::{Args, FromArgMatches};
 
-    use crate::cli::NodeOptions;
+    use super::flags::NodeOptions;
     let command = NodeOptions::augment_args(clap::Command::new("node").no_binary_name(true));
     let matches = command.try_get_matches_from(arguments.split_whitespace()).unwrap();
     let environment = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -228,7 +228,7 @@ fn a_route_needs_a_valid_condition_and_action() {
 }
 
 fn cluster_configs() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../cluster-configs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs")
 }
 
 #[test]

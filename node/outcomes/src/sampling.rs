@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use starling_proto::FieldList;
 use starling_rules::geo;
 
-use super::{
+use crate::{
     cache_result::{CacheResult, Outcome},
-    request_log::Labels,
+    service_counters::ServiceCounters,
 };
 
 /// The rate halves after this many samples, until they are taken.
@@ -54,7 +54,7 @@ pub struct Samples {
 }
 
 #[derive(Default)]
-pub(super) struct Sampler {
+pub struct Sampler {
     requests: Stream,
     misses: Stream,
     miss_reasons: Stream,
@@ -72,21 +72,27 @@ struct Stream {
 impl Sampler {
     /// Notes a request whose response begins. It is not inlined, so that a profile shows its cost.
     #[inline(never)]
-    pub fn observe(&self, labels: Labels<'_>, status: u16, result: &CacheResult) {
-        let Some(service) = labels.service else { return };
-        self.requests.offer(&service.name, labels.url);
+    pub fn observe(
+        &self,
+        service: &Arc<str>,
+        counters: &ServiceCounters,
+        url: &str,
+        status: u16,
+        result: &CacheResult,
+    ) {
+        self.requests.offer(service, url);
         if !matches!(result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
             if result.is_upstream_hit() {
-                service.counted.counters.count_upstream_hit();
+                counters.count_upstream_hit();
             } else {
-                self.misses.offer(&service.name, labels.url);
+                self.misses.offer(service, url);
                 if let Some(weight) = self.miss_reasons.pick() {
-                    self.miss_reasons.keep(Sample::new(&service.name, result.miss_reason(), weight));
+                    self.miss_reasons.keep(Sample::new(service, result.miss_reason(), weight));
                 }
             }
         }
         if (500..600).contains(&status) {
-            let request = Sample::new(&service.name, labels.url, 1);
+            let request = Sample::new(service, url, 1);
             let reason = result.detail.or(result.fwd).unwrap_or_default();
             let mut errors = self.errors.lock();
             if errors.len() == ERRORS_MAX {
@@ -161,7 +167,7 @@ impl Sample {
 }
 
 /// Xorshift. A counter would always pick the same URL from clients that repeat a sequence.
-pub(super) fn random() -> u32 {
+pub fn random() -> u32 {
     thread_local!(static STATE: Cell<u64> = const { Cell::new(0x9e37_79b9_7f4a_7c15) });
     let mut state = STATE.get();
     state ^= state << 13;

@@ -1,0 +1,9 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod advice;
+pub mod cache_result;
+pub mod latency;
+pub mod sampling;
+pub mod savings;
+pub mod service_counters;
