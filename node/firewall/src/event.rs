@@ -165,7 +165,5 @@ fn has_word(text: &[u8], words: &[&str]) -> bool {
 
 /// Control characters could command a terminal, and those for the direction of writing could disguise a text.
 fn printable(text: &str) -> String {
-    let is_control =
-        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(is_control, "\u{fffd}")
+    starling_base::text::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
 }

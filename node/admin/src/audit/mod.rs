@@ -320,7 +320,8 @@ pub(crate) fn describe_purge(selectors: &[Selector], mode: Mode) -> String {
 
 /// Shortens a client's text, and keeps it from steering a terminal.
 fn printable(text: &str) -> String {
-    let mut chars = text.chars().map(|one| if one.is_control() { char::REPLACEMENT_CHARACTER } else { one });
+    let text = starling_base::text::printable(text);
+    let mut chars = text.chars();
     let kept: String = chars.by_ref().take(TEXT_CHARS_MAX).collect();
     if chars.next().is_some() { kept + "..." } else { kept }
 }
