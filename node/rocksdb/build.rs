@@ -1,7 +1,7 @@
 //! Compiles RocksDB once, for every profile and target directory of this workspace.
 //!
 //! `librocksdb-sys` brings the sources, and would compile each of its 342 files by itself, in each profile: most of
-//! that time goes into reading the same headers again. Here some forty files at a time are one translation unit, a
+//! that time goes into reading the same headers again. Here some fifty files at a time are one translation unit, a
 //! way to build that RocksDB supports (its `unity` target), and the library lies in `target/rocksdb`, where
 //! `.cargo/config.toml` has `librocksdb-sys` look for it.
 
@@ -15,8 +15,42 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-/// Translation units. Fewer are quicker in all, but need more memory each (1 to 2 GB with ten) and keep fewer cores busy.
-const UNITS: usize = 8;
+/// Translation units. Fewer are quicker in all, but need more memory each (up to 2 GB with six) and keep fewer cores busy.
+const UNITS: usize = 6;
+
+/// The beginnings of the paths of sources that no function of the node reaches. The linker drops the functions of the C API that
+/// call them, and names any that is needed after all.
+const UNUSED: [&str; 20] = [
+    "db/db_impl/db_impl_follower",
+    "db/experimental",
+    "db/repair",
+    "table/sst_file_dumper",
+    "test_util/transaction_",
+    "tools/",
+    "utilities/agg_merge/",
+    "utilities/backup/",
+    "utilities/blob_db/",
+    "utilities/cache_dump_",
+    "utilities/cassandra/",
+    "utilities/env_mirror",
+    "utilities/fault_injection_",
+    "utilities/option_change_migration/",
+    "utilities/persistent_cache/",
+    "utilities/transactions/lock/",
+    "utilities/transactions/optimistic_",
+    "utilities/transactions/pessimistic_",
+    "utilities/transactions/transaction_",
+    "utilities/transactions/write_",
+];
+
+/// These spare GCC its costliest analyses, and most of its garbage collections.
+const QUICKER_GCC: [&str; 5] = [
+    "-fno-inline-functions-called-once",
+    "-fno-ipa-modref",
+    "-fno-tree-dominator-opts",
+    "-fno-tree-pta",
+    "--param=ggc-min-heapsize=800000",
+];
 
 fn main() -> Result<()> {
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
@@ -56,7 +90,7 @@ fn main() -> Result<()> {
 
 /// What the library depends on, and is the same for every profile.
 fn recipe(sources: &Path) -> Result<String> {
-    let mut recipe = format!("{UNITS} units of {}", sources.display());
+    let mut recipe = format!("{UNITS} units of {} without {UNUSED:?}, {QUICKER_GCC:?}", sources.display());
     for setting in ["TARGET", "CARGO_CFG_TARGET_FEATURE", "CXX", "CXXFLAGS"] {
         write!(recipe, "\n{setting}={}", env::var(setting).unwrap_or_default())?;
     }
@@ -87,6 +121,10 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
         .define("ROCKSDB_LIB_IO_POSIX", None)
         .flag("-include")
         .flag("cstdint");
+    if build.try_get_compiler()?.is_like_gnu() {
+        // It also runs faster on huge pages.
+        build.flags(QUICKER_GCC).env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1");
+    }
     match env::var("CARGO_CFG_TARGET_OS")?.as_str() {
         "linux" => {
             for present in ["SCHED_GETCPU", "AUXV_GETAUXVAL", "FALLOCATE", "RANGESYNC"] {
@@ -115,7 +153,9 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
 fn build(sources: &Path, scratch: &Path) -> Result<()> {
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     // `librocksdb-sys` has this one made already.
-    let files: Vec<&str> = list.split_whitespace().filter(|file| *file != "util/build_version.cc").collect();
+    let mut files: Vec<&str> =
+        list.split_whitespace().filter(|file| *file != "util/build_version.cc").collect();
+    files.retain(|file| !UNUSED.iter().any(|start| file.starts_with(start)));
     ensure!(!files.is_empty(), "librocksdb-sys names no sources");
     let mut sizes = Vec::new();
     for file in &files {

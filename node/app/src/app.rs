@@ -31,7 +31,10 @@ use self::{
     listeners::Listeners,
     reload::{Reload, Started},
 };
-pub use self::{listeners::Addresses, process::run};
+pub use self::{
+    listeners::Addresses,
+    process::{run, run_on},
+};
 use crate::{
     access_log::AccessLog,
     analytics::Analytics,

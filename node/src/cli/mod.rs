@@ -306,7 +306,7 @@ fn run_node(options: &NodeOptions) -> ExitCode {
         }
     };
     let is_json = config.log.format == config::LogFormat::Json;
-    let code = match runtime.block_on(app::run(config, sources)) {
+    let code = match app::run_on(&runtime, config, sources) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_json => {
             complain(serde_json::json!({ "level": "ERROR", "message": causes(&error) }));

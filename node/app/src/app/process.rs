@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use serde_json::json;
 use tokio::{
-    runtime::Handle,
+    runtime::{Handle, Runtime},
     signal::unix::{SignalKind, signal},
 };
 
@@ -56,6 +56,11 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
         _ = interrupt.recv() => tracing::warn!("a second signal aborts the requests in progress"),
     }
     Ok(())
+}
+
+/// Waits for [`run`]. A future is compiled by the crate that polls it, and the crate of the commands is not optimised.
+pub fn run_on(runtime: &Runtime, config: Config, sources: Sources) -> anyhow::Result<()> {
+    runtime.block_on(run(config, sources))
 }
 
 /// Prints each listener's address, so that a caller that asked for port 0 learns the real port.
