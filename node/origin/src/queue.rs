@@ -7,7 +7,7 @@
 use super::error::FetchErrorKind;
 use parking_lot::Mutex;
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     net::IpAddr,
     sync::Arc,
     time::Duration,
@@ -34,7 +34,12 @@ struct State {
     turns: u64,
     /// Clients with running or waiting requests.
     clients: HashMap<IpAddr, Client>,
+    /// The clients with waiting requests, in the order of admission. A flood has thousands of them.
+    order: BTreeSet<(Rank, IpAddr)>,
 }
+
+/// The permits that a client holds, and the turn of its first waiter.
+type Rank = (usize, u64);
 
 #[derive(Debug, Default)]
 struct Client {
@@ -59,7 +64,14 @@ struct Waiting<'a> {
 impl FairQueue {
     pub(super) fn new(places_max: usize, waiting_max: usize, wait_max: Duration) -> Self {
         let places_max = places_max.max(1);
-        let state = State { free: places_max, waiting: 0, waiting_max, turns: 0, clients: HashMap::new() };
+        let state = State {
+            free: places_max,
+            waiting: 0,
+            waiting_max,
+            turns: 0,
+            clients: HashMap::new(),
+            order: BTreeSet::new(),
+        };
         Self { state: Arc::new(Mutex::new(state)), places_max, wait_max }
     }
 
@@ -108,7 +120,7 @@ impl State {
 
     fn enter(&mut self, client: IpAddr) {
         self.free -= 1;
-        self.clients.entry(client).or_default().inside += 1;
+        self.change(client, |client| client.inside += 1);
     }
 
     /// Enqueues a request, unless the queue is full or the client has used its share.
@@ -121,32 +133,41 @@ impl State {
         let (admit, admitted) = oneshot::channel();
         self.waiting += 1;
         self.turns += 1;
-        self.clients.entry(client).or_default().waiting.push_back((self.turns, admit));
-        Some((self.turns, admitted))
+        let turn = self.turns;
+        self.change(client, |client| client.waiting.push_back((turn, admit)));
+        Some((turn, admitted))
     }
 
     /// Admits the next eligible waiter, if any.
     fn admit(&mut self) -> Option<(IpAddr, oneshot::Sender<Permit>)> {
-        if self.waiting == 0 {
-            return None;
-        }
-        let first = |(address, client): (&IpAddr, &Client)| {
-            let (turn, _) = client.waiting.front()?;
-            let may_enter = client.inside < self.free.saturating_mul(SHARE);
-            may_enter.then_some((client.inside, *turn, *address))
-        };
-        let (_, _, address) = self.clients.iter().filter_map(first).min()?;
-        let (_, admit) = self.clients.get_mut(&address)?.waiting.pop_front()?;
+        // If the first client holds too many permits, so do all others.
+        let address =
+            self.order.first().map(|(_, address)| *address).filter(|first| self.may_enter(*first))?;
+        let (_, admit) = self.change(address, |client| client.waiting.pop_front())?;
         self.waiting -= 1;
         self.enter(address);
         Some((address, admit))
     }
 
-    /// Removes a client that has no requests.
-    fn forget(&mut self, client: IpAddr) {
-        if self.clients.get(&client).is_some_and(|client| client.inside == 0 && client.waiting.is_empty()) {
-            self.clients.remove(&client);
+    /// Changes a client, and keeps the order. A client without requests is removed.
+    fn change<T>(&mut self, address: IpAddr, change: impl FnOnce(&mut Client) -> T) -> T {
+        let client = self.clients.entry(address).or_default();
+        if let Some(rank) = client.rank() {
+            self.order.remove(&(rank, address));
         }
+        let result = change(client);
+        match client.rank() {
+            Some(rank) => _ = self.order.insert((rank, address)),
+            None if client.inside == 0 => drop(self.clients.remove(&address)),
+            None => {}
+        }
+        result
+    }
+}
+
+impl Client {
+    fn rank(&self) -> Option<Rank> {
+        self.waiting.front().map(|(turn, _)| (self.inside, *turn))
     }
 }
 
@@ -154,10 +175,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.state.lock();
         state.free += 1;
-        if let Some(client) = state.clients.get_mut(&self.client) {
-            client.inside -= 1;
-        }
-        state.forget(self.client);
+        state.change(self.client, |client| client.inside -= 1);
         while let Some((client, admit)) = state.admit() {
             drop(state);
             // If the waiter has just given up, this releases the permit.
@@ -170,12 +188,11 @@ impl Drop for Permit {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
-        let Some(client) = state.clients.get_mut(&self.client) else { return };
-        if let Some(at) = client.waiting.iter().position(|(turn, _)| *turn == self.turn) {
-            client.waiting.remove(at);
-            state.waiting -= 1;
-        }
-        state.forget(self.client);
+        let left = state.change(self.client, |client| {
+            let at = client.waiting.binary_search_by_key(&self.turn, |(turn, _)| *turn).ok()?;
+            client.waiting.remove(at)
+        });
+        state.waiting -= usize::from(left.is_some());
     }
 }
 
