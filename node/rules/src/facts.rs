@@ -222,18 +222,31 @@ fn unknown(name: &str) -> String {
 }
 
 impl Subject<Fact> for Facts<'_> {
+    #[inline(always)]
+    fn text(&self, fact: Fact) -> Option<&[u8]> {
+        let fields = &self.request.fields;
+        Some(match fact {
+            Fact::Host => self.host.as_bytes(),
+            Fact::Path => self.path.as_bytes(),
+            Fact::Query => self.query.unwrap_or_default().as_bytes(),
+            Fact::Method => self.request.method.as_str().as_bytes(),
+            Fact::Header(name) => fields.get(name).unwrap_or_default(),
+            Fact::Country => fields.get(geo::COUNTRY).unwrap_or(b"XX"),
+            _ => return None,
+        })
+    }
+
     fn value(&self, fact: Fact) -> Value<'_> {
         let request = self.request;
         let origin = || format!("{}://{}", request.scheme.as_str(), request.authority);
         let uri = || {
             [self.path, if self.query.is_some() { "?" } else { "" }, self.query.unwrap_or_default()].concat()
         };
-        let country = || request.fields.get(geo::COUNTRY).unwrap_or(b"XX");
+        let country = || self.text(Fact::Country).unwrap_or_default();
         match fact {
-            Fact::Host => Value::of(self.host),
-            Fact::Path => Value::of(self.path),
-            Fact::Method => Value::of(request.method.as_str()),
-            Fact::Header(name) => Value::of(request.fields.get(name).unwrap_or_default()),
+            Fact::Host | Fact::Path | Fact::Query | Fact::Method | Fact::Header(_) | Fact::Country => {
+                Value::of(self.text(fact).unwrap_or_default())
+            }
             Fact::Address => Value::Address(self.address()),
             Fact::Zone => {
                 let zones = self.hosts.iter().map(|host| host.trim_start_matches("*."));
@@ -255,7 +268,6 @@ impl Subject<Fact> for Facts<'_> {
             Fact::Scheme => Value::of(request.scheme.as_str()),
             Fact::DecodedPath => Value::of(self.reading.path()),
             Fact::Extension => Value::Text(extension(self.path.as_bytes())),
-            Fact::Query => Value::of(self.query.unwrap_or_default()),
             Fact::Uri if self.query.is_none() => Value::of(self.path),
             Fact::Uri => Value::owned(uri()),
             Fact::FullUri => Value::owned(origin() + &uri()),
@@ -267,7 +279,6 @@ impl Subject<Fact> for Facts<'_> {
                 Value::owned(format!("{:?}", request.version).replace("2.0", "2").replace("3.0", "3"))
             }
             Fact::BodyBytes => request.body_bytes.map_or(Value::Missing, |bytes| Value::Number(bytes as f64)),
-            Fact::Country => Value::of(country()),
             Fact::Continent => Value::of(geo::continent_of(country())),
             Fact::IsInEu => Value::Bool(geo::is_in_eu(country())),
             Fact::Subdivision => {

@@ -1,9 +1,22 @@
 //! Evaluates a parsed expression. `element` is the current one of the enclosing `any` or `all`.
 
+use memchr::{memchr_iter, memmem};
+
 use super::{Array, Check, Field, Finding, Node, Subject, Term, Test, Value};
 
 impl<F: Field> Node<F> {
+    /// Most nodes compare a part of the request's head with a constant, which takes no further call.
     pub(super) fn holds(&self, subject: &impl Subject<F>, element: &Value<'_>) -> bool {
+        if let Self::Leaf(Check::Compare(Term::Field(field), test), _) = self
+            && let Some(holds) = subject.text(*field).and_then(|text| test.holds_for_text(text))
+        {
+            return holds;
+        }
+        self.holds_in_general(subject, element)
+    }
+
+    #[inline(never)]
+    fn holds_in_general(&self, subject: &impl Subject<F>, element: &Value<'_>) -> bool {
         let holds = |node: &Self| node.holds(subject, element);
         match self {
             Self::Leaf(check, _) => check.holds(subject, element),
@@ -35,7 +48,6 @@ impl<F: Field> Check<F> {
     #[inline]
     fn holds(&self, subject: &impl Subject<F>, element: &Value<'_>) -> bool {
         match self {
-            Self::Compare(Term::Field(field), test) => test.holds(&subject.value(*field), subject),
             Self::Compare(term, test) => test.holds(&term.value(subject, element), subject),
             Self::Each { array, is_all, node } => {
                 array.any(subject, |element| node.holds(subject, &element) != *is_all) != *is_all
@@ -66,16 +78,25 @@ impl<F: Field> Check<F> {
 }
 
 impl Test {
+    /// `None` for a test that is not of a text alone.
+    #[inline(always)]
+    fn holds_for_text(&self, text: &[u8]) -> Option<bool> {
+        Some(match self {
+            Self::Equals(wanted) => text == *wanted,
+            Self::Contains(part) => contains(text, part),
+            Self::StartsWith(start) => text.starts_with(start),
+            Self::EndsWith(end) => text.ends_with(end),
+            Self::Matches(regex) => regex.is_match(text),
+            Self::Wildcard(pattern) => pattern.matches(text),
+            Self::Texts(texts) => texts.contains(text),
+            _ => return None,
+        })
+    }
+
     fn holds<F>(&self, value: &Value<'_>, subject: &impl Subject<F>) -> bool {
         match (self, value) {
             (Self::Not(test), _) => !test.holds(value, subject),
-            (Self::Equals(wanted), Value::Text(text)) => **text == **wanted,
-            (Self::Contains(finder), Value::Text(text)) => finder.find(text).is_some(),
-            (Self::StartsWith(start), Value::Text(text)) => text.starts_with(start),
-            (Self::EndsWith(end), Value::Text(text)) => text.ends_with(end),
-            (Self::Matches(regex), Value::Text(text)) => regex.is_match(text),
-            (Self::Wildcard(pattern), Value::Text(text)) => pattern.matches(text),
-            (Self::Texts(texts), Value::Text(text)) => texts.contains(&**text),
+            (_, Value::Text(text)) if let Some(holds) = self.holds_for_text(text) => holds,
             (Self::Orders(is_wanted, Value::Text(limit)), Value::Text(text)) => is_wanted(text.cmp(limit)),
             (Self::Orders(is_wanted, Value::Number(limit)), Value::Number(number)) => {
                 number.partial_cmp(limit).is_some_and(is_wanted)
@@ -88,6 +109,18 @@ impl Test {
             (Self::Listed(list), _) => subject.is_listed(list, value),
             _ => false,
         }
+    }
+}
+
+/// A search by `memmem` has tables that take longer to load than a part of a head takes to scan for one byte.
+#[inline]
+fn contains(text: &[u8], part: &[u8]) -> bool {
+    let Some(first) = part.first() else { return true };
+    match text.len() {
+        length if length < part.len() => false,
+        ..256 => memchr_iter(*first, text)
+            .any(|at| text.get(at + part.len() - 1) == part.last() && text[at..].starts_with(part)),
+        _ => memmem::find(text, part).is_some(),
     }
 }
 
@@ -129,5 +162,19 @@ impl<F: Field> Term<F> {
 impl<F: Field> Array<F> {
     fn any<'s>(&self, subject: &'s impl Subject<F>, mut visit: impl FnMut(Value<'s>) -> bool) -> bool {
         subject.any(self.field, self.key.as_deref(), &mut visit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn short_and_long_texts_are_searched_alike(text in "[ab]{0,300}", part in "[ab]{0,9}") {
+            prop_assert_eq!(contains(text.as_bytes(), part.as_bytes()), text.contains(&part));
+        }
     }
 }

@@ -12,7 +12,6 @@ pub mod wildcard;
 
 use std::{borrow::Cow, cmp::Ordering, collections::BTreeSet, fmt, net::IpAddr, str::FromStr, sync::Arc};
 
-use memchr::memmem::Finder;
 use regex::bytes::Regex;
 use starling_proto::cache::path::Reading;
 
@@ -41,6 +40,11 @@ pub trait Field: Copy + fmt::Debug {
 
 /// What a condition is evaluated on.
 pub trait Subject<F> {
+    /// The value of a field, if it is a text that needs no work. This only saves time.
+    fn text(&self, _: F) -> Option<&[u8]> {
+        None
+    }
+
     fn value(&self, field: F) -> Value<'_>;
 
     /// Whether `visit` returns true for an element of an array, or for a value of a map's key.
@@ -142,7 +146,7 @@ pub(crate) enum Test {
     IsTrue,
     Equals(Vec<u8>),
     Orders(fn(Ordering) -> bool, Value<'static>),
-    Contains(Box<Finder<'static>>),
+    Contains(Vec<u8>),
     StartsWith(Vec<u8>),
     EndsWith(Vec<u8>),
     Matches(Regex),

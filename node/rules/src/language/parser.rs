@@ -2,8 +2,6 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use memchr::memmem::Finder;
-
 use super::{
     Array, Check, Field, Node, Parsed, Shape, Term, Test, Type, Uses, Value,
     functions::Function,
@@ -237,9 +235,7 @@ impl<F: Field> Parser<'_, F> {
             (Operator::Order(is_wanted), Type::Text) if !F::IS_TERSE => {
                 Test::Orders(is_wanted, Value::owned(self.text(Self::ESCAPES)?))
             }
-            (Operator::Contains, Type::Text) => {
-                Test::Contains(Box::new(Finder::new(&self.text(Self::ESCAPES)?).into_owned()))
-            }
+            (Operator::Contains, Type::Text) => Test::Contains(self.text(Self::ESCAPES)?),
             (Operator::Matches, Type::Text) => Test::Matches(regex(&self.text(Self::PATTERN)?)?),
             (Operator::Wildcard, Type::Text) => {
                 Test::Wildcard(Wildcard::new(&self.text(Self::ESCAPES)?, false))
