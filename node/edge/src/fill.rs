@@ -111,7 +111,7 @@ impl Fill {
     pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
         let shared = Arc::clone(&self.shared);
         let mut guard = FetchGuard::of(&self, &inflight);
-        shared.spawn(async move {
+        shared.spawn(shared.after_hits(Box::pin(async move {
             match self.run(&inflight).await {
                 FillResult::Shared(outcome, fields) => {
                     let _ = leader.send(LeaderOnly::Fields(fields));
@@ -124,7 +124,7 @@ impl Fill {
                     let _ = leader.send(LeaderOnly::Reply(reply, reason));
                 }
             }
-        });
+        })));
     }
 
     /// Runs the fill for one request, without collapsing.

@@ -9,6 +9,7 @@
 //! | `rules`, `routes` | the engine for rules, and the keys of routes |
 //! | `staging` | a definition that only one PoP serves |
 //! | `overload` | shedding, and the signs of pressure at an origin |
+//! | `turns` | the order of hits and misses on a busy thread |
 //! | `pipeline` | the stages of every request, and the filters of a service |
 //! | `hit` | hits from memory |
 //! | `lookup` | hits through the owner, in batches |
@@ -62,6 +63,7 @@ mod synthetic;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod turns;
 mod upstream;
 
 use std::{
@@ -161,6 +163,7 @@ struct Shared {
     limiter: rules::limiter::Limiter,
     hashing: rules::authenticate::Hashing,
     overload: overload::Overload,
+    turns: turns::Turns,
     pool: content::Pool,
     esi: content::esi::Caches,
     firewall: starling_firewall::Firewall,
@@ -214,6 +217,7 @@ impl Edge {
             limiter: Default::default(),
             hashing: Default::default(),
             overload: Default::default(),
+            turns: Default::default(),
             pool: Default::default(),
             esi: Default::default(),
             firewall: Default::default(),

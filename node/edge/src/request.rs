@@ -182,7 +182,10 @@ impl RequestContext {
             if !self.is_admitted && step.leaves_cache() {
                 match self.admit(&step, body).await {
                     Ok(place) => admitted = place,
-                    Err(refusal) => return End::Synthetic(*refusal),
+                    Err(refusal) => {
+                        self.shared.note_flood();
+                        return End::Synthetic(*refusal);
+                    }
                 }
             }
             if self.awaits_inspection()

@@ -11,7 +11,7 @@ use super::{packed::Lines, precondition};
 use crate::FieldList;
 
 /// Fields that are digests of the very bytes that compression changes (RFC 9530 and what it replaced).
-const DIGESTS: [&str; 4] = ["content-md5", "digest", "content-digest", "repr-digest"];
+pub const DIGESTS: [&str; 4] = ["content-md5", "digest", "content-digest", "repr-digest"];
 
 /// A content coding the edge can produce.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -277,7 +277,7 @@ fn is_identity(headers: &impl Lines) -> bool {
 }
 
 /// RFC 9111 section 5.2.2.6.
-fn is_no_transform(headers: &impl Lines) -> bool {
+pub fn is_no_transform(headers: &impl Lines) -> bool {
     headers
         .lines(&CACHE_CONTROL)
         .flat_map(|value| value.split(|byte| *byte == b','))

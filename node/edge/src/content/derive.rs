@@ -18,11 +18,11 @@ use starling_proto::{
 };
 
 use super::{
-    Collected, Stream, collect, decoded,
+    Chunks, Collected, Stream, collect, decoded,
     dictionaries::{self, Dictionary},
-    pool::Reservation,
+    pool::{Reservation, in_background},
     recipe::{Occasion, RECIPE, Recipe},
-    subrequest,
+    remove_fields_of_bytes, subrequest,
 };
 use crate::{
     Service, Shared,
@@ -129,7 +129,7 @@ impl Derivation<'_> {
         let (is_converted, pixels_max) = (occasion == Occasion::Converted, images.pixels_max);
         let falls_back = is_converted || options.falls_back();
         // Nobody asked for a conversion, so it is worth its time only if the result is stored.
-        if is_converted && (original.is_protected() || original.reply.is_private()) {
+        if is_converted && (encoding::is_no_transform(&original.fields) || original.reply.is_private()) {
             return Ok(Made::Declined);
         }
         if !self.admits(original, images.variants_max) {
@@ -146,9 +146,10 @@ impl Derivation<'_> {
             }
             Read::TooLong | Read::Undecodable => return Ok(Made::Declined),
         };
-        if self.validates(original, &source) {
-            return Ok(Made::NotModified);
-        }
+        let source = match self.validate(original, source).await {
+            Ok(source) => source,
+            Err(made) => return Ok(made),
+        };
         let job = move || match starling_images::transform(&source, &options, pixels_max) {
             Ok(Transformed::Made { bytes, format }) => Made::Body {
                 saved_bytes: source.len().saturating_sub(bytes.len()) as u64,
@@ -170,7 +171,7 @@ impl Derivation<'_> {
             !dictionary.is_cross_origin || original.fields.get("access-control-allow-origin") == Some(b"*");
         // The length of a personal response could reveal its content (RFC 9842 section 9.2).
         if original.reply.is_private()
-            || original.is_protected()
+            || encoding::is_no_transform(&original.fields)
             || !is_readable
             || super::esi::is_template(&original.fields)
         {
@@ -180,12 +181,15 @@ impl Derivation<'_> {
         let Read::Whole(new) = original.read(&mut reservation, 0, dictionaries::BYTES_MAX).await? else {
             return Ok(Made::Declined);
         };
-        if self.validates(original, &new) {
-            return Ok(Made::NotModified);
-        }
+        let new = match self.validate(original, new).await {
+            Ok(new) => new,
+            Err(made) => return Ok(made),
+        };
         let old = self.earlier_version(&dictionary, &mut reservation, new.len()).await;
+        let check =
+            move || old.map(Chunks::join).filter(|old| dictionary.is(old)).map(|old| (old, dictionary));
         // A client can name any dictionary, so the copies of the original that stand in for a delta are limited.
-        let Some(old) = old.filter(|old| dictionary.is(old)) else {
+        let Some((old, dictionary)) = in_background(check).await.flatten() else {
             return Ok(if self.admits(original, FALLBACKS_MAX) { Made::Unchanged } else { Made::Declined });
         };
         let job = move || match dictionary.delta(&old, &new) {
@@ -203,7 +207,7 @@ impl Derivation<'_> {
         dictionary: &Dictionary,
         reservation: &mut Reservation,
         held: usize,
-    ) -> Option<Bytes> {
+    ) -> Option<Chunks> {
         let mut request = subrequest(self.request, dictionary.target.clone());
         rules::remove_results(&mut request.fields);
         let (services, protection) = (self.shared.services.load_full(), self.shared.protection.load_full());
@@ -223,16 +227,24 @@ impl Derivation<'_> {
         }
     }
 
-    /// Gives the response the tag of this source and recipe, and returns whether the requester has that tag. The tag is
-    /// weak, because another release may encode other bytes.
-    fn validates(&self, original: &mut Original, source: &[u8]) -> bool {
-        let hash = blake3::Hasher::new().update(self.recipe()).update(source).finalize();
+    /// Gives the response the tag of this source and recipe, and returns the source unless the requester has that tag. The tag
+    /// is weak, because another release may encode other bytes.
+    async fn validate(&self, original: &mut Original, source: Chunks) -> Result<Bytes, Made> {
+        let recipe = self.recipe().to_vec();
+        let hash = move || {
+            let source = source.join();
+            (blake3::Hasher::new().update(&recipe).update(&source).finalize(), source)
+        };
+        let (hash, source) = in_background(hash).await.ok_or(Made::Busy)?;
+        // The chunks may be a second copy.
+        original.set_body(Chunks(vec![source.clone()]));
         let etag = format!("W/\"{}\"", &hash.to_hex()[..32]);
         original.fields.set("etag", &etag);
         let known = self.forward.headers.get_all(header::IF_NONE_MATCH);
+        let is_known =
+            known.iter().flat_map(|line| fields::list(line.as_bytes())).any(|tag| tag == etag.as_bytes());
         // A stored object must not adopt the stamp of an original that is not stored itself.
-        !original.reply.is_private()
-            && known.iter().flat_map(|line| fields::list(line.as_bytes())).any(|tag| tag == etag.as_bytes())
+        if is_known && !original.reply.is_private() { Err(Made::NotModified) } else { Ok(source) }
     }
 
     /// A purge gives the next copy of the original another stamp, so its variants are counted anew.
@@ -259,7 +271,7 @@ impl Derivation<'_> {
 }
 
 enum Read {
-    Whole(Bytes),
+    Whole(Chunks),
     TooLong,
     Busy,
     Undecodable,
@@ -271,11 +283,11 @@ impl Original {
             Made::Body { bytes, field: (name, value), saved_bytes } => {
                 self.fields.set(name, value);
                 self.fields.set_number(SAVED, saved_bytes);
-                self.set_body(bytes.into());
+                self.set_body(Chunks(vec![bytes.into()]));
             }
             Made::NotModified => {
                 self.reply.status = StatusCode::NOT_MODIFIED;
-                self.set_body(Bytes::new());
+                self.set_body(Chunks(vec![Bytes::new()]));
                 self.fields.retain(|name| !matches!(name, b"content-type" | b"content-length"));
             }
             Made::Unchanged => {}
@@ -285,7 +297,7 @@ impl Original {
                 self.reply.status = status;
                 self.fields.clear();
                 self.fields.add("content-type", "text/plain; charset=utf-8");
-                self.set_body(format!("{} {text}\n", status.as_u16()).into());
+                self.set_body(Chunks(vec![format!("{} {text}\n", status.as_u16()).into()]));
                 self.withhold();
             }
         }
@@ -307,18 +319,17 @@ impl Original {
         }
         let body = std::mem::replace(&mut self.reply.body, ReplyBody::made(stream::empty().boxed()));
         let body: Stream = decoded(coding.as_deref(), body_stream(body, None)).expect("the coding is known");
-        let of_bytes = ["accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"];
-        let of_coding = ["content-encoding", "content-length", "etag"];
-        of_bytes.into_iter().chain(of_coding).for_each(|name| self.fields.remove(name));
+        remove_fields_of_bytes(&mut self.fields);
+        self.fields.remove("etag");
         let mut is_short = true;
         let allows = |bytes: usize| {
             is_short = bytes as u64 <= bytes_max;
             is_short && reservation.grow_to(held + bytes)
         };
         match collect(body, allows).await {
-            Ok(Collected::Whole(bytes)) => {
-                self.set_body(bytes.clone());
-                Ok(Read::Whole(bytes))
+            Ok(Collected::Whole(chunks)) => {
+                self.set_body(chunks.clone());
+                Ok(Read::Whole(chunks))
             }
             Ok(Collected::TooLong(body)) => {
                 self.reply.body = ReplyBody::made(body);
@@ -332,9 +343,9 @@ impl Original {
         }
     }
 
-    fn set_body(&mut self, bytes: Bytes) {
-        self.fields.set_number("content-length", bytes.len() as u64);
-        self.reply.body = ReplyBody::made(stream::iter([Ok(bytes)]).boxed());
+    fn set_body(&mut self, body: Chunks) {
+        self.fields.set_number("content-length", body.bytes() as u64);
+        self.reply.body = ReplyBody::made(body.into_stream());
     }
 
     /// Keeps the response out of every cache, so that the next request gets the derived object.
@@ -344,14 +355,6 @@ impl Original {
         });
         self.fields.set("cache-control", "no-store");
         self.reply.make_private();
-    }
-
-    /// RFC 9111 section 5.2.2.6.
-    fn is_protected(&self) -> bool {
-        self.fields
-            .all("cache-control")
-            .flat_map(fields::list)
-            .any(|one| one.eq_ignore_ascii_case(b"no-transform"))
     }
 
     /// The original was chosen without the client's `Accept`.

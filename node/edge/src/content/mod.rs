@@ -21,6 +21,7 @@ use async_compression::tokio::bufread::{BrotliDecoder, GzipDecoder, ZstdDecoder}
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 pub use starling_outcomes::savings::{Feature, Saved};
+use starling_proto::{FieldList, cache::encoding::DIGESTS};
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
 
@@ -69,9 +70,35 @@ pub(crate) fn decoded(coding: Option<&[u8]>, body: Stream) -> Option<Stream> {
     })
 }
 
+/// Removes the fields that no longer hold once a body is decoded or changed.
+fn remove_fields_of_bytes(head: &mut FieldList) {
+    DIGESTS
+        .into_iter()
+        .chain(["accept-ranges", "content-encoding", "content-length"])
+        .for_each(|name| head.remove(name));
+}
+
+/// A body in memory. Joining a long one would delay the hits of its thread.
+#[derive(Clone)]
+pub(crate) struct Chunks(Vec<Bytes>);
+
+impl Chunks {
+    fn bytes(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum()
+    }
+
+    pub fn join(mut self) -> Bytes {
+        if self.0.len() == 1 { self.0.remove(0) } else { self.0.concat().into() }
+    }
+
+    fn into_stream(self) -> Stream {
+        futures_util::stream::iter(self.0).map(Ok).boxed()
+    }
+}
+
 /// What [`collect`] got of a body.
 pub(crate) enum Collected {
-    Whole(Bytes),
+    Whole(Chunks),
     /// All of the body, which is longer than was allowed.
     TooLong(Stream),
 }
@@ -86,8 +113,8 @@ pub(crate) async fn collect(
         bytes += chunk.len();
         chunks.push(chunk);
         if !allows(bytes) {
-            return Ok(Collected::TooLong(futures_util::stream::iter(chunks).map(Ok).chain(body).boxed()));
+            return Ok(Collected::TooLong(Chunks(chunks).into_stream().chain(body).boxed()));
         }
     }
-    Ok(Collected::Whole(if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() }))
+    Ok(Collected::Whole(Chunks(chunks)))
 }

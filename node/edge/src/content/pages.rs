@@ -13,10 +13,10 @@ use starling_markup::{
 use starling_origin::{FetchError, FetchErrorKind, Request};
 use starling_proto::{
     Authority, FieldList,
-    cache::{fields, precondition},
+    cache::{encoding, fields, precondition},
 };
 
-use super::{Feature, HtmlSettings, Stream, decoded, esi};
+use super::{Feature, HtmlSettings, Stream, decoded, esi, remove_fields_of_bytes};
 use crate::{
     Service,
     pipeline::Delivery,
@@ -36,16 +36,6 @@ const ESI_TYPES: [&str; 6] = [
     "application/xml",
     "application/rss+xml",
     "application/atom+xml",
-];
-/// Fields that describe the origin's bytes.
-const OF_THE_BYTES: [&str; 7] = [
-    "content-encoding",
-    "content-length",
-    "accept-ranges",
-    "content-md5",
-    "digest",
-    "content-digest",
-    "repr-digest",
 ];
 
 /// What the response to a request for the source depends on.
@@ -110,7 +100,7 @@ impl PageRequest {
     async fn change(self, service: &Service, work: Work<'_>, mut reply: Reply) -> Result<Reply, FetchError> {
         let mut head = FieldList::from(&reply.headers);
         let coding = fields::joined(&head, &header::CONTENT_ENCODING);
-        OF_THE_BYTES.into_iter().for_each(|name| head.remove(name));
+        remove_fields_of_bytes(&mut head);
         precondition::weaken_etag(&mut head);
         // A redirect or an error may name a coding and have no body.
         let is_empty = reply.headers.get(header::CONTENT_LENGTH).is_some_and(|bytes| bytes == "0");
@@ -177,9 +167,7 @@ impl<'a> Work<'a> {
         let is_esi = (is_announced && media_type != "text/event-stream")
             || (settings.always_has_esi() && ESI_TYPES.contains(&media_type));
         let extends_ascii = !["utf-16", "iso-2022"].iter().any(|charset| declared.contains(charset));
-        let mut directives =
-            headers.get_all(header::CACHE_CONTROL).iter().flat_map(|line| fields::list(line.as_bytes()));
-        let may_change = !directives.any(|directive| directive.eq_ignore_ascii_case(b"no-transform"));
+        let may_change = !encoding::is_no_transform(headers);
         let html =
             settings.html.as_ref().filter(|_| media_type == "text/html" && extends_ascii && may_change);
         (is_esi || html.is_some()).then_some(Self { html, is_esi })

@@ -82,7 +82,7 @@ impl Pool {
         Some(Reservation { taken: Arc::clone(&budget).try_acquire_owned().ok()?, budget })
     }
 
-    /// Runs the job in a thread of low priority. `None` if no worker became free in time, or the job panicked.
+    /// Runs a long job when a worker is free. `None` if none became free in time, or the job panicked.
     pub async fn run<T: Send + 'static>(
         &self,
         reservation: Reservation,
@@ -90,17 +90,25 @@ impl Pool {
     ) -> Option<T> {
         let worker =
             tokio::time::timeout(WAIT_MAX, Arc::clone(&self.workers).acquire_owned()).await.ok()?.ok()?;
-        let (sender, result) = oneshot::channel();
-        let work = move || {
-            // Without the permission, the number of workers still leaves cores for requests.
-            let _ = rustix::process::setpriority_process(None, NICENESS);
-            let made = job();
-            drop((worker, reservation));
-            let _ = sender.send(made);
-        };
-        thread::Builder::new().name("derive".to_owned()).spawn(work).ok()?;
-        result.await.ok()
+        in_background(move || {
+            let _held = (worker, reservation);
+            job()
+        })
+        .await
     }
+}
+
+/// Runs the job at once, in a thread of low priority. The caller's reservation bounds the number of such threads. `None` if the
+/// job panicked.
+pub async fn in_background<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, result) = oneshot::channel();
+    let work = move || {
+        // Without the permission, the number of workers still leaves cores for requests.
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+        let _ = sender.send(job());
+    };
+    thread::Builder::new().name("derive".to_owned()).spawn(work).ok()?;
+    result.await.ok()
 }
 
 impl Reservation {

@@ -15,11 +15,7 @@ use std::{sync::Arc, time::Instant};
 
 use futures_util::FutureExt;
 use http::StatusCode;
-use smallvec::SmallVec;
-use starling_proto::{
-    FieldList,
-    cache::{fields, reuse::FetchReason},
-};
+use starling_proto::cache::{fields, reuse::FetchReason};
 use tokio::sync::mpsc;
 
 use super::{
@@ -97,7 +93,7 @@ pub fn begin(
     request.fields.remove(esi::DEPTH);
     let requester = shared.recorder.identify(&request);
     let entry = shared.request_log.open(&request, &requester, arrived);
-    let recipient = Recipient::Client(entry, Inherited { mode, has_shortcuts, cookies: None });
+    let recipient = Recipient::Client(entry, Inherited { mode, has_shortcuts });
     let received = Received { request, requester, decision: Decision::default(), recipient, has_shortcuts };
     route(shared, &protection, received, mode)
 }
@@ -120,11 +116,8 @@ fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, 
         let delivery = challenges::answer(shared, request).unwrap_or_else(|| unknown_host(request));
         return Begun::Answered(received.answer(shared, None, delivery.by(Path::Fast)));
     };
-    if let Recipient::Client(_, inherited) = recipient {
+    if let Recipient::Client(..) = recipient {
         shared.request_log.sampler().observe_place(&service.name, &request.fields);
-        if service.rules.has_written {
-            inherited.cookies = request.fields.has("cookie").then(|| cookies(&request.fields));
-        }
     }
     let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
     let (answer, with_options) = match answer.is_none().then(|| recipe::apply(service, request)) {
@@ -275,7 +268,9 @@ async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) 
         }
     }
     // Its future is several times as large as those of the shortcuts.
-    Box::pin(run_state_machine(ctx, step, Some(body))).await
+    let (shared, is_miss) = (Arc::clone(&ctx.shared), step.leaves_cache());
+    let rest = Box::pin(run_state_machine(ctx, step, Some(body)));
+    if is_miss { shared.after_hits(rest).await } else { rest.await }
 }
 
 async fn run_state_machine(
@@ -314,10 +309,6 @@ async fn from_disk(ctx: &mut RequestContext) -> Result<Delivery, Step> {
         }
     }
     Err(ctx.lookup().await)
-}
-
-fn cookies(fields: &FieldList) -> Vec<u8> {
-    fields.all("cookie").collect::<SmallVec<[_; 1]>>().join(&b"; "[..])
 }
 
 fn unknown_host(request: &Request) -> Delivery {

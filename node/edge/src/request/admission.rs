@@ -6,7 +6,7 @@ use crate::{overload::Admitted, rules::checks::Checks, synthetic::Synthetic, typ
 
 impl Step {
     /// A shared revalidation does not count, since clients cannot cause more of them.
-    pub(super) fn leaves_cache(&self) -> bool {
+    pub(crate) fn leaves_cache(&self) -> bool {
         matches!(self, Self::Fetch(None, _) | Self::FetchAlone(..) | Self::AsSent(..) | Self::Pass(..))
     }
 

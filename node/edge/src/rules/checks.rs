@@ -105,8 +105,7 @@ impl Checks<'_> {
 
     /// Gives the request the fields of its authenticators. The client's own fields of these names are removed.
     pub fn adopt(&self, request: &mut Request, added: &FieldList) {
-        let rules = self.decision.checks.iter().map(|check| &self.service.rules.get(check.position).rule);
-        for name in rules.filter_map(|rule| rule.forward_auth.as_ref()).flat_map(|auth| &auth.copy_headers) {
+        for name in self.decision.vouched(&self.service.rules) {
             request.fields.retain(|known| !crate::forward::reads_as(known, name.as_str()));
         }
         for (name, value) in added.iter() {

@@ -6,7 +6,7 @@
 use std::sync::{LazyLock, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 use memchr::memmem::Finder;
 use smallvec::SmallVec;
 use starling_base::clock::unix_ms;
@@ -79,6 +79,24 @@ pub struct Decision {
     /// The rule that removed a signature from the request.
     pub(crate) signed: Option<u32>,
     pub(super) has_pass: bool,
+    /// The cookies as they came, if rules may have removed some. The fragments of a page may need them.
+    pub cookies: Option<Vec<u8>>,
+}
+
+impl Decision {
+    /// The fields that only the request's authenticators may set.
+    pub fn vouched<'a>(&'a self, rules: &'a Rules) -> impl Iterator<Item = &'a HeaderName> {
+        let authenticators =
+            self.checks.iter().filter_map(|check| rules.get(check.position).rule.forward_auth.as_ref());
+        authenticators.flat_map(|auth| &auth.copy_headers)
+    }
+
+    /// Precedes every edit that may remove cookies.
+    fn note_cookies(&mut self, request: &Request) {
+        if self.cookies.is_none() && request.fields.has("cookie") {
+            self.cookies = Some(request.fields.all("cookie").collect::<SmallVec<[_; 1]>>().join(&b"; "[..]));
+        }
+    }
 }
 
 /// The state of a pass.
@@ -102,6 +120,7 @@ impl Rules {
     ) -> Vec<(&'static str, Vec<u8>)> {
         if self.reads_pass && request.fields.all("cookie").any(|line| PASS_COOKIE.find(line).is_some()) {
             decision.has_pass = context.protection.passes.has_pass(request, unix_ms() / 1_000);
+            decision.note_cookies(request);
             facts::retain_cookies(&mut request.fields, |name| name != challenge::COOKIE.as_bytes());
         }
         let mut pass = Pass { context, decision, results: Vec::new(), trace };
@@ -165,13 +184,19 @@ impl Pass<'_> {
         }
         let (mut source, mut active) =
             from.active.map_or((None, all), |(source, active)| (Some(source), active & all));
+        let is_plain = paths.is_one() && self.trace.is_none();
         for at in candidates.iter().copied().filter(|at| *at >= from.next) {
             let compiled = &set.rules[at as usize];
+            // Most candidates end here, without the work for several readings.
+            let holds = (is_plain && compiled.is_plain).then(|| compiled.when.holds(&facts));
+            if holds == Some(false) {
+                continue;
+            }
             if source.replace(compiled.source) != Some(compiled.source) {
                 active = all;
             }
             let matched = match () {
-                () if active == 0 || compiled.is_of_response => active,
+                () if active == 0 || compiled.is_of_response || holds.is_some() => active,
                 () if compiled.reads_path => active & paths.mask(&compiled.when, &facts),
                 () => active * Mask::from(compiled.when.holds(&facts)),
             };
@@ -184,12 +209,10 @@ impl Pass<'_> {
             }
             let (rule, position) = (&*compiled.rule, offset + at);
             let is_open = self.decision.answer.is_none() && self.context.mode != Mode::Answered;
-            let edits_response =
-                !rule.log_only && (!rule.response_headers.is_empty() || rule.browser_ttl_ms.is_some());
-            if matched & USUAL != 0 && (compiled.is_of_response || edits_response) {
+            if matched & USUAL != 0 && (compiled.is_of_response || compiled.edits_response) {
                 self.decision.on_response.push(position);
             }
-            if rule.last && !rule.log_only {
+            if compiled.is_last {
                 active = Paths::after_last(active, matched);
             }
             if !is_open || compiled.is_of_response {
@@ -198,14 +221,16 @@ impl Pass<'_> {
             if matches!(self.context.mode, Mode::Client | Mode::Replay) {
                 set.counters()[at as usize].fetch_add(1, Relaxed);
             }
-            if self.context.mode != Mode::Trusted {
+            if compiled.has_checks && self.context.mode != Mode::Trusted {
                 self.protect(position, compiled, &facts);
             }
-            if rule.log_only {
+            if compiled.log_only {
                 self.decision.logged = self.decision.logged.or(rule.limit.is_none().then_some(position));
                 continue;
             }
-            self.apply(position, compiled, &facts, matched, all);
+            if compiled.decides || compiled.overrides {
+                self.apply(position, compiled, &facts, matched, all);
+            }
             if compiled.edits_request && self.decision.answer.is_none() {
                 return Some((at, matched, Resume { next: at + 1, active: Some((compiled.source, active)) }));
             }
@@ -213,6 +238,7 @@ impl Pass<'_> {
         None
     }
 
+    #[inline(never)]
     fn protect(&mut self, position: u32, compiled: &Compiled, facts: &Facts<'_>) {
         let rule = &compiled.rule;
         let mut add = |kind, is_of_miss| self.decision.checks.push(Check { position, kind, is_of_miss });
@@ -227,7 +253,7 @@ impl Pass<'_> {
                 );
             add(Kind::Limit(key), limit.is_of_misses);
         }
-        if rule.log_only {
+        if compiled.log_only {
             return;
         }
         if rule.basic_auth.is_some() {
@@ -246,6 +272,7 @@ impl Pass<'_> {
         }
     }
 
+    #[inline(never)]
     fn apply(&mut self, position: u32, compiled: &Compiled, facts: &Facts<'_>, matched: Mask, all: Mask) {
         let (rule, decision, is_usual) = (&compiled.rule, &mut *self.decision, matched & USUAL != 0);
         let may_answer = if rule.refuses() { self.context.mode != Mode::Trusted } else { is_usual };
@@ -277,9 +304,11 @@ impl Pass<'_> {
     }
 
     /// Returns whether the path was rewritten.
+    #[inline(never)]
     fn edit(&mut self, position: u32, rule: &Rule, request: &mut Request, is_usual: bool) -> bool {
         if let Some(signatures) = &rule.signed {
             self.decision.signed = Some(position);
+            self.decision.note_cookies(request);
             let checked = signatures.take(request, self.context.now / 1_000);
             if let Some(target) =
                 request.fields.has(TARGET).then(|| signatures.strip(origin_target(request))).flatten()
@@ -297,6 +326,7 @@ impl Pass<'_> {
             return false;
         }
         if rule.keep_cookies.is_some() || rule.drop_cookies.is_some() {
+            self.decision.note_cookies(request);
             facts::retain_cookies(&mut request.fields, |name| {
                 passes(name, &rule.keep_cookies, &rule.drop_cookies)
             });

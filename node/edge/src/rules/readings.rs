@@ -76,6 +76,12 @@ impl<'a> Paths<'a> {
         }
     }
 
+    /// Whether all origins read the path alike, apart from its letter case.
+    #[inline]
+    pub fn is_one(&self) -> bool {
+        self.usual.is_none()
+    }
+
     /// The bits of all readings.
     #[inline]
     pub fn all(&self) -> Mask {

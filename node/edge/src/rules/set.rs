@@ -42,12 +42,21 @@ pub struct RuleSet {
 }
 
 pub struct Compiled {
-    /// A copy of the rule's, so that a rule that does not match is not read.
+    /// A pass reads this copy and the flags below, since the rule itself spans many cache lines.
     pub(super) when: Condition,
     pub(super) source: Source,
     /// The condition may differ between the readings of a path.
     pub(super) reads_path: bool,
     pub(super) is_of_response: bool,
+    /// The condition reads only the request, and is the same for an origin that ignores letter case.
+    pub(super) is_plain: bool,
+    pub(super) log_only: bool,
+    pub(super) is_last: bool,
+    pub(super) edits_response: bool,
+    /// It has a limit, an authentication or a challenge.
+    pub(super) has_checks: bool,
+    /// It may answer, or has a bypass, a mode of the firewall, a lifetime or a part of the key.
+    pub(super) decides: bool,
     /// It changes how the object is fetched, apart from its lifetime.
     pub(super) overrides: bool,
     /// Requests for one URL may differ in whether they match, so a match gets an object of its own.
@@ -94,6 +103,21 @@ impl RuleSet {
                 source: rule.source,
                 reads_path: uses.reading || uses.fields.iter().any(|fact| fact.is_of_path()),
                 is_of_response: rule.is_of_response(),
+                is_plain: !uses.reading && !rule.is_of_response(),
+                log_only: rule.log_only,
+                is_last: rule.last && !rule.log_only,
+                edits_response: !rule.log_only
+                    && (!rule.response_headers.is_empty() || rule.browser_ttl_ms.is_some()),
+                has_checks: rule.limit.is_some()
+                    || rule.basic_auth.is_some()
+                    || rule.forward_auth.is_some()
+                    || rule.challenge.is_some(),
+                decides: rule.respond.is_some()
+                    || rule.redirect.is_some()
+                    || rule.bypass
+                    || rule.waf.is_some()
+                    || rule.lifetime.is_some()
+                    || !rule.key.is_empty(),
                 overrides,
                 splits_key: (overrides || rule.lifetime.is_some())
                     && !uses.fields.iter().all(|fact| fact.is_keyed()),

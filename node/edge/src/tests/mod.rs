@@ -19,5 +19,6 @@ mod shards;
 mod shields;
 mod targets;
 mod trust;
+mod turns;
 mod upstream;
 mod variants;

@@ -145,6 +145,18 @@ async fn a_fragment_has_only_the_identity_and_signature_that_its_own_rules_check
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_signed_cookie_admits_a_page_and_its_fragments() {
+    let origin = origin_with(vec![include("/part")], |_| Reply::cacheable("paid")).await;
+    let keys = r#"esi = true
+        rules = [{ when = 'true', signed = { keys = [{ id = "a", key = "sixteen characters" }] } }]"#;
+    let node = shop(&origin, keys).start().await;
+    let (url, config) = (format!("http://{HOST}/"), node.dir().join("starling.toml"));
+    let config = config.to_string_lossy();
+    let signed = starling(&["sign", &url, "--prefix", "/", "--cookie", "--config", &config]).await.stdout;
+    assert_eq!(get(&node, "/page/0", &[("cookie", signed.trim())]).await.text(), "paid");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn includes_obey_the_rules_and_limits_and_have_fallbacks() {
     let attempt = |attempt: String| {
         format!("<esi:try><esi:attempt>a{attempt}</esi:attempt><esi:except>except</esi:except></esi:try>")

@@ -124,11 +124,9 @@ impl Page {
         for name in ["accept-encoding", "available-dictionary", "starling-debug"] {
             request.fields.remove(name);
         }
-        inherited.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
-        let rules = ctx.decision.checks.iter().map(|check| &ctx.service.rules.get(check.position).rule);
-        let authenticators = rules.filter_map(|rule| rule.forward_auth.as_ref());
+        ctx.decision.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
         Arc::new(Self {
-            vouched: authenticators.flat_map(|auth| auth.copy_headers.clone()).collect(),
+            vouched: ctx.decision.vouched(&ctx.service.rules).cloned().collect(),
             shared: Arc::clone(&ctx.shared),
             service: Arc::clone(&ctx.service),
             request,
@@ -334,7 +332,7 @@ impl Page {
             .ok_or_else(|| BodyError("the fragment has an unknown coding".into()))?;
         let mut held = 0;
         match collect(chunks, |bytes| self.hold(bytes - std::mem::replace(&mut held, bytes)).is_ok()).await? {
-            Collected::Whole(body) => Ok(body),
+            Collected::Whole(body) => Ok(body.join()),
             Collected::TooLong(_) => Err(EsiError::Bytes),
         }
     }

@@ -64,8 +64,6 @@ pub(crate) fn is_template(fields: &impl Lines) -> bool {
 pub(crate) struct Inherited {
     pub mode: Mode,
     pub has_shortcuts: bool,
-    /// A rule may remove cookies from a page's request that its fragments need.
-    pub cookies: Option<Vec<u8>>,
 }
 
 /// Turns the response with a template into the page. It does not wait if all fragments are hits in memory.
