@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// The cores that this process may use, split between the two sides.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +26,25 @@ impl Cores {
             ),
         }
     }
+}
+
+/// Fills a core's idle time, since a virtual core can take milliseconds to wake.
+pub fn keep_awake(core: usize) {
+    std::thread::spawn(move || {
+        schedule_thread("taskset", &["-pc", &core.to_string()]).expect("the core exists");
+        schedule_thread("chrt", &["--idle", "-p", "0"]).expect("any thread may lower its priority");
+        loop {
+            std::hint::black_box(());
+        }
+    });
+}
+
+/// Applies `taskset` or `chrt` to the calling thread.
+pub fn schedule_thread(program: &str, arguments: &[&str]) -> Result<()> {
+    let thread = fs::read_link("/proc/thread-self")?;
+    let output = Command::new(program).args(arguments).args(thread.file_name()).output()?;
+    ensure!(output.status.success(), "{program} fails: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 /// The programs that are run beside the node's own binary.

@@ -56,8 +56,7 @@ async fn main() -> Result<()> {
     let setup = Setup { memory_bytes: 16 << 20, more, ..Setup::new(listener.local_addr()?, scratch.path())? };
     tokio::spawn(origin(listener, Duration::from_millis(arguments.delay), Arc::clone(&counts)));
     let node = Server::start(Kind::Starling, &setup)?;
-    let pin = ["-pc".to_owned(), setup.cores.generator.to_string(), std::process::id().to_string()];
-    ensure!(std::process::Command::new("taskset").args(pin).output()?.status.success(), "taskset fails");
+    machine::schedule_thread("taskset", &["-pc", &setup.cores.generator.to_string()])?;
     let per_second = 2_000 * arguments.concurrency / arguments.delay;
     println!("{per_second} requests a second from {} addresses\n", arguments.addresses);
     println!(

@@ -190,7 +190,7 @@ fn in_a_node(photograph: Vec<u8>, dir: &Path, rounds: usize) -> Result<()> {
     let plain = format!("/plain/{}", get_variant(&mut connect(node.http)?, &of_variant)?);
     let (asked, mut figures) = (AtomicU32::new(0), [const { Vec::new() }; 7]);
     let cores = [setup.cores.server, setup.cores.generator];
-    cores.into_iter().for_each(keep_awake);
+    cores.into_iter().for_each(machine::keep_awake);
     for _ in 0..rounds {
         // Short turns spread the machine's noise over both.
         let mut totals = [(0.0, 0); 2];
@@ -260,19 +260,6 @@ fn pin_threads(process: u32, cores: &str) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Fills a core's idle time, since a virtual core can take milliseconds to wake.
-fn keep_awake(core: usize) {
-    thread::spawn(move || {
-        let id = std::fs::read_link("/proc/thread-self").expect("Linux names the thread");
-        let id = id.file_name().unwrap_or_default().to_string_lossy();
-        run("taskset", &["-pc", &core.to_string(), &id]).expect("the core exists");
-        run("chrt", &["--idle", "-p", "0", &id]).expect("any thread may lower its priority");
-        loop {
-            std::hint::black_box(());
-        }
-    });
 }
 
 /// Asks for one new variant after the other during a phase.
