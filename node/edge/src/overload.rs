@@ -88,7 +88,7 @@ impl Shared {
         let queued = service.pool.queue_percent();
         let level = of_node.max(level(queued, 50, 100));
         if queued > 0 {
-            self.note_flood();
+            self.note_excess();
         }
         if level > 0.0 {
             let seed = self.protection.load().seed;
@@ -124,9 +124,8 @@ impl Shared {
         if now_ms >= sampled_ms + SAMPLE_EVERY_MS
             && self.overload.sampled_ms.compare_exchange(sampled_ms, now_ms, Relaxed, Relaxed).is_ok()
         {
-            let (shared, is_flooded) = (Arc::downgrade(self), self.is_flooded());
+            let shared = Arc::downgrade(self);
             tokio::task::spawn_blocking(move || {
-                pause_huge_pages(is_flooded);
                 let (memory, files) = usage_percent();
                 let thousandths = 1_000.0 * level(memory, 90, 97).max(level(files, 80, 95));
                 shared
@@ -157,22 +156,6 @@ impl Admitted {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.shared.overload.misses.fetch_sub(1, Relaxed);
-    }
-}
-
-/// The queues of a flood take new memory quickly. In a virtual machine, the first use of a huge page can stall a thread and its
-/// hits for milliseconds.
-fn pause_huge_pages(is_paused: bool) {
-    #[cfg(target_os = "linux")]
-    {
-        use nix::sys::prctl::{get_thp_disable, set_thp_disable};
-
-        static WERE_ENABLED: std::sync::LazyLock<bool> =
-            std::sync::LazyLock::new(|| get_thp_disable() == Ok(false));
-        if *WERE_ENABLED && get_thp_disable() != Ok(is_paused) {
-            // A failure only costs time.
-            let _ = set_thp_disable(is_paused);
-        }
     }
 }
 

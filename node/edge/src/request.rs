@@ -183,7 +183,7 @@ impl RequestContext {
                 match self.admit(&step, body).await {
                     Ok(place) => admitted = place,
                     Err(refusal) => {
-                        self.shared.note_flood();
+                        self.shared.note_excess();
                         return End::Synthetic(*refusal);
                     }
                 }

@@ -1,8 +1,8 @@
 //! Lets hits go before misses during a flood. Both share the runtime's threads.
 //!
 //! The runtime runs all tasks that are ready before it looks for new requests, so a hit would wait for a whole burst of misses.
-//! While the node queues or refuses misses, each step of a miss waits for a turn instead. One turn for each thread is given out
-//! after each look, and after the tasks that it found. That costs the misses some CPU, so other loads take no turns.
+//! While the node queues or refuses many misses, each step of a miss waits for a turn instead. One turn for each thread is given
+//! out after each look, and after the tasks that it found. That costs the misses some CPU, so other loads take no turns.
 //!
 //! Nobody holds a turn between two polls, so a future that is dropped or no longer polled blocks no other.
 
@@ -24,13 +24,16 @@ use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
 use crate::Shared;
 
-/// Misses take turns for this long after the last sign of a flood.
+/// So many misses that are queued or refused within [`FLOOD_MS`] make a flood, which then lasts as long again.
+pub(crate) const FLOOD_MISSES: u32 = 100;
 const FLOOD_MS: u64 = 1_000;
 /// A step that has waited this long needs no turn. Hits thus cannot starve misses, and the queue stays short.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
 pub struct Turns {
+    /// When the count of queued and refused misses began, and that count.
+    excess: Mutex<(u64, u32)>,
     until_ms: AtomicU64,
     /// The steps that wait, oldest first. `None` while no task gives out turns.
     waiting: Mutex<Option<VecDeque<Step>>>,
@@ -40,11 +43,29 @@ type Step = (Instant, oneshot::Sender<()>);
 
 impl Shared {
     /// A miss was refused, or has to queue for its origin.
-    pub(crate) fn note_flood(&self) {
-        self.turns.until_ms.store(self.clock.up_ms() + FLOOD_MS, Relaxed);
+    pub(crate) fn note_excess(self: &Arc<Self>) {
+        let now_ms = self.clock.up_ms();
+        let mut excess = self.turns.excess.lock();
+        let (since_ms, count) = *excess;
+        *excess = if now_ms < since_ms + FLOOD_MS { (since_ms, count + 1) } else { (now_ms, 1) };
+        if excess.1 < FLOOD_MISSES {
+            return;
+        }
+        *excess = (now_ms, 0);
+        drop(excess);
+        if self.turns.until_ms.swap(now_ms + FLOOD_MS, Relaxed) <= now_ms {
+            let shared = Arc::clone(self);
+            self.spawn(async move {
+                pause_huge_pages(true);
+                while shared.is_flooded() {
+                    tokio::time::sleep(Duration::from_millis(FLOOD_MS)).await;
+                }
+                pause_huge_pages(false);
+            });
+        }
     }
 
-    pub(crate) fn is_flooded(&self) -> bool {
+    fn is_flooded(&self) -> bool {
         self.clock.up_ms() < self.turns.until_ms.load(Relaxed)
     }
 
@@ -92,6 +113,22 @@ impl Shared {
                 // The client may have left.
                 let _ = step.send(());
             }
+        }
+    }
+}
+
+/// The queues of a flood take new memory quickly. In a virtual machine, the first use of a huge page can stall a thread and its
+/// hits for milliseconds.
+fn pause_huge_pages(is_paused: bool) {
+    #[cfg(target_os = "linux")]
+    {
+        use nix::sys::prctl::{get_thp_disable, set_thp_disable};
+
+        static WERE_ENABLED: std::sync::LazyLock<bool> =
+            std::sync::LazyLock::new(|| get_thp_disable() == Ok(false));
+        if *WERE_ENABLED {
+            // A failure only costs time.
+            let _ = set_thp_disable(is_paused);
         }
     }
 }

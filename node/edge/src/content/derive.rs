@@ -20,7 +20,7 @@ use starling_proto::{
 use super::{
     Chunks, Collected, Stream, collect, decoded,
     dictionaries::{self, Dictionary},
-    pool::{Reservation, in_background},
+    pool::Reservation,
     recipe::{Occasion, RECIPE, Recipe},
     remove_fields_of_bytes, subrequest,
 };
@@ -146,8 +146,8 @@ impl Derivation<'_> {
             }
             Read::TooLong | Read::Undecodable => return Ok(Made::Declined),
         };
-        let source = match self.validate(original, source).await {
-            Ok(source) => source,
+        let (source, reservation) = match self.validate(original, source, reservation).await {
+            Ok(joined) => joined,
             Err(made) => return Ok(made),
         };
         let job = move || match starling_images::transform(&source, &options, pixels_max) {
@@ -181,17 +181,20 @@ impl Derivation<'_> {
         let Read::Whole(new) = original.read(&mut reservation, 0, dictionaries::BYTES_MAX).await? else {
             return Ok(Made::Declined);
         };
-        let new = match self.validate(original, new).await {
-            Ok(new) => new,
+        let (new, mut reservation) = match self.validate(original, new, reservation).await {
+            Ok(joined) => joined,
             Err(made) => return Ok(made),
         };
-        let old = self.earlier_version(&dictionary, &mut reservation, new.len()).await;
-        let check =
-            move || old.map(Chunks::join).filter(|old| dictionary.is(old)).map(|old| (old, dictionary));
         // A client can name any dictionary, so the copies of the original that stand in for a delta are limited.
-        let Some((old, dictionary)) = in_background(check).await.flatten() else {
-            return Ok(if self.admits(original, FALLBACKS_MAX) { Made::Unchanged } else { Made::Declined });
+        let fallback = |original: &Original| {
+            if self.admits(original, FALLBACKS_MAX) { Made::Unchanged } else { Made::Declined }
         };
+        let Some(old) = self.earlier_version(&dictionary, &mut reservation, new.len()).await else {
+            return Ok(fallback(original));
+        };
+        let check = move || Some(old.join()).filter(|old| dictionary.is(old)).map(|old| (old, dictionary));
+        let Some((checked, reservation)) = reservation.run(check).await else { return Ok(Made::Busy) };
+        let Some((old, dictionary)) = checked else { return Ok(fallback(original)) };
         let job = move || match dictionary.delta(&old, &new) {
             Ok(Some((bytes, saved_bytes))) => {
                 Made::Body { bytes, field: ("content-encoding", "dcz"), saved_bytes }
@@ -229,13 +232,18 @@ impl Derivation<'_> {
 
     /// Gives the response the tag of this source and recipe, and returns the source unless the requester has that tag. The tag
     /// is weak, because another release may encode other bytes.
-    async fn validate(&self, original: &mut Original, source: Chunks) -> Result<Bytes, Made> {
+    async fn validate(
+        &self,
+        original: &mut Original,
+        source: Chunks,
+        reservation: Reservation,
+    ) -> Result<(Bytes, Reservation), Made> {
         let recipe = self.recipe().to_vec();
         let hash = move || {
             let source = source.join();
             (blake3::Hasher::new().update(&recipe).update(&source).finalize(), source)
         };
-        let (hash, source) = in_background(hash).await.ok_or(Made::Busy)?;
+        let ((hash, source), reservation) = reservation.run(hash).await.ok_or(Made::Busy)?;
         // The chunks may be a second copy.
         original.set_body(Chunks(vec![source.clone()]));
         let etag = format!("W/\"{}\"", &hash.to_hex()[..32]);
@@ -244,7 +252,11 @@ impl Derivation<'_> {
         let is_known =
             known.iter().flat_map(|line| fields::list(line.as_bytes())).any(|tag| tag == etag.as_bytes());
         // A stored object must not adopt the stamp of an original that is not stored itself.
-        if is_known && !original.reply.is_private() { Err(Made::NotModified) } else { Ok(source) }
+        if is_known && !original.reply.is_private() {
+            Err(Made::NotModified)
+        } else {
+            Ok((source, reservation))
+        }
     }
 
     /// A purge gives the next copy of the original another stamp, so its variants are counted anew.

@@ -90,28 +90,27 @@ impl Pool {
     ) -> Option<T> {
         let worker =
             tokio::time::timeout(WAIT_MAX, Arc::clone(&self.workers).acquire_owned()).await.ok()?.ok()?;
-        in_background(move || {
-            let _held = (worker, reservation);
+        let work = move || {
+            let _held = worker;
             job()
-        })
-        .await
+        };
+        reservation.run(work).await.map(|(made, _)| made)
     }
 }
 
-/// Runs the job at once, in a thread of low priority. The caller's reservation bounds the number of such threads. `None` if the
-/// job panicked.
-pub async fn in_background<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let (sender, result) = oneshot::channel();
-    let work = move || {
-        // Without the permission, the number of workers still leaves cores for requests.
-        let _ = rustix::process::setpriority_process(None, NICENESS);
-        let _ = sender.send(job());
-    };
-    thread::Builder::new().name("derive".to_owned()).spawn(work).ok()?;
-    result.await.ok()
-}
-
 impl Reservation {
+    /// Runs a short job at once, in a thread of low priority that holds the reservation meanwhile. `None` if the job panicked.
+    pub async fn run<T: Send + 'static>(self, job: impl FnOnce() -> T + Send + 'static) -> Option<(T, Self)> {
+        let (sender, result) = oneshot::channel();
+        let work = move || {
+            // Without the permission, the number of workers still leaves cores for requests.
+            let _ = rustix::process::setpriority_process(None, NICENESS);
+            let _ = sender.send((job(), self));
+        };
+        thread::Builder::new().name("derive".to_owned()).spawn(work).ok()?;
+        result.await.ok()
+    }
+
     /// Returns whether the reservation holds so many bytes now.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         let missing = bytes.div_ceil(1 << 20).saturating_sub(self.taken.num_permits());
