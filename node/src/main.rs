@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use starling::cli::{self, Cli};
-use starling_allocator as _;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     cli::run(Cli::parse().command)

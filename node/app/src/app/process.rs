@@ -58,7 +58,8 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for [`run`]. A future is compiled by the crate that polls it, and the crate of the commands is not optimised.
+/// Waits for [`run`]. The crate that polls a future compiles it, so this crate compiles the node while another core compiles the
+/// commands.
 pub fn run_on(runtime: &Runtime, config: Config, sources: Sources) -> anyhow::Result<()> {
     runtime.block_on(run(config, sources))
 }
