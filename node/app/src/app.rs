@@ -50,6 +50,8 @@ use crate::{
 
 /// Each log gets this long to be flushed at shutdown.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Functions get this long for their work after a response.
+const FUNCTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The bound on all steps of a shutdown that do not wait for traffic.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
@@ -138,7 +140,7 @@ impl Running {
             acme: &acme,
             reload: &reload,
         };
-        core.start_lists(Arc::clone(&view));
+        core.start_followers(Arc::clone(&view));
         let admin_state = deps.admin_state(view, certificates);
         core.start_services(reconciler, lifetime_max_ms);
         core.start_changes(&admin_state);
@@ -204,6 +206,7 @@ impl Running {
             Err(error) => tracing::error!(%error, "the task of the client listeners failed"),
         }
         self.routing.end();
+        core.functions.drain(FUNCTIONS_TIMEOUT).await;
         core.stop.cancel();
         if let Some(mesh) = &core.mesh {
             mesh.refuse();

@@ -24,6 +24,7 @@ pub use starling_bucket as bucket;
 pub use starling_cluster::{gossip, purges, region, roster};
 pub use starling_edge as edge;
 pub use starling_front as front;
+pub use starling_functions as functions;
 pub use starling_link as link;
 pub use starling_origin as origin;
 pub use starling_rocksdb::formats;

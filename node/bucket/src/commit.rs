@@ -53,6 +53,8 @@ pub(super) enum Operation {
     MoveHome,
     /// Gives a bucket without releases those of this head, which is JSON.
     Restore(String),
+    /// Deletes the files of these keys that still have these entity tags.
+    DeleteUnchanged(Vec<(String, String)>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -256,6 +258,13 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
+    async fn current(&self, space: Space, key: &str) -> Result<Option<File>, BucketError> {
+        match self.edits.get(&space).and_then(|edits| edits.get(key)) {
+            Some(edited) => Ok(edited.clone()),
+            None => self.bucket.find(self.head.tree(space), key).await,
+        }
+    }
+
     /// Returns the release that the operation switched to. The outer error fails the batch, the inner one the operation.
     async fn apply(
         &mut self,
@@ -274,11 +283,7 @@ impl Draft<'_> {
         match operation {
             Operation::Create | Operation::MoveHome => {}
             Operation::Put(space, key, file, condition) => {
-                let current = match self.edits.get(space).and_then(|edits| edits.get(key)) {
-                    Some(edited) => edited.clone(),
-                    None => self.bucket.find(self.head.tree(*space), key).await?,
-                };
-                if !condition.holds(current.as_ref()) {
+                if !condition.holds(self.current(*space, key).await?.as_ref()) {
                     return Ok(Err(BucketError::Precondition(format!(
                         "the condition does not hold for {key:?}"
                     ))));
@@ -291,6 +296,13 @@ impl Draft<'_> {
                     self.head.previous = 0;
                 }
                 self.edits.entry(*space).or_default().extend(keys.iter().map(|key| (key.clone(), None)));
+            }
+            Operation::DeleteUnchanged(files) => {
+                for (key, etag) in files {
+                    if self.current(Space::Live, key).await?.is_some_and(|file| file.etag == *etag) {
+                        self.edits.entry(Space::Live).or_default().insert(key.clone(), None);
+                    }
+                }
             }
             Operation::Release { tree, message, kept } => {
                 self.flush().await?;

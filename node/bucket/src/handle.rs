@@ -123,6 +123,12 @@ impl Bucket {
         self.write(Operation::Delete(self.space, batch), Vec::new(), &[]).await
     }
 
+    /// Deletes those of a few files, given by key and entity tag, that nobody has replaced. Releases without functions
+    /// refuse this.
+    pub async fn delete_unchanged(&self, files: Vec<(String, String)>) -> Result<Receipt, BucketError> {
+        self.write(Operation::DeleteUnchanged(files), Vec::new(), &[]).await
+    }
+
     /// Blocks that no file names yet stay for as long as [`missing`](Self::missing) is asked about them this often.
     pub fn renew_every(&self) -> Duration {
         self.shared.parts.settings.gc_grace / 4

@@ -12,6 +12,7 @@ import { failingOrigins, popsOf, problemsOf } from './mesh.js';
 import { Audit } from './pages/audit.jsx';
 import { Cache } from './pages/cache.jsx';
 import { Certificates } from './pages/certificates.jsx';
+import { Functions } from './pages/functions.jsx';
 import { Logs } from './pages/logs.jsx';
 import { Network } from './pages/network.jsx';
 import { Overview } from './pages/overview.jsx';
@@ -36,6 +37,7 @@ const PAGES = [
   { id: 'services', title: 'Services', View: Services, hasRange: true },
   { id: 'rules', title: 'Rules', View: Rules },
   { id: 'waf', title: 'Firewall', View: Waf },
+  { id: 'functions', title: 'Functions', View: Functions },
   { id: 'purges', title: 'Purges', View: Purges },
   { id: 'network', title: 'Network', View: Network, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },

@@ -71,7 +71,7 @@ impl Exchange<'_> {
 
     fn of_packed(&self, packed: &Arc<Packed>, trust: Trust, now: UnixMs) -> Result<Hit<'static>, Declined> {
         let head = packed.head();
-        let fields = client_fields(lines_of(head.fields));
+        let fields = client_fields(lines_of(head.fields), self.request);
         // A compressed sibling is served only beside its source.
         let is_selected = head.coding == Coding::Identity
             && head.key_text == self.key.text.as_bytes()
@@ -114,7 +114,7 @@ impl Exchange<'_> {
         let stored = self.choose(variants).filter(is_servable).ok_or(Declined::Other)?;
         let mut response = Delivery::stored(
             &stored.head,
-            client_fields(stored.head.headers.iter()),
+            client_fields(stored.head.headers.iter(), self.request),
             CacheResult::new(Outcome::Hit),
             now,
         );
@@ -122,7 +122,9 @@ impl Exchange<'_> {
             let sibling =
                 if coding == Coding::Identity { None } else { compress::sibling(variants, stored, coding) };
             match sibling {
-                Some(sibling) if sibling.body.is_whole() => response.use_sibling(&sibling.head, now),
+                Some(sibling) if sibling.body.is_whole() => {
+                    response.use_sibling(&sibling.head, self.request, now)
+                }
                 Some(_) => return Err(Declined::Other),
                 None if coding == Coding::Identity || self.request.method == Method::HEAD => {}
                 None => return Err(Declined::Uncompressed),

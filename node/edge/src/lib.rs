@@ -108,6 +108,7 @@ pub use self::{
     overload::OverloadSettings,
     peer::PeerReply,
     pipeline::error_page::ErrorPage,
+    pipeline::function,
     pipeline::{ChallengeAnswers, PurgeGuard, PurgeObserver},
     routes::{Matcher, Pattern, Redirect, Route},
     rules::{

@@ -55,7 +55,7 @@ impl Edge {
         self.services().explain(request, &self.protection(), unix_ms())
     }
 
-    fn change_protection(&self, change: impl Fn(&mut Protection)) {
+    pub(crate) fn change_protection(&self, change: impl Fn(&mut Protection)) {
         self.0.protection.rcu(|known| {
             let mut changed = Protection::clone(known);
             change(&mut changed);

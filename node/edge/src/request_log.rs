@@ -79,6 +79,13 @@ impl LogEntry {
         }
     }
 
+    pub fn note_function(&mut self, name: &str, console: &str) {
+        if let Some(record) = self.record() {
+            record.function.set(Some(name));
+            record.console.set(Some(console).filter(|text| !text.is_empty()));
+        }
+    }
+
     /// Replaces the target, which had a signature.
     pub fn note_target(&mut self, target: &str) {
         self.record().into_iter().for_each(|record| record.path.set(Some(target)));

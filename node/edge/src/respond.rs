@@ -23,7 +23,7 @@ use super::{
     fill, hit,
     pipeline::{
         Delivery,
-        body::{Content, client_fields, partial_head},
+        body::{Content, client_fields, is_shown, partial_head},
         deliver,
     },
     request::RequestContext,
@@ -44,14 +44,15 @@ pub async fn object(
     result: CacheResult,
 ) -> Result<Delivery, Unreadable> {
     let (exchange, now) = (ctx.exchange(), ctx.shared.clock.now_ms());
-    let mut response = Delivery::stored(&object.head, client_fields(object.head.headers.iter()), result, now);
+    let mut response =
+        Delivery::stored(&object.head, client_fields(object.head.headers.iter(), &ctx.request), result, now);
     if let Some(coding) = exchange.negotiate(&mut response, object.body.total(), object.head.response_ms) {
         let sibling = if coding == Coding::Identity {
             None
         } else {
             Box::pin(compress::choose(ctx, object, coding)).await
         };
-        sibling.iter().for_each(|sibling| response.use_sibling(&sibling.head, now));
+        sibling.iter().for_each(|sibling| response.use_sibling(&sibling.head, &ctx.request, now));
         let object = sibling.as_ref().unwrap_or(object);
         deliver::describe(exchange, object, &mut response.fields);
         let content = match exchange.growing_part(response.status, &response.fields, &object.body) {
@@ -112,7 +113,7 @@ pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) 
     let Reply { status, headers, mut body, source, upper, response_ms, .. } = reply;
     (result.fwd_status, result.origin, result.upper) = (Some(status.as_u16()), Some(source), upper);
     let mut fields: FieldList =
-        headers.iter().filter(|(name, _)| !fields::is_for_this_cache(name.as_ref())).collect();
+        headers.iter().filter(|(name, _)| is_shown(name.as_ref(), &ctx.request)).collect();
     if let Some(age_ms) = age_ms {
         // A peer sends all stored fields and no `Age`.
         if status == StatusCode::NOT_MODIFIED {

@@ -2,3 +2,4 @@
 
 pub mod esi;
 pub mod html;
+pub mod scripted;

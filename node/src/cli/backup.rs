@@ -71,14 +71,16 @@ pub(super) async fn backup(options: BackupOptions) -> Result<u8, ClientError> {
     let (client, path) = (Client::new(&options.client)?, &options.file);
     let mesh: Backup = parse(path, client.get("/v1/backup", TIMEOUT).await?)?;
     let mut buckets = BTreeMap::new();
-    for name in mesh.buckets.iter().filter(|_| options.buckets) {
+    // A function is useless without its code.
+    let is_wanted = |name: &&String| options.buckets || starling_functions::bucket_settings(name).is_some();
+    for name in mesh.buckets.iter().filter(is_wanted) {
         match client.get(&format!("/v1/buckets/{name}/inventory"), TIMEOUT).await {
             // It has no releases.
             Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
             inventory => drop(buckets.insert(name.clone(), parse(path, inventory?)?)),
         }
     }
-    if !options.buckets && !mesh.buckets.is_empty() {
+    if !mesh.buckets.iter().all(|name| is_wanted(&name)) {
         complain("starling: note: the buckets are left out; --buckets includes them");
     }
     let contents = Contents { mesh, buckets };

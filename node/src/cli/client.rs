@@ -39,6 +39,8 @@ pub(super) struct Body {
 pub(super) enum ClientError {
     #[error("--admin {0:?} is not a URL such as http://127.0.0.1:9000")]
     Url(String),
+    #[error("{0}")]
+    Argument(String),
     #[error("--ca-file {path}: {why}")]
     Authority { path: String, why: String },
     #[error("{}", unreachable(base, reason))]
@@ -72,6 +74,7 @@ impl ClientError {
             Self::Lost { .. } | Self::TimedOut { .. } | Self::Malformed { .. } => true,
             Self::Refused { status, code, .. } => *status == StatusCode::GATEWAY_TIMEOUT || code == "unknown",
             Self::Url(_)
+            | Self::Argument(_)
             | Self::Authority { .. }
             | Self::Unreachable { .. }
             | Self::NoNode { .. }

@@ -105,7 +105,7 @@ async fn print(mut body: Incoming, as_json: bool, left: &mut u64) -> bool {
     true
 }
 
-fn human(request: &Value) -> String {
+pub(super) fn human(request: &Value) -> String {
     // A client chose some of these, and must not steer the terminal.
     let field = |name: &str| match &request[name] {
         Value::String(text) => text.replace(char::is_control, "\u{fffd}"),
@@ -126,10 +126,13 @@ fn human(request: &Value) -> String {
     ]
     .map(field);
     let mut line = format!("{time} {node} {client} {status} {method} {host}{path} {bytes}B {ms}ms {cache}");
-    for (name, value) in ["reason", "hop", "request_id"].map(|name| (name, field(name))) {
+    for (name, value) in ["reason", "function", "hop", "request_id"].map(|name| (name, field(name))) {
         if !value.is_empty() {
             line.extend([" ", name, "=", &value]);
         }
+    }
+    for printed in request["console"].as_str().unwrap_or_default().lines() {
+        line.extend(["\n  ", &printed.replace(char::is_control, "\u{fffd}")]);
     }
     line
 }

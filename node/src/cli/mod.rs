@@ -12,6 +12,7 @@ mod client;
 mod cluster;
 mod doctor;
 mod events;
+mod functions;
 mod import;
 mod invites;
 mod join;
@@ -51,6 +52,7 @@ pub use self::{
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     doctor::DoctorOptions,
     events::log_to_stderr,
+    functions::{FunctionsCommand, FunctionsOptions},
     import::ImportCommand,
     invites::{InviteOptions, InvitesCommand, InvitesOptions},
     join::{CreateOptions, JoinOptions, MachineOptions},
@@ -135,6 +137,8 @@ pub enum Command {
     Lists(ListsOptions),
     /// Show the matches of the web application firewall, exclude its false alarms, or set its rules
     Waf(WafOptions),
+    /// List functions, run one on all nodes, or try one on this machine
+    Functions(FunctionsOptions),
     /// Make a signed URL or cookie
     Sign(SignOptions),
     /// Translate the configuration of another server
@@ -268,6 +272,9 @@ fn execute(command: Command) -> ExitCode {
         Command::Import { command } => {
             Ok(import::run(&command).map_or_else(|error| rules::failed(&error), |()| DONE))
         }
+        Command::Functions(FunctionsOptions { command: Some(FunctionsCommand::Worker { .. }), .. }) => {
+            Ok(functions::run_worker())
+        }
         Command::Man { dir } => Ok(manual::write_pages(&dir)),
         command => tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -357,6 +364,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Audit(options) => audit::run(options).await,
         Command::Rules(options) => rules::run(options).await,
         Command::Lists(options) => lists::run(options).await,
+        Command::Functions(options) => functions::run(options).await,
         Command::Waf(options) => waf::run(options).await,
         Command::Tokens(options) => tokens::run(options).await,
         Command::Certificates(options) => certificates::run(options).await,

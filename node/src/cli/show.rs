@@ -4,6 +4,7 @@ mod analytics;
 mod audit;
 mod certificates;
 mod doctor;
+mod functions;
 mod invites;
 mod mesh;
 mod purge;
@@ -26,6 +27,7 @@ pub(super) use self::{
     audit::audit,
     certificates::{certificate_set, certificates},
     doctor::diagnosis,
+    functions::{function, function_change, functions},
     invites::{invite, invites},
     mesh::{peers, recovery, regions, ring},
     purge::{preview, receipt, receipts},

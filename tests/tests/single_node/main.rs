@@ -3,6 +3,7 @@
 mod caching;
 mod config_and_cli;
 mod doctor;
+mod functions;
 mod manual;
 mod messages;
 mod pages;

@@ -61,6 +61,10 @@ impl FromRequestParts<Api> for Authorised {
         let mut captures = captures.into_iter();
         let service = captures.next().unwrap_or_default();
         parts.extensions.get::<Permit>().expect("bucket routes need a token").demand(&service)?;
+        if starling_functions::bucket_settings(&service).is_some() {
+            // Only backups come here.
+            api.authorizer.check(&parts.headers, starling_base::tokens::Scope::Admin)?;
+        }
         let bucket = match parts.method {
             Method::PUT | Method::POST => api.state.buckets.open(&service)?,
             _ => api.state.buckets.open_retained(&service)?,

@@ -17,6 +17,7 @@ mod dashboard;
 mod doctor;
 mod error;
 mod extract;
+mod functions;
 mod invites;
 mod lists;
 mod mesh;
@@ -70,6 +71,7 @@ pub use doctor::{
     DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,
 };
 pub use error::{ApiError, ErrorBody};
+pub use functions::{FunctionChange, FunctionsReport};
 pub use invites::{Cluster, InviteStatus, NewInvite};
 pub use lists::{ListChange, ListEntries, ListsReport};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
@@ -132,6 +134,7 @@ pub struct AdminState {
     pub records: Records,
     /// It also gives the edge, whose rules read the lists.
     pub lists: Option<crate::lists::Lists>,
+    pub functions: Option<starling_functions::Functions>,
     /// A standalone node has none.
     pub roster: Option<RosterManager>,
     /// An open mesh has none either.

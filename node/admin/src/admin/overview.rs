@@ -53,6 +53,7 @@ pub(super) enum Relayed {
     Drain { draining: bool, body: DrainBody },
     Inspect(TrialRequest),
     Survey { service: String, selectors: Vec<Selector> },
+    Functions(Option<String>),
     WafSettle,
     WafEvents { services: Option<BTreeSet<String>>, limit: usize },
 }
@@ -228,6 +229,7 @@ impl AdminState {
             Relayed::Survey { service, selectors } => {
                 self.survey(&service, &selectors).await.map(|survey| json!(survey))
             }
+            Relayed::Functions(key) => self.report_functions(key).await.map(|all| json!(all)),
             Relayed::WafSettle => self.settle_waf().await.map(|failures| json!(failures)),
             Relayed::WafEvents { services, limit } => {
                 self.observed(services, limit).map(|found| json!(found))

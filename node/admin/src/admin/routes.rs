@@ -38,6 +38,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         changes::routes(),
         protection::routes(),
         waf::routes(),
+        super::functions::routes(),
         observability(),
         doctor::routes(),
         pushed_content(),

@@ -163,9 +163,15 @@ pub(super) async fn reset(State(api): State<Api>) -> Answer<Changed> {
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
     let has_rules =
         |table: toml::Table| ["rules", "preset", "waf"].iter().any(|key| table.contains_key(*key));
-    let Some(lists) = state.lists.as_ref().filter(|_| definition.parse().is_ok_and(has_rules)) else {
-        return Ok(());
-    };
+    match definition.parse().is_ok_and(has_rules) {
+        true => demand_current_release(state, "enforce rules").await,
+        false => Ok(()),
+    }
+}
+
+/// Rules and functions came with one release.
+pub(super) async fn demand_current_release(state: &AdminState, ability: &str) -> Answer<()> {
+    let Some(lists) = &state.lists else { return Ok(()) };
     let view = (state.view)();
     // A node that has just joined is not in the roster yet.
     let ask = |id| async move { (!lists.edge().knows_rules(id).await).then_some(id) };
@@ -175,7 +181,7 @@ pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> 
         return Ok(());
     }
     let message = format!(
-        "these nodes are not known to enforce rules: {}; upgrade them, or remove them with `starling peers remove`",
+        "these nodes are not known to {ability}: {}; upgrade them, or remove them with `starling peers remove`",
         names.join(", ")
     );
     Err(ApiError::new(StatusCode::CONFLICT, "earlier-release", message))

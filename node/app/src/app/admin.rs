@@ -80,6 +80,7 @@ impl Deps<'_> {
             buckets: core.buckets.clone(),
             records: core.records.clone(),
             lists: Some(core.lists.clone()),
+            functions: Some(core.functions.clone()),
             roster: core.roster.clone(),
             cluster: config.mesh.as_ref().and_then(MeshSettings::cluster),
             routes: Arc::new(move || routes.report()),
@@ -97,6 +98,7 @@ impl Deps<'_> {
         let Self { config, core, .. } = *self;
         let (is_settled, firewall, records) =
             (self.reconciler.is_settled(), core.edge.firewall().clone(), core.records.clone());
+        let functions = core.functions.clone();
         Reporter {
             labels: core.labels.clone(),
             clock: core.clock,
@@ -121,7 +123,10 @@ impl Deps<'_> {
             buckets: core.buckets.clone(),
             file: self.reconciler.of_file(),
             lists: core.lists.clone(),
-            are_services_settled: Box::new(move || is_settled() && firewall.is_current(&records)),
+            functions: core.functions.clone(),
+            are_services_settled: Box::new(move || {
+                is_settled() && firewall.is_current(&records) && functions.is_current()
+            }),
             applied: Arc::clone(&self.reload.applied),
             was_ready: false.into(),
         }
@@ -137,6 +142,7 @@ impl Deps<'_> {
         metrics.register(core.buckets.clone());
         metrics.register(core.edge.clone());
         metrics.register(core.edge.firewall().clone());
+        metrics.register(core.functions.clone());
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
         metrics.register(core.audit.clone());

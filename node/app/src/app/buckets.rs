@@ -5,12 +5,13 @@ use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 use futures_util::{FutureExt, future::BoxFuture};
 use starling_proto::{
     NodeId,
-    purge::{Change, EntryId},
+    purge::{Catalog, Change, EntryId, Record},
 };
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
     bucket::{BucketError, BucketSettings, Host, Member, Progress},
+    functions::bucket_settings,
     identity::NodeSettings,
     purges::{Purges, Wait},
     records::CommitError,
@@ -24,6 +25,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The rest of the node, as buckets see it.
 pub struct BucketHost {
     pub services: watch::Receiver<Arc<ServiceViews>>,
+    pub catalog: watch::Receiver<Arc<Catalog>>,
     /// Writes to the region's log.
     pub purges: Purges,
     /// The cache, if it lies on the same file system.
@@ -38,16 +40,18 @@ pub fn shares_disk(dir: &Path, data: &Path) -> bool {
 
 impl Host for BucketHost {
     fn names(&self) -> Vec<String> {
-        let services = self.services.borrow();
+        let (catalog, services) = (self.catalog.borrow().clone(), self.services.borrow());
+        let heads = catalog.records(Record::BUCKET).filter(|head| head.value.is_some());
         services
             .iter()
             .filter(|service| service.bucket.is_some())
             .map(|service| service.name.clone())
+            .chain(heads.map(|head| head.key.clone()).filter(|name| bucket_settings(name).is_some()))
             .collect()
     }
 
     fn settings(&self, name: &str) -> Option<BucketSettings> {
-        self.services.borrow().get(name)?.bucket.clone()
+        bucket_settings(name).or_else(|| self.services.borrow().get(name)?.bucket.clone())
     }
 
     fn leader(&self) -> Option<NodeId> {

@@ -17,6 +17,7 @@ use crate::{
     clock::Clock,
     config::Config,
     edge::{Edge, EdgeParts, MeshParts, Services},
+    functions::{self, Functions},
     gossip::ReadLocal,
     health::{NodeStats, QueueDelay},
     identity::Identity,
@@ -59,6 +60,7 @@ pub struct Core {
     pub buckets: Buckets,
     pub edge: Edge,
     pub lists: Lists,
+    pub functions: Functions,
     /// An operator's drain and the shutdown both set this.
     pub draining: watch::Sender<bool>,
     /// The shutdown sets this once the routes are withdrawn.
@@ -133,6 +135,7 @@ impl Core {
             mesh: mesh.as_ref().map(|mesh| (mesh.link.clone(), mesh.gossip.view())),
             host: Arc::new(buckets::BucketHost {
                 services: views,
+                catalog: store.catalog(),
                 purges: purges.clone(),
                 cache: buckets::shares_disk(&config.buckets.dir, &node.data).then(|| store.clone()),
             }),
@@ -170,6 +173,17 @@ impl Core {
         tasks.spawn(
             stop.child_token().run_until_cancelled_owned(edge.firewall().clone().follow(records.clone())),
         );
+        let parts_of_functions = functions::Parts {
+            settings: config.functions.clone(),
+            pop: node.pop.clone(),
+            store: store.clone(),
+            buckets: buckets.clone(),
+            records: records.clone(),
+            clock,
+            tasks: tasks.clone(),
+            stop: stop.child_token(),
+        };
+        let functions = Functions::new(parts_of_functions, edge.clone());
         let (draining, ending) = Default::default();
         let core = Self {
             clock,
@@ -190,6 +204,7 @@ impl Core {
             buckets,
             edge,
             lists,
+            functions,
             draining,
             ending,
             tasks,
@@ -273,11 +288,14 @@ impl Core {
         self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(admin.clone().watch_staged()));
     }
 
-    pub(super) fn start_lists(&self, view: ReadView) {
+    /// Starts what keeps lists and functions current. The node of the first rank does their periodic work.
+    pub(super) fn start_followers(&self, view: ReadView) {
         let rank = move || {
             let view = view();
             view.members.range(..view.me).filter(|(_, member)| member.status.is_in_ring()).count()
         };
+        let functions = self.functions.clone().run(Box::new(rank.clone()));
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(functions));
         self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(self.lists.clone().run(rank)));
     }
 

@@ -57,6 +57,7 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         ("limits", format!("{:?} {:?}", front.limits, config.overload)),
         ("store", format!("{store:?}")),
         ("buckets", format!("{:?}", config.buckets)),
+        ("functions", format!("{:?}", config.functions)),
         ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
         ("acme", format!("{acme:?}")),
         ("log", format!("{log:?}")),

@@ -31,6 +31,7 @@ starling_proto::settings! {
         rules: Arc<[Arc<Rule>]> = Rule::list(),
         lists: lists::Settings = flatten(),
         overload: OverloadSettings = flatten(),
+        functions: crate::functions::Settings = table(),
         admin: admin::Settings = table(),
         admin_certificate: Option<CertificateSettings> = flatten().convert(AdminTls::build),
         acme: Option<acme::Settings> = optional_table(),

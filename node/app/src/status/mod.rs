@@ -65,6 +65,7 @@ pub struct Reporter {
     pub buckets: Buckets,
     pub file: FileServices,
     pub lists: crate::lists::Lists,
+    pub functions: crate::functions::Functions,
     pub are_services_settled: Box<dyn Fn() -> bool + Send + Sync>,
     pub applied: Arc<crate::app::Applied>,
     pub was_ready: AtomicBool,

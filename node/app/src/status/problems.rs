@@ -34,7 +34,7 @@ impl Reporter {
             let expires_ms = view.members.get(&view.me).map(|me| me.profile.ticket.claim.expires_ms);
             problems.extend(expires_ms.and_then(|ms| warning_of_ticket(ms, self.clock.wall_ms())));
             problems.extend(shared_name(&view));
-            if self.edge.services().has_written_rules() {
+            if self.edge.services().has_written_rules() || !self.functions.is_empty() {
                 let lacking = without_rules(&view, &self.store.catalog().borrow().clone());
                 let lacking = lacking.iter().filter(|id| view.members[*id].status.is_in_ring());
                 problems.extend(
@@ -49,6 +49,7 @@ impl Reporter {
         problems.extend(self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()));
         problems.extend(self.telemetry.problems());
         problems.extend(self.lists.problems());
+        problems.extend(self.functions.problems());
         problems.extend(self.edge.firewall().problems(self.edge.services().firewalls()));
         let services = self.services.borrow().clone();
         problems.extend(

@@ -68,4 +68,8 @@ fields! { request, response, end;
     "asn" asn: Text, header("starling-asn") => asn.number().map_or(Absent, Number);
     /// The [rule](rules.md) that answered, or else the first with `log_only` that matched. The field is omitted if there is none.
     "rule" rule: Text, on_request(None::<&str>) => rule.or_absent();
+    /// The [function](functions.md) that got the request. The field is omitted if there is none.
+    "function" function: Text, on_request(None::<&str>) => function.or_absent();
+    /// What that function printed, and its errors. The field is omitted if it is empty.
+    "console" console: Text, on_request(None::<&str>) => console.or_absent();
 }

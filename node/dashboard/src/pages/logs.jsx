@@ -29,10 +29,10 @@ const COLUMNS = [
   },
   {
     title: 'Cache',
-    cell: ({ cache, reason, rule }) => (
+    cell: ({ cache, reason, rule, console: printed }) => (
       <>
         {cache}
-        <small>{[reason, rule].filter(Boolean).join(', ')}</small>
+        <small>{[reason, rule, printed].filter(Boolean).join(', ')}</small>
       </>
     ),
   },

@@ -8,6 +8,7 @@ const PATHS = {
   audit: 'M3 12a9 9 0 1018 0 9 9 0 10-18 0M12 7v5l3 2',
   services: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1',
   rules: 'M12 3l8 3v6c0 4-3 7-8 9-5-2-8-5-8-9V6z',
+  functions: 'M8 7l-5 5 5 5M16 7l5 5-5 5M14 4l-4 16',
   waf: 'M3 5h18v14H3zM3 12h18M12 5v7M8 12v7M16 12v7',
   purges: 'M14 3L5 14h6l-1 7 9-11h-6z',
   network: 'M3 12a9 9 0 1018 0 9 9 0 10-18 0h18M12 3c5 5 5 13 0 18-5-5-5-13 0-18',

@@ -35,7 +35,7 @@ use crate::{
     types::{BodyError, Request},
 };
 
-pub(crate) type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
+pub type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
 /// A GET for all of `target`, with the other fields of `parent`.
 pub(crate) fn subrequest(parent: &Request, target: String) -> Request {
@@ -47,7 +47,7 @@ pub(crate) fn subrequest(parent: &Request, target: String) -> Request {
 }
 
 /// Undoes the `Content-Encoding` of a body. `None` if the node cannot.
-pub(crate) fn decoded(coding: Option<&[u8]>, body: Stream) -> Option<Stream> {
+pub fn decoded(coding: Option<&[u8]>, body: Stream) -> Option<Stream> {
     fn chunks(reader: impl AsyncRead + Send + 'static) -> Stream {
         let failed = |error| BodyError(format!("decoding failed: {error}").into());
         ReaderStream::with_capacity(reader, 32 << 10).map_err(failed).boxed()

@@ -27,7 +27,7 @@ use crate::{Service, ServiceSettings, synthetic::Synthetic, types::Request};
 /// The request field with the recipe. No origin gets it.
 pub const RECIPE: &str = "starling-derive";
 /// Cloudflare's URLs continue with the options, a slash and the original.
-const IMAGE_PATH: &str = "/cdn-cgi/image/";
+pub(crate) const IMAGE_PATH: &str = "/cdn-cgi/image/";
 /// A peer is asked for this path followed by the original's. An earlier release forwards a client's copy of [`RECIPE`], and
 /// would otherwise store a variant as its original.
 const PEER_PATH: &str = "/cdn-cgi/derived";

@@ -17,8 +17,13 @@ use starling_proto::{
 };
 use starling_store::Body;
 
-use super::{Delivery, Exchange};
-use crate::{cache_result::CacheResult, compress, content::esi, types::ClientBody};
+use super::{Delivery, Exchange, function::FROM_FUNCTION};
+use crate::{
+    cache_result::CacheResult,
+    compress,
+    content::esi,
+    types::{ClientBody, Request},
+};
 
 /// The bytes that follow a head.
 pub enum Content {
@@ -29,12 +34,16 @@ pub enum Content {
 }
 
 /// The fields of a stored response that a client may get, without its length. Older releases stored cookies.
-pub fn client_fields<'a>(stored: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> FieldList {
+pub fn client_fields<'a>(stored: impl Iterator<Item = (&'a [u8], &'a [u8])>, request: &Request) -> FieldList {
     stored
-        .filter(|(name, _)| {
-            !matches!(*name, b"content-length" | b"set-cookie") && !fields::is_for_this_cache(name)
-        })
+        .filter(|(name, _)| !matches!(*name, b"content-length" | b"set-cookie") && is_shown(name, request))
         .collect()
+}
+
+/// Only a function sees the fields that are meant for this cache.
+#[inline]
+pub fn is_shown(name: &[u8], request: &Request) -> bool {
+    !fields::is_for_this_cache(name) || request.fields.has(FROM_FUNCTION)
 }
 
 impl Delivery {
@@ -53,8 +62,8 @@ impl Delivery {
     }
 
     /// Replaces the stored fields by those of a compressed sibling.
-    pub fn use_sibling(&mut self, sibling: &StoredHead, now: UnixMs) {
-        self.fields = client_fields(sibling.headers.iter());
+    pub fn use_sibling(&mut self, sibling: &StoredHead, request: &Request, now: UnixMs) {
+        self.fields = client_fields(sibling.headers.iter(), request);
         self.fields.set_number("age", sibling.age_ms(now) / 1_000);
     }
 }

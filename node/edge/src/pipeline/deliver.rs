@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use starling_proto::{FieldList, cache::key::PrimaryKey, field_list::is_value, purge::Versions, ring::Hop};
 use starling_store::Object;
 
-use super::Exchange;
+use super::{Exchange, function::FUNCTION};
 use crate::{
     Outcome, Service, Shared,
     cache_result::{CacheResult, Path},
@@ -74,7 +74,7 @@ impl Exit<'_> {
         }
         // A route's lifetime for browsers is meant for its content, and not for an outage.
         let is_content = status.is_redirection() || (status.is_success() && result.has_own_body);
-        if result.outcome == Outcome::Answered && !is_content {
+        if result.outcome == Outcome::Answered && !is_content && result.detail != Some(FUNCTION) {
             fields.set("cache-control", "no-store");
         }
         if let Some(upper) = result.upper.as_deref().filter(|upper| is_value(upper.as_bytes())) {

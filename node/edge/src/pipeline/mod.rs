@@ -3,6 +3,7 @@
 //! | stage | runs | does |
 //! | --- | --- | --- |
 //! | [`receive`] | at the client's node | lets a filter answer, applies the [rules](crate::rules), then takes the request as far as it gets without waiting |
+//! | [`function`] | at the client's node | gives the request to a function instead, whose own requests begin again |
 //! | [`select`] | at every hop | chooses service, bypass, key and variant |
 //! | [`source`] | where the origin is asked | asks the bucket or the origin |
 //! | [`body`] | at the client's node | applies preconditions, content coding and ranges to a stored response |
@@ -24,6 +25,7 @@ mod filters {
     pub mod maintenance;
     pub mod purge;
 }
+pub mod function;
 pub mod receive;
 pub mod select;
 pub mod source;

@@ -22,6 +22,7 @@ use super::{
     Answer, Delivery, Exchange,
     deliver::{self, Exit},
     filters::challenges,
+    function::{Call, FROM_FUNCTION},
     select,
 };
 use crate::{
@@ -51,12 +52,15 @@ struct Received {
     decision: Decision,
     recipient: Recipient,
     has_shortcuts: bool,
+    /// The function that gets the request once it has passed its checks.
+    call: Option<Box<Call>>,
 }
 
 /// Who gets the response.
 enum Recipient {
     Client(LogEntry, Inherited),
     Page(Arc<Page>),
+    Function(Arc<Call>),
 }
 
 impl Recipient {
@@ -65,14 +69,18 @@ impl Recipient {
         match self {
             Self::Client(entry, _) => exit.deliver(delivery, decision, entry),
             Self::Page(page) => page.receive(&exit, delivery, decision),
+            Self::Function(call) => call.receive(&exit, delivery, decision),
         }
     }
 
     /// Delivers a response that may be a template.
     async fn finish(self, ctx: &mut RequestContext, mut delivery: Delivery) -> Response {
-        if let Self::Client(_, inherited) = &self
-            && esi::is_template(&delivery.fields)
-        {
+        let inherited = match &self {
+            Self::Client(_, inherited) => Some(inherited),
+            Self::Function(_) => Some(&Inherited { mode: Mode::Client, has_shortcuts: true }),
+            Self::Page(_) => None,
+        };
+        if let Some(inherited) = inherited.filter(|_| esi::is_template(&delivery.fields)) {
             delivery = Box::pin(esi::assemble(ctx, inherited, delivery)).await;
         }
         let mut decision = std::mem::take(&mut ctx.decision);
@@ -91,10 +99,11 @@ pub fn begin(
     let protection = shared.protection.load();
     protection.prepare(&mut request);
     request.fields.remove(esi::DEPTH);
+    request.fields.remove(FROM_FUNCTION);
     let requester = shared.recorder.identify(&request);
     let entry = shared.request_log.open(&request, &requester, arrived);
     let recipient = Recipient::Client(entry, Inherited { mode, has_shortcuts });
-    let received = Received { request, requester, decision: Decision::default(), recipient, has_shortcuts };
+    let received = Received::new(request, requester, recipient, has_shortcuts);
     route(shared, &protection, received, mode)
 }
 
@@ -104,14 +113,40 @@ pub fn begin_fragment(shared: &Arc<Shared>, mut request: Request, page: &Arc<Pag
     protection.prepare(&mut request);
     let (requester, has_shortcuts) = (page.requester.clone(), page.has_shortcuts);
     let recipient = Recipient::Page(Arc::clone(page));
-    let received = Received { request, requester, decision: Decision::default(), recipient, has_shortcuts };
+    let received = Received::new(request, requester, recipient, has_shortcuts);
     route(shared, &protection, received, page.mode)
+}
+
+/// The same for a request of a function. Rules shape it, but the checks are those of the client's request.
+pub fn begin_subrequest(call: &Arc<Call>, request: Request) -> Begun {
+    let (shared, service, protection) = (&call.shared, &call.service, call.shared.protection.load());
+    let mut received =
+        Received::new(request, call.requester.clone(), Recipient::Function(Arc::clone(call)), true);
+    let Received { request, decision, .. } = &mut received;
+    fields::remove_hop_by_hop(&mut request.fields);
+    protection.prepare(request);
+    request.fields.remove(esi::DEPTH);
+    request.fields.set(FROM_FUNCTION, "1");
+    if let Err(refusal) = call.apply_recipe(request) {
+        return Begun::Answered(received.answer(shared, Some(service), (*refusal).into()));
+    }
+    let context = shared.context(&protection, service, Mode::Trusted);
+    for (name, value) in service.rules.decide(request, &context, decision, None) {
+        request.fields.add(name, value);
+    }
+    (decision.checks, decision.waf) = (call.checks.iter().cloned().collect(), call.waf);
+    let is_vouched =
+        |name: &[u8]| decision.vouched(&service.rules).any(|known| known.as_str().as_bytes() == name);
+    let vouched = request.fields.iter().filter(|(name, _)| is_vouched(name)).collect();
+    let service = &*service.with_parts(&decision.parts);
+    Checks { shared, service, decision, is_miss: false }.adopt(request, &vouched);
+    received.proceed(shared, service)
 }
 
 #[inline(always)]
 fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, mode: Mode) -> Begun {
     let services = shared.services.load();
-    let Received { request, decision, recipient, .. } = &mut received;
+    let Received { request, requester, decision, recipient, call, .. } = &mut received;
     let Some(service) = services.for_authority(&request.authority) else {
         let delivery = challenges::answer(shared, request).unwrap_or_else(|| unknown_host(request));
         return Begun::Answered(received.answer(shared, None, delivery.by(Path::Fast)));
@@ -125,6 +160,11 @@ fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, 
         Some(Ok(with_options)) => (None, with_options),
         Some(Err(refusal)) => (Some(Answer::now(*refusal)), None),
     };
+    if !protection.functions.is_empty() && mode == Mode::Client && matches!(recipient, Recipient::Client(..))
+    {
+        let context = shared.context(protection, service, mode);
+        *call = Call::select(shared, service, (request, requester, &with_options), context);
+    }
     if mode == Mode::Trusted {
         decision.waf = starling_firewall::Mode::Off;
     }
@@ -172,6 +212,11 @@ fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, 
 }
 
 impl Received {
+    #[inline(always)]
+    fn new(request: Request, requester: Requester, recipient: Recipient, has_shortcuts: bool) -> Self {
+        Self { request, requester, decision: Decision::default(), recipient, has_shortcuts, call: None }
+    }
+
     fn answer(mut self, shared: &Arc<Shared>, service: Option<&Service>, delivery: Delivery) -> Response {
         let exit = Exit { shared, service, request: &self.request, requester: &self.requester, key: None };
         self.recipient.deliver(exit, delivery, &mut self.decision)
@@ -188,7 +233,10 @@ impl Received {
         let mut checks =
             Checks { shared: &shared, service: &service, decision: &mut self.decision, is_miss: false };
         match checks.finish(&self.request, waiting).await {
-            Ok(added) => checks.adopt(&mut self.request, &added),
+            Ok(added) => {
+                checks.adopt(&mut self.request, &added);
+                self.call.iter_mut().for_each(|call| checks.adopt(&mut call.request, &added));
+            }
             Err(refusal) => return self.answer(&shared, Some(&service), (*refusal).into()),
         }
         match self.proceed(&shared, &service) {
@@ -208,7 +256,13 @@ impl Received {
                 Delivery::from(answer.1).by(Path::Fast),
             ));
         }
-        let Self { request, requester, mut decision, recipient, has_shortcuts } = self;
+        let Self { request, requester, mut decision, recipient, has_shortcuts, call } = self;
+        let recipient = match (call, recipient) {
+            (Some(call), Recipient::Client(entry, _)) => {
+                return Begun::later(move |body, _| call.run(decision, (request, entry), body));
+            }
+            (_, recipient) => recipient,
+        };
         let (bypass, key) = (
             select::bypass(service, &request, decision.bypass),
             select::key(service, &request, &request.target),

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{Service, Shared, synthetic::Synthetic, types::Request};
 
+#[derive(Clone)]
 pub struct Check {
     pub position: u32,
     pub kind: Kind,
@@ -24,6 +25,7 @@ pub struct Check {
     pub is_of_miss: bool,
 }
 
+#[derive(Clone)]
 pub enum Kind {
     /// The hash of the request's key.
     Limit(u64),

@@ -52,6 +52,7 @@ pub struct Protection {
     pub passes: Passes,
     /// Makes the hashes of limited keys secret.
     pub seed: u64,
+    pub(crate) functions: std::sync::Arc<crate::function::Functions>,
 }
 
 impl Protection {

@@ -36,9 +36,20 @@ pub struct Paths<'a> {
 
 /// The readings in which a condition holds that needs neither lists nor places.
 pub fn matches(condition: &Condition, request: &Request, hosts: &[String]) -> Mask {
-    let (paths, protection) = (Paths::of(request), Protection::default());
-    let context = Context { protection: &protection, hosts, now: 0, mode: Mode::Trial };
-    paths.mask(condition, &paths.facts(request, &context, false)) & paths.all()
+    matches_in(
+        condition,
+        request,
+        &Context { protection: &Protection::default(), hosts, now: 0, mode: Mode::Trial },
+    )
+}
+
+pub fn matches_in(condition: &Condition, request: &Request, context: &Context<'_>) -> Mask {
+    let paths = Paths::of(request);
+    let facts = paths.facts(request, context, false);
+    match condition.uses().reading || condition.uses().fields.iter().any(|fact| fact.is_of_path()) {
+        true => paths.mask(condition, &facts) & paths.all(),
+        false => paths.all() * Mask::from(condition.holds(&facts)),
+    }
 }
 
 impl<'a> Paths<'a> {

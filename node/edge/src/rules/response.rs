@@ -12,7 +12,11 @@ use super::{
     limiter::Action,
     readings::Paths,
 };
-use crate::{Outcome, Service, Shared, pipeline::Delivery, types::Request};
+use crate::{
+    Outcome, Service, Shared,
+    pipeline::{Delivery, function::FUNCTION},
+    types::Request,
+};
 
 impl Decision {
     /// Applies the rules that read the response, and drops those whose condition fails.
@@ -71,7 +75,7 @@ impl Decision {
                 set_lifetime(
                     &mut delivery.fields,
                     ttl_ms / 1_000,
-                    delivery.result.outcome == Outcome::Answered,
+                    delivery.result.outcome == Outcome::Answered && delivery.result.detail != Some(FUNCTION),
                 );
             }
             for edit in rule

@@ -109,3 +109,20 @@ fn four_colours() -> Vec<u8> {
     encoder.write_header().unwrap().write_image_data(&pixels.collect::<Vec<_>>()).unwrap();
     file
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_finds_the_errors_of_a_function_and_rolls_it_back() {
+    let (browser, origin) = (Browser::find(), TestOrigin::start(|_| Reply::new(200)).await);
+    let node = Node::before(&origin).await;
+    let file = node.dir().join("main.js");
+    for (body, status) in [("new Response()", 200), ("missing()", 503)] {
+        std::fs::write(&file, format!("export default {{ fetch: () => {body} }}"))
+            .expect("the file can be written");
+        let arguments =
+            ["functions", "set", "main", &file.display().to_string(), "--admin", &node.admin_url()];
+        assert_eq!(starling_tests::starling(&arguments).await.code, Some(0));
+        node.get("/").await.expect_status(status);
+    }
+    browser.play("functions.js", &json!({ "admin": node.admin_url() })).await;
+    node.get("/").await.expect_status(200);
+}

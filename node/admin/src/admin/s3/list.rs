@@ -19,7 +19,7 @@ const GROUPED_BATCH: usize = 64;
 
 pub(super) fn buckets(buckets: &Buckets, permit: &Permit) -> Response {
     let mut names = buckets.names();
-    names.retain(|name| permit.covers(name));
+    names.retain(|name| permit.covers(name) && starling_functions::bucket_settings(name).is_none());
     names.sort();
     // Clients need a date, and services have none.
     let entries =

@@ -126,6 +126,9 @@ async fn answer(api: &Api, mut head: http::request::Parts, incoming: &mut Incomi
         return Ok(list::buckets(&buckets, &permit));
     }
     permit.demand(&name)?;
+    if starling_functions::bucket_settings(&name).is_some() {
+        return Err(starling_bucket::BucketError::NoBucket(name).into());
+    }
     let bucket = buckets.open(&name)?;
     let is_unsupported = |name: &&str| UNSUPPORTED_FIELDS.iter().any(|start| name.starts_with(start));
     if let Some(name) = head.headers.keys().map(|name| name.as_str()).find(is_unsupported) {

@@ -41,6 +41,7 @@ impl FakeNode {
             roster: None,
             cluster: None,
             lists: None,
+            functions: None,
             records: starling_base::records::Records::new(
                 watch::channel(Arc::default()).1,
                 Default::default(),

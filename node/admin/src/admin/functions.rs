@@ -1,0 +1,296 @@
+//! `/v1/functions` and `/v1/kv`: functions, and their key-value data.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::{
+    Extension, Json,
+    body::Body,
+    extract::{Path, Request, State},
+    response::{IntoResponse, Response},
+};
+use futures_util::{StreamExt, stream};
+use http::{Method, header};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::{
+    clock::unix_ms,
+    tokens::Scope::{Admin, Read},
+};
+use starling_functions::{
+    Changed, Deployment, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Status,
+    VALUE_BYTES_MAX,
+};
+use starling_proto::settings::formats::{NAME_RULE, is_name};
+
+use super::{
+    AdminState, Answer, Api, ApiError, audit,
+    auth::Permit,
+    extract::{Empty, JsonBody, Params, body_within, demand_type, json_within},
+    openapi::{BODY_ERRORS, JSON, opaque, schema},
+    overview::Relayed,
+    router::{
+        Access::{Global, PerService},
+        Route, route,
+    },
+    routes::COMMIT_ERRORS,
+    rules::demand_current_release,
+};
+use crate::analytics::Missing;
+
+const BODY_BYTES_MAX: usize = 48 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(120);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
+/// A node reports a function that takes longer as still loading.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+const BYTES: &str = "application/octet-stream";
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct FunctionsReport {
+    pub functions: Vec<Status>,
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct FunctionChange {
+    pub service: String,
+    pub name: String,
+    /// The current version. A deleted function has none.
+    pub version: Option<u64>,
+    /// The nodes that have made the change.
+    pub nodes: Vec<String>,
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "FunctionRollback")]
+struct Rollback {
+    /// The default is the one before the current.
+    version: Option<u64>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct KeyQuery {
+    prefix: Option<String>,
+    /// From the previous page.
+    cursor: Option<String>,
+    /// At most 1,000, which is the default.
+    limit: Option<usize>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Lifetime {
+    /// The entry expires after so many seconds.
+    ttl: Option<u32>,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let (function, key) = ("/v1/functions/{service}/{name}", "/v1/kv/{service}/{namespace}/{*key}");
+    let changes: fn(Route) -> Route = |route| {
+        let route = route.note("The node waits some seconds for all nodes to make the change.");
+        route
+            .status(200, "The change is committed.")
+            .status(404, "The service, function or version does not exist.")
+            .statuses(COMMIT_ERRORS)
+    };
+    let uses_store: fn(Route) -> Route = |route| {
+        route
+            .status(400, "The key or the cursor is invalid.")
+            .status(404, "The service or key does not exist.")
+            .status(422, "The namespace is no name.")
+            .status(503, "The store cannot be reached.")
+    };
+    vec![
+        route(Method::GET, "/v1/functions", PerService(&[Read]), list)
+            .named("listFunctions", "List the functions, with their versions and their calls at all nodes")
+            .status(200, "Only a token with the scope `admin` sees the values of variables."),
+        route(Method::PUT, function, Global(&[Admin]), put)
+            .named("setFunction", "Check a new version of a function, and run it on all nodes")
+            .accepts(JSON, schema::<Deployment>)
+            .statuses(BODY_ERRORS)
+            .status(409, "A node runs a release without functions.")
+            .with(changes),
+        route(Method::POST, "/v1/functions/{service}/{name}/rollback", Global(&[Admin]), roll_back)
+            .named("rollBackFunction", "Run an earlier version of a function")
+            .with(changes),
+        route(Method::DELETE, function, Global(&[Admin]), delete)
+            .named("deleteFunction", "Delete a function with its versions and secrets")
+            .with(changes),
+        route(Method::GET, "/v1/kv/{service}/{namespace}", Global(&[Admin]), list_keys)
+            .named("listKeys", "List the keys of a namespace")
+            .status(200, "One page of keys.")
+            .with(uses_store),
+        route(Method::GET, key, Global(&[Admin]), get_value)
+            .named("getValue", "Get the value of a key")
+            .produces(BYTES, opaque)
+            .status(200, "The value.")
+            .with(uses_store),
+        route(Method::PUT, key, Global(&[Admin]), put_value)
+            .named("setValue", "Set the value of a key")
+            .accepts(BYTES, opaque)
+            .statuses(BODY_ERRORS)
+            .status(200, "The value is committed.")
+            .with(uses_store),
+        route(Method::DELETE, key, Global(&[Admin]), delete_value)
+            .named("deleteValue", "Delete a key")
+            .status(200, "The key has no value any more.")
+            .with(uses_store),
+    ]
+}
+
+impl AdminState {
+    fn functions(&self) -> Answer<Functions> {
+        self.functions.clone().ok_or_else(|| ApiError::unavailable("this node runs no functions"))
+    }
+
+    pub(super) async fn report_functions(&self, key: Option<String>) -> Answer<BTreeMap<String, NodeStatus>> {
+        Ok(self.functions()?.report(key.as_deref(), LOAD_TIMEOUT).await)
+    }
+
+    fn namespace(&self, service: &str, name: &str) -> Answer<Namespace> {
+        let is_known = self.services.borrow().get(service).is_some();
+        match (is_known, is_name(name)) {
+            (false, _) => Err(ApiError::not_found(format!("there is no service {service:?}"))),
+            (true, false) => Err(ApiError::field("namespace", NAME_RULE)),
+            (true, true) => Ok(self.functions()?.namespace(service, name)),
+        }
+    }
+}
+
+async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    headers: http::HeaderMap,
+) -> Answer<Json<FunctionsReport>> {
+    let (mut functions, may_set) =
+        (api.state.functions()?.list(), api.authorizer.check(&headers, Admin).is_ok());
+    functions.retain(|function| permit.covers(&function.service));
+    let (answers, missing) =
+        api.state.ask_all::<BTreeMap<String, NodeStatus>>(Relayed::Functions(None)).await;
+    for function in &mut functions {
+        let key = format!("{}/{}", function.service, function.name);
+        function.nodes = answers
+            .iter()
+            .filter_map(|(node, all)| Some((node.name.clone(), all.get(&key)?.clone())))
+            .collect();
+        function.nodes.values().for_each(|node| function.usage.add(&node.usage));
+        for options in function.versions.iter_mut().map(|version| &mut version.options).filter(|_| !may_set) {
+            options.variables.values_mut().chain(&mut options.when).for_each(String::clear);
+        }
+    }
+    Ok(Json(FunctionsReport { functions, missing }))
+}
+
+async fn put(
+    State(api): State<Api>,
+    Path((service, name)): Path<(String, String)>,
+    request: Request,
+) -> Answer<Json<FunctionChange>> {
+    let deployment: Deployment = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
+    demand_current_release(&api.state, "run functions").await?;
+    let change = api.state.functions()?.deploy(service.clone(), name.clone(), deployment);
+    settle(&api, (service, name), change).await
+}
+
+async fn roll_back(
+    State(api): State<Api>,
+    Path((service, name)): Path<(String, String)>,
+    JsonBody(Rollback { version }): JsonBody<Rollback>,
+) -> Answer<Json<FunctionChange>> {
+    let change = api.state.functions()?.roll_back(format!("{service}/{name}"), version);
+    settle(&api, (service, name), change).await
+}
+
+async fn delete(
+    State(api): State<Api>,
+    Path((service, name)): Path<(String, String)>,
+) -> Answer<Json<FunctionChange>> {
+    let change = api.state.functions()?.delete(format!("{service}/{name}"));
+    settle(&api, (service, name), change).await
+}
+
+/// Commits a change, and waits until all nodes have made it.
+async fn settle(
+    api: &Api,
+    (service, name): (String, String),
+    change: futures_util::future::BoxFuture<'static, Result<Changed, FunctionError>>,
+) -> Answer<Json<FunctionChange>> {
+    audit::note(Some(&service), format!("function {name}"));
+    let changed = api.state.operations.run(CHANGE_TIMEOUT, change).await?;
+    let (key, version) = (format!("{service}/{name}"), changed.version);
+    version.inspect(|version| audit::note(None, format!("function {name}, version {version}")));
+    api.applied(changed.id.clone()).await;
+    let (answers, mut missing) =
+        api.state.ask_all::<BTreeMap<String, NodeStatus>>(Relayed::Functions(Some(key.clone()))).await;
+    let mut nodes = Vec::new();
+    for (node, mut all) in answers {
+        let (runs, problem) = all.remove(&key).map(|status| (status.version, status.problem)).unzip();
+        match problem.flatten().or_else(|| (runs != version).then(|| "it has another version".to_owned())) {
+            Some(reason) => missing.push(Missing { node: node.name, reason }),
+            None => nodes.push(node.name),
+        }
+    }
+    Ok(Json(FunctionChange { service, name, version, nodes, missing }))
+}
+
+async fn list_keys(
+    State(api): State<Api>,
+    Path((service, namespace)): Path<(String, String)>,
+    Params(KeyQuery { prefix, cursor, limit }): Params<KeyQuery>,
+) -> Answer<Json<KeyList>> {
+    Ok(Json(
+        api.state
+            .namespace(&service, &namespace)?
+            .list(&prefix.unwrap_or_default(), cursor.as_deref(), limit)
+            .await?,
+    ))
+}
+
+async fn get_value(
+    State(api): State<Api>,
+    Path((service, namespace, key)): Path<(String, String, String)>,
+) -> Answer<Response> {
+    let found = api.state.namespace(&service, &namespace)?.get(&key).await?;
+    let (_, _, value) = found.ok_or_else(|| ApiError::not_found(format!("there is no key {key:?}")))?;
+    Ok(([(header::CONTENT_TYPE, BYTES)], Body::from_stream(value)).into_response())
+}
+
+async fn put_value(
+    State(api): State<Api>,
+    Path((service, namespace, name)): Path<(String, String, String)>,
+    Params(Lifetime { ttl }): Params<Lifetime>,
+    request: Request,
+) -> Answer<Json<Empty>> {
+    demand_type(request.headers(), BYTES)?;
+    let (namespace, value) = (
+        api.state.namespace(&service, &namespace)?,
+        body_within(request, VALUE_BYTES_MAX, BODY_TIMEOUT).await?,
+    );
+    let (length, expiration) =
+        (value.len() as u64, ttl.map(|ttl| unix_ms().div_ceil(1_000) + u64::from(ttl)));
+    namespace
+        .put(Entry { name, expiration, metadata: None }, stream::iter([Ok(value)]).boxed(), Some(length))
+        .await?;
+    Ok(Json(Empty {}))
+}
+
+async fn delete_value(
+    State(api): State<Api>,
+    Path((service, namespace, key)): Path<(String, String, String)>,
+) -> Answer<Json<Empty>> {
+    api.state.namespace(&service, &namespace)?.delete(&key).await?;
+    Ok(Json(Empty {}))
+}
+
+impl From<FunctionError> for ApiError {
+    fn from(error: FunctionError) -> Self {
+        match error {
+            FunctionError::Invalid(field, why) => Self::field(field, why),
+            FunctionError::NotFound(why) => Self::not_found(why),
+            FunctionError::Bucket(error) => error.into(),
+            FunctionError::Commit(error) => error.into(),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Which addresses a function may connect to.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    sync::LazyLock,
+};
+
+use ipnet::IpNet;
+
+/// From IANA's registries of special addresses (RFC 6890), and the one public address that Azure serves locally.
+static SPECIAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
+    let networks = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16/32 169.254.0.0/16 172.16.0.0/12 \
+        192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 224.0.0.0/3 \
+        ::/3 2001::/23 2001:db8::/32 2002::/16 3fff::/20 4000::/2 8000::/1";
+    networks.split(' ').map(|network| network.parse().expect("these are networks")).collect()
+});
+
+pub fn is_allowed(address: IpAddr, allowed: &[IpNet]) -> bool {
+    let address = match address.to_canonical() {
+        // NAT64 leads to the embedded address (RFC 6052).
+        IpAddr::V6(address) if address.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+            Ipv4Addr::from(address.to_bits() as u32).into()
+        }
+        address => address,
+    };
+    let is_among = |networks: &[IpNet]| networks.iter().any(|network| network.contains(&address));
+    is_among(allowed) || !is_among(&SPECIAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv6Addr;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn allows(address: &str, allowed: &[IpNet]) -> bool {
+        is_allowed(address.parse().unwrap(), allowed)
+    }
+
+    #[test]
+    fn only_public_and_listed_addresses_are_allowed() {
+        let refused = "0.0.0.0 127.0.0.1 10.1.2.3 172.31.255.255 192.168.0.1 169.254.169.254 100.100.100.200 224.0.0.1 \
+            255.255.255.255 :: ::1 ::ffff:127.0.0.1 ::127.0.0.1 64:ff9b::a00:1 64:ff9b:1::1 2002:7f00:1:: 2001::1 fd00:ec2::254 \
+            fe80::1 ff02::1";
+        refused.split(' ').for_each(|address| assert!(!allows(address, &[]), "{address}"));
+        for address in ["1.1.1.1", "172.32.0.0", "::ffff:8.8.8.8", "64:ff9b::808:808", "2606:4700::1111"] {
+            assert!(allows(address, &[]), "{address}");
+        }
+        let listed = ["10.1.0.0/16".parse().unwrap()];
+        assert!(
+            allows("10.1.2.3", &listed) && allows("::ffff:10.1.2.3", &listed) && !allows("10.2.0.0", &listed)
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn the_special_addresses_of_the_standard_library_are_refused_in_every_spelling(first in prop_oneof![
+            Just(10_u8), Just(127), Just(169), Just(172), Just(192), any::<u8>()
+        ], rest: [u8; 3]) {
+            let address = Ipv4Addr::new(first, rest[0], rest[1], rest[2]);
+            let translated = Ipv6Addr::from_bits(0x64_ff9b << 96 | u128::from(address.to_bits()));
+            let is_public = is_allowed(address.into(), &[]);
+            prop_assert_eq!([address.to_ipv6_mapped(), translated].map(|one| is_allowed(one.into(), &[])), [is_public; 2]);
+            let is_special = address.is_private() || address.is_loopback() || address.is_link_local() || address.is_multicast();
+            prop_assert!(!(is_special && is_public));
+        }
+    }
+}

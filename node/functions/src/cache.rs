@@ -1,0 +1,155 @@
+//! `caches`: responses that a function stores in its node, under keys of their own.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{Method, StatusCode};
+use starling_edge::types::Request;
+use starling_proto::{
+    FieldList,
+    cache::{
+        encoding::Coding,
+        fields,
+        key::{PrimaryKey, primary_key},
+        precondition::{self, Precondition},
+        range::{self, ContentRange, Selected},
+        storing::{self, Fetched},
+        vary,
+    },
+    purge::Purged,
+    ring::Hop,
+};
+use starling_store::{NewObject, Object, Store};
+
+use crate::{call::Running, content::Content, subrequest::Reply};
+
+/// One cache, and the request that is the key.
+pub struct Cache<'a> {
+    running: &'a Running,
+    store: &'a Store,
+    key: PrimaryKey,
+    request: Request,
+}
+
+impl<'a> Cache<'a> {
+    /// The key has the URL that purges name, and also the parts of the query that the service ignores.
+    pub fn new(running: &'a Running, name: &str, request: Request) -> Self {
+        let (service, Request { scheme, authority, target, fields, .. }) = (&running.call.service, &request);
+        let mut key =
+            primary_key(&service.name, scheme.as_str(), authority, target, fields, &service.settings.key);
+        key.extend([('f', name.as_bytes()), ('t', target.as_bytes())]);
+        Self { running, store: &running.program.parts.host.parts.store, key, request }
+    }
+
+    pub async fn get(&self) -> Option<Reply> {
+        let is_usable = |object: &Arc<Object>| {
+            vary::matches(&object.head, &self.request.fields)
+                && object.body.is_whole()
+                && self.running.call.may_serve(object)
+        };
+        let object = self.objects().await.into_iter().find(is_usable)?;
+        let (asked, total, mut status) = (&self.request.fields, object.body.total()?, object.head.status);
+        let mut fields: FieldList = object.head.headers.iter().collect();
+        fields.set_number("age", object.head.age_ms(self.now_ms()) / 1_000);
+        let mut part = 0..total;
+        if status == 200
+            && precondition::evaluate(&Method::GET, asked, &object.head) == Precondition::NotModified
+        {
+            precondition::reduce_to_not_modified(&mut fields);
+            return Some((304, fields, bytes::Bytes::new().into()));
+        }
+        if status == 200
+            && precondition::if_range_holds(asked, &object.head)
+            && let Selected::One(range) = range::select(&Method::GET, asked, total)
+        {
+            fields.set("content-range", ContentRange { range: range.clone(), total: Some(total) }.render());
+            (status, part) = (206, range);
+        }
+        let length = part.end - part.start;
+        fields.set_number("content-length", length);
+        let mut reader = object.body.reader(part);
+        // An object that the disk has lost is a miss.
+        let first = reader.next().await.ok()?;
+        let rest = stream::try_unfold(reader, |mut reader| async move {
+            reader
+                .next()
+                .await
+                .map(|chunk| chunk.map(|chunk| (chunk, reader)))
+                .map_err(|error| error.to_string())
+        });
+        Some((
+            status,
+            fields,
+            Content::of_stream(stream::iter(first.map(Ok)).chain(rest).boxed(), Some(length)),
+        ))
+    }
+
+    /// As in Workers, a response that may not be stored is dropped in silence.
+    pub async fn put(&self, status: StatusCode, mut head: FieldList, content: Content) -> Result<(), String> {
+        let (service, total) = (&self.running.call.service, content.length());
+        fields::remove_hop_by_hop(&mut head);
+        head.remove("content-length");
+        let fetched = Fetched {
+            method: &Method::GET,
+            request_headers: &self.request.fields.to_map(),
+            path: &self.request.target,
+            request_ms: self.now_ms(),
+            response_ms: self.now_ms(),
+            status,
+            headers: &head.to_map(),
+            initial_age_ms: Some(
+                head.get("age").and_then(fields::delta_seconds).unwrap_or(0).saturating_mul(1_000),
+            ),
+        };
+        let admitted = storing::admit(&fetched, &service.settings.policy).ok();
+        let Some(head) = admitted.filter(|_| !head.has("set-cookie") && self.store.fits(total)) else {
+            return Ok(());
+        };
+        let (object, mut writer) = self.store.begin(NewObject {
+            key: self.key.key,
+            key_text: self.key.text.clone(),
+            service: Arc::clone(&service.name),
+            url: self.key.url.clone(),
+            head,
+            stamp: Arc::clone(&self.running.stamp),
+            total,
+            from: 0,
+            until: None,
+            coding: Coding::Identity,
+            fed_by: Hop::Origin,
+            transient: false,
+        });
+        if self.store.purged(&object) != Purged::No {
+            return Ok(());
+        }
+        self.store.commit(&object).await;
+        let (mut chunks, mut bytes) = (content.into_chunks(), 0);
+        while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
+            bytes += chunk.len() as u64;
+            if !self.store.fits(Some(bytes)) || writer.push(chunk).await.is_err() {
+                return Ok(());
+            }
+        }
+        writer.finish().await.map_err(|error| error.to_string())
+    }
+
+    /// Returns whether there was a response.
+    pub async fn delete(&self) -> bool {
+        let objects = self.objects().await;
+        let was_stored = objects.iter().any(|object| self.running.call.may_serve(object));
+        for object in objects {
+            self.store.remove(&object).await;
+        }
+        was_stored
+    }
+
+    async fn objects(&self) -> Vec<Arc<Object>> {
+        let variants = self.store.lookup(&self.key.key).await;
+        let objects = variants.iter().flat_map(|variants| variants.objects.iter());
+        objects.filter(|object| object.key_text == self.key.text).cloned().collect()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.running.program.parts.host.parts.clock.now_ms()
+    }
+}

@@ -1,0 +1,26 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod addresses;
+mod cache;
+mod call;
+mod content;
+mod deploy;
+mod metrics;
+mod outbound;
+mod program;
+mod record;
+mod registry;
+mod settings;
+mod store;
+mod subrequest;
+mod worker;
+
+pub use self::{
+    deploy::{Changed, Deployment, FunctionError},
+    metrics::Usage,
+    record::{Language, OnFailure, Options, Version, bucket_settings},
+    registry::{Functions, NodeStatus, Parts, Status},
+    settings::Settings,
+    store::{Entry, KeyList, Namespace, VALUE_BYTES_MAX},
+};

@@ -1,0 +1,119 @@
+//! What functions count, and their metrics.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::metrics::{By, Collector, Counter, Scrape, expose};
+
+use crate::Functions;
+
+/// How a call ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Outcome {
+    #[default]
+    Ok,
+    Exception,
+    Cpu,
+    Memory,
+    Timeout,
+    Overload,
+    Unavailable,
+}
+
+const REASONS: [&str; 7] = [
+    "function-ok",
+    "function-exception",
+    "function-cpu",
+    "function-memory",
+    "function-timeout",
+    "function-overload",
+    "function-unavailable",
+];
+
+/// They outlast the versions of a function.
+#[derive(Default)]
+pub struct Counters {
+    pub calls: [Counter; REASONS.len()],
+    pub cpu_us: Counter,
+    pub subrequests: Counter,
+}
+
+/// What a function has done since its nodes started.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FunctionUsage")]
+pub struct Usage {
+    pub calls: u64,
+    /// The failed calls by cause: `exception`, `cpu`, `memory`, `timeout`, `overload` or `unavailable`.
+    pub errors: BTreeMap<String, u64>,
+    pub cpu_us: u64,
+    pub subrequests: u64,
+}
+
+impl Outcome {
+    /// The reason in `Cache-Status` and the access log.
+    pub fn reason(self) -> &'static str {
+        REASONS[self as usize]
+    }
+}
+
+impl Counters {
+    fn by_result(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        REASONS
+            .iter()
+            .zip(&self.calls)
+            .map(|(reason, count)| (reason.trim_start_matches("function-"), count.get()))
+    }
+
+    pub fn usage(&self) -> Usage {
+        let errors = self.by_result().skip(1).filter(|(_, count)| *count > 0);
+        Usage {
+            calls: self.calls.iter().map(Counter::get).sum(),
+            errors: errors.map(|(cause, count)| (cause.to_owned(), count)).collect(),
+            cpu_us: self.cpu_us.get(),
+            subrequests: self.subrequests.get(),
+        }
+    }
+}
+
+impl Usage {
+    pub fn add(&mut self, other: &Self) {
+        self.calls += other.calls;
+        self.cpu_us += other.cpu_us;
+        self.subrequests += other.subrequests;
+        other
+            .errors
+            .iter()
+            .for_each(|(cause, count)| *self.errors.entry(cause.clone()).or_default() += count);
+    }
+}
+
+impl Collector for Functions {
+    fn collect(&self, out: &mut Scrape) {
+        let host = &self.0.host;
+        expose! { out;
+            /// The worker processes of functions.
+            gauge starling_function_workers = host.workers.get();
+            /// Their resident memory.
+            gauge starling_function_worker_bytes = host.worker_bytes.get();
+            /// Workers that crashed or were killed.
+            counter starling_function_worker_failures_total = host.worker_failures.get();
+        }
+        for program in self.serving() {
+            let (program, counters) = (&program.parts, &program.parts.counters);
+            let collect = |out: &mut Scrape| {
+                expose! { out;
+                    /// Calls of a function, by how they ended.
+                    counter starling_function_calls_total = By("result", counters.by_result());
+                    /// The CPU time of those calls in their worker.
+                    counter starling_function_cpu_seconds_total = counters.cpu_us.get() as f64 / 1e6;
+                    /// Their requests to the service and to other hosts.
+                    counter starling_function_subrequests_total = counters.subrequests.get();
+                }
+            };
+            out.with_label("service", &program.service, |out| {
+                out.with_label("function", &program.name, collect)
+            });
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The HTTP client for requests that leave their service.
+
+use std::{
+    error::Error,
+    io,
+    net::{SocketAddr, ToSocketAddrs},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use http::{Uri, header};
+use http_body::Body;
+use http_body_util::BodyExt;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{
+        self,
+        connect::{HttpConnector, dns::Name},
+    },
+    rt::{TokioExecutor, TokioTimer},
+};
+use ipnet::IpNet;
+use rustls::{ClientConfig, crypto::aws_lc_rs};
+use starling_base::pem;
+use starling_edge::{
+    Service,
+    types::{Request, RequestBody, Response, Scheme},
+};
+use starling_proto::{
+    Authority, FieldList,
+    cache::{fields, key},
+};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+
+use crate::{Settings, addresses, content::Content};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A lookup blocks one of the threads that also read the disk.
+const LOOKUPS_MAX: usize = 32;
+
+type Client = legacy::Client<HttpsConnector<HttpConnector<Resolver>>, RequestBody>;
+
+pub struct Outbound {
+    guarded: Client,
+    /// For origins and the gateway, which the operator has named.
+    open: Client,
+    allowed: Arc<[IpNet]>,
+    gateway: Option<Uri>,
+}
+
+/// Drops the addresses that are not allowed, unless it has no list.
+#[derive(Clone)]
+struct Resolver(Option<Arc<[IpNet]>>, Arc<Semaphore>);
+
+impl Outbound {
+    /// It reads files.
+    pub fn new(settings: &Settings) -> Result<Self, String> {
+        let roots = pem::roots(settings.ca_file.as_deref()).map_err(|error| error.to_string())?;
+        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let (allowed, lookups) =
+            (Arc::from(&*settings.allow_networks), Arc::new(Semaphore::new(LOOKUPS_MAX)));
+        let client = |allowed| {
+            let mut tcp = HttpConnector::new_with_resolver(Resolver(allowed, Arc::clone(&lookups)));
+            tcp.enforce_http(false);
+            tcp.set_nodelay(true);
+            tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+            let connector = HttpsConnectorBuilder::new()
+                .with_tls_config(tls.clone())
+                .https_or_http()
+                .enable_http1()
+                .wrap_connector(tcp);
+            let mut builder = legacy::Client::builder(TokioExecutor::new());
+            builder
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(CONNECT_TIMEOUT)
+                .pool_max_idle_per_host(32)
+                .build(connector)
+        };
+        Ok(Self {
+            guarded: client(Some(Arc::clone(&allowed))),
+            open: client(None),
+            allowed,
+            gateway: settings.gateway.clone(),
+        })
+    }
+
+    /// The permit stays with the response's body.
+    pub async fn fetch(
+        &self,
+        service: &Service,
+        (mut request, body): (Request, RequestBody),
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Response, String> {
+        let (mut scheme, mut server) = (request.scheme.as_str(), request.authority.as_str());
+        let client = match self.gateway.as_ref().and_then(Uri::authority) {
+            Some(gateway) => {
+                request.fields.set("x-forwarded-proto", scheme);
+                (scheme, server) = ("http", gateway.as_str());
+                &self.open
+            }
+            None if is_origin(service, request.scheme, server) => &self.open,
+            // The connector resolves no literal address.
+            None if Authority::split(server)
+                .ip()
+                .is_some_and(|ip| !addresses::is_allowed(ip, &self.allowed)) =>
+            {
+                return Err(not_public(server));
+            }
+            None => &self.guarded,
+        };
+        request.fields.set("host", &request.authority);
+        // The target stays as it is written, since it may be signed.
+        let uri = |target: &str| format!("{scheme}://{server}{target}").parse::<Uri>();
+        let uri = uri(&request.target).or_else(|_| uri(&key::encode(&request.target)));
+        let mut sent = http::Request::new(body);
+        *sent.uri_mut() = uri.map_err(|error| format!("the URL is invalid: {error}"))?;
+        (*sent.method_mut(), *sent.headers_mut()) = (request.method, request.fields.to_map());
+        if request.body_bytes.is_none() {
+            sent.headers_mut().insert(header::TRANSFER_ENCODING, header::HeaderValue::from_static("chunked"));
+        }
+        let failed =
+            |error: legacy::Error| format!("{} cannot be reached: {}", request.authority, root_cause(&error));
+        let (head, body) = client.request(sent).await.map_err(failed)?.into_parts();
+        let mut fields = FieldList::from(&head.headers);
+        fields::remove_hop_by_hop(&mut fields);
+        let length = body.size_hint().exact();
+        let chunks = stream::try_unfold((body.into_data_stream(), permit), |(mut body, permit)| async move {
+            let chunk = timeout(IDLE_TIMEOUT, body.try_next())
+                .await
+                .map_err(|_| "the server has paused for too long")?;
+            Ok(chunk.map_err(|error| root_cause(&error))?.map(|chunk| (chunk, (body, permit))))
+        });
+        Ok(Response { status: head.status, fields, body: Content::of_stream(chunks.boxed(), length).body })
+    }
+}
+
+impl tower_service::Service<Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let Self(allowed, lookups) = self.clone();
+        let resolve = move |_permit| {
+            let is_allowed = |one: &SocketAddr| {
+                allowed.as_ref().is_none_or(|allowed| addresses::is_allowed(one.ip(), allowed))
+            };
+            let found: Vec<_> = (name.as_str(), 0).to_socket_addrs()?.filter(is_allowed).collect();
+            if found.is_empty() {
+                Err(io::Error::other(not_public(name.as_str())))
+            } else {
+                Ok(found.into_iter())
+            }
+        };
+        async move {
+            let permit = lookups.acquire_owned().await;
+            tokio::task::spawn_blocking(move || resolve(permit)).await?
+        }
+        .boxed()
+    }
+}
+
+fn is_origin(service: &Service, scheme: Scheme, authority: &str) -> bool {
+    let place = |authority: &str, is_tls: bool| {
+        let authority = Authority::split(authority);
+        (authority.host().to_ascii_lowercase(), authority.port().unwrap_or(if is_tls { 443 } else { 80 }))
+    };
+    let wanted = place(authority, scheme == Scheme::Https);
+    let mut urls =
+        service.with_routes().flat_map(|route| &route.settings.pool.origins).map(|origin| &origin.url);
+    urls.any(|url| {
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        place(rest.split('/').next().unwrap_or(rest), scheme == "https") == wanted
+    })
+}
+
+fn not_public(host: &str) -> String {
+    format!("{host} is neither public nor an origin of the service; `functions.allow_networks` can allow it")
+}
+
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}

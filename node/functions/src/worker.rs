@@ -1,0 +1,302 @@
+//! A worker process: its start, its messages, and the watch over it.
+
+use std::{
+    collections::HashMap,
+    io,
+    os::fd::OwnedFd,
+    path::PathBuf,
+    process::Stdio,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use starling_base::clock::ticks;
+use starling_worker::{self as wire, FRAME_BYTES_MAX, FromWorker, Id, PROTOCOL, ToWorker, receive};
+use tokio::{
+    net::UnixStream,
+    process::{Child, Command},
+    sync::{Semaphore, oneshot},
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{Language, call::Running, content::Content, metrics::Outcome, registry::Host};
+
+pub type Channel = wire::Channel<ToWorker, Content>;
+type Loaded = oneshot::Sender<Result<(), String>>;
+
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// A silent worker is killed after this long, unless it only waits for a core.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// It may use this much CPU time in silence, beyond that of a call.
+const SILENT_CPU_MS: u64 = 3_000;
+const CONNECTIONS_MAX: usize = 512;
+/// The id under which the start of a worker is awaited, like a load.
+const START: Id = 0;
+
+/// The worker of one service and language. Dropping it ends the process.
+pub struct Slot {
+    service: String,
+    language: Language,
+    pub calls: Arc<Semaphore>,
+    pub connections: Arc<Semaphore>,
+    current: tokio::sync::Mutex<Option<(Arc<Worker>, Instant)>>,
+    stop: CancellationToken,
+    _stops: DropGuard,
+}
+
+pub struct Worker {
+    pub channel: Arc<Channel>,
+    pub pid: u32,
+    /// There is none once the process has ended.
+    calls: Mutex<Option<HashMap<Id, Arc<Running>>>>,
+    loads: Mutex<HashMap<Id, Loaded>>,
+    silent_checks: AtomicU64,
+    cpu_ms_max: AtomicU64,
+    pub resident_bytes: AtomicU64,
+}
+
+impl Slot {
+    pub fn new(host: &Host, service: &str, language: Language) -> Self {
+        let stop = host.parts.stop.child_token();
+        Self {
+            service: service.to_owned(),
+            language,
+            calls: Arc::new(Semaphore::new(host.parts.settings.calls_max)),
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            current: Default::default(),
+            _stops: stop.clone().drop_guard(),
+            stop,
+        }
+    }
+
+    /// Starts the process unless it runs.
+    pub async fn worker(&self, host: &Arc<Host>) -> Result<Arc<Worker>, String> {
+        let mut current = self.current.lock().await;
+        match &*current {
+            Some((worker, _)) if !worker.channel.closed.is_cancelled() => return Ok(Arc::clone(worker)),
+            Some((_, started)) => sleep_until(*started + RESTART_PAUSE).await,
+            None => {}
+        }
+        let (child, socket) = self.spawn(host)?;
+        let (ready, is_ready) = oneshot::channel();
+        let worker = Arc::new(Worker {
+            channel: Channel::new(host.parts.tasks.clone(), self.stop.child_token()),
+            pid: child.id().unwrap_or_default(),
+            calls: Mutex::new(Some(HashMap::new())),
+            loads: Mutex::new(HashMap::from([(START, ready)])),
+            silent_checks: 0.into(),
+            cpu_ms_max: 0.into(),
+            resident_bytes: 0.into(),
+        });
+        // A worker without a sandbox must end, also if this future is dropped.
+        let unless_ready = worker.channel.closed.clone().drop_guard();
+        host.parts.tasks.spawn(Arc::clone(&worker).run(
+            Arc::clone(host),
+            self.service.clone(),
+            child,
+            socket,
+        ));
+        let started = timeout(START_TIMEOUT, is_ready).await.ok().and_then(Result::ok);
+        started.unwrap_or_else(|| Err("the worker does not start".to_owned()))?;
+        unless_ready.disarm();
+        *current = Some((Arc::clone(&worker), Instant::now()));
+        Ok(worker)
+    }
+
+    fn spawn(&self, host: &Host) -> Result<(Child, UnixStream), String> {
+        // This path stays valid when an upgrade replaces the binary.
+        let (program, name, arguments) = match self.language {
+            Language::JavaScript => {
+                (PathBuf::from("/proc/self/exe"), "starling", &["functions", "worker"][..])
+            }
+            Language::Wasm => {
+                (host.parts.settings.wasm_program.clone().or_else(find_wasm).ok_or(NO_WASM)?, WASM, &[][..])
+            }
+        };
+        let spawn = || -> io::Result<_> {
+            let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+            ours.set_nonblocking(true)?;
+            let mut command = Command::new(&program);
+            command
+                .arg0(name)
+                .args(arguments)
+                .arg(&self.service)
+                .env_clear()
+                .env("TZ", "UTC0")
+                .current_dir("/");
+            // A signal from the terminal is for the node, which then drains.
+            command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+            Ok((command.kill_on_drop(true).spawn()?, UnixStream::from_std(ours)?))
+        };
+        spawn().map_err(|error| format!("the worker {} cannot start: {error}", program.display()))
+    }
+}
+
+const WASM: &str = "starling-wasm";
+const NO_WASM: &str = "WebAssembly needs the program `starling-wasm` beside the node's binary: the package has it, and `testbed/build --wasm` builds it";
+
+fn find_wasm() -> Option<PathBuf> {
+    let beside = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    beside
+        .into_iter()
+        .chain(std::env::split_paths(&path))
+        .map(|dir| dir.join(WASM))
+        .find(|file| file.is_file())
+}
+
+impl Worker {
+    pub async fn load(&self, id: Id, program: wire::Program) -> Result<(), String> {
+        let (loaded, is_loaded) = oneshot::channel();
+        self.cpu_ms_max.fetch_max(program.cpu_ms, Relaxed);
+        self.loads.lock().insert(id, loaded);
+        self.channel.send(&ToWorker::Load(id, Box::new(program)));
+        let loaded = self.channel.closed.run_until_cancelled(is_loaded).await.and_then(Result::ok);
+        loaded.unwrap_or_else(|| Err("the worker has ended while it loaded the function".to_owned()))
+    }
+
+    pub fn begin(&self, running: Arc<Running>, call: Box<wire::Call>) {
+        let mut calls = self.calls.lock();
+        let Some(calls) = &mut *calls else { return abandon(&running, "it has just ended") };
+        calls.insert(call.id, running);
+        self.channel.send(&ToWorker::Call(call));
+    }
+
+    async fn run(self: Arc<Self>, host: Arc<Host>, service: String, mut child: Child, socket: UnixStream) {
+        let (reader, writer) = socket.into_split();
+        host.workers.increment();
+        let failure = tokio::select! {
+            biased;
+            () = self.channel.closed.cancelled() => None,
+            why = receive(reader, FRAME_BYTES_MAX, |message| self.handle(&host, message)) => Some(why),
+            error = self.channel.write(writer) => Some(error.to_string()),
+            why = self.watch(&host) => Some(why),
+        };
+        self.channel.closed.cancel();
+        // It may have ended by itself.
+        let _ = child.start_kill();
+        let why = failure.as_deref().unwrap_or("the node has stopped it");
+        let calls = self.calls.lock().take();
+        calls.into_iter().flatten().for_each(|(_, running)| abandon(&running, why));
+        self.channel.close();
+        self.loads.lock().clear();
+        let status = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
+        host.workers.decrement();
+        host.worker_bytes.sub(self.resident_bytes.load(Relaxed));
+        if let Some(why) = failure {
+            host.worker_failures.increment();
+            tracing::warn!(service, pid = self.pid, status, "a worker has ended: {why}");
+        }
+    }
+
+    fn handle(&self, host: &Host, message: FromWorker) {
+        self.silent_checks.store(0, Relaxed);
+        let running = |id: Id| self.calls.lock().as_ref()?.get(&id).cloned();
+        match message {
+            FromWorker::Ready { protocol, sandbox } => self.loaded(START, admit(host, protocol, sandbox)),
+            FromWorker::Loaded(id, loaded) => self.loaded(id, loaded),
+            FromWorker::Respond(id, response) if let Some(running) = running(id) => running.respond(response),
+            FromWorker::Pass(id) if let Some(running) = running(id) => running.pass(),
+            FromWorker::Failed(id, failure, why) if let Some(running) = running(id) => {
+                running.failed(failure, &why)
+            }
+            FromWorker::Console(id, text) if let Some(running) = running(id) => running.print(&text),
+            FromWorker::AbortFetch { call, id } if let Some(running) = running(call) => {
+                running.abort_fetch(id)
+            }
+            FromWorker::Fetch { call, id, target, request } if let Some(running) = running(call) => {
+                running.start_fetch(id, target, request);
+            }
+            FromWorker::Done { call, cpu_us } => {
+                let running = self.calls.lock().as_mut().and_then(|calls| calls.remove(&call));
+                running.inspect(|running| running.finish(cpu_us));
+            }
+            FromWorker::Body(message) => self.channel.handle(message),
+            _ => {}
+        }
+    }
+
+    fn loaded(&self, id: Id, result: Result<(), String>) {
+        if let Some(waiter) = self.loads.lock().remove(&id) {
+            // The program may have been replaced meanwhile.
+            let _ = waiter.send(result);
+        }
+    }
+
+    /// Returns why the worker must end. It counts checks and not time, so a pause of the whole machine is no silence.
+    async fn watch(&self, host: &Host) -> String {
+        let (mut checks, bytes_max) = (ticks(CHECK_EVERY), host.parts.settings.worker_bytes_max);
+        let mut cpu_ms_at_ping = 0;
+        loop {
+            checks.tick().await;
+            let calls: Vec<_> = self.calls.lock().iter().flat_map(HashMap::values).cloned().collect();
+            calls.iter().for_each(|running| running.check_time(Instant::now()));
+            let silent_checks = self.silent_checks.fetch_add(1, Relaxed);
+            if silent_checks == 4 {
+                self.channel.send(&ToWorker::Ping);
+                cpu_ms_at_ping = activity(self.pid).map_or(0, |(_, cpu_ms)| cpu_ms);
+            }
+            let cpu_ms_max = cpu_ms_at_ping + self.cpu_ms_max.load(Relaxed) + SILENT_CPU_MS;
+            let is_starved =
+                || activity(self.pid).is_some_and(|(is_runnable, cpu_ms)| is_runnable && cpu_ms < cpu_ms_max);
+            if CHECK_EVERY * silent_checks as u32 > SILENCE_MAX && !is_starved() {
+                return "it does not answer".to_owned();
+            }
+            if self.channel.unsent_bytes() > UNSENT_BYTES_MAX {
+                return "it does not read its socket".to_owned();
+            }
+            if silent_checks <= 1 || !calls.is_empty() {
+                let bytes = resident_bytes(self.pid).unwrap_or(0);
+                host.worker_bytes.add(bytes);
+                host.worker_bytes.sub(self.resident_bytes.swap(bytes, Relaxed));
+                if bytes > bytes_max {
+                    return format!("it uses {bytes} bytes, and `functions.worker_bytes_max` is {bytes_max}");
+                }
+            }
+        }
+    }
+}
+
+/// More than the code of several functions, and a chunk for each call.
+const UNSENT_BYTES_MAX: usize = 512 << 20;
+
+fn admit(host: &Host, protocol: u32, sandbox: Result<(), String>) -> Result<(), String> {
+    match sandbox {
+        _ if protocol != PROTOCOL => Err("the worker is of another release: restart the node".to_owned()),
+        Ok(()) => Ok(()),
+        Err(why) if host.parts.settings.allow_unsandboxed => {
+            tracing::warn!(why, "functions run without a sandbox");
+            Ok(())
+        }
+        Err(why) => Err(format!(
+            "the kernel offers no sandbox ({why}): allow the system call `seccomp`, or set `functions.allow_unsandboxed`"
+        )),
+    }
+}
+
+fn abandon(running: &Running, why: &str) {
+    running.fail(Outcome::Unavailable, false, &format!("the worker has ended: {why}"));
+    running.finish(0);
+}
+
+/// Without the pages of its program, which it shares with the node.
+fn resident_bytes(pid: u32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let kib = |name| status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
+    Some((kib("RssAnon:")? + kib("RssShmem:")?) << 10)
+}
+
+/// Whether its main thread is runnable, and the CPU time of that thread, which the kernel counts in hundredths of a second.
+fn activity(pid: u32) -> Option<(bool, u64)> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/stat")).ok()?;
+    let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
+    let ticks = |index: usize| fields.get(index)?.parse::<u64>().ok();
+    Some((fields[0] == "R", 10 * (ticks(11)? + ticks(12)?)))
+}

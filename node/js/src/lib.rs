@@ -1,0 +1,11 @@
+#![doc = include_str!("../README.md")]
+
+mod arguments;
+mod calls;
+mod crypto;
+mod host;
+mod instance;
+mod text;
+mod worker;
+
+pub use self::worker::run;

@@ -1,0 +1,331 @@
+// Waiting for the node, bytes and text, timers, events and aborts.
+
+/** The callbacks of waits, by id. The first argument of each is an error message, if there is one. */
+const waits = new Map();
+
+function waitFor(id) {
+  return new Promise((resolve, reject) => {
+    waits.set(id, (error, ...results) => (error === undefined ? resolve(results) : reject(new Error(error))));
+  });
+}
+
+function expose(values) {
+  for (const [name, value] of Object.entries(values)) {
+    Object.defineProperty(globalThis, name, { value, writable: true, configurable: true });
+    if (value?.prototype && !Object.hasOwn(value.prototype, Symbol.toStringTag)) {
+      Object.defineProperty(value.prototype, Symbol.toStringTag, { value: name, configurable: true });
+    }
+  }
+}
+
+function ignore() {}
+
+/** A promise with its resolvers, whose rejection is not reported. */
+function deferred() {
+  const parts = Promise.withResolvers();
+  parts.promise.catch(ignore);
+  return parts;
+}
+
+function unsupported(what) {
+  return new DOMException(`${what} is not supported`, 'NotSupportedError');
+}
+
+function isBytes(value) {
+  return value instanceof ArrayBuffer || ArrayBuffer.isView(value);
+}
+
+/** A view of the same memory. */
+function toBytes(value) {
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  throw new TypeError('the value is not an ArrayBuffer or a view of one');
+}
+
+function forHost(value) {
+  return toBytes(value).toBase64();
+}
+
+function joinBytes(parts) {
+  const joined = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
+  let offset = 0;
+  for (const part of parts) {
+    joined.set(part, offset);
+    offset += part.length;
+  }
+  return joined;
+}
+
+function decodeUtf8(bytes) {
+  return host.decode(bytes.toBase64(), 'utf-8', false);
+}
+
+class TextEncoder {
+  get encoding() {
+    return 'utf-8';
+  }
+
+  encode(text = '') {
+    return host.encode(String(text));
+  }
+
+  encodeInto(text, target) {
+    const bytes = this.encode(text);
+    let written = Math.min(bytes.length, target.length);
+    while (written > 0 && (bytes[written] & 0xc0) === 0x80) written--;
+    target.set(bytes.subarray(0, written));
+    return { read: decodeUtf8(bytes.subarray(0, written)).length, written };
+  }
+}
+
+class TextDecoder {
+  #rest = new Uint8Array();
+  #isAtStart = true;
+
+  constructor(label = 'utf-8', { fatal = false, ignoreBOM = false } = {}) {
+    this.encoding = host.encodingOf(String(label));
+    if (!this.encoding) throw new RangeError(`"${label}" is not a valid encoding.`);
+    this.fatal = Boolean(fatal);
+    this.ignoreBOM = Boolean(ignoreBOM);
+  }
+
+  decode(input = new Uint8Array(), { stream = false } = {}) {
+    const bytes = this.#rest.length > 0 ? joinBytes([this.#rest, toBytes(input)]) : toBytes(input);
+    const end = stream ? this.#lastWholeCharacter(bytes) : bytes.length;
+    this.#rest = bytes.slice(end);
+    const text = host.decode(bytes.subarray(0, end).toBase64(), this.encoding, this.fatal);
+    const hasMark = this.#isAtStart && !this.ignoreBOM && text[0] === '\ufeff';
+    this.#isAtStart = !stream || (this.#isAtStart && text === '');
+    return hasMark ? text.slice(1) : text;
+  }
+
+  /** In other encodings, a byte below the digits is never part of a longer character. */
+  #lastWholeCharacter(bytes) {
+    if (this.encoding.startsWith('utf-16')) {
+      const end = bytes.length & ~1;
+      return (bytes[end - (this.encoding === 'utf-16le' ? 1 : 2)] & 0xfc) === 0xd8 ? end - 2 : end;
+    }
+    if (this.encoding !== 'utf-8') return bytes.findLastIndex((byte) => byte < 0x30) + 1;
+    for (let back = 1; back <= 3; back++) {
+      const byte = bytes[bytes.length - back];
+      if (byte >= 0xc0) return bytes.length - (back < (byte >= 0xf0 ? 4 : byte >= 0xe0 ? 3 : 2) ? back : 0);
+    }
+    return bytes.length;
+  }
+}
+
+/** The current wait of each interval. */
+const intervals = new Map();
+const timeouts = new Set();
+
+function setTimeout(callback, delay, ...values) {
+  const id = host.timer(Math.min(Math.max(Math.ceil(delay) || 0, 0), 2 ** 31));
+  timeouts.add(id);
+  waits.set(id, () => {
+    timeouts.delete(id);
+    callback(...values);
+  });
+  return id;
+}
+
+function setInterval(callback, delay, ...values) {
+  const repeat = () => {
+    intervals.set(id, setTimeout(repeat, delay));
+    callback(...values);
+  };
+  const id = setTimeout(repeat, delay);
+  intervals.set(id, id);
+  return id;
+}
+
+function clearTimeout(id) {
+  const current = intervals.get(id) ?? id;
+  intervals.delete(id);
+  if (timeouts.delete(current)) {
+    waits.delete(current);
+    host.endWait(current);
+  }
+}
+
+/** Drops the waits of a call that has ended. */
+function forget(ids) {
+  for (const id of ids) {
+    waits.delete(id);
+    timeouts.delete(id);
+  }
+  for (const [id, current] of intervals) if (!timeouts.has(current)) intervals.delete(id);
+}
+
+const stopped = new WeakSet();
+
+class Event {
+  constructor(type, { bubbles = false, cancelable = false } = {}) {
+    Object.assign(this, { type: String(type), bubbles, cancelable, defaultPrevented: false, target: null });
+  }
+
+  preventDefault() {
+    this.defaultPrevented = this.cancelable;
+  }
+
+  stopPropagation() {}
+
+  stopImmediatePropagation() {
+    stopped.add(this);
+  }
+}
+
+class CustomEvent extends Event {
+  constructor(type, options = {}) {
+    super(type, options);
+    this.detail = options.detail ?? null;
+  }
+}
+
+class EventTarget {
+  #listeners = [];
+
+  addEventListener(type, listener, options) {
+    if (!listener || this.#listeners.some((one) => one.type === type && one.listener === listener)) return;
+    this.#listeners.push({ type, listener, once: options?.once });
+    options?.signal?.addEventListener('abort', () => this.removeEventListener(type, listener));
+  }
+
+  removeEventListener(type, listener) {
+    this.#listeners = this.#listeners.filter((one) => one.type !== type || one.listener !== listener);
+  }
+
+  dispatchEvent(event) {
+    event.target = event.currentTarget = this;
+    this[`on${event.type}`]?.(event);
+    for (const { type, listener, once } of this.#listeners.filter((one) => one.type === event.type)) {
+      if (stopped.has(event)) break;
+      if (once) this.removeEventListener(type, listener);
+      if (typeof listener === 'function') listener.call(this, event);
+      else listener.handleEvent(event);
+    }
+    return !event.defaultPrevented;
+  }
+}
+
+function abortSignal(signal, reason = new DOMException('The operation was aborted', 'AbortError')) {
+  if (signal.aborted) return;
+  Object.assign(signal, { aborted: true, reason });
+  signal.dispatchEvent(new Event('abort'));
+}
+
+class AbortSignal extends EventTarget {
+  aborted = false;
+  reason = undefined;
+  onabort = null;
+
+  static abort(reason) {
+    const signal = new AbortSignal();
+    abortSignal(signal, reason);
+    return signal;
+  }
+
+  static timeout(delay) {
+    const signal = new AbortSignal();
+    const expire = () =>
+      abortSignal(signal, new DOMException('The operation was aborted due to timeout', 'TimeoutError'));
+    setTimeout(expire, delay);
+    return signal;
+  }
+
+  static any(signals) {
+    const signal = new AbortSignal();
+    for (const one of signals) {
+      if (one.aborted) abortSignal(signal, one.reason);
+      one.addEventListener('abort', () => abortSignal(signal, one.reason));
+    }
+    return signal;
+  }
+
+  throwIfAborted() {
+    if (this.aborted) throw this.reason;
+  }
+}
+
+class AbortController {
+  signal = new AbortSignal();
+
+  abort(reason) {
+    abortSignal(this.signal, reason);
+  }
+}
+
+function wait(delay, { signal } = {}) {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
+    signal?.addEventListener('abort', () => reject(signal.reason));
+    setTimeout(resolve, delay);
+  });
+}
+
+function structuredClone(value) {
+  const copies = new Map();
+  const copy = (one) => {
+    if (typeof one === 'function' || typeof one === 'symbol') {
+      throw new DOMException(`${String(one)} could not be cloned.`, 'DataCloneError');
+    }
+    if (one === null || typeof one !== 'object') return one;
+    if (copies.has(one)) return copies.get(one);
+    if (one instanceof Date || one instanceof RegExp) return new one.constructor(one);
+    if (one instanceof ArrayBuffer) return one.slice(0);
+    if (ArrayBuffer.isView(one)) return new one.constructor(toBytes(one).slice().buffer);
+    if (one instanceof Error) return Object.assign(new Error(one.message), { name: one.name });
+    const result = one instanceof Map ? new Map() : one instanceof Set ? new Set() : Array.isArray(one) ? [] : {};
+    copies.set(one, result);
+    if (one instanceof Map) one.forEach((item, key) => result.set(copy(key), copy(item)));
+    else if (one instanceof Set) one.forEach((item) => result.add(copy(item)));
+    else for (const key of Object.keys(one)) result[key] = copy(one[key]);
+    return result;
+  };
+  return copy(value);
+}
+
+/** Gives a class with `entries()` the other ways to iterate. */
+function iterable({ prototype }) {
+  const methods = {
+    [Symbol.iterator]: prototype.entries,
+    keys() {
+      return this.entries().map(([name]) => name);
+    },
+    values() {
+      return this.entries().map(([, value]) => value);
+    },
+    forEach(callback, self) {
+      for (const [name, value] of this.entries()) callback.call(self, value, name, this);
+    },
+  };
+  for (const name of Reflect.ownKeys(methods)) {
+    Object.defineProperty(prototype, name, { value: methods[name], writable: true, configurable: true });
+  }
+}
+
+// As in V8, the text of a time names its zone.
+for (const name of ['toString', 'toTimeString']) {
+  const plain = Date.prototype[name];
+  Date.prototype[name] = function () {
+    return plain.call(this).replace('GMT+0000', '$& (Coordinated Universal Time)');
+  };
+}
+
+expose({
+  TextEncoder,
+  TextDecoder,
+  setTimeout,
+  setInterval,
+  clearTimeout,
+  clearInterval: clearTimeout,
+  Event,
+  CustomEvent,
+  EventTarget,
+  AbortSignal,
+  AbortController,
+  structuredClone,
+  scheduler: { wait },
+  // Libraries choose their code for this API by that name.
+  navigator: { userAgent: 'Cloudflare-Workers', language: 'en', languages: ['en'], hardwareConcurrency: 1 },
+  self: globalThis,
+});

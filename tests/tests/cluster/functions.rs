@@ -1,0 +1,114 @@
+//! Functions in a mesh: deployments under load, shared values, and a new machine.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use serde_json::json;
+use starling_tests::{Mesh, Node, Reply, Request, TestOrigin, starling, until};
+
+const HOST: &str = "www.example.org";
+
+async fn deploy(node: &Node, version: usize) {
+    let script = format!(
+        r#"export default {{ async fetch(request, env) {{
+            if (request.method === "PUT") await env.KV.put("key", request.body);
+            console.log("called");
+            return new Response(`{version} ${{await env.KV.get("key")}} ${{await (await fetch(request.url)).text()}}`);
+        }} }};"#
+    );
+    set(node, json!({ "script": script, "kv": { "KV": "data" } })).await;
+}
+
+async fn set(node: &Node, deployment: serde_json::Value) {
+    let body = deployment.to_string();
+    let request = Request::new("PUT", "/v1/functions/default/main")
+        .header("content-type", "application/json")
+        .body(body);
+    let answer = starling_tests::send(node.admin(), request).await.expect_status(200).text();
+    assert!(answer.contains(r#""missing":[]"#), "{answer}");
+}
+
+async fn get(node: &Node) -> String {
+    node.send(Request::get("/a").host(HOST)).await.expect_status(200).text()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_runs_each_version_without_losing_a_request_and_so_does_a_new_one() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("page")).await;
+    let builder = Mesh::builder().patient().pop("eu", "lon", 2).node("nyc-1", "us", "nyc");
+    let mut mesh = builder.origin(origin.url()).start().await;
+    mesh.converged().await;
+    let nodes: Vec<_> = mesh.running().collect();
+    let (versions, is_done) =
+        (if std::env::var_os("STARLING_LONG").is_some() { 1_000 } else { 15 }, AtomicBool::new(false));
+    deploy(nodes[0], 0).await;
+    let deployments = async {
+        for version in 1..=versions {
+            deploy(nodes[version % 3], version).await;
+            for node in &nodes {
+                assert_eq!(get(node).await, format!("{version} null page"));
+            }
+        }
+        is_done.store(true, Relaxed);
+    };
+    let load = futures_util::future::join_all(nodes.iter().map(async |node| {
+        while !is_done.load(Relaxed) {
+            assert!(get(node).await.ends_with(" page"));
+        }
+    }));
+    tokio::join!(deployments, load);
+    let code = nodes[0].admin_get("/v1/buckets/default+functions/files?prefix=code/").await.text();
+    assert_eq!(code.matches("code/main/").count(), 10, "{code}");
+
+    nodes[1].send(Request::new("PUT", "/a").host(HOST).body("value")).await.expect_status(200);
+    let admin = nodes[0].admin_url();
+    let calls = async {
+        loop {
+            assert_eq!(get(nodes[2]).await, format!("{versions} value page"));
+        }
+    };
+    let arguments = ["logs", "-n", "1", "--where", "function=main", "--admin", &admin];
+    tokio::select! {
+        logs = starling(&arguments) => assert!(logs.stdout.ends_with("
+  called
+"), "{logs:?}"),
+        () = calls => {}
+    }
+
+    mesh.kill9("lon-2").await;
+    mesh.join("nyc-2", "us", "nyc", "nyc-1").await;
+    let new = mesh.node("nyc-2");
+    until("the new node is ready", async || {
+        (new.admin_get("/readyz").await.status == 200).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    assert_eq!(get(new).await, format!("{versions} value page"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tag_of_the_origin_purges_the_copies_that_a_function_has_stored_at_any_node() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("old").header("cache-tag", "Page")).await;
+    let mesh = Mesh::builder().patient().pop("eu", "lon", 3).origin(origin.url()).start().await;
+    mesh.converged().await;
+    let script = r#"export default { async fetch(request) {
+        if (!(await caches.default.match(request))) await caches.default.put(request, await fetch(request));
+        return caches.default.match(request);
+    } };"#;
+    set(mesh.node("lon-1"), json!({ "script": script })).await;
+    for expected in ["old", "new"] {
+        for node in mesh.running() {
+            let response = node.send(Request::get("/a").host(HOST)).await;
+            assert_eq!(
+                (&*response.text(), response.header("cache-tag")),
+                (expected, None),
+                "{}",
+                node.name()
+            );
+        }
+        origin.answer(|_| Reply::cacheable("new"));
+        mesh.node("lon-2").purge(json!({ "tags": ["page"], "wait": "applied" })).await;
+    }
+    assert_eq!(
+        origin.last("/a").and_then(|request| request.header("starling-function").map(str::to_owned)),
+        None
+    );
+}
