@@ -68,7 +68,8 @@ impl Analytics {
         let mut collector = Arc::clone(&self.0.collector).lock_owned().await;
         collector.read(at_ms);
         let is_due = writes_all || at_ms >= collector.next_write_ms;
-        let with_top = writes_all && collector.top.top.weight + collector.top.places.weight > 0;
+        let TopAndPlaces { top, places, timings, .. } = &collector.top;
+        let with_top = writes_all && (top.weight + places.weight > 0 || !timings.0.is_empty());
         if !with_top && (!is_due || collector.traffic.0.is_empty()) {
             return;
         }
@@ -116,7 +117,8 @@ impl Collector {
         }
         self.read_counters();
         let (top, places) = (Top::of(self.edge.take_samples(), at_ms), Places::of(&self.edge.take_places()));
-        self.top.merge(&TopAndPlaces { top, places, reasons: Reasons::of(self.edge.take_miss_reasons()) });
+        let (reasons, timings) = (Reasons::of(self.edge.take_miss_reasons()), self.edge.monitor().take());
+        self.top.merge(&TopAndPlaces { top, places, reasons, timings });
     }
 
     fn read_counters(&mut self) {

@@ -15,6 +15,7 @@ mod report;
 mod table;
 #[cfg(test)]
 mod tests;
+mod timings;
 mod top;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -47,6 +48,7 @@ pub use self::{
         TrafficReport,
     },
     table::Window,
+    timings::{Timing, TimingGroup, TimingsReport},
 };
 
 /// Time for one use of the database, with the wait for its turn.
@@ -80,6 +82,8 @@ struct Inner {
     database: Database,
     collector: Arc<Mutex<Collector>>,
     replicas: Mutex<Replicas>,
+    /// The last speeds that this node gathered, and when.
+    speeds: Mutex<Option<(u64, timings::SpeedsByService)>>,
     /// Wakes the replication after a write.
     written: Notify,
     query_threads: Arc<Semaphore>,
@@ -110,6 +114,9 @@ enum Request {
     Top(Scan),
     Places(Scan),
     Reasons(Scan),
+    Timings(Scan),
+    Probes(Scan),
+    Speeds,
 }
 
 impl Analytics {
@@ -122,6 +129,7 @@ impl Analytics {
             database: Database::new(dir),
             collector: Arc::new(Mutex::new(Collector::new(edge))),
             replicas: Mutex::default(),
+            speeds: Mutex::default(),
             written: Notify::new(),
             query_threads: Arc::new(Semaphore::new(THREADS_MAX)),
             copy_threads: Arc::new(Semaphore::new(THREADS_MAX)),
@@ -156,6 +164,9 @@ impl Analytics {
             Request::Top(scan) => self.scan::<top::Top>(scan).await,
             Request::Places(scan) => self.scan::<places::Places>(scan).await,
             Request::Reasons(scan) => self.scan::<reasons::Reasons>(scan).await,
+            Request::Timings(scan) => self.scan::<starling_rum::Timings>(scan).await,
+            Request::Probes(scan) => self.scan::<timings::Probes>(scan).await,
+            Request::Speeds => codec::encode(&self.gather_speeds().await),
         }
     }
 

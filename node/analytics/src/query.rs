@@ -82,7 +82,7 @@ impl Analytics {
         TopReport::new(window, limit, summaries, places, reasons, coverage)
     }
 
-    async fn gather<S: Summary>(
+    pub(super) async fn gather<S: Summary>(
         &self,
         window: Window,
         filter: Filter,

@@ -15,6 +15,7 @@ mod joining;
 mod listeners;
 mod process;
 mod reload;
+mod steering;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -123,8 +124,10 @@ impl Running {
 
         let local = core.start_health(&config, announcers.routes());
         let view = core.view(Arc::clone(&local));
+        let names = announcers.names();
         let routing = core.start_routing(announcers, &view, &listeners);
         let analytics = core.start_analytics(&config, &view);
+        steering::start(&core, &view, &analytics, names);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
         joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources));
         let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme));
@@ -144,7 +147,7 @@ impl Running {
         core.start_changes(&admin_state);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
             let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());
-            mesh.start(unstarted, local, core.edge.clone(), calls.into_handler());
+            mesh.start(unstarted, local, core.on_fetch(), calls.into_handler());
             if let Some(roster) = core.roster.clone() {
                 mesh.spawn_while_member(roster.run());
             }

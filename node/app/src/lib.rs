@@ -26,7 +26,10 @@ pub use starling_edge as edge;
 pub use starling_front as front;
 pub use starling_link as link;
 pub use starling_origin as origin;
+pub use starling_prefetch as prefetch;
+pub use starling_relay as relay;
 pub use starling_rocksdb::formats;
+pub use starling_steering as steering;
 pub use starling_store as store;
 pub use starling_telemetry as telemetry;
 

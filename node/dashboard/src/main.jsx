@@ -20,6 +20,7 @@ import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
 import { Tokens } from './pages/tokens.jsx';
 import { Traffic } from './pages/traffic.jsx';
+import { Visitors } from './pages/visitors.jsx';
 import { Waf } from './pages/waf.jsx';
 import { Failure } from './parts/basics.jsx';
 import { Field, Form } from './parts/forms.jsx';
@@ -31,6 +32,7 @@ import { link, useRoute } from './route.js';
 const PAGES = [
   { id: 'overview', title: 'Overview', View: Overview, hasRange: true },
   { id: 'traffic', title: 'Traffic', View: Traffic, hasRange: true },
+  { id: 'visitors', title: 'Visitors', View: Visitors, hasRange: true },
   { id: 'cache', title: 'Cache', View: Cache, hasRange: true },
   { id: 'logs', title: 'Logs', View: Logs },
   { id: 'services', title: 'Services', View: Services, hasRange: true },

@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use super::{
     Shared,
     content::recipe::RECIPE,
+    request::prefetch::REFRESH,
     rules::{KEY, TARGET, VALUE, origin_target},
     service::Service,
     types::{Interim, Request, RequestBody},
@@ -134,7 +135,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     let (policy, is_safe) = (&service.settings.policy, request.method.is_safe());
     let is_dropped = |name: &[u8]| match name {
         b"expect" => true,
-        _ if [TARGET, KEY, VALUE, RECIPE].iter().any(|known| known.as_bytes() == name) => true,
+        _ if [TARGET, KEY, VALUE, RECIPE, REFRESH].iter().any(|known| known.as_bytes() == name) => true,
         b"accept-encoding" => !is_bypassed,
         // The client's cache directives are forwarded only if they are honoured here.
         b"cache-control" | b"pragma" => !is_bypassed && !policy.honour_request_directives,

@@ -25,7 +25,7 @@
 //! | `trust` | whether stored objects may be trusted, by service |
 //! | `request_log`, `metrics` | the access log, and the counters of the node |
 //! | `recorder` | the request id, the record for the access log, spans |
-//! | `inspect`, `fetch_history` | for operators: what is stored for a request, and how its last fetch ended |
+//! | `inspect` | for operators: what is stored for a request, and how its last fetch ended |
 //!
 //! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
 //! `link` carries peer requests. Hits and standalone nodes use neither ring nor link.
@@ -35,7 +35,6 @@
 mod collapse;
 mod compress;
 pub mod content;
-mod fetch_history;
 mod fill;
 mod forward;
 mod hit;
@@ -80,7 +79,7 @@ use starling_base::{access_log::AccessLog, clock::Clock, tracer::Tracer, trust::
 use starling_bucket::Buckets;
 use starling_cluster::purges::Purges;
 use starling_link as link;
-use starling_outcomes::{advice, cache_result, sampling, service_counters};
+use starling_outcomes::{advice, cache_result, fetch_history, sampling, service_counters};
 use starling_proto::{Key, NodeId, wire};
 use starling_store::Store;
 use tokio::sync::Semaphore;
@@ -109,6 +108,7 @@ pub use self::{
     peer::PeerReply,
     pipeline::error_page::ErrorPage,
     pipeline::{ChallengeAnswers, PurgeGuard, PurgeObserver},
+    request::prefetch::Wanted,
     routes::{Matcher, Pattern, Redirect, Route},
     rules::{
         ALL, BasicAuth, Challenge, Comparison, Edit, Explanation, ForwardAuth, Limit, PRESETS, Protection,
@@ -168,6 +168,9 @@ struct Shared {
     esi: content::esi::Caches,
     firewall: starling_firewall::Firewall,
     clock: Clock,
+    demand: starling_outcomes::demand::Demand<Wanted>,
+    monitor: Arc<starling_rum::Monitor>,
+    steering: starling_steering::Steering,
     fills: InFlightFetches,
     fetches: fetch_history::FetchHistory,
     request_log: RequestLog,
@@ -222,6 +225,9 @@ impl Edge {
             esi: Default::default(),
             firewall: Default::default(),
             clock: parts.clock,
+            demand: Default::default(),
+            monitor: Arc::default(),
+            steering: Default::default(),
             fills: InFlightFetches::default(),
             fetches: Default::default(),
             request_log: RequestLog::new(Arc::clone(&recorder)),
@@ -273,6 +279,7 @@ impl Edge {
     /// Replaces the services. In-flight requests keep the service they started with.
     pub fn set_services(&self, services: Services) {
         self.0.services.store(Arc::new(services));
+        self.0.demand.forget_examples();
     }
 
     /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.

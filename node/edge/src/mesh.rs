@@ -112,7 +112,14 @@ impl Mesh {
             let no_shields = ShieldRings::of(self.shields().mine().clone(), &Catalog::default());
             return ring::plan(view, &no_shields, None, key, hop);
         }
-        ring::plan(view, &self.shields(), service.settings.shield_region.as_ref(), key, hop)
+        let relayed = self.peers.with_relays();
+        ring::plan(
+            relayed.as_deref().unwrap_or(view),
+            &self.shields(),
+            service.settings.shield_region.as_ref(),
+            key,
+            hop,
+        )
     }
 
     /// How long a request waits for a peer to accept it. This allows for the round trip to a distant one.

@@ -60,7 +60,7 @@ counters! {
 counters! {
     pub struct UpstreamRequests {}
 
-    /// Fetches sent to the `owner`, the `previous` owner, a `hedge`, the `shield` or the `origin`.
+    /// Fetches sent to the `owner`, the `previous` owner, a `hedge`, the `shield` or the `origin`, or for a `copy`.
     /// Each counts as `asked`, and then as `answered` or `failed`.
     counter starling_upstream_requests_total {
         asked(result = "asked"), answered(result = "answered"), failed(result = "failed"),

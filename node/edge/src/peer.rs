@@ -232,7 +232,7 @@ async fn reply(
 }
 
 /// The request behind a fetch, if it is one that peers may make.
-fn request_of(request: HttpRequest) -> Option<Request> {
+pub fn request_of(request: HttpRequest) -> Option<Request> {
     let parts =
         request.into_parts().inspect_err(|error| tracing::debug!(%error, "a peer's request is malformed"));
     let RequestParts { method, is_https, authority, path_and_query, version, headers, client } =

@@ -84,6 +84,7 @@ impl Recorder {
         requester: &Requester,
         service: &Service,
         mut request: origin::Request,
+        mesh: Option<&crate::Mesh>,
     ) -> Result<origin::Response, FetchError> {
         let is_edited = |name: &str| service.settings.origin_edits.iter().any(|edit| edit.name() == name);
         if !is_edited(STARLING_REQUEST_ID.as_str()) {
@@ -96,7 +97,10 @@ impl Recorder {
             }
             Box::new((client_span(context, &request), Instant::now()))
         });
-        let fetched = service.pool.fetch(request).await;
+        let fetched = match mesh.filter(|_| service.pool.is_remote()) {
+            Some(mesh) => mesh.peers.ask_origin(service, request).await,
+            None => service.pool.fetch(request).await,
+        };
         if let Err(error) = &fetched {
             tracing::debug!(%error, request_id = requester.request_id, "the origin did not answer");
         }

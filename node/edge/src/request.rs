@@ -17,6 +17,7 @@ mod admission;
 mod as_sent;
 mod fetch;
 mod firewall;
+pub mod prefetch;
 mod source;
 
 use std::{
@@ -307,6 +308,7 @@ impl RequestContext {
 
     fn evaluate(&mut self, object: Arc<Object>) -> Step {
         match self.decide(&object) {
+            Decision::Serve if self.is_refresh_of(&object) => Step::Fetch(Some(object), FetchReason::Stale),
             Decision::Serve => self.serve(object, None),
             Decision::ServeStale(reason) => self.serve(object, Some(reason)),
             Decision::ServeStaleAndRevalidate(reason) => {

@@ -79,6 +79,10 @@ impl LogEntry {
         }
     }
 
+    pub fn elapsed(&self) -> std::time::Duration {
+        self.0.as_ref().map(|opened| opened.arrived.elapsed()).unwrap_or_default()
+    }
+
     /// Replaces the target, which had a signature.
     pub fn note_target(&mut self, target: &str) {
         self.record().into_iter().for_each(|record| record.path.set(Some(target)));

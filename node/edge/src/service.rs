@@ -168,7 +168,8 @@ impl Service {
             name: settings.name.as_str().into(),
             name_for_peers: [&*settings.name, &mark, if rules.has_written { ";" } else { "" }].concat(),
             html_mark: settings.html.as_ref().map(|html| {
-                blake3::hash(format!("{html:?}{:?}", settings.hosts).as_bytes()).to_hex()[..16].into()
+                let script = settings.rum_script().unwrap_or_default();
+                blake3::hash(format!("{html:?}{:?}{script}", settings.hosts).as_bytes()).to_hex()[..16].into()
             }),
             recipes: Default::default(),
             pipeline: Pipeline::compile(&settings),

@@ -48,6 +48,13 @@ starling_proto::settings! {
         compression: CompressionSettings = table(),
         images: Option<ImageSettings> = optional_table(),
         html: Option<HtmlSettings> = optional_table(),
+        rum: Option<starling_rum::Settings> = optional_table(),
+        /// Responses carry [`Server-Timing`](rum.md#server-timing) with the cache's result, the PoP and the time at the edge.
+        server_timing: Option<bool> = boolean().optional().shown("with `rum`"),
+        steering: Option<Arc<starling_steering::Settings>> =
+            optional_table::<starling_steering::Settings>().convert(|steering, _| steering.map(Arc::new)),
+        /// Its popular objects are [refreshed before they expire, and copied to other PoPs](prefetch.md).
+        prefetch: bool = boolean().default(true),
         /// The edge assembles [pages with includes](esi.md). `false` turns that off.
         esi: Option<bool> = boolean().optional().shown("where the origin announces it"),
         /// A browser that has an earlier version of these files [gets only the difference](dictionaries.md), as with
@@ -182,7 +189,14 @@ impl ServiceSettings {
         Self { name: ALL.to_owned(), rules, ..Self::default() }
     }
 
+    pub(crate) fn rum_script(&self) -> Option<&'static str> {
+        self.rum.as_ref().is_some_and(|rum| rum.inject).then_some(starling_rum::SCRIPT)
+    }
+
     fn check(&mut self, section: &Section<'_>) {
+        if self.rum_script().is_some() {
+            self.html.get_or_insert_with(|| HtmlSettings { https_links: false, ..HtmlSettings::default() });
+        }
         let has_hosts = section.at("hosts").items().next().is_some();
         section.ensure(has_hosts, "hosts", "the list is empty, so no request would come here");
         if self.bucket.is_none() || PoolSettings::is_set(section) {

@@ -39,6 +39,9 @@ const IDLE_MAX: usize = 256;
 /// Caps the connection age, so that `Instant` arithmetic cannot overflow.
 const AGE_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
+/// Connections are kept warm for this long after a response.
+const WARM_FOR: Duration = Duration::from_secs(600);
+
 /// A connection's SNI name; `None` without TLS.
 pub(super) type Name = Option<ServerName<'static>>;
 
@@ -54,6 +57,9 @@ pub(super) struct Connections {
     /// Notified when a connection is about to be made. Before the first one there is nothing to prune.
     pub(super) connecting: tokio::sync::Notify,
     speaks_http1: AtomicBool,
+    warm_connections: usize,
+    /// The last sign that the origin keeps connections open: when it came, for which name, and how long they may idle.
+    last_kept: Mutex<Option<(Instant, Name, Duration)>>,
     keep_alive: Duration,
     age_max: Duration,
     connect_timeout: Duration,
@@ -73,6 +79,8 @@ impl Connections {
         counters: Arc<Counters>,
     ) -> Self {
         Self {
+            warm_connections: settings.warm_connections.unwrap_or(usize::from(!place.is_local())),
+            last_kept: Mutex::default(),
             place,
             dialer: Dialer::default(),
             tls,
@@ -99,6 +107,9 @@ impl Connections {
         is_alone: bool,
     ) -> Result<Connection, ConnectError> {
         let name = self.tls.as_ref().map(|tls| tls.name(host));
+        if after.is_none() && !self.is_http1() {
+            *self.last_kept.lock() = Some((Instant::now(), name.clone(), self.keep_alive));
+        }
         if after.is_none()
             && let Some(connection) = self.take_idle(&name)
         {
@@ -123,6 +134,7 @@ impl Connections {
         let now = Instant::now();
         let until = (now + idle_max.min(self.age_max)).min(connection.made + self.age_max);
         let Some(connection) = connection.rest(until, now) else { return };
+        *self.last_kept.lock() = Some((now, connection.name.clone(), idle_max));
         let mut idle = self.idle.lock();
         idle.push_back(connection);
         if idle.len() > IDLE_MAX {
@@ -137,6 +149,24 @@ impl Connections {
         self.shared
             .lock()
             .retain(|shared| self.takes_requests(shared, now) && !shared.idle_since().is_some_and(is_over));
+    }
+
+    /// Opens a connection if too few are ready for the next request. After a failure it waits for another response.
+    pub(super) async fn warm(&self) {
+        let recent = self.last_kept.lock().clone().filter(|(at, ..)| at.elapsed() < WARM_FOR);
+        let Some((_, name, idle_max)) = recent else { return };
+        let idle = self.idle.lock().iter().filter(|connection| connection.name == name).count();
+        if idle >= self.warm_connections || self.shared.lock().iter().any(|shared| shared.name == name) {
+            return;
+        }
+        match timeout(self.connect_timeout, self.make(name, None, false)).await {
+            Ok(Ok(Connection::Http1(mut connection))) => {
+                connection.idle_until(connection.made + idle_max.min(self.age_max));
+                self.idle.lock().push_front(connection);
+            }
+            Ok(Ok(Connection::Http2(_))) => {}
+            Ok(Err(_)) | Err(_) => *self.last_kept.lock() = None,
+        }
     }
 
     /// The number of idle HTTP/1.1 connections.
@@ -210,7 +240,10 @@ impl Connections {
         self.counters.connects.increment();
         let is_http2 = stream.is_http2();
         if !is_alone {
-            self.speaks_http1.store(!is_http2, Relaxed);
+            // An origin that turns out to lack HTTP/2 has yet to show that it keeps connections open.
+            if !self.speaks_http1.swap(!is_http2, Relaxed) && !is_http2 {
+                *self.last_kept.lock() = None;
+            }
         }
         let new = NewConnection { io: stream, name, made, head_bytes_max: self.head_bytes_max };
         if !is_http2 {
@@ -229,7 +262,7 @@ impl Connections {
         (self.tls.is_none() && !self.place.is_h2c) || self.speaks_http1.load(Relaxed)
     }
 
-    async fn dial(&self) -> Result<TcpStream, ConnectError> {
+    pub(super) async fn dial(&self) -> Result<TcpStream, ConnectError> {
         let dialed = self.dialer.dial(&self.place.host, self.place.port).await;
         dialed.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))
     }

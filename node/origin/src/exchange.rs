@@ -122,6 +122,8 @@ impl Connection {
 pub(super) enum Incoming {
     Http1(BodyDecoder),
     Http2(Reader),
+    /// Another node has the connection.
+    Relayed,
 }
 
 impl Incoming {
@@ -138,6 +140,7 @@ impl Incoming {
                 poll_fn(|cx| connection.poll_frame(cx, body)).await.transpose()
             }
             Self::Http2(body) => body.frame().await.map(|f| f.map_err(|e| (kind_of_stream(&e), e.into()))),
+            Self::Relayed => None,
         }
     }
 
@@ -145,6 +148,7 @@ impl Incoming {
         match self {
             Self::Http1(body) => body.is_over(),
             Self::Http2(body) => body.is_end_stream(),
+            Self::Relayed => true,
         }
     }
 }

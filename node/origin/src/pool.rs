@@ -24,7 +24,10 @@ use parking_lot::Mutex;
 use rand::Rng;
 use starling_base::listen;
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, MissedTickBehavior, interval, timeout},
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
@@ -37,6 +40,7 @@ pub struct Pool(Arc<Inner>);
 
 struct Inner {
     members: Vec<Arc<Member>>,
+    is_remote: bool,
     budget: Mutex<Budget>,
     host_header: Option<Authority>,
     health: Option<HealthSettings>,
@@ -104,7 +108,16 @@ impl Pool {
         }
         let budget = Mutex::new(Budget::new(settings.retry_percent));
         let redirects = Redirects::of(&settings);
-        Ok(Pool(Arc::new(Inner { members, budget, host_header, health: settings.health, redirects })))
+        let is_remote =
+            !members.is_empty() && members.iter().all(|member| !member.connections.place.is_local());
+        Ok(Pool(Arc::new(Inner {
+            members,
+            is_remote,
+            budget,
+            host_header,
+            health: settings.health,
+            redirects,
+        })))
     }
 
     /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
@@ -229,12 +242,31 @@ impl Pool {
             .map_err(failed)
     }
 
+    /// Whether it has origins, and none on this machine.
+    pub fn is_remote(&self) -> bool {
+        self.0.is_remote
+    }
+
+    /// Whether one of its origins accepts a TCP connection within this time. It affects neither circuit nor health.
+    pub async fn is_reachable(&self, within: Duration) -> bool {
+        let mut dials = JoinSet::new();
+        for member in self.0.members.iter().cloned() {
+            dials.spawn(timeout(within, async move { member.connections.dial().await.is_ok() }));
+        }
+        while let Some(dialed) = dials.join_next().await {
+            if matches!(dialed, Ok(Ok(true))) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// The counters of each origin, in the order of [`Self::health`].
     pub fn counters(&self) -> Vec<&Counters> {
         self.0.members.iter().map(|member| &*member.counters).collect()
     }
 
-    /// Starts the background tasks: health checks, if configured, and pruning of idle connections.
+    /// Starts the background tasks: health checks, if configured, and pruning and warming of idle connections.
     pub fn spawn_health_checks(&self, tracker: &TaskTracker, stop: CancellationToken) {
         if self.0.redirects.is_some() {
             tracker.spawn(stop.clone().run_until_cancelled_owned(prune_redirects(self.clone())));
@@ -291,6 +323,7 @@ async fn prune(member: Arc<Member>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         member.connections.prune(ticks.tick().await);
+        Box::pin(member.connections.warm()).await;
     }
 }
 

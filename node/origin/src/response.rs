@@ -1,7 +1,7 @@
 //! Origin responses and their streamed bodies.
 
 use super::{
-    BoxError, Tunnel,
+    BoxError, RequestBody, Tunnel,
     digest::DigestCheck,
     error::{BadResponse, FetchError, FetchErrorKind},
     exchange::{Connection, Incoming},
@@ -9,6 +9,7 @@ use super::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
+use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -42,6 +43,8 @@ enum State {
     Ended,
     /// An upgraded connection. The mutex only makes it `Sync`.
     Switched(Box<Mutex<Tunnel>>),
+    /// It comes through another node, which also checks its time and digest.
+    Relayed(Mutex<RequestBody>),
     Failed,
 }
 
@@ -73,6 +76,12 @@ impl ResponseBody {
         Self { incoming, idle_timeout: Duration::ZERO, origin, trailers: None, digest: None, state }
     }
 
+    /// A body that another node receives from `origin`.
+    pub fn relayed(body: RequestBody, origin: Arc<str>) -> Self {
+        let (incoming, state) = (Incoming::Relayed, State::Relayed(Mutex::new(body)));
+        Self { incoming, idle_timeout: Duration::ZERO, origin, trailers: None, digest: None, state }
+    }
+
     /// Makes the body end in an error, instead of its last bytes, if it differs from a digest in its head.
     pub fn verify_digest(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.digest = DigestCheck::of(status, headers).map(Box::new);
@@ -96,6 +105,12 @@ impl ResponseBody {
 
     /// The next bytes; `None` at the end, and also after an error. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, FetchError>> {
+        if let State::Relayed(body) = &mut self.state {
+            return match body.get_mut().frame().await? {
+                Ok(frame) => frame.into_data().ok().map(Ok),
+                Err(error) => Some(Err(self.fail(FetchErrorKind::Reset, Some(error)))),
+            };
+        }
         while let State::Open(open) = &mut self.state {
             match timeout(self.idle_timeout, self.incoming.frame(&mut open.connection)).await {
                 Err(_) => return Some(Err(self.fail(FetchErrorKind::BodyIdleTimeout, None))),

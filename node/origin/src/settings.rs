@@ -29,6 +29,10 @@ starling_proto::settings! {
         /// A connection takes new requests for this long. The node resolves the origin's name for each new connection,
         /// so it follows a DNS change within this time. While resolution fails, it uses the last addresses.
         connection_age_max as "origin.connection_age_max_ms": Duration = duration().default("60s"),
+        /// For ten minutes after a request, the node [keeps this many idle connections](origins.md#warm-connections) open
+        /// to an origin, and replaces those that expire.
+        warm_connections as "origin.warm_connections": Option<usize> =
+            number(0..=64).optional().shown("1, or 0 for an origin on the node's machine"),
         /// This many requests may be in flight to one origin, and further ones wait. One client address (IPv6: one /64)
         /// gets at most eight times as many slots as it leaves free.
         concurrency_max as "origin.concurrency_max": usize = number(1..).default(1024),

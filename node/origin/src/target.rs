@@ -31,6 +31,11 @@ pub(super) struct OriginUrl {
 }
 
 impl OriginUrl {
+    /// Whether the origin is on this machine.
+    pub(super) fn is_local(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+    }
+
     pub(super) fn parse(url: &str) -> Result<Self, PoolError> {
         if let Some(path) = url.strip_prefix(UNIX) {
             return Ok(Self { socket: Some(path.into()), ..Self::parse("http://localhost")? });

@@ -116,6 +116,11 @@ impl CacheResult {
         self.upper.as_deref().is_some_and(|members| members.contains("; hit"))
     }
 
+    /// The outcome for which a hit at the owner or a shield is a hit.
+    pub fn outcome_in_mesh(&self) -> Outcome {
+        if self.outcome == Outcome::Miss && self.is_upstream_hit() { Outcome::Hit } else { self.outcome }
+    }
+
     /// Why the source was asked. The node that asked it knows best, since the others may simply keep no copy.
     pub fn miss_reason(&self) -> &str {
         let first = self.upper.as_deref().and_then(|members| members.split(',').next());

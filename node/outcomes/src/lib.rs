@@ -3,7 +3,10 @@
 
 pub mod advice;
 pub mod cache_result;
+pub mod demand;
+pub mod fetch_history;
 pub mod latency;
 pub mod sampling;
 pub mod savings;
 pub mod service_counters;
+pub mod upstream_kind;

@@ -1,4 +1,4 @@
-//! `starling stats` and `starling top`: the traffic of the whole mesh.
+//! `starling stats`, `top` and `rum`: the traffic of the whole mesh.
 
 use clap::Args;
 use http::StatusCode;
@@ -32,6 +32,13 @@ pub struct TopOptions {
 }
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  starling rum\n  starling rum --service shop --last 24h --limit 25")]
+pub struct RumOptions {
+    #[command(flatten)]
+    selection: Selection,
+}
+
+#[derive(Args, Debug)]
 struct Selection {
     /// How far to look back, such as 15m, 24h or 30d [default: 1h]
     #[arg(long, value_name = "TIME", conflicts_with = "from")]
@@ -51,7 +58,7 @@ struct Selection {
     /// Count this node only
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Rows of each table [default: all for stats, 10 for top]
+    /// Rows of each table [default: all for stats, 10 for top and rum]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -68,6 +75,12 @@ pub(super) async fn top(TopOptions { selection }: TopOptions) -> Result<u8, Clie
     selection.note_unknown_names().await?;
     watch::get_and_print(&selection.watch, &format!("/v1/analytics/top?{}", selection.query(None)), show::top)
         .await
+}
+
+pub(super) async fn rum(RumOptions { selection }: RumOptions) -> Result<u8, ClientError> {
+    selection.note_unknown_names().await?;
+    let path = format!("/v1/analytics/timings?{}", selection.query(None));
+    watch::get_and_print(&selection.watch, &path, show::rum).await
 }
 
 impl Selection {

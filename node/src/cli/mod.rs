@@ -43,7 +43,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub use self::{
-    analytics::{StatsOptions, TopOptions},
+    analytics::{RumOptions, StatsOptions, TopOptions},
     apply::ApplyOptions,
     audit::AuditOptions,
     backup::{BackupOptions, RestoreOptions},
@@ -115,6 +115,10 @@ pub enum Command {
     Stats(StatsOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
     Top(TopOptions),
+    /// Show what the browsers of visitors have measured, by service, PoP, country and network
+    Rum(RumOptions),
+    /// Show how the visitors of each service are shared among several CDNs, and why
+    Steering(WatchOptions),
     /// List the nodes of the mesh, remove an absent one, or revoke a ticket
     Peers(PeersOptions),
     /// List the regions, retire one, or recover one that has lost its quorum
@@ -339,6 +343,8 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Doctor(options) => doctor::run(options).await,
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,
+        Command::Rum(options) => analytics::rum(options).await,
+        Command::Steering(options) => watch::get_and_print(&options, "/v1/steering", show::steering).await,
         Command::Peers(options) => peers::run(options).await,
         Command::Join(options) => Ok(join::join(options).await),
         Command::Cluster { command: ClusterCommand::Create(options) } => Ok(join::create(options).await),

@@ -13,6 +13,7 @@ mod rules;
 mod services;
 mod table;
 mod tokens;
+mod visitors;
 pub(super) mod waf;
 mod why;
 
@@ -34,6 +35,7 @@ pub(super) use self::{
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},
     tokens::{token_change, tokens},
+    visitors::{rum, steering},
     why::why,
 };
 use crate::{admin::StatusReport, config::Config, output::print_line};

@@ -34,6 +34,7 @@ pub fn html(bytes: &[u8]) {
             https_hosts: vec!["a.org".to_owned()],
             eager_images: Some(1),
             script: Some("/s.js".to_owned()),
+            rum_script: None,
             policy: String::new(),
         });
         let mut pieces: Vec<_> =

@@ -9,4 +9,5 @@ mod monitoring;
 mod service_manager;
 mod telemetry;
 mod vendors;
+mod visitors;
 mod waf;

@@ -5,9 +5,10 @@ use std::ops::Range;
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use starling_steering::SteeringReport;
 
 use super::{AdminState, Answer, Api, ApiError, auth::Permit, extract::Params};
-use crate::analytics::{Analytics, Filter, TopReport, TrafficReport, Window};
+use crate::analytics::{Analytics, Filter, TimingsReport, TopReport, TrafficReport, Window};
 
 const ROWS_DEFAULT: usize = 10;
 const ROWS_MAX: usize = 100;
@@ -54,16 +55,26 @@ pub(super) async fn top(
     Extension(permit): Extension<Permit>,
     Params(query): Params<Parameters>,
 ) -> Answer<Json<TopReport>> {
-    let now = api.state.clock.now_ms() / 1_000;
-    let limit = query.limit.unwrap_or(ROWS_DEFAULT);
-    if !(1..=ROWS_MAX).contains(&limit) {
-        return Err(ApiError::field("limit", format!("a list has 1 to {ROWS_MAX} rows")));
-    }
-    if query.step.is_some() {
-        return Err(ApiError::field("step", "top lists have no step"));
-    }
-    let window = Window::of_top(query.time(now)?, now);
+    let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
     Ok(Json(api.state.analytics()?.top(window, query.filter(&permit)?, limit).await))
+}
+
+pub(super) async fn timings(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Params(query): Params<Parameters>,
+) -> Answer<Json<TimingsReport>> {
+    let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
+    Ok(Json(api.state.analytics()?.timings(window, query.filter(&permit)?, limit).await))
+}
+
+pub(super) async fn steering(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+) -> Answer<Json<SteeringReport>> {
+    let mut report = api.state.lists()?.edge().steering().report();
+    report.services.retain(|steered| permit.covers(&steered.service));
+    Ok(Json(report))
 }
 
 impl AdminState {
@@ -74,6 +85,18 @@ impl AdminState {
 }
 
 impl Parameters {
+    /// The window and the length of top lists.
+    fn of_lists(&self, now: u64) -> Result<(Window, usize), ApiError> {
+        let limit = self.limit.unwrap_or(ROWS_DEFAULT);
+        if !(1..=ROWS_MAX).contains(&limit) {
+            return Err(ApiError::field("limit", format!("a list has 1 to {ROWS_MAX} rows")));
+        }
+        if self.step.is_some() {
+            return Err(ApiError::field("step", "top lists have no step"));
+        }
+        Ok((Window::of_top(self.time(now)?, now), limit))
+    }
+
     fn time(&self, now: u64) -> Result<Range<u64>, ApiError> {
         let to = self.to.as_deref().map_or(Ok(now + 1), |to| instant("to", to))?;
         let from = match (&self.from, &self.last) {

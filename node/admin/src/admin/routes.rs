@@ -305,6 +305,12 @@ fn observability() -> Vec<Route> {
         route(Method::GET, "/v1/analytics/top", PerService(&[Read]), analytics::top)
             .named("getTopLists", "Get the top URLs, top misses and last errors of the whole mesh")
             .status(200, "The lists."),
+        route(Method::GET, "/v1/analytics/timings", PerService(&[Read]), analytics::timings)
+            .named("getTimings", "Get what the browsers of visitors have measured")
+            .status(200, "The percentiles by service, PoP, country and network."),
+        route(Method::GET, "/v1/steering", PerService(&[Read]), analytics::steering)
+            .named("getSteering", "Get the shares of the CDNs of each service, and their reasons")
+            .status(200, "This node's current decision."),
         route(Method::GET, "/v1/logs", PerService(&[Read]), telemetry::logs)
             .named("followLogs", "Follow the requests of all nodes")
             .note("A token that is limited to some services sees only their requests.")

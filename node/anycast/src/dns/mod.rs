@@ -16,6 +16,7 @@
 //! | [`zone`] | name lookup |
 //! | [`records`] | ordinary records beside the names that lead to PoPs |
 //! | [`challenges`] | ACME DNS-01 records |
+//! | [`cdns`] | which CDN a client is sent to |
 //! | [`steer`], [`family`] | which PoP a client is sent to |
 //! | [`query`], [`edns`] | query parsing |
 //! | [`responder`], [`reply`] | from a query to its reply |
@@ -23,6 +24,7 @@
 //! | [`listen`], [`udp`], [`tcp`] | sockets and loops |
 //! | [`metrics`] | what is counted |
 
+mod cdns;
 mod challenges;
 mod cookie;
 mod edns;
@@ -60,6 +62,7 @@ use starling_proto::traffic::{Prefix, Weights};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
+pub use cdns::{Cdn, CdnChooser};
 pub use family::Family;
 pub use metrics::{Counters, Reason};
 pub use settings::{NameserverSettings, RateSettings, RecordSettings, Settings, TcpSettings, ZoneSettings};
@@ -85,6 +88,11 @@ impl Names {
     /// Applies the zones and `nsid` of these settings. On error nothing changes.
     pub fn renew(&self, settings: &Settings) -> Result<(), SettingsError> {
         self.0.responder.set_names(settings)
+    }
+
+    /// Lets other CDNs answer for names that lead to the PoPs. Only the first call counts.
+    pub fn share_with(&self, cdns: Box<dyn CdnChooser>) {
+        self.0.responder.cdns.get_or_init(|| cdns);
     }
 
     /// Serves these TXT values for a few minutes, overriding the name's records. The name is lower case, without a

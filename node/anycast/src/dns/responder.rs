@@ -2,13 +2,13 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use hickory_proto::{
     op::ResponseCode,
     rr::{
-        DNSClass, RData, Record, RecordType,
+        DNSClass, Name, RData, Record, RecordType,
         rdata::{CNAME, HINFO, TXT},
     },
 };
@@ -17,6 +17,7 @@ use parking_lot::RwLock;
 use starling_proto::traffic::Weights;
 
 use super::{
+    cdns::{Cdn, CdnChooser},
     challenges::Challenges,
     cookie::Cookies,
     edns::{COOKIE, Edns, NSID, SUBNET},
@@ -26,7 +27,7 @@ use super::{
     query::{CLASS_CH, Query, QuestionSection},
     reply::{Reply, ReplyEdns},
     settings::Settings,
-    steer::{Client, Table},
+    steer::{Client, Table, block},
     zone::{self, Node, SettingsError, Zone, Zones},
 };
 
@@ -52,6 +53,7 @@ pub(super) struct Responder {
     cookies: Option<Cookies>,
     pub(super) counters: Arc<Counters>,
     pub(super) proofs: Challenges,
+    pub(super) cdns: OnceLock<Box<dyn CdnChooser>>,
     udp_bytes_max: u16,
     client_bits_v4: u8,
     client_bits_v6: u8,
@@ -93,6 +95,7 @@ impl Responder {
             cookies,
             counters,
             proofs: Challenges::default(),
+            cdns: OnceLock::new(),
             udp_bytes_max: settings.udp_bytes_max,
             client_bits_v4: settings.client_bits_v4,
             client_bits_v6: settings.client_bits_v6,
@@ -322,6 +325,28 @@ struct Lookup<'a> {
 impl Lookup<'_> {
     /// Adds to `reply` what is at the name. Returns how many bits of the client subnet it is for.
     fn answer(&self, node: &Node, reply: &mut Reply) -> u8 {
+        let Some((cdn, scope)) = self.choose_cdn(node) else { return self.answer_as_own(node, reply) };
+        if let Cdn::Other(cname) = cdn
+            && let Ok(cname) = Name::from_ascii(cname + ".")
+        {
+            reply.answers.push(self.record(self.zone.ttl_s, RData::CNAME(CNAME(cname))));
+            return scope;
+        }
+        self.answer_as_own(node, reply).max(scope)
+    }
+
+    /// The client's CDN and the scope of that choice, if the name has several.
+    fn choose_cdn(&self, node: &Node) -> Option<(Cdn, u8)> {
+        let cdns = self.responder.cdns.get().filter(|cdns| node.is_service && cdns.is_active())?;
+        let name =
+            Some(&self.question.name).filter(|name| **name != self.zone.apex)?.to_lowercase().to_ascii();
+        let subnet = self.edns.and_then(|edns| edns.subnet.as_ref()).filter(|subnet| subnet.bits > 0);
+        let scope = subnet.map_or(0, |subnet| self.responder.client_bits(subnet.address));
+        let client = subnet.map_or(self.peer.into(), |subnet| block(subnet.address, subnet.bits.min(scope)));
+        Some((cdns.choose(name.trim_end_matches('.'), client, subnet.is_some())?, scope))
+    }
+
+    fn answer_as_own(&self, node: &Node, reply: &mut Reply) -> u8 {
         let Self { zone, question, .. } = self;
         let is_apex = question.name == zone.apex;
         let table = self.responder.table.read().clone();

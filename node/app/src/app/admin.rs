@@ -119,6 +119,7 @@ impl Deps<'_> {
             routes: self.routing.routes(),
             roster: core.roster.clone(),
             buckets: core.buckets.clone(),
+            relays: core.relays.clone(),
             file: self.reconciler.of_file(),
             lists: core.lists.clone(),
             are_services_settled: Box::new(move || is_settled() && firewall.is_current(&records)),
@@ -137,6 +138,10 @@ impl Deps<'_> {
         metrics.register(core.buckets.clone());
         metrics.register(core.edge.clone());
         metrics.register(core.edge.firewall().clone());
+        metrics.register(Arc::clone(core.edge.monitor()));
+        metrics.register(core.edge.steering().clone());
+        metrics.register(core.prefetcher.clone());
+        metrics.register(core.relays.clone());
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
         metrics.register(core.audit.clone());

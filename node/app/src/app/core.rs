@@ -20,12 +20,14 @@ use crate::{
     gossip::ReadLocal,
     health::{NodeStats, QueueDelay},
     identity::Identity,
-    link::Link,
+    link::{Incoming, Link},
     lists::Lists,
     mesh::{self, Mesh, Unstarted},
+    prefetch::{self, Prefetcher},
     purges::{self, Purges},
     records::Records,
     region,
+    relay::{self, Relays},
     roster::{self, RosterManager},
     routing::{Announcers, Deps, Routing},
     services::{Reconciler, ServiceViews, limits},
@@ -58,6 +60,8 @@ pub struct Core {
     pub audit: Audit,
     pub buckets: Buckets,
     pub edge: Edge,
+    pub prefetcher: Prefetcher,
+    pub relays: Option<Relays>,
     pub lists: Lists,
     /// An operator's drain and the shutdown both set this.
     pub draining: watch::Sender<bool>,
@@ -141,10 +145,21 @@ impl Core {
         });
         buckets.start();
 
-        let parts_of_mesh = mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| MeshParts {
+        let relays = mesh.as_ref().map(|mesh| {
+            Relays::start(relay::Parts {
+                settings: config.relay.clone(),
+                link: mesh.link.clone(),
+                view: mesh.gossip.view(),
+                shields: mesh.shields.clone(),
+                tasks: tasks.clone(),
+                stop: stop.child_token(),
+            })
+        });
+        let in_mesh = mesh.as_ref().zip(config.mesh.as_ref());
+        let parts_of_mesh = in_mesh.zip(relays.clone()).map(|((mesh, settings), relays)| MeshParts {
             view: mesh.gossip.view(),
             shields: mesh.shields.clone(),
-            peers: Arc::new(mesh.link.clone()),
+            peers: Arc::new(relays),
             settings: settings.edge.clone(),
         });
         let managed = Arc::clone(&config.front.managed);
@@ -163,6 +178,21 @@ impl Core {
             buckets: Some(buckets.clone()),
         });
         edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.overload);
+        edge.monitor().set_pop(&node.pop);
+        let prefetcher = Prefetcher::start(prefetch::Parts {
+            settings: config.prefetch.clone(),
+            edge: edge.clone(),
+            store: store.clone(),
+            clock,
+            mesh: in_mesh.map(|(mesh, settings)| prefetch::MeshParts {
+                link: mesh.link.clone(),
+                view: mesh.gossip.view(),
+                shields: mesh.shields.clone(),
+                shard_bytes: settings.edge.shard_bytes,
+            }),
+            tasks: tasks.clone(),
+            stop: stop.child_token(),
+        });
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
         edge.observe_purges(audit.purge_observer(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
@@ -189,6 +219,8 @@ impl Core {
             audit,
             buckets,
             edge,
+            prefetcher,
+            relays,
             lists,
             draining,
             ending,
@@ -279,6 +311,16 @@ impl Core {
             view.members.range(..view.me).filter(|(_, member)| member.status.is_in_ring()).count()
         };
         self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(self.lists.clone().run(rank)));
+    }
+
+    /// Hands each fetch of a peer to the module that answers it.
+    pub(super) fn on_fetch(&self) -> impl Fn(Incoming) + Send + 'static {
+        let (edge, prefetcher, relays) = (self.edge.clone(), self.prefetcher.clone(), self.relays.clone());
+        move |incoming| match &relays {
+            Some(relays) if Relays::handles(&incoming) => relays.serve_peer(&edge, incoming),
+            _ if Prefetcher::handles(&incoming) => prefetcher.serve_peer(incoming),
+            _ => edge.spawn_peer_fetch(incoming),
+        }
     }
 
     pub(super) fn link(&self) -> Option<Link> {

@@ -58,6 +58,8 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         ("store", format!("{store:?}")),
         ("buckets", format!("{:?}", config.buckets)),
         ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
+        ("prefetch", format!("{:?}", config.prefetch)),
+        ("relay", format!("{:?}", config.relay)),
         ("acme", format!("{acme:?}")),
         ("log", format!("{log:?}")),
         ("anycast (capacity and limits)", format!("{capacity:?}")),

@@ -37,6 +37,8 @@ starling_proto::settings! {
         log: LogSettings = table(),
         telemetry: telemetry::Settings = flatten(),
         mesh: Option<MeshSettings> = table().convert(MeshSettings::if_enabled),
+        prefetch: crate::prefetch::Settings = table(),
+        relay: crate::relay::Settings = table(),
         anycast: Option<anycast::Settings> = optional_table(),
         dns: Option<anycast::dns::Settings> = optional_table(),
         /// A node without `[anycast]` also reports its load against a capacity.

@@ -29,7 +29,6 @@ pub use self::adapters::Prober;
 pub use self::settings::MeshSettings;
 use crate::{
     clock::Clock,
-    edge::Edge,
     gossip::{self, Gossip, GossipError, Local, ReadLocal},
     identity::Identity,
     identity::NodeSettings,
@@ -169,12 +168,12 @@ impl Mesh {
         Ok((mesh, unstarted))
     }
 
-    /// Joins the mesh. `edge` answers the fetches of peers, and `on_call` their calls.
+    /// Joins the mesh. `on_fetch` answers the fetches of peers, and `on_call` their calls.
     pub fn start(
         &self,
         unstarted: Unstarted,
         local: ReadLocal,
-        edge: Edge,
+        on_fetch: impl Fn(Incoming) + Send + 'static,
         mut on_call: impl FnMut(IncomingCall) + Send + 'static,
     ) {
         let Unstarted { gossip, fetches, mut calls } = unstarted;
@@ -188,8 +187,7 @@ impl Mesh {
                 on_call(call);
             }
         });
-        let serve =
-            self.replication.replicator.clone().catch_up(fetches, move |fetch| edge.spawn_peer_fetch(fetch));
+        let serve = self.replication.replicator.clone().catch_up(fetches, on_fetch);
         self.link_tasks.tasks.spawn(self.stop_serving.clone().run_until_cancelled_owned(serve));
     }
 

@@ -62,6 +62,7 @@ pub struct Reporter {
     pub mesh: Option<MeshReporter>,
     pub routes: Option<Routes>,
     pub roster: Option<RosterManager>,
+    pub relays: Option<crate::relay::Relays>,
     pub buckets: Buckets,
     pub file: FileServices,
     pub lists: crate::lists::Lists,

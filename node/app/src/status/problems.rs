@@ -26,6 +26,7 @@ impl Reporter {
         }
         problems.extend(self.roster.iter().flat_map(RosterManager::problems).map(|problem| problem.text));
         problems.extend(self.buckets.problems());
+        problems.extend(self.relays.iter().flat_map(crate::relay::Relays::problems));
         problems.extend(self.applied.pending());
         problems.extend(self.file.overridden(true));
         problems.extend(limits::warnings(&self.store));

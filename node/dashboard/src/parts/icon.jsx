@@ -2,6 +2,7 @@ const PATHS = {
   logo: 'M2 3l11 6 4-3 6 2-4 2-3 7-13 4 7-7z',
   overview: 'M4 4h6v9H4zM14 4h6v4h-6zM14 12h6v8h-6zM4 17h6v3H4z',
   traffic: 'M3 20h18M4 15l5-6 4 4 7-9',
+  visitors: 'M8 8a4 4 0 108 0 4 4 0 10-8 0M4 21c0-8 16-8 16 0',
   cache: 'M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0',
   logs: 'M4 6h16M4 12h16M4 18h10',
   tokens: 'M3 15a4 4 0 108 0 4 4 0 10-8 0M10 12l9-8M16 7l3 3',

@@ -143,6 +143,7 @@ impl PageRequest {
             https_hosts: self.https_host.map(with_listed).unwrap_or_default(),
             eager_images: html.lazy_images.then_some(html.eager_images),
             script: html.script.clone(),
+            rum_script: service.settings.rum_script().map(str::to_owned),
             policy: String::from_utf8_lossy(&policy.unwrap_or_default()).into_owned(),
         }
     }

@@ -81,6 +81,11 @@ impl Exit<'_> {
             fields.add("cache-status", upper);
         }
         result.hop(&shared.node, ttl_s).add_to(&mut fields);
+        if service
+            .is_some_and(|Service { settings, .. }| settings.server_timing.unwrap_or(settings.rum.is_some()))
+        {
+            shared.monitor.add_server_timing(&mut fields, result.outcome_in_mesh().as_str(), entry.elapsed());
+        }
         fields.add("via", shared.via.member(request.version));
         if is_debugged(service, request) {
             fields.set(STARLING_DEBUG, debug_ids(fields.get(STARLING_DEBUG), requester));

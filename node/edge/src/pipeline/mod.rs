@@ -23,6 +23,7 @@ mod filters {
     pub mod loops;
     pub mod maintenance;
     pub mod purge;
+    pub mod visitors;
 }
 pub mod receive;
 pub mod select;
@@ -57,6 +58,7 @@ const ORDER: &[Compile] = &[
     filters::purge::compile,
     filters::https::compile,
     filters::maintenance::compile,
+    filters::visitors::compile,
     filters::devices::compile,
     filters::header_edits::compile,
     filters::hsts::compile,

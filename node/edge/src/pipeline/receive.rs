@@ -32,7 +32,10 @@ use crate::{
         recipe,
     },
     lookup,
-    request::{End, RequestContext, Step},
+    request::{
+        End, RequestContext, Step,
+        prefetch::{REFRESH, Wanted},
+    },
     request_log::LogEntry,
     respond,
     rules::{
@@ -208,13 +211,16 @@ impl Received {
                 Delivery::from(answer.1).by(Path::Fast),
             ));
         }
-        let Self { request, requester, mut decision, recipient, has_shortcuts } = self;
+        let Self { mut request, requester, mut decision, recipient, has_shortcuts } = self;
         let (bypass, key) = (
             select::bypass(service, &request, decision.bypass),
             select::key(service, &request, &request.target),
         );
         if let Some(mesh) = &shared.mesh {
             mesh.count_request(&key.key, shared.clock.now_ms());
+        }
+        if bypass.is_none() {
+            shared.demand.observe(&key.key, || Wanted::of(service, &request, &key, decision.waf));
         }
         let has_shortcuts =
             has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);
@@ -229,6 +235,7 @@ impl Received {
                 template = Some(Box::new(hit.by(Path::Fast)));
             }
         }
+        request.fields.remove(REFRESH);
         let mut ctx = Box::new(RequestContext::new(
             Arc::clone(shared),
             (Arc::clone(service), bypass),

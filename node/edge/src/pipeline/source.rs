@@ -92,7 +92,8 @@ impl Shared {
         }
         service.pipeline.0.iter().for_each(|filter| filter.credentials(&mut request.headers));
         let is_head = request.method == Method::HEAD;
-        let mut response = self.recorder.fetch_origin(requester, service, request).await?;
+        let mut response =
+            self.recorder.fetch_origin(requester, service, request, self.mesh.as_ref()).await?;
         for tags in tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
             let is_update = response.status == StatusCode::NOT_MODIFIED || is_head;

@@ -272,7 +272,7 @@ impl RequestContext {
         if *part == Part::Whole { 0 } else { self.offset() }
     }
 
-    fn fill(&self, stored: Option<Arc<Object>>, part: Part, upstream: Upstream) -> Fill {
+    pub(super) fn fill(&self, stored: Option<Arc<Object>>, part: Part, upstream: Upstream) -> Fill {
         Fill {
             shared: Arc::clone(&self.shared),
             service: Arc::clone(&self.service),

@@ -12,6 +12,7 @@ mod lookups;
 mod origin;
 mod pages;
 mod personal;
+mod prefetch;
 mod purges;
 mod reload;
 mod services;

@@ -14,7 +14,6 @@
 //! An origin response is stamped just before the request is sent. A peer response carries its own stamp. The caller
 //! checks the purge table afterwards, so guarantee P1 holds for every candidate.
 
-mod kind;
 mod peers;
 mod reply;
 mod request;
@@ -22,7 +21,7 @@ mod request;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use starling_link::{AskError, AskErrorKind, Peer};
-use starling_origin::FetchError;
+use starling_origin::{FetchError, FetchErrorKind};
 use starling_proto::{
     NodeId,
     cache::tags,
@@ -32,11 +31,12 @@ use starling_proto::{
     wire::{self, Refusal},
 };
 
-pub(super) use self::kind::UpstreamKind;
+pub(super) use starling_outcomes::upstream_kind::UpstreamKind;
+
 pub use self::{
     peers::{Accepted, PeerAnswer, PeerBody, Peers},
     reply::{Reply, ReplyBody},
-    request::{Requester, UpstreamRequest, range_cut},
+    request::{Requester, UpstreamRequest, for_peers, range_cut},
 };
 use super::{
     Shared,
@@ -72,6 +72,8 @@ pub struct Upstream {
     /// The end of the requested shard; `u64::MAX` without sharding.
     shard_end: u64,
     failed: bool,
+    /// The fetch copies from one node, and never reaches the origin.
+    is_copy: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -119,6 +121,7 @@ impl Upstream {
             candidates: Vec::new(),
             shard_end: u64::MAX,
             failed: false,
+            is_copy: false,
         };
         if let Some(mesh) = &shared.mesh {
             let view = mesh.view();
@@ -135,6 +138,10 @@ impl Upstream {
             (upstream.hop, upstream.candidates, upstream.view) = (plan.hop, plan.candidates, Some(view));
         }
         upstream
+    }
+
+    pub fn only_cache_of(self, node: NodeId) -> Self {
+        Self { candidates: vec![Candidate::Previous(node)], is_copy: true, ..self }
     }
 
     pub fn request_id(&self) -> u64 {
@@ -214,6 +221,14 @@ impl Upstream {
                     }
                 }
             }
+            if self.is_copy {
+                // This kind is not recorded as a failure of the origin.
+                return Err(FetchError {
+                    kind: FetchErrorKind::BadRequest,
+                    origin: Arc::default(),
+                    source: None,
+                });
+            }
             self.count_failover(mesh);
         }
         self.ask_origin(upstream_request).await
@@ -258,7 +273,8 @@ impl Upstream {
                 self.ask_first(mesh, UpstreamKind::Shield, node, upstream_request).await
             }
             Candidate::Previous(node) => {
-                self.ask_stored(mesh, UpstreamKind::Previous, node, upstream_request).await
+                let kind = if self.is_copy { UpstreamKind::Copy } else { UpstreamKind::Previous };
+                self.ask_stored(mesh, kind, node, upstream_request).await
             }
             Candidate::Origin => Err(UpstreamError::Unknown),
         }

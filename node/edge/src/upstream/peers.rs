@@ -1,6 +1,6 @@
 //! The edge's interface to the link. Tests replace it with in-process edges.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -8,7 +8,10 @@ use futures_util::{
     stream::{self, BoxStream, StreamExt},
 };
 use starling_link::{AskError, Link, Peer};
-use starling_proto::{NodeId, wire};
+use starling_origin::{FetchError, Request, Response};
+use starling_proto::{NodeId, members::View, wire};
+
+use crate::Service;
 
 /// Asks peers for objects.
 pub trait Peers: Send + Sync + 'static {
@@ -38,6 +41,20 @@ pub trait Peers: Send + Sync + 'static {
     #[doc(hidden)]
     fn look_up(&self, _to: Peer, _lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
         ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
+    }
+
+    /// The view in which shields count as alive if a relay reaches them; `None` if none needs a relay.
+    fn with_relays(&self) -> Option<Arc<View>> {
+        None
+    }
+
+    /// Asks the origins of a service, by whichever path works.
+    fn ask_origin<'a>(
+        &'a self,
+        service: &'a Service,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, FetchError>> {
+        service.pool.fetch(request).boxed()
     }
 
     /// The peer's usual time to accept a request; `None` before the first one.

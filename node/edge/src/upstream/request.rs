@@ -71,16 +71,20 @@ impl UpstreamRequest<'_> {
         if let Some(span) = span {
             span.inject(&mut headers);
         }
-        HttpRequest::of(RequestParts {
-            method: self.forward.method.clone(),
-            is_https: self.request.scheme == Scheme::Https,
-            authority: self.request.authority.clone(),
-            path_and_query: recipe::target_for_peers(self.request).into_owned(),
-            version: self.request.version,
-            headers,
-            client: self.request.peer,
-        })
+        for_peers(self.request, self.forward.method.clone(), headers)
     }
+}
+
+pub fn for_peers(request: &Request, method: http::Method, headers: HeaderMap) -> HttpRequest {
+    HttpRequest::of(RequestParts {
+        method,
+        is_https: request.scheme == Scheme::Https,
+        authority: request.authority.clone(),
+        path_and_query: recipe::target_for_peers(request).into_owned(),
+        version: request.version,
+        headers,
+        client: request.peer,
+    })
 }
 
 /// Truncates a `Range` that crosses `end`; `None` if it needs no change.

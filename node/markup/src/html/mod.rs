@@ -29,6 +29,8 @@ pub struct Options {
     pub eager_images: Option<usize>,
     /// The URL of a script, whose tag goes to the end of the head.
     pub script: Option<String>,
+    /// The URL of the script that measures the page, whose tag follows.
+    pub rum_script: Option<String>,
     /// The page's `Content-Security-Policy`, whose nonce the script tag needs.
     pub policy: String,
 }
@@ -69,8 +71,9 @@ impl Rewriter {
         if let Some(eager) = options.eager_images {
             settings = with_lazy_images(settings, eager);
         }
-        if let Some(url) = options.script {
-            settings = with_script(settings, Script { url: Some(url), nonce: nonce_of(&options.policy) });
+        let urls: Vec<_> = options.script.into_iter().chain(options.rum_script).collect();
+        if !urls.is_empty() {
+            settings = with_script(settings, Script { urls, nonce: nonce_of(&options.policy) });
         }
         let output = Output::default();
         Self { parser: Some(HtmlRewriter::new(settings, output.clone())), output, is_at_start: true }
@@ -140,17 +143,19 @@ fn with_lazy_images(settings: Handlers, eager: usize) -> Handlers {
 }
 
 struct Script {
-    /// `None` once the tag is written.
-    url: Option<String>,
+    /// Empty once the tags are written.
+    urls: Vec<String>,
     nonce: Option<String>,
 }
 
 impl Script {
     fn take_tag(&mut self) -> String {
-        let Some(url) = self.url.take() else { return String::new() };
-        let url = url.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
+        let escaped = |url: String| url.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
         let nonce = self.nonce.as_ref().map(|nonce| format!(" nonce=\"{nonce}\"")).unwrap_or_default();
-        format!("<script src=\"{url}\"{nonce} defer></script>")
+        self.urls
+            .drain(..)
+            .map(|url| format!("<script src=\"{}\"{nonce} defer></script>", escaped(url)))
+            .collect()
     }
 }
 

@@ -9,6 +9,7 @@ fn options() -> Options {
         https_hosts: vec!["a.org".to_owned(), "*.b.org".to_owned()],
         eager_images: Some(1),
         script: Some("/s.js?a&b".to_owned()),
+        rum_script: None,
         policy: String::new(),
     }
 }

@@ -147,6 +147,11 @@ impl Http1 {
         (self.is_persistent && self.upload.end() && self.input.is_empty() && now < until).then_some(self)
     }
 
+    /// Marks a new connection idle. It counts as reused from then on, since the origin may close it at any time.
+    pub(super) fn idle_until(&mut self, until: Instant) {
+        self.idles_until = Some(until);
+    }
+
     /// Whether an idle connection has idled too long, or the origin has closed it or sent something.
     pub(super) fn is_over(&mut self, now: Instant) -> bool {
         self.idles_until.is_some_and(|until| now >= until)

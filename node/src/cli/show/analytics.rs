@@ -73,7 +73,7 @@ pub(in crate::cli) fn top(answer: &Value) -> String {
     })
 }
 
-fn heading(from: u64, to: u64, coverage: &Coverage) -> String {
+pub(super) fn heading(from: u64, to: u64, coverage: &Coverage) -> String {
     let [from, to] = [from, to].map(|time| timestamp(time * 1_000).replace(".000", ""));
     let nodes = if coverage.answered == 1 { "node" } else { "nodes" };
     let mut text = format!("{from} to {to}, {} {nodes} answered\n", coverage.answered);

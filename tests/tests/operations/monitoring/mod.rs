@@ -47,6 +47,7 @@ name = "shop"
 hosts = ["shop.test", "waits.test"]
 origins = ["{}"]
 esi = true
+steering = {{ cdns = [{{ name = "own" }}, {{ name = "other", cname = "other.test", url = "http://127.0.0.1:{authority}" }}] }}
 [[logs]]
 url = "http://127.0.0.1:{authority}"
 [acme]

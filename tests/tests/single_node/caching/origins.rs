@@ -128,3 +128,32 @@ async fn a_body_that_differs_from_its_digest_is_neither_completed_nor_stored() {
         assert!(origin.count(&wrong) >= 2, "{wrong}");
     }
 }
+
+#[tokio::test]
+async fn a_warm_connection_replaces_one_that_has_expired() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
+    let keys = "origin = { warm_connections = 1, connection_age_max_ms = 1900 }";
+    let service =
+        format!("[[services]]\nname = \"a\"\nhosts = [\"*\"]\norigins = [{:?}]\n{keys}", origin.url());
+    let node = Node::builder().toml(service).start().await;
+    let count = async |name| node.metrics().await.get(name, &[]).expect("it is exported");
+    let mut number = 0;
+    starling_tests::until("a miss finds a connection that no request has opened", async || {
+        node.get(&format!("/first/{number}")).await.expect_status(200);
+        let connects = count("starling_origin_connects_total").await;
+        starling_tests::until("the node connects by itself", async || {
+            (count("starling_origin_connects_total").await > connects).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        let (reuses, target) = (count("starling_origin_reuses_total").await, format!("/second/{number}"));
+        node.get(&target).await.expect_status(200);
+        number += 1;
+        let requests = origin.requests();
+        let is_first_on_it =
+            requests[requests.len() - 2].connection != requests[requests.len() - 1].connection;
+        (is_first_on_it && count("starling_origin_reuses_total").await > reuses)
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+}

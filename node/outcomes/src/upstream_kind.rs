@@ -14,18 +14,21 @@ pub enum UpstreamKind {
     Shield,
     /// A cacheable request to the origin.
     Origin,
+    /// The cache of a node that offered a popular object.
+    Copy,
 }
 
 impl UpstreamKind {
     /// All variants, in counter order.
-    pub const ALL: [Self; 5] = [Self::Owner, Self::Hedge, Self::Previous, Self::Shield, Self::Origin];
+    pub const ALL: [Self; 6] =
+        [Self::Owner, Self::Hedge, Self::Previous, Self::Shield, Self::Origin, Self::Copy];
 
     /// The hop of the upstream. A node that only looks in its cache waits for no other, so it ranks as the origin.
     pub fn hop(self) -> Hop {
         match self {
             Self::Owner => Hop::Owner,
             Self::Shield => Hop::Shield,
-            Self::Hedge | Self::Previous | Self::Origin => Hop::Origin,
+            Self::Hedge | Self::Previous | Self::Origin | Self::Copy => Hop::Origin,
         }
     }
 
@@ -36,6 +39,7 @@ impl UpstreamKind {
             Self::Previous => "previous",
             Self::Shield => "shield",
             Self::Origin => "origin",
+            Self::Copy => "copy",
         }
     }
 }

@@ -1,0 +1,362 @@
+//! The edge's peers and origins, with a relay where the direct path is bad.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use futures_util::{
+    FutureExt, TryFutureExt, TryStreamExt,
+    future::{BoxFuture, Either, select},
+};
+use http::{Method, Version};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use parking_lot::RwLock;
+use starling_base::{
+    clock::ticks,
+    metrics::{Collector, Scrape, counters, expose},
+};
+use starling_edge::{Accepted, Edge, Peers, Service};
+use starling_link::{AskError, AskErrorKind, Carrier, Incoming, Link, Peer};
+use starling_origin::{BoxError, FetchError, FetchErrorKind, Pool, Request, Response, ResponseBody};
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+    ring::ShieldRings,
+    wire::{self, Fetch, HttpRequest, Refusal, RequestParts},
+};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{Instant, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use crate::{
+    Settings,
+    detour::{Detour, State, plain_fetch},
+    message::{self, Envelope, Target},
+};
+
+/// A fetch without a response for this long puts its path in doubt.
+const DOUBT_AFTER: Duration = Duration::from_secs(1);
+/// A fetch waits this long for the result of the probes.
+const PROBES_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which shields are looked over, and the view with the relayed ones is renewed.
+const SCAN_EVERY: Duration = Duration::from_millis(250);
+/// The limit of doubtful paths to shields, and of those to origins.
+const DETOURS_MAX: usize = 64;
+
+pub struct Parts {
+    pub settings: Settings,
+    pub link: Link,
+    pub view: watch::Receiver<Arc<View>>,
+    pub shields: watch::Receiver<Arc<ShieldRings>>,
+    pub tasks: TaskTracker,
+    pub stop: CancellationToken,
+}
+
+/// A cheap handle.
+#[derive(Clone)]
+pub struct Relays(Arc<Inner>);
+
+pub(crate) struct Inner {
+    pub parts: Parts,
+    detours: RwLock<BTreeMap<Target, Arc<Detour>>>,
+    with_relays: ArcSwapOption<View>,
+    permits: Arc<Semaphore>,
+    pub counters: Counters,
+}
+
+counters! {
+    pub(crate) struct Counters {}
+
+    /// Fetches that this node sent through a relay, to a `shield` or an `origin`.
+    counter starling_relay_fetches_total { to_shields(target = "shield"), to_origins(target = "origin") }
+    /// Fetches that this node relayed for others.
+    counter starling_relay_served_total { served }
+    /// Body bytes that this node relayed for others.
+    counter starling_relay_served_bytes_total { bytes }
+}
+
+impl Relays {
+    pub fn start(parts: Parts) -> Self {
+        let permits = Arc::new(Semaphore::new(parts.settings.fetches_max));
+        let (detours, with_relays, counters) = Default::default();
+        let this = Arc::new(Inner { parts, detours, with_relays, permits, counters });
+        if this.parts.settings.enabled {
+            this.spawn(Arc::clone(&this).watch_shields());
+        }
+        Self(this)
+    }
+
+    pub fn handles(incoming: &Incoming) -> bool {
+        incoming.fetch.request.method == message::METHOD
+    }
+
+    /// Relays a fetch in a task of its own. The link refuses one that is dropped.
+    pub fn serve_peer(&self, edge: &Edge, incoming: Incoming) {
+        let Ok(permit) = Arc::clone(&self.0.permits).try_acquire_owned() else { return };
+        let (this, edge) = (Arc::clone(&self.0), edge.clone());
+        self.0.spawn(async move {
+            Box::pin(this.serve(&edge, incoming)).await;
+            drop(permit);
+        });
+    }
+
+    /// One line for each path that is relayed.
+    pub fn problems(&self) -> Vec<String> {
+        let view = self.0.view();
+        let line = |detour: &Arc<Detour>| {
+            let relay = view.name_of(&detour.relay()?);
+            Some(format!("the path to {} is bad, so fetches go through {relay}", detour.name(&view)))
+        };
+        self.0.detours.read().values().filter_map(line).collect()
+    }
+}
+
+impl Collector for Relays {
+    fn collect(&self, out: &mut Scrape) {
+        self.0.counters.expose(out);
+        let relayed = self.0.detours.read().values().filter_map(|detour| detour.relay()).count();
+        expose! { out;
+            /// Shields and origins that this node reaches through a relay.
+            gauge starling_relay_paths = relayed;
+        }
+    }
+}
+
+impl Peers for Relays {
+    fn ask(&self, to: Peer, fetch: Fetch) -> BoxFuture<'static, Result<Accepted, AskError>> {
+        let (this, target) = (&self.0, Target::Shield(to.id));
+        if to.carrier == Carrier::Tcp {
+            return Peers::ask(&this.parts.link, to, fetch);
+        }
+        let Some((detour, relay)) = this.relay_to(&target) else {
+            let this = Arc::clone(this);
+            let doubt = move |error: &AskError| {
+                if matches!(error.kind, AskErrorKind::Connect | AskErrorKind::Silent) {
+                    this.doubt(target, None);
+                }
+            };
+            return Peers::ask(&self.0.parts.link, to, fetch).inspect_err(doubt).boxed();
+        };
+        this.counters.to_shields.increment();
+        let fetch = Envelope::wrap(target, false, fetch).expect("the id of a node is short");
+        let check = move |error: &AskError| {
+            if !matches!(error.kind, AskErrorKind::Refused(Refusal::NotStored | Refusal::Failed(_))) {
+                detour.drop_relay();
+            }
+        };
+        let later = check.clone();
+        let asked = Peers::ask(&this.parts.link, relay, fetch).inspect_err(check);
+        asked.map_ok(|accepted| accepted.inspect_err(later).boxed()).boxed()
+    }
+
+    fn with_relays(&self) -> Option<Arc<View>> {
+        self.0.with_relays.load_full()
+    }
+
+    fn ask_origin<'a>(
+        &'a self,
+        service: &'a Service,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, FetchError>> {
+        let may_repeat = matches!(request.method, Method::GET | Method::HEAD)
+            && request.body_bytes == Some(0)
+            && request.upgrade.is_none();
+        match may_repeat
+            && self.0.parts.settings.enabled
+            && !self.0.parts.view.borrow().pops.others.is_empty()
+        {
+            true => self.0.ask_origin(service, request).boxed(),
+            false => service.pool.fetch(request).boxed(),
+        }
+    }
+
+    fn look_up_fully(
+        &self,
+        to: Peer,
+        lookups: wire::FullLookups,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.0.parts.link.look_up_fully(to, lookups)
+    }
+
+    fn count(
+        &self,
+        to: Peer,
+        counts: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        Peers::count(&self.0.parts.link, to, counts, timeout)
+    }
+
+    fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
+        self.0.parts.link.usual_ack(peer)
+    }
+}
+
+impl Inner {
+    pub fn view(&self) -> Arc<View> {
+        Arc::clone(&self.parts.view.borrow())
+    }
+
+    /// The direct fetch goes on while the path is probed and a relay is tried, and the first response wins.
+    async fn ask_origin(
+        self: &Arc<Self>,
+        service: &Service,
+        request: Request,
+    ) -> Result<Response, FetchError> {
+        let head = RequestParts {
+            method: request.method.clone(),
+            is_https: false,
+            authority: request.host.clone(),
+            path_and_query: request.path_and_query.clone(),
+            version: Version::HTTP_11,
+            headers: request.headers.clone(),
+            client: (request.client, 0).into(),
+        };
+        let has_detours = !self.detours.read().is_empty();
+        if let Some(relayed) = has_detours.then(|| self.relay_to(&Target::origins_of(service))).flatten() {
+            return match Box::pin(self.ask_through(relayed, service, head)).await {
+                Some(response) => Ok(response),
+                None => Box::pin(service.pool.fetch(request)).await,
+            };
+        }
+        let mut direct = pin!(service.pool.fetch(request));
+        let early = timeout(DOUBT_AFTER, &mut direct).await;
+        let is_of_path = |error: &FetchError| {
+            matches!(error.kind, FetchErrorKind::Connect | FetchErrorKind::ConnectTimeout)
+        };
+        match early {
+            Ok(Err(error)) if is_of_path(&error) => {
+                return Box::pin(self.ask_around(service, head, false)).await.ok_or(error);
+            }
+            Ok(fetched) => return fetched,
+            Err(_) => {}
+        }
+        match select(&mut direct, Box::pin(self.ask_around(service, head, true))).await {
+            Either::Left((Err(error), around))
+                if is_of_path(&error) && self.relay_to(&Target::origins_of(service)).is_some() =>
+            {
+                around.await.ok_or(error)
+            }
+            Either::Left((fetched, _)) => fetched,
+            Either::Right((Some(response), _)) => Ok(response),
+            Either::Right((None, direct)) => direct.await,
+        }
+    }
+
+    /// Waits for a round of probes, and takes the relay if there is one then. While the direct fetch hangs anyway, it also
+    /// waits for a relay that a later round finds.
+    async fn ask_around(
+        self: &Arc<Self>,
+        service: &Service,
+        head: RequestParts,
+        is_hanging: bool,
+    ) -> Option<Response> {
+        let (detour, mut state) = self.doubt(Target::origins_of(service), Some(&service.pool))?;
+        let probed = async move {
+            if *state.borrow_and_update() == State::Direct {
+                state.changed().await.ok()?;
+            }
+            while is_hanging && *state.borrow_and_update() == State::Unreachable {
+                state.changed().await.ok()?;
+            }
+            Some(())
+        };
+        timeout(PROBES_TIMEOUT, probed).await.ok()??;
+        self.ask_through(self.relay_to(&detour.target)?, service, head).await
+    }
+
+    async fn ask_through(
+        &self,
+        (detour, relay): (Arc<Detour>, Peer),
+        service: &Service,
+        head: RequestParts,
+    ) -> Option<Response> {
+        let pool = &service.settings.pool;
+        let fetch =
+            plain_fetch(HttpRequest::of(head), pool.connect_timeout.saturating_add(pool.head_timeout));
+        let fetch = Envelope::wrap(detour.target.clone(), false, fetch)?;
+        self.counters.to_origins.increment();
+        let answer = match async { Peers::ask(&self.parts.link, relay, fetch).await?.await }.await {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::debug!(%error, service = &*service.name, "a relay did not get a response");
+                // One URL that breaks at the origin must not cost all others their relay.
+                if !matches!(error.kind, AskErrorKind::Refused(Refusal::Failed(_))) {
+                    detour.drop_relay();
+                }
+                return None;
+            }
+        };
+        let head = answer.head.into_parts().ok()?;
+        let (origin, frames) =
+            (Arc::<str>::from(head.source), answer.body.map_ok(Frame::data).map_err(BoxError::from));
+        let body = ResponseBody::relayed(StreamBody::new(frames).boxed_unsync(), Arc::clone(&origin));
+        Some(Response { status: head.status, headers: head.headers, body, origin, complete_by_close: false })
+    }
+
+    fn relay_to(&self, target: &Target) -> Option<(Arc<Detour>, Peer)> {
+        let detour = Arc::clone(self.detours.read().get(target)?);
+        let relay = Peer::of(&self.view(), detour.relay()?)?;
+        *detour.used.lock() = Instant::now();
+        Some((detour, relay))
+    }
+
+    /// Has a path probed. A good path to an origin is probed only while a receiver waits.
+    fn doubt(
+        self: &Arc<Self>,
+        target: Target,
+        pool: Option<&Pool>,
+    ) -> Option<(Arc<Detour>, watch::Receiver<State>)> {
+        let mut detours = self.detours.write();
+        if let Some(known) = detours.get(&target) {
+            *known.used.lock() = Instant::now();
+            return Some((Arc::clone(known), known.state.subscribe()));
+        }
+        let alike = detours.keys().filter(|known| matches!(known, Target::Shield(_)) == pool.is_none());
+        if !self.parts.settings.enabled || alike.count() >= DETOURS_MAX {
+            return None;
+        }
+        let detour = Arc::new(Detour::new(target.clone(), pool.cloned()));
+        let (this, running, state) = (Arc::clone(self), Arc::clone(&detour), detour.state.subscribe());
+        detours.insert(target.clone(), Arc::clone(&detour));
+        self.spawn(async move {
+            Box::pin(running.run(&this)).await;
+            this.detours.write().remove(&target);
+        });
+        Some((detour, state))
+    }
+
+    /// The edge skips a suspect shield, so no fetch would put its path in doubt.
+    async fn watch_shields(self: Arc<Self>) {
+        let mut ticks = ticks(SCAN_EVERY);
+        loop {
+            ticks.tick().await;
+            let (view, shields) = (self.view(), Arc::clone(&self.parts.shields.borrow()));
+            let is_suspect = |node: &NodeId| {
+                view.members.get(node).is_some_and(|member| member.status == Status::Suspect)
+                    && !view.is_in_ring(node)
+            };
+            let all = shields.iter().flat_map(|(_, shields)| shields.ring.nodes()).map(|(node, _)| *node);
+            // A relay needs a third PoP.
+            let suspects = all.filter(|node| view.pops.others.len() > 1 && is_suspect(node));
+            let has_relay = |node: &NodeId| {
+                self.doubt(Target::Shield(*node), None).is_some_and(|(detour, _)| detour.relay().is_some())
+            };
+            let relayed: Vec<NodeId> = suspects.filter(has_relay).collect();
+            self.with_relays.store((!relayed.is_empty()).then(|| {
+                let mut view = View::clone(&view);
+                for (_, member) in view.members.iter_mut().filter(|(node, _)| relayed.contains(node)) {
+                    (member.status, member.passed_over) = (Status::Alive, false);
+                }
+                Arc::new(view)
+            }));
+        }
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.parts.tasks.spawn(self.parts.stop.clone().run_until_cancelled_owned(task));
+    }
+}

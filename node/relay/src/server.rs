@@ -1,0 +1,120 @@
+//! The relay's part.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use http::{HeaderMap, StatusCode};
+use http_body_util::{BodyExt, Empty};
+use starling_edge::{Edge, Peers};
+use starling_link::{AskError, AskErrorKind, Incoming, Peer};
+use starling_origin::{Pool, Request, Response};
+use starling_proto::{
+    NodeId,
+    wire::{Answer, AnswerParts, Fetch, Refusal, RequestParts},
+};
+use tokio::time::timeout;
+
+use crate::{
+    detour::reaches,
+    message::{Envelope, Target},
+    relays::Inner,
+};
+
+/// `None` stands for an error.
+type Body = BoxStream<'static, Option<Bytes>>;
+
+impl Inner {
+    /// Dropping the sender of a body fails it at the requester.
+    pub async fn serve(&self, edge: &Edge, Incoming { fetch, mut answering, .. }: Incoming) {
+        let limit = Duration::from_millis(fetch.deadline_ms.into());
+        let passed = tokio::select! {
+            passed = timeout(limit, self.pass_on(edge, fetch)) => passed.unwrap_or(Err(Refusal::Busy)),
+            () = answering.cancelled() => return,
+        };
+        let (head, mut body) = match passed {
+            Ok(response) => response,
+            Err(refusal) => return answering.refuse(refusal).await,
+        };
+        let Ok(mut sender) = answering.answer(head).await else { return };
+        loop {
+            let chunk = tokio::select! {
+                chunk = body.next() => chunk,
+                () = sender.cancelled() => return,
+            };
+            let Some(chunk) = chunk else { break };
+            let Some(chunk) = chunk else { return };
+            self.counters.bytes.add(chunk.len() as u64);
+            if sender.send(chunk).await.is_err() {
+                return;
+            }
+        }
+        // The requester has all of it, or has gone.
+        let _ = sender.finish().await;
+    }
+
+    /// The relay's own failures are [`Refusal::Busy`], because the edge takes `Failed` for a failure of the origin.
+    async fn pass_on(&self, edge: &Edge, mut fetch: Fetch) -> Result<(Answer, Body), Refusal> {
+        let Envelope { target, method } = Envelope::take(&mut fetch).ok_or(Refusal::NotServed)?;
+        let pool = pool_of(edge, &target);
+        let Some(method) = method else {
+            return match reaches(&self.parts.link, &self.view(), &target, pool.as_ref()).await {
+                true => Ok((head(StatusCode::OK, HeaderMap::new(), ""), stream::empty().boxed())),
+                false => Err(Refusal::Busy),
+            };
+        };
+        if !matches!(&*method, "GET" | "HEAD") {
+            return Err(Refusal::NotServed);
+        }
+        fetch.request.method = method;
+        self.counters.served.increment();
+        match target {
+            Target::Shield(shield) => self.ask_shield(shield, fetch).await,
+            Target::Origins { .. } => ask_origin(&pool.ok_or(Refusal::NotServed)?, fetch).await,
+        }
+    }
+
+    async fn ask_shield(&self, shield: NodeId, fetch: Fetch) -> Result<(Answer, Body), Refusal> {
+        let peer = Peer::of(&self.view(), shield).ok_or(Refusal::Busy)?;
+        match async { Peers::ask(&self.parts.link, peer, fetch).await?.await }.await {
+            Ok(answer) => Ok((answer.head, answer.body.map(Result::ok).boxed())),
+            Err(AskError { kind: AskErrorKind::Refused(refusal), .. }) => Err(refusal),
+            Err(_) => Err(Refusal::Busy),
+        }
+    }
+}
+
+fn pool_of(edge: &Edge, target: &Target) -> Option<Pool> {
+    let Target::Origins { service, .. } = target else { return None };
+    let services = edge.services();
+    let service = services.by_name(service)?;
+    let mut all = service.unstaged.iter().chain([service]).flat_map(|service| service.with_routes());
+    all.find(|route| route.pool.is_remote() && Target::origins_of(route) == *target)
+        .map(|route| route.pool.clone())
+}
+
+async fn ask_origin(pool: &Pool, fetch: Fetch) -> Result<(Answer, Body), Refusal> {
+    let RequestParts { method, authority, path_and_query, headers, client, .. } =
+        fetch.request.into_parts().map_err(|error| Refusal::Failed(error.to_string()))?;
+    let request = Request {
+        method,
+        path_and_query,
+        host: authority,
+        headers,
+        body: Empty::new().map_err(|never| match never {}).boxed_unsync(),
+        body_bytes: Some(0),
+        client: client.ip(),
+        upgrade: None,
+        interim: None,
+    };
+    let Response { status, headers, mut body, origin, .. } =
+        pool.fetch(request).await.map_err(|error| Refusal::Failed(error.cause()))?;
+    body.verify_digest(status, &headers);
+    let body = stream::unfold(body, |mut body| async move { Some((body.next().await?.ok(), body)) });
+    Ok((head(status, headers, &origin), body.boxed()))
+}
+
+fn head(status: StatusCode, headers: HeaderMap, source: &str) -> Answer {
+    let (range, cache_status, source) = ((0, u64::MAX), String::new(), source.to_owned());
+    Answer::of(AnswerParts { status, headers, stored: None, range, cache_status, source })
+}
