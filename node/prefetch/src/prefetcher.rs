@@ -15,12 +15,13 @@ use starling_link::{AskError, Incoming, Link, Peer};
 use starling_outcomes::demand::{self, Popular};
 use starling_proto::{
     Key, NodeId, UnixMs,
+    cache::StoredHead,
     members::View,
     purge::Versions,
     ring::ShieldRings,
     wire::{Answer, AnswerParts, Fetch, Refusal},
 };
-use starling_store::{Object, Store};
+use starling_store::{CachedHead, Object, Store};
 use tokio::{
     sync::{Semaphore, watch},
     time::timeout,
@@ -161,7 +162,7 @@ impl Collector for Prefetcher {
 
 impl Inner {
     async fn run(self: Arc<Self>) {
-        let Parts { settings, edge, clock, mesh, .. } = &self.parts;
+        let Parts { settings, edge, store, clock, mesh, .. } = &self.parts;
         let (mut ticks, mut viral_since) = (ticks(demand::TICK), HashMap::new());
         loop {
             ticks.tick().await;
@@ -175,33 +176,40 @@ impl Inner {
                     && per_s >= settings.viral_per_s;
                 let since_ms =
                     is_viral.then(|| *viral_since.entry(key).or_insert(*before.get(&key).unwrap_or(&now)));
-                let Some(object) = example.stored(edge) else { continue };
-                if demand::is_due(&object.head, now) {
-                    if settings.refresh && per_s >= settings.popular_per_s {
-                        self.refresh(example, object);
-                    }
-                } else if since_ms.is_some_and(|since_ms| now >= since_ms + VIRAL_AFTER_MS)
-                    && self.worth_copying(&example, &object).is_some()
-                    && self.is_due(Job::Offer(Reach::Mesh), &example, &object, OFFER_AGAIN_MS)
+                let may_offer = since_ms.is_some_and(|since_ms| now >= since_ms + VIRAL_AFTER_MS);
+                let may_refresh = settings.refresh && per_s >= settings.popular_per_s;
+                let job_for = |head: &StoredHead| {
+                    let job = match demand::is_due(head, now) {
+                        true => may_refresh.then_some(Job::Refresh),
+                        false => may_offer.then_some(Job::Offer(Reach::Mesh)),
+                    };
+                    job.filter(|job| self.is_due(*job, key, head))
+                };
+                // A closer look would leave the object unpacked, in more memory.
+                if let Some(CachedHead::Packed(packed)) = store.held(&key)
+                    && job_for(&packed.head().times).is_none()
                 {
-                    let this = Arc::clone(&self);
-                    self.spawn(&self.copies, async move { this.offer(&example, &object, Reach::Mesh).await });
+                    continue;
+                }
+                let (Some(object), this) = (example.stored(edge), Arc::clone(&self)) else { continue };
+                match job_for(&object.head) {
+                    Some(Job::Refresh) => {
+                        self.spawn(&self.refreshes, async move { this.refresh(&example, object).await })
+                    }
+                    Some(Job::Offer(reach)) if self.worth_copying(&example, &object).is_some() => {
+                        self.spawn(&self.copies, async move { this.offer(&example, &object, reach).await });
+                    }
+                    _ => {}
                 }
             }
         }
     }
 
-    fn refresh(self: &Arc<Self>, wanted: Arc<Wanted>, object: Arc<Object>) {
-        if !self.is_due(Job::Refresh, &wanted, &object, REFRESH_AGAIN_MS) {
-            return;
+    async fn refresh(&self, wanted: &Wanted, object: Arc<Object>) {
+        if self.begin(Job::Refresh, wanted.key.key, &object.head) {
+            let is_done = wanted.refresh(&self.parts.edge, object).await;
+            if is_done { &self.counters.refreshed } else { &self.counters.unrefreshed }.increment();
         }
-        let this = Arc::clone(self);
-        self.spawn(&self.refreshes, async move {
-            if this.begin(Job::Refresh, &wanted, &object, REFRESH_AGAIN_MS) {
-                let is_done = wanted.refresh(&this.parts.edge, object).await;
-                if is_done { &this.counters.refreshed } else { &this.counters.unrefreshed }.increment();
-            }
-        });
     }
 
     /// Returns the object once this node has it.
@@ -243,7 +251,7 @@ impl Inner {
         };
         let (view, shields) = (Arc::clone(&mesh.view.borrow()), Arc::clone(&mesh.shields.borrow()));
         let mut sent: Vec<BoxFuture<'_, _>> = Vec::new();
-        while reach != Reach::Node && self.begin(Job::Offer(reach), wanted, object, OFFER_AGAIN_MS) {
+        while reach != Reach::Node && self.begin(Job::Offer(reach), wanted.key.key, &object.head) {
             let (nodes, next) =
                 reach.next(&view, &shields, wanted.service.settings.shield_region.as_ref(), &wanted.key.key);
             let versions = Versions::clone(&self.parts.store.stamp());
@@ -273,16 +281,17 @@ impl Inner {
     }
 
     /// Whether the job is due for this response. It then counts as begun.
-    fn begin(&self, job: Job, wanted: &Wanted, object: &Object, again_ms: u64) -> bool {
-        let is_due = self.is_due(job, wanted, object, again_ms);
+    fn begin(&self, job: Job, key: Key, head: &StoredHead) -> bool {
+        let is_due = self.is_due(job, key, head);
         if is_due {
-            self.begun.insert((job, wanted.key.key, object.head.response_ms), self.parts.clock.now_ms());
+            self.begun.insert((job, key, head.response_ms), self.parts.clock.now_ms());
         }
         is_due
     }
 
-    fn is_due(&self, job: Job, wanted: &Wanted, object: &Object, again_ms: u64) -> bool {
-        let begun_ms = self.begun.get(&(job, wanted.key.key, object.head.response_ms));
+    fn is_due(&self, job: Job, key: Key, head: &StoredHead) -> bool {
+        let again_ms = if job == Job::Refresh { REFRESH_AGAIN_MS } else { OFFER_AGAIN_MS };
+        let begun_ms = self.begun.get(&(job, key, head.response_ms));
         begun_ms.is_none_or(|begun_ms| self.parts.clock.now_ms() >= begun_ms + again_ms)
     }
 
