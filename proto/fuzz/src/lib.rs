@@ -3,6 +3,7 @@
 //! A target takes any bytes, and panics if a property fails. Each has examples in `seeds/NAME`. The test of this crate
 //! feeds it seeded mutations of those, and `./run` lets libFuzzer choose the mutations by coverage.
 
+mod beacon;
 mod http2;
 mod http3;
 mod markup;
@@ -14,7 +15,7 @@ use starling_proto::wire::{Call, Gossip, Hello, Reply};
 
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 22] = [
+pub const TARGETS: [(&str, Target); 23] = [
     ("http1", starling_front::fuzz::request),
     ("chunks", starling_front::fuzz::chunks),
     ("proxy", starling_front::fuzz::proxy_header),
@@ -22,6 +23,7 @@ pub const TARGETS: [(&str, Target); 22] = [
     ("hpack", http2::header_blocks),
     ("http3", http3::frames),
     ("dns", starling_anycast::dns::fuzz::query),
+    ("beacon", beacon::query),
     ("esi", markup::esi),
     ("html", markup::html),
     ("hello", |bytes| drop(wire::round_trip::<Hello>(bytes))),
