@@ -59,6 +59,8 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         ("buckets", format!("{:?}", config.buckets)),
         ("functions", format!("{:?}", config.functions)),
         ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
+        ("prefetch", format!("{:?}", config.prefetch)),
+        ("relay", format!("{:?}", config.relay)),
         ("acme", format!("{acme:?}")),
         ("log", format!("{log:?}")),
         ("anycast (capacity and limits)", format!("{capacity:?}")),

@@ -33,7 +33,10 @@ use crate::{
         recipe,
     },
     lookup,
-    request::{End, RequestContext, Step},
+    request::{
+        End, RequestContext, Step,
+        prefetch::{REFRESH, Wanted},
+    },
     request_log::LogEntry,
     respond,
     rules::{
@@ -256,7 +259,7 @@ impl Received {
                 Delivery::from(answer.1).by(Path::Fast),
             ));
         }
-        let Self { request, requester, mut decision, recipient, has_shortcuts, call } = self;
+        let Self { mut request, requester, mut decision, recipient, has_shortcuts, call } = self;
         let recipient = match (call, recipient) {
             (Some(call), Recipient::Client(entry, _)) => {
                 return Begun::later(move |body, _| call.run(decision, (request, entry), body));
@@ -269,6 +272,9 @@ impl Received {
         );
         if let Some(mesh) = &shared.mesh {
             mesh.count_request(&key.key, shared.clock.now_ms());
+        }
+        if bypass.is_none() {
+            shared.demand.observe(&key.key, || Wanted::of(service, &request, &key, decision.waf));
         }
         let has_shortcuts =
             has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);
@@ -283,6 +289,7 @@ impl Received {
                 template = Some(Box::new(hit.by(Path::Fast)));
             }
         }
+        request.fields.remove(REFRESH);
         let mut ctx = Box::new(RequestContext::new(
             Arc::clone(shared),
             (Arc::clone(service), bypass),
