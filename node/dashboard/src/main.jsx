@@ -15,6 +15,7 @@ import { Certificates } from './pages/certificates.jsx';
 import { Logs } from './pages/logs.jsx';
 import { Network } from './pages/network.jsx';
 import { Overview } from './pages/overview.jsx';
+import { Plan } from './pages/plan.jsx';
 import { Purges } from './pages/purges.jsx';
 import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
@@ -38,6 +39,7 @@ const PAGES = [
   { id: 'waf', title: 'Firewall', View: Waf },
   { id: 'purges', title: 'Purges', View: Purges },
   { id: 'network', title: 'Network', View: Network, needsAll: true },
+  { id: 'plan', title: 'Plan', View: Plan, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
   { id: 'tokens', title: 'Tokens', View: Tokens, needsAll: true },
   { id: 'audit', title: 'Audit', View: Audit, needsAll: true },

@@ -19,6 +19,7 @@ mod lists;
 mod logs;
 mod manual;
 mod peers;
+mod plan;
 mod purge;
 mod push;
 mod receipts;
@@ -57,6 +58,7 @@ pub use self::{
     lists::{ListsCommand, ListsOptions},
     logs::LogsOptions,
     peers::{PeersCommand, PeersOptions},
+    plan::PlanCommand,
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
     regions::{RegionsCommand, RegionsOptions},
@@ -115,6 +117,11 @@ pub enum Command {
     Stats(StatsOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
     Top(TopOptions),
+    /// Work out latency, hit ratio, PoPs, capacity and downtime, from a log, the analytics or stated numbers
+    Plan {
+        #[command(subcommand)]
+        command: PlanCommand,
+    },
     /// List the nodes of the mesh, remove an absent one, or revoke a ticket
     Peers(PeersOptions),
     /// List the regions, retire one, or recover one that has lost its quorum
@@ -339,6 +346,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Doctor(options) => doctor::run(options).await,
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,
+        Command::Plan { command } => plan::run(command).await,
         Command::Peers(options) => peers::run(options).await,
         Command::Join(options) => Ok(join::join(options).await),
         Command::Cluster { command: ClusterCommand::Create(options) } => Ok(join::create(options).await),

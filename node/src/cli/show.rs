@@ -6,6 +6,7 @@ mod certificates;
 mod doctor;
 mod invites;
 mod mesh;
+mod plan;
 mod purge;
 mod push;
 mod routes;
@@ -28,6 +29,7 @@ pub(super) use self::{
     doctor::diagnosis,
     invites::{invite, invites},
     mesh::{peers, recovery, regions, ring},
+    plan::plan,
     purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},
     routes::{drain, routes},

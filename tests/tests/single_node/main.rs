@@ -6,6 +6,7 @@ mod doctor;
 mod manual;
 mod messages;
 mod pages;
+mod plan;
 mod rules;
 mod structure;
 mod terms;

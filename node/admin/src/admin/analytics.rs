@@ -97,7 +97,7 @@ impl Parameters {
 }
 
 /// A duration in seconds; a bare number means seconds.
-fn seconds(field: &str, text: &str) -> Result<u64, ApiError> {
+pub(super) fn seconds(field: &str, text: &str) -> Result<u64, ApiError> {
     const DAY: u64 = 86_400;
     let units = [
         ("s", 1),

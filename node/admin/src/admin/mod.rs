@@ -24,6 +24,7 @@ mod node;
 mod openapi;
 mod operations;
 mod overview;
+mod plan;
 mod purge;
 mod roster;
 mod router;

@@ -40,6 +40,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         waf::routes(),
         observability(),
         doctor::routes(),
+        super::plan::routes(),
         pushed_content(),
         other_cdns(),
     ]

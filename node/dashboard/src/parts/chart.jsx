@@ -8,7 +8,7 @@ import { resetZoom, zoom } from './range.jsx';
 
 const HEIGHT = 170;
 const HELP = 'Drag to zoom. Arrow keys read values, plus and minus zoom, 0 resets.';
-const colour =
+export const colour =
   (name, alpha = '') =>
   () =>
     getComputedStyle(document.body).getPropertyValue(`--${name}`).trim() + alpha;
@@ -19,18 +19,9 @@ export function Chart({ title, lines, format, top, report }) {
   const [cursor, setCursor] = useState(null);
   const data = useMemo(() => columnsOf(report, lines), [report]);
   useLayoutEffect(() => {
-    const chart = (plot.current = new uPlot(options(lines, format, top, setCursor), data, element.current));
-    const sizes = new ResizeObserver(([{ contentRect }]) =>
-      chart.setSize({ width: contentRect.width, height: HEIGHT }),
-    );
-    const themes = new MutationObserver(() => chart.redraw());
-    sizes.observe(element.current);
-    themes.observe(document.documentElement, { attributes: true });
-    return () => {
-      sizes.disconnect();
-      themes.disconnect();
-      chart.destroy();
-    };
+    const { chart, remove } = mount(options(lines, format, top, setCursor), data, element.current);
+    plot.current = chart;
+    return remove;
   }, []);
   useLayoutEffect(
     () => plot.current.setData(data.map((column, at) => (at > 1 ? withoutZeros(column) : column))),
@@ -74,6 +65,21 @@ export function Chart({ title, lines, format, top, report }) {
       </p>
     </Card>
   );
+}
+
+/** Draws a graph that follows the width of its element and the theme. */
+export function mount(options, data, element) {
+  const chart = new uPlot(options, data, element);
+  const sizes = new ResizeObserver(([{ contentRect }]) => chart.setSize({ width: contentRect.width, height: HEIGHT }));
+  const themes = new MutationObserver(() => chart.redraw());
+  sizes.observe(element);
+  themes.observe(document.documentElement, { attributes: true });
+  function remove() {
+    sizes.disconnect();
+    themes.disconnect();
+    chart.destroy();
+  }
+  return { chart, remove };
 }
 
 /** The step under way counts for the time that it has lasted, once that is long enough for a rate. */

@@ -10,19 +10,25 @@ pub(super) enum Column {
 
 /// Columns as wide as their widest cell, two spaces apart.
 pub(super) fn table<const N: usize>(columns: [Column; N], rows: &[[String; N]]) -> String {
-    let length = |text: &str| text.chars().count();
-    let heads = columns.each_ref().map(|(Column::Left(head) | Column::Right(head))| (*head).to_owned());
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        rows.iter().chain([&heads]).map(|row| length(&row[column])).max().unwrap_or(0)
+    let columns = columns.map(|column| match column {
+        Column::Left(head) => (head.to_owned(), false),
+        Column::Right(head) => (head.to_owned(), true),
     });
+    aligned(&columns, rows)
+}
+
+/// The same for columns that are known only at run time. Each has its heading, and whether it stands right.
+pub(super) fn aligned(columns: &[(String, bool)], rows: &[impl AsRef<[String]>]) -> String {
+    let heads: Vec<_> = columns.iter().map(|(head, _)| head.clone()).collect();
+    let rows: Vec<&[String]> = [&heads[..]].into_iter().chain(rows.iter().map(AsRef::as_ref)).collect();
+    let width = |column: usize| rows.iter().filter_map(|row| Some(row.get(column)?.chars().count())).max();
+    let widths: Vec<_> = (0..columns.len()).map(|column| width(column).unwrap_or(0)).collect();
     let mut text = String::new();
-    for row in [&heads].into_iter().chain(rows) {
+    for row in &rows {
         let mut line = String::new();
-        for ((cell, column), width) in row.iter().zip(&columns).zip(widths) {
-            let _ = match column {
-                Column::Left(_) => write!(line, "{cell:<width$}  "),
-                Column::Right(_) => write!(line, "{cell:>width$}  "),
-            };
+        for ((cell, (_, is_right)), &width) in row.iter().zip(columns).zip(&widths) {
+            let _ =
+                if *is_right { write!(line, "{cell:>width$}  ") } else { write!(line, "{cell:<width$}  ") };
         }
         text.push_str(line.trim_end());
         text.push('\n');

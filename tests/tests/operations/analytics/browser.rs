@@ -3,7 +3,7 @@
 use std::{env, path::PathBuf};
 
 use serde_json::{Value, json};
-use starling_tests::{Node, Reply, TestOrigin, content, require, workspace};
+use starling_tests::{Node, Reply, TestOrigin, content, require, starling, workspace};
 use tokio::process::Command;
 
 /// The path of Chromium.
@@ -108,4 +108,18 @@ fn four_colours() -> Vec<u8> {
     encoder.set_color(png::ColorType::Rgb);
     encoder.write_header().unwrap().write_image_data(&pixels.collect::<Vec<_>>()).unwrap();
     file
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_shows_plans_that_follow_their_sliders() {
+    let browser = Browser::find();
+    let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
+    let node = Node::before(&origin).await;
+    node.get("/").await.expect_status(200);
+    let log = node.dir().join("combined.log");
+    let line =
+        |at| format!("192.0.2.7 - - [03/Mar/2026:10:00:00 +0000] \"GET /?gclid={at} HTTP/1.1\" 200 512\n");
+    std::fs::write(&log, (0..50).map(line).collect::<String>()).expect("the log can be written");
+    let saved = starling(&["plan", "hit-ratio", "--json", "--log", &log.display().to_string()]).await.stdout;
+    browser.play("plan.js", &json!({ "admin": node.admin_url(), "saved": saved })).await;
 }

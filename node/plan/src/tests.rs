@@ -1,0 +1,174 @@
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::*;
+
+fn try_plan(name: &str, stated: &[(&str, &str)], observed: &Observed) -> Result<Plan, PlanError> {
+    let stated: BTreeMap<_, _> =
+        stated.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
+    Calculator::named(name).unwrap().run(&stated, observed)
+}
+
+fn plan(name: &str, stated: &[(&str, &str)]) -> Plan {
+    try_plan(name, stated, &Observed::default()).unwrap()
+}
+
+fn numbers<const N: usize>(plan: &Plan, names: [&str; N]) -> [f64; N] {
+    names.map(|name| plan.number(name).unwrap())
+}
+
+fn text<'a>(plan: &'a Plan, name: &str) -> &'a str {
+    plan.figures.iter().find(|figure| figure.name == name).unwrap().value.as_str().unwrap()
+}
+
+fn read(lines: impl Iterator<Item = String>) -> Result<Observed, PlanError> {
+    let mut reader = LogReader::new(None).unwrap();
+    lines.for_each(|line| reader.push(&line).unwrap());
+    reader.finish(|_| ())
+}
+
+fn line(second: u64, path: &str, cache: &str, reason: &str, bytes: u64) -> String {
+    let time = starling_base::access_log::timestamp(1_800_000_000_000 + 1000 * second);
+    json!({ "time": time, "method": "GET", "host": "a.test", "path": path, "status": 200, "sent_bytes": bytes,
+        "cache": cache, "reason": reason, "service": "site", "country": "DE" })
+    .to_string()
+}
+
+#[test]
+fn the_defaults_give_the_worked_examples() {
+    let latency = plan("latency", &[]);
+    assert_eq!(numbers(&latency, ["without_cdn", "hit", "miss", "with_cdn"]), [580.0, 55.0, 265.0, 76.0]);
+    let capacity = plan("capacity", &[]);
+    assert_eq!(
+        numbers(&capacity, ["mean_bandwidth", "monthly_egress", "origin_saved"]),
+        [8e9, 2_592_000.0, 7.6e9]
+    );
+    let several = numbers(&plan("multi-cdn", &[]), ["downtime_one", "all_down", "longest_outage"]);
+    assert_eq!(several.map(|seconds| (100.0 * seconds).round()), [129_600.0, 65.0, 15_000.0]);
+}
+
+#[test]
+fn every_figure_has_a_formula_and_a_value_over_the_range_of_every_input() {
+    for calculator in &CALCULATORS {
+        for input in calculator.inputs.iter().filter(|input| input.unit != Unit::Text) {
+            for end in [input.range.0, input.range.1] {
+                let plan = plan(calculator.name, &[(input.name, &end.to_string())]);
+                let is_whole = |figure: &Figure| !figure.formula.is_empty() && !figure.value.is_null();
+                assert!(plan.figures.iter().all(is_whole) && !plan.curves.is_empty(), "{} {end}", input.name);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_wrong_input_is_named() {
+    for (name, input, value, why) in [
+        ("latency", "hit_ratio", "101", "between 0 and 100"),
+        ("latency", "origin_rtt", "far", "is not a time"),
+        ("latency", "origin_rtt", "NaN", "between"),
+        ("latency", "rtt", "1", "the inputs are origin_rtt"),
+        ("capacity", "pop_count", "0", "more than 0"),
+        ("pops", "place", "Atlantis", "LATITUDE"),
+        ("pops", "pops", "", "no known city"),
+        ("pops", "visitors", "ZZ=3", "known place"),
+    ] {
+        let error = try_plan(name, &[(input, value)], &Observed::default()).unwrap_err().to_string();
+        assert!(error.starts_with(input) && error.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn values_are_shown_with_their_units() {
+    let shown = [
+        (Unit::Gigabytes, 2_592_000.0),
+        (Unit::Seconds, 1296.0),
+        (Unit::Millis, 0.036),
+        (Unit::Count, -100.0),
+    ];
+    assert_eq!(
+        shown.map(|(unit, value)| unit.show(&value.into())),
+        ["2,592,000 GB", "21.6 min", "0.036 ms", "-100"]
+    );
+}
+
+#[test]
+fn one_object_hits_as_the_formula_for_random_arrivals_says() {
+    let plan = plan("hit-ratio", &[("objects", "1"), ("rate", "0.15"), ("lifetime", "1m"), ("changes", "0")]);
+    assert_eq!(numbers(&plan, ["hit_ratio", "mean_age"]).map(f64::round), [90.0, 30.0]);
+}
+
+#[test]
+fn cold_videos_are_pulled_and_a_small_popular_site_is_pushed() {
+    let videos = plan("push-or-pull", &[("objects", "50e6"), ("object_size", "500MB"), ("rate", "6000")]);
+    assert!(text(&videos, "recommendation").starts_with("pull"));
+    assert_eq!(
+        text(&plan("push-or-pull", &[("objects", "2000"), ("changes", "20")]), "recommendation"),
+        "push"
+    );
+}
+
+#[test]
+fn the_next_pop_stands_where_the_distant_visitors_are() {
+    let stated =
+        [("place", "Osaka"), ("pops", "eu-lon1,tokyo,home@40/-75"), ("visitors", "GB=60,Sao Paulo=30,ZZ=10")];
+    let plan = plan("pops", &stated);
+    assert_eq!(
+        ["nearest_pop", "shield", "next_pop"].map(|name| text(&plan, name)),
+        ["tokyo", "home", "Sao Paulo"]
+    );
+    assert!(plan.notes[0].starts_with("10.0 %"), "{:?}", plan.notes);
+}
+
+#[test]
+fn a_combined_log_expires_by_its_times_and_gives_other_plans_their_inputs() {
+    let line = |at: u64| {
+        let time = format!("03/Mar/2026:10:{:02}:{:02} +0000", at / 60, at % 60);
+        format!("192.0.2.7 - - [{time}] \"GET /a HTTP/1.1\" 200 512 \"-\" \"curl\"")
+    };
+    let log = read((0..600).map(line).chain(["noise".to_owned()])).unwrap();
+    let plan = try_plan("hit-ratio", &[("lifetime", "10s")], &log).unwrap();
+    assert_eq!(plan.number("hit_ratio"), Some(90.0));
+    assert!(plan.notes.iter().any(|note| note.starts_with("1 lines are skipped")));
+    let capacity = try_plan("capacity", &[("rate", "2")], &log).unwrap();
+    assert_eq!(capacity.number("mean_bandwidth"), Some(8.0 * 2.0 * 512.0));
+    assert!(matches!(read(["a b c".to_owned()].into_iter()), Err(PlanError::NoRequests(1))));
+}
+
+#[test]
+fn personal_pages_meaningful_parameters_and_odd_paths_get_no_advice() {
+    let lines = (0..300).flat_map(|at| {
+        [
+            line(at, "/news/today", "uncacheable", "no-store", 900),
+            line(at, "/inbox/all", "uncacheable", "no-store", 900 + at),
+            line(at, "/cart/view", "uncacheable", "no-store", 900),
+            line(at, "/a\")'/b", "uncacheable", "cookie", 900),
+            line(at, &format!("/list?page={at}"), "miss", "uri-miss", 900 + at),
+            line(at, &format!("/app.js?v={at}"), "miss", "uri-miss", 900),
+            line(at, &format!("/feed?_={at}"), "miss", "uri-miss", 900),
+        ]
+    });
+    let plan = try_plan("hit-ratio", &[], &read(lines).unwrap()).unwrap();
+    let change = |cause: &str| plan.changes.iter().find(|change| change.cause == cause).unwrap();
+    assert_eq!(plan.changes.len(), 2, "{:#?}", plan.changes);
+    assert!(change("no-store").finding.ends_with("for /news/."));
+    assert_eq!(change("query").paste, "[[services.rules]]\ndrop_query = [\"_\"]\n");
+}
+
+#[test]
+fn logged_keys_show_ignored_parameters_and_cookies_that_split_the_cache() {
+    let keyed = |at, path: &str, key: String, cache, reason| {
+        line(at, path, cache, reason, 900).replacen('{', &format!("{{\"key\":\"{key}\","), 1)
+    };
+    let lines = (0..300).flat_map(|at| {
+        let (cache, reason) = if at == 0 { ("miss", "uri-miss") } else { ("hit", "") };
+        [
+            keyed(at, &format!("/a?gclid={at}"), "a".into(), cache, reason),
+            keyed(at, "/shop/b", format!("b{at}"), "miss", "uri-miss"),
+        ]
+    });
+    let plan = try_plan("hit-ratio", &[], &read(lines).unwrap()).unwrap();
+    let changes: Vec<_> =
+        plan.changes.iter().map(|change| (&*change.cause, change.gain_points.round())).collect();
+    assert_eq!(changes, [("key", 50.0)]);
+}
