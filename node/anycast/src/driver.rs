@@ -18,6 +18,7 @@ use starling_base::clock::Clock;
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
+    purge::Catalog,
     traffic::{
         Advert, Decision, Drain, DrainStep, FailoverTarget, Fitness, Inputs, Intents, NodeReport, PopDrain,
         PopName, TrafficPolicy, Weights, failover_pops_by_rtt,
@@ -31,8 +32,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::rate::Rate;
 use super::{
-    Settings,
+    Settings, blackhole,
     local_address::{LocalAddresses, PrefixAction},
+    rpki,
 };
 
 /// The longest interval between decisions.
@@ -62,6 +64,8 @@ pub struct Parts {
     pub clock: Clock,
     pub adverts: watch::Sender<Arc<Vec<Advert>>>,
     pub weights: watch::Sender<Arc<Weights>>,
+    /// It holds the blackholes.
+    pub catalog: watch::Receiver<Arc<Catalog>>,
 }
 
 /// A node's client request counts.
@@ -93,6 +97,7 @@ pub struct Snapshot {
     pub is_leaving: bool,
     /// Prefixes that may be unserved, with remedies.
     pub problems: Vec<String>,
+    pub rpki: Option<rpki::Report>,
 }
 
 /// The target of a drain.
@@ -176,6 +181,7 @@ pub struct Driver {
     is_leaving: bool,
     is_met: bool,
     here: LocalAddresses,
+    rpki: Option<rpki::Monitor>,
 }
 
 impl Driver {
@@ -193,6 +199,7 @@ impl Driver {
             is_leaving: false,
             is_met: false,
             here: LocalAddresses::default(),
+            rpki: None,
         }
     }
 
@@ -202,6 +209,7 @@ impl Driver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut changes = self.parts.changes.take();
         self.here.look(&self.parts.settings.routes.prefixes).await;
+        self.renew_rpki();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -217,6 +225,7 @@ impl Driver {
                     }
                     self.decide();
                 }
+                Ok(()) = self.parts.catalog.changed() => drop(self.decide()),
                 _ = ticks.tick() => {
                     self.here.look(&self.parts.settings.routes.prefixes).await;
                     self.decide();
@@ -242,11 +251,17 @@ impl Driver {
             Command::Renew { settings, reply } => {
                 self.policy.renew(settings.routes.clone());
                 self.parts.settings = *settings;
+                self.renew_rpki();
                 reply
             }
         };
         // The command takes effect even if the caller is gone.
         let _ = reply.send(self.decide());
+    }
+
+    fn renew_rpki(&mut self) {
+        let Settings { rpki, routes, .. } = &self.parts.settings;
+        rpki::Monitor::renew(&mut self.rpki, rpki.as_ref(), &routes.prefixes);
     }
 
     fn decide(&mut self) -> Arc<Snapshot> {
@@ -279,10 +294,19 @@ impl Driver {
         };
         let mut decision = self.policy.decide(&inputs, now);
         let weights = self.policy.weights(&inputs, now);
-        let problems = self.withhold(&mut decision);
+        let (mut problems, rpki) =
+            (self.withhold(&mut decision), self.rpki.as_ref().map(rpki::Monitor::report));
+        problems.extend(rpki.iter().flat_map(rpki::Report::problems));
+        let before = Arc::clone(&self.news.borrow());
+        for problem in problems.iter().filter(|problem| !before.problems.contains(problem)) {
+            tracing::warn!("{problem}");
+        }
         if self.is_leaving {
             withdraw(&mut decision);
         }
+        let Parts { settings, pop, clock, .. } = &self.parts;
+        let catalog = Arc::clone(&self.parts.catalog.borrow());
+        blackhole::add(&mut decision.adverts, &settings.blackhole, &catalog, pop, clock.wall_ms());
         let is_other = |adverts: &mut Arc<Vec<Advert>>| {
             let is_same = |told: &Advert, advert: &Advert| told.is_same_route(advert);
             let is_other = adverts.len() != decision.adverts.len()
@@ -315,6 +339,7 @@ impl Driver {
             drain_node: self.drain_node,
             is_leaving: self.is_leaving,
             problems,
+            rpki,
         });
         self.news.send_replace(Arc::clone(&news));
         news
@@ -336,10 +361,6 @@ impl Driver {
             }
         }
         decision.is_announced = decision.adverts.iter().any(|advert| advert.attributes.is_some());
-        let told = Arc::clone(&self.news.borrow());
-        for problem in problems.iter().filter(|problem| !told.problems.contains(problem)) {
-            tracing::warn!("{problem}");
-        }
         problems
     }
 

@@ -10,17 +10,21 @@
 //! | [`bird`] | an include file for BIRD |
 //! | [`exabgp`] | commands for ExaBGP |
 //! | [`sidecar`] | for the latter two: an external health check that withdraws a silent node's routes |
+//! | [`rpki`] | the validity of the prefixes, by RTR |
+//! | [`blackhole`] | host routes that ask neighbours to drop traffic |
 //! | [`dns`] | an authoritative DNS responder, weighted by load |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod bgp;
 pub mod bird;
+pub mod blackhole;
 pub mod dns;
 pub mod driver;
 pub mod exabgp;
 mod local_address;
 mod metrics;
+pub mod rpki;
 mod settings;
 pub mod sidecar;
 mod wait;

@@ -3,6 +3,8 @@
 use super::{
     Routes,
     bgp::{Bgp, Phase},
+    blackhole,
+    rpki::{Report, Validity},
 };
 use starling_base::metrics::{By, Collector, Scrape, expose};
 
@@ -10,7 +12,12 @@ impl Collector for Routes {
     fn collect(&self, out: &mut Scrape) {
         let Some(news) = self.now() else { return };
         let (adverts, pop) = (&news.decision.adverts, news.decision.pop_decision.as_ref());
+        let (blackholes, adverts): (Vec<_>, Vec<_>) =
+            adverts.iter().partition(|advert| advert.reason.starts_with(blackhole::KIND));
         let announced = adverts.iter().filter(|advert| advert.attributes.is_some()).count();
+        let count =
+            |rpki: &Report, validity| rpki.prefixes.iter().filter(|one| one.validity == validity).count();
+        let validities = |rpki| By("validity", Validity::ALL.map(|one| (one.as_str(), count(rpki, one))));
         let level = pop.and_then(|pop| pop.levels.iter().copied().max()).unwrap_or(0);
         expose! { out;
             /// Anycast prefixes that this node has `announced` or `withdrawn`.
@@ -19,6 +26,12 @@ impl Collector for Routes {
             gauge starling_route_level_max = u64::from(level);
             /// 1 while the node or its PoP is being drained.
             gauge starling_route_draining = news.decision.drain.is_on() || pop.is_some_and(|pop| pop.is_draining());
+            /// Blackhole routes that this node announces.
+            gauge starling_route_blackholes = blackholes.len();
+            /// Anycast prefixes that are `valid`, `invalid`, `not_found` or `unknown` in the RPKI.
+            gauge starling_rpki_prefixes = news.rpki.as_ref().map(validities);
+            /// 1 while the node has a session with an RPKI validator.
+            gauge starling_rpki_validator_up = news.rpki.as_ref().map(|rpki| rpki.fault.is_none() && rpki.age_s.is_some());
         }
     }
 }
@@ -28,6 +41,8 @@ impl Collector for Bgp {
         expose! { out;
             /// BGP sessions that are `up` or `down`.
             gauge starling_bgp_sessions = By("state", up_and_down(self.state().iter().map(|peer| peer.phase)));
+            /// Routes that `prefixes_max` keeps from routers.
+            gauge starling_bgp_withheld_prefixes = self.state().iter().map(|peer| peer.withheld.len()).sum::<usize>();
         }
     }
 }

@@ -12,7 +12,7 @@ use starling_proto::{
     },
 };
 
-use super::{WithoutAddress, bgp, bird, exabgp, sidecar};
+use super::{WithoutAddress, bgp, bird, blackhole, exabgp, rpki, sidecar};
 
 starling_proto::settings! {
     /// With this section, the node [announces routes](routing.md) and adapts them to load and health. All nodes of a
@@ -46,6 +46,8 @@ starling_proto::settings! {
         bird: Option<bird::Settings> = optional_table(),
         exabgp: Option<exabgp::Settings> = optional_table(),
         ask: sidecar::Settings = table(),
+        rpki: Option<rpki::Settings> = optional_table(),
+        blackhole: blackhole::Settings = table(),
     }
     then Self::check_exabgp;
 
@@ -128,6 +130,27 @@ impl Settings {
             section.problem("prefixes", "there is an announcer, but no prefix to announce");
         }
         self.check_next_hops(section);
+        self.check_peering(section);
+    }
+
+    fn check_peering(&mut self, section: &Section<'_>) {
+        let prefixes = &self.routes.prefixes;
+        let of_v4 = prefixes.iter().filter(|prefix| prefix.addr().is_ipv4()).count();
+        for (peer, table) in self.bgp.iter().flat_map(|bgp| &bgp.peers).zip(section.at("bgp.peers").items()) {
+            let families = [(true, of_v4), (false, prefixes.len() - of_v4)];
+            let needed = families.map(|(is_ipv4, count)| if peer.has_next_hop(is_ipv4) { count } else { 0 });
+            let needed = needed[0].max(needed[1]);
+            let message = format!("`anycast.prefixes` has {needed} of one family");
+            table.ensure(peer.prefixes_max.is_none_or(|max| needed <= max), "prefixes_max", message);
+        }
+        if let Some(rpki) = &mut self.rpki {
+            let (bgp, bird) = (self.bgp.as_ref().map(|bgp| bgp.asn), self.bird.as_ref().map(|bird| bird.asn));
+            rpki.asn = rpki.asn.or(bgp).or(bird).or(self.exabgp.as_ref().map(|exabgp| exabgp.asn));
+            section.ensure(rpki.asn.is_some(), "rpki.asn", "missing: there is no announcer with an `asn`");
+        }
+        let blackhole::Settings { communities, large_communities } = &self.blackhole;
+        let message = "without a community, a blackhole route would attract traffic";
+        section.ensure(communities.len() + large_communities.len() > 0, "blackhole.communities", message);
     }
 
     fn check_next_hops(&self, section: &Section<'_>) {

@@ -6,6 +6,7 @@ mod analytics;
 mod apply;
 mod audit;
 mod backup;
+mod blackhole;
 mod certificates;
 mod check;
 mod client;
@@ -48,6 +49,7 @@ pub use self::{
     apply::ApplyOptions,
     audit::AuditOptions,
     backup::{BackupOptions, RestoreOptions},
+    blackhole::BlackholeOptions,
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     doctor::DoctorOptions,
@@ -166,6 +168,8 @@ pub enum Command {
     Drain(DrainOptions),
     /// End a drain
     Undrain(UndrainOptions),
+    /// Ask the routers of all nodes to drop the traffic for an address of ours, or list and end such blackholes
+    Blackhole(BlackholeOptions),
     /// Reload a node's configuration and certificates, as SIGHUP does
     Reload(ClientOptions),
     /// Make this machine a node of a mesh, with a token of `starling cluster invite`
@@ -371,6 +375,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Routes(options) => routes::run(options).await,
         Command::Drain(options) => routes::drain(options).await,
         Command::Undrain(options) => routes::undrain(options).await,
+        Command::Blackhole(options) => blackhole::run(options).await,
         Command::Reload(options) => {
             let answer =
                 Client::new(&options)?.post("/v1/reload", &serde_json::json!({}), NETWORK_TIMEOUT).await?;

@@ -32,7 +32,7 @@ pub(super) use self::{
     plan::plan,
     purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},
-    routes::{drain, routes},
+    routes::{blackholes, drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},
     tokens::{token_change, tokens},

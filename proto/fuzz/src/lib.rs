@@ -14,7 +14,7 @@ use starling_proto::wire::{Call, Gossip, Hello, Reply};
 
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 22] = [
+pub const TARGETS: [(&str, Target); 23] = [
     ("http1", starling_front::fuzz::request),
     ("chunks", starling_front::fuzz::chunks),
     ("proxy", starling_front::fuzz::proxy_header),
@@ -22,6 +22,7 @@ pub const TARGETS: [(&str, Target); 22] = [
     ("hpack", http2::header_blocks),
     ("http3", http3::frames),
     ("dns", starling_anycast::dns::fuzz::query),
+    ("rtr", starling_anycast::rpki::pdu::fuzz),
     ("esi", markup::esi),
     ("html", markup::html),
     ("hello", |bytes| drop(wire::round_trip::<Hello>(bytes))),

@@ -3,7 +3,7 @@
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
-use starling_anycast::bgp;
+use starling_anycast::{bgp, rpki};
 use starling_proto::traffic::{Advert, PopReport, Weights};
 
 use super::{Answer, Api, ApiError, extract::JsonBody};
@@ -16,7 +16,7 @@ pub struct RoutesReport {
     /// The name of the node that decided for the PoP.
     pub decider: String,
     pub decided_ago_ms: u64,
-    /// One entry for each prefix. A withdrawn prefix has no attributes.
+    /// One entry for each prefix, and then for each blackhole. A withdrawn prefix has no attributes.
     pub adverts: Vec<Advert>,
     /// Pending or refused actions, with reasons.
     pub notes: Vec<String>,
@@ -28,6 +28,8 @@ pub struct RoutesReport {
     pub weights: Weights,
     /// The sessions with the PoP's routers.
     pub routers: Option<Vec<bgp::PeerState>>,
+    /// The validity of the prefixes, with `[anycast.rpki]`.
+    pub rpki: Option<rpki::Report>,
 }
 
 /// The health, capacity and load of a PoP.

@@ -9,6 +9,7 @@ use axum::{
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_anycast::blackhole;
 use starling_proto::{
     NodeId,
     purge::{Hlc, Record, ServiceChange},
@@ -65,11 +66,13 @@ fn is_counted(name: &str) -> bool {
     name.split_once('/').is_none_or(|(kind, _)| kind != VERSION)
 }
 
-/// Nodes, regions, invites and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name
+/// Nodes, regions, invites, blackholes and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name
 /// that ends with a slash marks how far deletions are forgotten.
 fn is_portable(name: &str) -> bool {
-    let is_local =
-        |kind| [NODE, RETIRED, STAGED, Record::BUCKET].contains(&kind) || invites::KINDS.contains(&kind);
+    let is_local = |kind| {
+        [NODE, RETIRED, STAGED, Record::BUCKET, blackhole::KIND].contains(&kind)
+            || invites::KINDS.contains(&kind)
+    };
     name.split_once('/').is_none_or(|(kind, key)| !key.is_empty() && !is_local(kind))
 }
 

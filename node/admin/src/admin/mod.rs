@@ -10,6 +10,7 @@ mod api;
 mod audit;
 mod auth;
 mod backup;
+mod blackholes;
 mod buckets;
 mod certificates;
 mod connections;
@@ -66,6 +67,7 @@ pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use audit::AuditReport;
 pub use backup::{Backup, Restored, SavedRecord};
+pub use blackholes::{BlackholeStatus, Blackholes};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use doctor::{
     DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,

@@ -34,6 +34,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         membership(),
         super::invites::routes(),
         traffic(),
+        super::blackholes::routes(),
         catalog(),
         changes::routes(),
         protection::routes(),
@@ -187,7 +188,7 @@ fn traffic() -> Vec<Route> {
             .status(503, UNDECIDED),
         route(Method::GET, "/v1/routes/adverts", Global(&[Read]), announce::adverts)
             .named("getAdverts", "Get only the announcements, as health-check sidecars do")
-            .status(200, "The adverts, sorted by prefix.")
+            .status(200, "The adverts, sorted by prefix, and then the blackholes.")
             .status(503, UNDECIDED),
         route(Method::POST, "/v1/drain", Global(&[Admin]), announce::set_draining::<true>)
             .named("drain", "Move traffic away from the node or its PoP, which keeps serving")

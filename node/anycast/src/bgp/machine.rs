@@ -33,6 +33,7 @@ use starling_proto::traffic::{Advert, Prefix};
 
 use super::{
     adj_rib_out::AdjRibOut,
+    limits::{self, Received},
     message::{self, Family, Notification, Open, PeerMessage, UpdateOptions},
     settings::PeerSettings,
 };
@@ -43,6 +44,9 @@ const OPEN_WAIT_MS: u64 = 10_000;
 
 /// Time for BFD to come up after the session is established, in milliseconds.
 const WATCH_WAIT_MS: u64 = 10_000;
+
+/// The pause after a router has exceeded its prefix limit. A shorter one would make the node's routes flap.
+const LIMIT_WAIT_MS: u64 = 300_000;
 
 /// KEEPALIVEs in a hold time (RFC 4271 section 4.4).
 const KEEPALIVES_PER_HOLD: u64 = 3;
@@ -122,6 +126,7 @@ pub struct Machine {
     phase: Phase,
     wanted: Arc<Vec<Advert>>,
     advertised: AdjRibOut,
+    received: Received,
     /// Families with a pending ROUTE-REFRESH. Repeated requests are coalesced.
     asked_again: BTreeSet<Family>,
     options: Option<UpdateOptions>,
@@ -149,6 +154,7 @@ impl Machine {
             phase: Phase::Idle,
             wanted,
             advertised: AdjRibOut::default(),
+            received: Received::default(),
             asked_again: BTreeSet::new(),
             options: None,
             local: None,
@@ -239,6 +245,19 @@ impl Machine {
         self.advertised.prefixes()
     }
 
+    /// The prefixes that exceed the router's limit.
+    pub fn withheld(&self) -> Vec<Prefix> {
+        let Some(options) = self.options.as_ref().filter(|_| self.peer.prefixes_max.is_some()) else {
+            return Vec::new();
+        };
+        let beyond = limits::split(&self.wanted, self.peer.prefixes_max).1;
+        beyond
+            .iter()
+            .map(|advert| advert.prefix)
+            .filter(|prefix| options.advertises(Family::of(prefix)))
+            .collect()
+    }
+
     /// The families negotiated for this session.
     pub fn families(&self) -> Vec<Family> {
         let options = self.options.as_ref();
@@ -325,9 +344,19 @@ impl Machine {
                 self.advertise(turn);
             }
             (Phase::Established, PeerMessage::Keepalive | PeerMessage::RefreshOther) => self.hold(turn),
-            (Phase::Established, PeerMessage::Update) => {
+            (Phase::Established, PeerMessage::Update(update)) => {
                 self.updates_ignored += 1;
                 self.hold(turn);
+                let is_four_octet = self.options.as_ref().is_some_and(|options| options.is_four_octet);
+                if let Some(limit) = self.peer.received_prefixes_max
+                    && self.received.exceeds(limit, update.prefixes(is_four_octet))
+                {
+                    // RFC 4486 section 4.
+                    let text =
+                        format!("the router sent more than {limit} prefixes (`received_prefixes_max`)");
+                    self.fail(Notification::new(NotificationCode::Cease, 1, text), turn);
+                    self.deadline_ms = Some(turn.now_ms + LIMIT_WAIT_MS);
+                }
             }
             (Phase::Established, PeerMessage::Refresh(family)) => {
                 self.hold(turn);
@@ -340,7 +369,9 @@ impl Machine {
                     Phase::OpenConfirm => 2,
                     _ => 3,
                 };
-                let text = format!("{said:?} is unexpected in state {phase:?}");
+                let name =
+                    if let PeerMessage::Update(_) = said { "Update".into() } else { format!("{said:?}") };
+                let text = format!("{name} is unexpected in state {phase:?}");
                 self.fail(Notification::new(NotificationCode::FsmError, subcode, text), turn);
             }
         }
@@ -406,7 +437,17 @@ impl Machine {
 
     fn advertise(&mut self, turn: &mut Step) {
         if let (Phase::Established, Some(options)) = (self.phase, &self.options) {
-            turn.out.extend(self.advertised.turn_to(&self.wanted, options).into_iter().map(Output::Send));
+            let (wanted, _) = limits::split(&self.wanted, self.peer.prefixes_max);
+            let is_full =
+                self.peer.prefixes_max.is_some_and(|limit| self.advertised().len() + wanted.len() > limit);
+            if is_full {
+                // Withdrawals go first, or the router would count the old routes with the new.
+                let known = self.advertised();
+                let staying: Vec<_> =
+                    wanted.iter().filter(|one| known.contains(&one.prefix.trunc())).cloned().collect();
+                turn.out.extend(self.advertised.turn_to(&staying, options).into_iter().map(Output::Send));
+            }
+            turn.out.extend(self.advertised.turn_to(&wanted, options).into_iter().map(Output::Send));
         }
     }
 
@@ -434,6 +475,7 @@ impl Machine {
         turn.out.push(Output::Close);
         self.phase = Phase::Idle;
         self.advertised.forget();
+        self.received = Received::default();
         self.asked_again.clear();
         self.options = None;
         self.local = None;

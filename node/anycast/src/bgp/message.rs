@@ -6,8 +6,8 @@
 //! crates, `routecore` encodes only what it holds as octets, and `bgp-rs` is GPL. The version is pinned because every
 //! release is breaking.
 //!
-//! A message longer than [`MESSAGE_BYTES_MAX`] is rejected by its header, before allocation. Only the framing of
-//! UPDATEs is parsed, since a node needs no routes. Ignoring their content satisfies RFC 7606.
+//! A message longer than [`MESSAGE_BYTES_MAX`] is rejected by its header, before allocation. Without a prefix
+//! limit, only the framing of UPDATEs is parsed, since a node needs no routes. Ignoring their content satisfies RFC 7606.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -41,13 +41,46 @@ const NOTIFICATION: u8 = 3;
 pub enum PeerMessage {
     Open(Open),
     Keepalive,
-    /// An UPDATE, whose content is ignored.
-    Update,
+    /// An UPDATE, whose content only a prefix limit reads.
+    Update(Update),
     Notification(Notification),
     /// A ROUTE-REFRESH (RFC 2918).
     Refresh(Family),
     /// A refresh of an unsupported family, or a refresh demarcation (RFC 7313). Both are ignored.
     RefreshOther,
+}
+
+/// An UPDATE that is not parsed yet. The default is an empty one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Update(Option<UpdateMessage>);
+
+impl Update {
+    /// The prefixes that it withdraws, and those that it announces. A malformed one has neither.
+    pub fn prefixes(&self, is_four_octet: bool) -> [Vec<Prefix>; 2] {
+        let Some(Ok(update)) = self.0.as_ref().map(|update| update.parse(is_four_octet, false, &[])) else {
+            return Default::default();
+        };
+        let of_v4 =
+            |entries: &[Ipv4NlriEntry]| entries.iter().map(|entry| WirePrefix::V4(entry.prefix)).collect();
+        let (mut withdrawn, mut announced): (Vec<_>, Vec<_>) =
+            (of_v4(&update.withdrawn), of_v4(&update.announced));
+        for attribute in &update.attributes {
+            match attribute {
+                PathAttribute::MpUnreachNlri(more) => {
+                    withdrawn.extend(more.withdrawn.iter().map(|one| one.prefix))
+                }
+                PathAttribute::MpReachNlri(more) => {
+                    announced.extend(more.announced.iter().map(|one| one.prefix))
+                }
+                _ => {}
+            }
+        }
+        let read = |prefix| match prefix {
+            WirePrefix::V4(prefix) => Prefix::new(prefix.addr.into(), prefix.len).ok(),
+            WirePrefix::V6(prefix) => Prefix::new(prefix.addr.into(), prefix.len).ok(),
+        };
+        [withdrawn, announced].map(|prefixes| prefixes.into_iter().filter_map(read).collect())
+    }
 }
 
 /// The supported address families.
@@ -174,7 +207,7 @@ fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Notification> {
     Ok(Some(match decode_message(&mut message, MAX_MESSAGE_LEN).map_err(fault)? {
         Message::Open(open) => PeerMessage::Open(hello(&open)),
         Message::Keepalive => PeerMessage::Keepalive,
-        Message::Update(_) => PeerMessage::Update,
+        Message::Update(update) => PeerMessage::Update(Update(Some(update))),
         Message::Notification(heard) => PeerMessage::Notification(Notification::from_wire(&heard)),
         Message::RouteRefresh(refresh) => match (refresh.subtype_raw, refresh.afi(), refresh.safi()) {
             (0, Some(Afi::Ipv4), Some(Safi::Unicast)) => PeerMessage::Refresh(Family::V4),

@@ -9,6 +9,7 @@
 //! | `settings` | configuration |
 //! | `message` | messages on the wire |
 //! | `adj_rib_out` | the routes advertised to a router |
+//! | `limits` | prefix limits in both directions |
 //! | `machine` | a session as a state machine |
 //! | `session` | I/O for the state machine |
 //! | `password` | TCP MD5 signatures |
@@ -22,6 +23,7 @@
 
 mod adj_rib_out;
 pub mod bfd;
+mod limits;
 mod machine;
 mod message;
 mod password;
@@ -59,6 +61,10 @@ pub struct PeerState {
     /// The prefixes advertised to the router, excluding updates that are still queued.
     #[schemars(with = "Vec<String>")]
     pub advertised: Vec<Prefix>,
+    /// The prefixes that `prefixes_max` keeps from the router.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>")]
+    pub withheld: Vec<Prefix>,
     /// The hold time agreed on, in milliseconds.
     pub hold_ms: u64,
     /// Sessions that came up since the start.
@@ -79,6 +85,7 @@ impl PeerState {
             phase: Phase::Idle,
             families: Vec::new(),
             advertised: Vec::new(),
+            withheld: Vec::new(),
             hold_ms: 0,
             sessions: 0,
             updates_ignored: 0,

@@ -321,6 +321,7 @@ impl Session {
                 state.advertised = self.machine.advertised();
             }
             state.phase = self.machine.phase();
+            state.withheld = self.machine.withheld();
             state.families = self.machine.families();
             state.hold_ms = self.machine.hold_ms();
             state.sessions = self.machine.sessions();

@@ -55,6 +55,10 @@ starling_proto::settings! {
         retry_min_ms: u64 = millis(1..).default("250ms"),
         /// The node never waits longer after a failed session.
         retry_max_ms: u64 = millis(1..).default("10s"),
+        /// The node sends at most this many prefixes of each family. Set it to the router's [limit](peering.md#prefix-limits).
+        prefixes_max: Option<usize> = number(1..).optional().shown("no limit"),
+        /// The node ends the session for five minutes if the router sends more prefixes of one family (RFC 4486).
+        received_prefixes_max: Option<usize> = number(0..=2_000_000).optional().shown("no limit"),
         bfd: Option<bfd::Settings> = optional_table(),
     }
     then Self::check;

@@ -64,6 +64,7 @@ fn driver(members: Vec<Member>) -> (Driver, Routes, watch::Receiver<Arc<Vec<Adve
         clock: Clock::start(),
         adverts,
         weights: watch::channel(Arc::default()).0,
+        catalog: watch::channel(Arc::default()).1,
     };
     let (routes, mailbox) = Routes::channel(parts.clock);
     let driver = Driver::new(parts, mailbox);

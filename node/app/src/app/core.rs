@@ -239,6 +239,7 @@ impl Core {
             clock: self.clock,
             draining: self.draining.clone(),
             trust: self.trust.clone(),
+            catalog: self.records.watch(),
             graceful_close: listeners.front.graceful_close(),
             mesh: self.mesh.as_ref().map(|mesh| (mesh.gossip.clone(), mesh.replication.group.clone())),
         };

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
     members::{Member, View},
+    purge::Catalog,
     traffic::{Advert, PopName, Weights},
 };
 use tokio::sync::watch;
@@ -67,6 +68,7 @@ pub struct Deps {
     pub clock: Clock,
     pub draining: watch::Sender<bool>,
     pub trust: Trust,
+    pub catalog: watch::Receiver<Arc<Catalog>>,
     /// Sends clients elsewhere.
     pub graceful_close: GracefulClose,
     /// A standalone node has none.
@@ -153,6 +155,7 @@ impl Announcers {
                 clock: deps.clock,
                 adverts: self.adverts,
                 weights: self.weights,
+                catalog: deps.catalog,
             };
             tasks.spawn(Driver::new(parts, mailbox).run(stop.clone()));
             let drain_watcher = DrainWatcher {

@@ -56,6 +56,7 @@ impl RoutesReporter {
             pops: std::iter::once(pop(&self.pop, &view.pops.own)).chain(others).collect(),
             weights: Weights::clone(&self.weights.borrow()),
             routers: Some(sessions),
+            rpki: news.rpki.clone(),
         })
     }
 }

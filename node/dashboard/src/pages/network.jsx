@@ -1,8 +1,8 @@
-import { request } from '../api.js';
-import { bytes, duration, percent, plural, rate, some } from '../format.js';
+import { request, usePoll } from '../api.js';
+import { bytes, duration, moment, percent, plural, rate, some } from '../format.js';
 import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
 import { Badge, Card, Meter, Table } from '../parts/basics.jsx';
-import { Check, Dialog, DialogButton } from '../parts/forms.jsx';
+import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
 
 export const Network = ({ mesh }) => (
   <>
@@ -10,6 +10,7 @@ export const Network = ({ mesh }) => (
     {mesh.pops.map((pop) => (
       <Pop key={pop.id} pop={pop} mesh={mesh} />
     ))}
+    {mesh.nodes.some((node) => routesOf(node)?.adverts.length) && <Blackholes />}
   </>
 );
 
@@ -76,13 +77,21 @@ const Fill = ({ store = {}, tier }) => (
 function Routes({ nodes }) {
   const lines = new Map();
   for (const node of nodes) {
-    const { adverts, weights, routers, notes } = routesOf(node);
+    const { adverts, weights, routers, notes, rpki } = routesOf(node);
     const own = [
       ...adverts.map(({ prefix, attributes, reason }) => [attributes ? 'good' : 'idle', prefix, reason]),
       ...weights.pops.map(({ weight, reason }) => [weight ? 'good' : 'idle', `DNS weight ${weight}`, reason]),
       ...(routers ?? []).map(({ router, phase, fault }) =>
         phase === 'established' ? ['good', `Router ${router}`, phase] : ['bad', `Router ${router}`, fault ?? phase],
       ),
+      ...(routers ?? []).flatMap(({ router, withheld = [] }) =>
+        withheld.length ? [['warn', `Router ${router}`, `prefixes_max keeps back ${some(withheld)}`]] : [],
+      ),
+      ...(rpki?.prefixes ?? []).map(({ prefix, validity, is_loose, reason }) => [
+        { valid: is_loose ? 'warn' : 'good', invalid: 'bad' }[validity] ?? 'idle',
+        `RPKI ${prefix} ${validity.replace('_', ' ')}`,
+        reason,
+      ]),
       ...notes.map((note) => ['info', 'Note', note]),
     ];
     for (const line of own) lines.set(`${line}`, { line, names: [...(lines.get(`${line}`)?.names ?? []), node.node] });
@@ -162,5 +171,53 @@ const Undrain = ({ onClose, ...target }) => (
     onClose={onClose}
   >
     <p>Clients return to {target.name}.</p>
+  </Dialog>
+);
+
+const pathOf = (address) => `v1/blackholes/${encodeURIComponent(address.trim())}`;
+
+const BLACKHOLES = [
+  { title: 'Address', cell: ({ address }) => address },
+  { title: 'Announced by', cell: ({ announced }) => some(announced) || '–' },
+  { title: 'Lacking at', cell: ({ lacking }) => some(lacking) || '–' },
+  { title: 'Until', kind: 'number', cell: ({ until }) => moment(until) },
+  {
+    title: 'Actions',
+    kind: 'actions',
+    cell: ({ address }) => <DialogButton label="End" subject={address} dialog={EndBlackhole} address={address} />,
+  },
+];
+
+function Blackholes() {
+  const rows = usePoll('v1/blackholes', 10_000).data?.blackholes;
+  return (
+    <Card title="Blackholes" actions={<DialogButton label="Add blackhole" dialog={NewBlackhole} />}>
+      <Table columns={BLACKHOLES} rows={rows} rowKey={({ address }) => address} empty="No address has a blackhole." />
+    </Card>
+  );
+}
+
+const NewBlackhole = ({ onClose }) => (
+  <Dialog
+    title="Drop the traffic for an address?"
+    action="Announce"
+    isDangerous
+    onSubmit={({ address, minutes }) => request('PUT', pathOf(address), { duration_ms: 60_000 * minutes })}
+    onClose={onClose}
+  >
+    <p class="notice warn">The routers of all PoPs are asked to drop everything for it, including its clients.</p>
+    <Field label="Address" name="address" required placeholder="192.0.2.7" />
+    <Field label="Minutes" name="minutes" type="number" min="1" defaultValue="60" required />
+  </Dialog>
+);
+
+const EndBlackhole = ({ address, onClose }) => (
+  <Dialog
+    title={`End the blackhole of ${address}?`}
+    action="End"
+    onSubmit={() => request('DELETE', pathOf(address))}
+    onClose={onClose}
+  >
+    <p>Its traffic returns.</p>
   </Dialog>
 );

@@ -5,8 +5,11 @@ use std::fmt::Write;
 use serde_json::Value;
 use starling_proto::traffic::{Advert, Attributes, Fitness};
 
-use super::read;
-use crate::admin::{DrainState, DrainStatus, RoutesReport, add_route_aliases};
+use super::{
+    read,
+    table::{Column::Left, table},
+};
+use crate::admin::{BlackholeStatus, Blackholes, DrainState, DrainStatus, RoutesReport, add_route_aliases};
 
 pub(in crate::cli) fn routes(answer: &Value) -> String {
     let mut answer = answer.clone();
@@ -26,10 +29,22 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
         for note in &report.notes {
             let _ = writeln!(text, "note    {note}");
         }
+        if let Some(rpki) = &report.rpki {
+            for one in &rpki.prefixes {
+                let validity = one.validity.as_str().replace('_', " ");
+                let _ = writeln!(text, "rpki    {} {validity}: {}", one.prefix, one.reason);
+            }
+            let age = rpki.age_s.map(|age| format!(", confirmed {age} s ago")).unwrap_or_default();
+            let source = rpki.fault.as_ref().unwrap_or(&rpki.validator);
+            let _ = writeln!(text, "rtr     {source}{age}");
+        }
         for router in answer["routers"].as_array().into_iter().flatten() {
             let word = |key: &str| router[key].as_str().unwrap_or("-").to_owned();
             let fault = router["fault"].as_str().map(|fault| format!(": {fault}")).unwrap_or_default();
-            let advertised = router["advertised"].as_array().map_or(0, Vec::len);
+            let [advertised, withheld] =
+                ["advertised", "withheld"].map(|key| router[key].as_array().map_or(0, Vec::len));
+            let fault =
+                if withheld > 0 { format!(", {withheld} more exceed prefixes_max{fault}") } else { fault };
             let _ = writeln!(
                 text,
                 "router  {} {}, advertised {advertised}{fault}",
@@ -54,6 +69,26 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
             let _ = writeln!(text, "dns     {} weight {}: {}", pop.name, pop.weight, pop.reason);
         }
         text
+    })
+}
+
+pub(in crate::cli) fn blackholes(answer: &Value) -> String {
+    read(answer, |Blackholes { blackholes }| {
+        let names = |nodes: Vec<String>| if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
+        let row = |BlackholeStatus { address, pop, until, announced, lacking }| {
+            [
+                address.to_string(),
+                pop.unwrap_or_else(|| "all".to_owned()),
+                until,
+                names(announced),
+                names(lacking),
+            ]
+        };
+        let columns = [Left("ADDRESS"), Left("POP"), Left("UNTIL"), Left("ANNOUNCED BY"), Left("LACKING AT")];
+        match blackholes.into_iter().map(row).collect::<Vec<_>>() {
+            rows if rows.is_empty() => "there are no blackholes".to_owned(),
+            rows => table(columns, &rows),
+        }
     })
 }
 

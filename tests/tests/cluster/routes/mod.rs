@@ -6,6 +6,7 @@ mod bgp;
 mod dns;
 mod drain;
 mod here;
+mod peering;
 mod pop;
 mod real;
 mod reasons;

@@ -9,14 +9,14 @@ use tokio::process::Child;
 use super::*;
 
 /// A BIRD process, killed on drop.
-struct Bird {
+pub(super) struct Bird {
     dir: TempDir,
     _process: Child,
 }
 
 impl Bird {
     /// Starts BIRD. `DIR` in the configuration becomes a new directory with an empty `routes.conf`.
-    async fn start(config: &str) -> Self {
+    pub async fn start(config: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let path = |name: &str| dir.path().join(name).display().to_string();
         std::fs::write(path("routes.conf"), "").expect("a file can be written");
@@ -39,14 +39,14 @@ impl Bird {
         self.dir.path().join(name).display().to_string()
     }
 
-    async fn command(&self, words: &str) -> String {
+    pub async fn command(&self, words: &str) -> String {
         let mut birdc = Command::new("birdc");
         birdc.args(["-s", &self.path("bird.ctl")]).args(words.split_whitespace()).kill_on_drop(true);
         let output = Self::with_path(&mut birdc).output().await.expect("birdc runs");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    async fn until(&self, words: &str, what: &str, is_so: impl Fn(&str) -> bool) -> String {
+    pub async fn until(&self, words: &str, what: &str, is_so: impl Fn(&str) -> bool) -> String {
         until(&format!("BIRD says {what}"), async || match self.command(words).await {
             said if is_so(&said) => Ok(said),
             said => Err(said),
@@ -55,12 +55,12 @@ impl Bird {
     }
 
     /// Waits for a route to the prefix whose description contains `words`.
-    async fn has(&self, prefix: &str, words: &[&str]) -> String {
+    pub async fn has(&self, prefix: &str, words: &[&str]) -> String {
         let is_so = |said: &str| said.contains(prefix) && words.iter().all(|words| said.contains(words));
         self.until(&format!("show route {prefix} all"), &format!("{prefix} with {words:?}"), is_so).await
     }
 
-    async fn has_not(&self, prefix: &str) {
+    pub async fn has_not(&self, prefix: &str) {
         let is_gone = |said: &str| said.contains("ready") && !said.contains(prefix);
         self.until(&format!("show route {prefix}"), &format!("that {prefix} is gone"), is_gone).await;
     }

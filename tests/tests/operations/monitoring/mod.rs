@@ -65,6 +65,8 @@ listen = ["127.0.0.1:0"]
 name = "cdn.test."
 names = ["www"]
 nameservers = [{{ name = "ns1.cdn.test.", addresses = ["192.0.2.53"] }}]
+[anycast.rpki]
+validators = ["127.0.0.1:{authority}"]
 [anycast.bgp]
 asn = 64512
 router_id = "10.0.0.2"

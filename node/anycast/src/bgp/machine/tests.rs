@@ -94,7 +94,7 @@ fn an_open_that_does_not_fit_is_refused() {
 #[test]
 fn the_hold_time_counts_from_the_last_word() {
     let mut machine = established();
-    step(&mut machine, Input::Received(PeerMessage::Update), 5_000);
+    step(&mut machine, Input::Received(PeerMessage::Update(Default::default())), 5_000);
     assert_eq!(step(&mut machine, Input::Tick, 13_999), ["keepalive"]);
     assert_eq!(step(&mut machine, Input::Tick, 14_000), ["notify 4/0", "close"]);
     assert!(machine.advertised().is_empty());
@@ -249,7 +249,7 @@ fn input(kind: u8) -> Input {
         1 => Input::Ended("gone".to_owned()),
         2 => Input::Received(PeerMessage::Open(hello())),
         3 | 4 => Input::Received(PeerMessage::Keepalive),
-        5 => Input::Received(PeerMessage::Update),
+        5 => Input::Received(PeerMessage::Update(Default::default())),
         6 => Input::Received(PeerMessage::Refresh(Family::V4)),
         7 => Input::Received(PeerMessage::Notification(Notification::shutdown(""))),
         8 => Input::Malformed(Notification::shutdown("")),
@@ -311,4 +311,17 @@ proptest! {
             prop_assert!(machine.advertised().is_empty() || machine.phase() == Phase::Established);
         }
     }
+}
+
+#[test]
+fn at_the_prefix_limit_a_route_waits_and_follows_the_withdrawal_that_makes_room() {
+    let mut machine = established();
+    machine.peer.prefixes_max = Some(1);
+    let other = Advert { prefix: "192.0.2.7/32".parse().unwrap(), ..adverts(1)[0].clone() };
+    assert!(
+        step(&mut machine, Input::Wanted(Arc::new(vec![adverts(1)[0].clone(), other.clone()])), 1).is_empty()
+    );
+    assert_eq!(machine.withheld(), [other.prefix]);
+    assert_eq!(step(&mut machine, Input::Wanted(Arc::new(vec![other])), 2), ["withdraw", "announce"]);
+    assert!(machine.withheld().is_empty());
 }

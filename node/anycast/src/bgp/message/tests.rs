@@ -164,7 +164,8 @@ fn a_giant_is_refused_by_its_header() {
 #[test]
 fn a_received_update_is_not_parsed() {
     // Attributes that no one can read.
-    assert_eq!(taken(&framed(2, &[0, 0, 0, 3, 0xff, 0xff, 0xff, 99])), Ok(Some(PeerMessage::Update)));
+    let taken = taken(&framed(2, &[0, 0, 0, 3, 0xff, 0xff, 0xff, 99]));
+    assert!(matches!(taken, Ok(Some(PeerMessage::Update(update))) if update.prefixes(true) == [[], []]));
 }
 
 #[test]

@@ -1,0 +1,190 @@
+//! `/v1/blackholes`: addresses whose traffic the neighbours are asked to drop.
+
+use std::{net::IpAddr, time::Duration};
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+use http::Method;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_anycast::blackhole::{BLACKHOLES_MAX, Blackhole, KIND};
+use starling_base::{
+    access_log::timestamp,
+    tokens::Scope::{Admin, Read},
+};
+use starling_proto::{ticket::Claim, traffic::PopName};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Answer, Api, ApiError, RoutesReport, audit,
+    extract::JsonBody,
+    overview::Relayed,
+    router::{Access::Global, Route, route},
+    routes::COMMIT_ERRORS,
+};
+
+const DURATION_MS: u64 = 3_600_000;
+const DURATION_MS_MAX: u64 = 30 * 86_400_000;
+/// The time for the nodes to send a new route to their routers.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) fn routes() -> Vec<Route> {
+    const ONE: &str = "/v1/blackholes/{address}";
+    vec![
+        route(Method::GET, "/v1/blackholes", Global(&[Read]), list)
+            .named("listBlackholes", "List the blackholes, with the nodes that announce them")
+            .status(200, "The blackholes, the oldest first."),
+        route(Method::PUT, ONE, Global(&[Admin]), set)
+            .named("setBlackhole", "Ask the routers of all nodes to drop the traffic for an address")
+            .note("Its clients are dropped too. The address must lie in one of `anycast.prefixes`.")
+            .status(200, "The blackhole is committed.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::DELETE, ONE, Global(&[Admin]), delete)
+            .named("deleteBlackhole", "End a blackhole")
+            .status(200, "The remaining blackholes.")
+            .status(404, "The address has none.")
+            .statuses(COMMIT_ERRORS),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewBlackhole {
+    /// It ends after this time: one hour by default, and 30 days at most.
+    duration_ms: Option<u64>,
+    /// Only this PoP announces it: `pop` or `region/pop`.
+    pop: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Blackholes {
+    pub blackholes: Vec<BlackholeStatus>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct BlackholeStatus {
+    pub address: IpAddr,
+    pub pop: Option<String>,
+    /// Its end, in RFC 3339.
+    pub until: String,
+    /// The nodes that announce it.
+    pub announced: Vec<String>,
+    /// The nodes that announce its prefix without it, because of `prefixes_max` or an earlier release.
+    pub lacking: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct OfNode {
+    routes: Option<RoutesReport>,
+}
+
+async fn list(State(api): State<Api>) -> Json<Blackholes> {
+    let nodes = routes_of_all(&api).await;
+    let blackholes =
+        current(&api).iter().map(|(address, blackhole)| status(*address, blackhole, &nodes)).collect();
+    Json(Blackholes { blackholes })
+}
+
+async fn set(
+    State(api): State<Api>,
+    Path(address): Path<String>,
+    JsonBody(NewBlackhole { duration_ms, pop }): JsonBody<NewBlackhole>,
+) -> Answer<Json<BlackholeStatus>> {
+    let (address, duration_ms, now_ms) =
+        (parse(&address)?, duration_ms.unwrap_or(DURATION_MS), api.state.clock.wall_ms());
+    if !(1..=DURATION_MS_MAX).contains(&duration_ms) {
+        return Err(ApiError::field(
+            "duration_ms",
+            "a blackhole lasts more than no time, and 30 days at most",
+        ));
+    }
+    if current(&api).iter().filter(|(other, _)| *other != address).count() >= BLACKHOLES_MAX {
+        return Err(ApiError::field(
+            "address",
+            format!("there are {BLACKHOLES_MAX} blackholes: end one first"),
+        ));
+    }
+    let blackhole = Blackhole { until_ms: now_ms + duration_ms, pop };
+    let place = blackhole.pop.as_ref().map_or_else(String::new, |pop| format!(" in {pop}"));
+    let has_it = |(claim, routes): &(Claim, RoutesReport)| {
+        blackhole.applies_to(&PopName::of(claim))
+            && routes.adverts.iter().any(|advert| advert.prefix.contains(&address))
+    };
+    if !routes_of_all(&api).await.iter().any(has_it) {
+        return Err(ApiError::field(
+            "address",
+            format!("{address} is in no `anycast.prefixes` of a live node{place}"),
+        ));
+    }
+    audit::note(None, format!("until {}{place}", timestamp(blackhole.until_ms)));
+    let records = &api.state.records;
+    let id =
+        records.set(KIND, &address.to_string(), Some(serde_json::json!(blackhole).to_string()), None).await?;
+    // Each new blackhole removes an ended one, so they do not pile up.
+    if let Some((ended, _)) =
+        Blackhole::all(&records.catalog()).iter().find(|(_, one)| one.until_ms <= now_ms)
+    {
+        let _ = records.set(KIND, &ended.to_string(), None, None).await;
+    }
+    api.applied(id).await;
+    let deadline = Instant::now() + ANNOUNCE_TIMEOUT;
+    loop {
+        let status = status(address, &blackhole, &routes_of_all(&api).await);
+        if status.lacking.is_empty() || Instant::now() >= deadline {
+            return Ok(Json(status));
+        }
+        sleep(ANNOUNCE_TIMEOUT / 8).await;
+    }
+}
+
+async fn delete(State(api): State<Api>, Path(address): Path<String>) -> Answer<Json<Blackholes>> {
+    let address = parse(&address)?;
+    if Blackhole::all(&api.state.records.catalog()).iter().all(|(other, _)| *other != address) {
+        return Err(ApiError::not_found(format!("{address} has no blackhole")));
+    }
+    api.applied(api.state.records.set(KIND, &address.to_string(), None, None).await?).await;
+    Ok(list(State(api)).await)
+}
+
+fn parse(text: &str) -> Answer<IpAddr> {
+    text.parse().map_err(|_| ApiError::field("address", format!("{text:?} is not one IP address")))
+}
+
+fn current(api: &Api) -> Vec<(IpAddr, Blackhole)> {
+    let mut all = Blackhole::all(&api.state.records.catalog());
+    all.retain(|(_, blackhole)| blackhole.until_ms > api.state.clock.wall_ms());
+    all
+}
+
+async fn routes_of_all(api: &Api) -> Vec<(Claim, RoutesReport)> {
+    let (nodes, _) = api.state.ask_all::<serde_json::Value>(Relayed::Report).await;
+    let read = |(claim, mut report): (Claim, serde_json::Value)| {
+        super::add_route_aliases(report.get_mut("routes")?);
+        Some((claim, serde_json::from_value::<OfNode>(report).ok()?.routes?))
+    };
+    nodes.into_iter().filter_map(read).collect()
+}
+
+fn status(address: IpAddr, blackhole: &Blackhole, nodes: &[(Claim, RoutesReport)]) -> BlackholeStatus {
+    let (mut announced, mut lacking, route) = (Vec::new(), Vec::new(), address.into());
+    for (claim, routes) in nodes.iter().filter(|(claim, _)| blackhole.applies_to(&PopName::of(claim))) {
+        let covering =
+            || routes.adverts.iter().filter(|one| one.attributes.is_some() && one.prefix.contains(&address));
+        let mut routers = routes.routers.iter().flatten();
+        let is_sent = routers.all(|router| !router.withheld.contains(&route));
+        if is_sent && covering().any(|advert| advert.reason.starts_with(KIND) && advert.prefix == route) {
+            announced.push(claim.name.clone());
+        } else if covering().next().is_some() {
+            lacking.push(claim.name.clone());
+        }
+    }
+    BlackholeStatus {
+        address,
+        pop: blackhole.pop.clone(),
+        until: timestamp(blackhole.until_ms),
+        announced,
+        lacking,
+    }
+}
