@@ -125,9 +125,11 @@ impl Running {
         let view = core.view(Arc::clone(&local));
         let routing = core.start_routing(announcers, &view, &listeners);
         let analytics = core.start_analytics(&config, &view);
+        let forwarder = core.start_forwarder(&config, &view);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
         joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources));
-        let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme));
+        let reload =
+            Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme, &forwarder));
         let deps = admin::Deps {
             config: &config,
             core: &core,
@@ -136,6 +138,7 @@ impl Running {
             routing: &routing,
             analytics: &analytics,
             acme: &acme,
+            forwarder: &forwarder,
             reload: &reload,
         };
         core.start_lists(Arc::clone(&view));

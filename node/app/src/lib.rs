@@ -23,6 +23,7 @@ pub use starling_base::{
 pub use starling_bucket as bucket;
 pub use starling_cluster::{gossip, purges, region, roster};
 pub use starling_edge as edge;
+pub use starling_forward as forward;
 pub use starling_front as front;
 pub use starling_link as link;
 pub use starling_origin as origin;

@@ -93,7 +93,7 @@ fn values_are_shown_with_their_units() {
 }
 
 #[test]
-fn one_object_hits_as_the_formula_for_random_arrivals_says() {
+fn one_object_follows_the_formula_for_random_arrivals() {
     let plan = plan("hit-ratio", &[("objects", "1"), ("rate", "0.15"), ("lifetime", "1m"), ("changes", "0")]);
     assert_eq!(numbers(&plan, ["hit_ratio", "mean_age"]).map(f64::round), [90.0, 30.0]);
 }

@@ -11,13 +11,14 @@ use serde_json::Value;
 use starling_proto::purge::EntryId;
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, client::read_file, show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, client::read_file, show,
     why::unless_earlier_release,
 };
 use crate::{
     admin::{PurgeBody, PurgePreview, PurgeReceipt, Wait},
     config::parse_duration,
     output::complain,
+    purges::{ForwardState, Forwarded},
 };
 
 #[derive(Args, Debug)]
@@ -331,13 +332,30 @@ pub(super) fn receipt_path(id: &EntryId, wait: Option<(Wait, Duration)>) -> Stri
 /// Returns the exit code of a committed purge, and warns if it is incomplete.
 pub(super) fn ended(answer: &Value, wait: Wait, timeout: Duration) -> u8 {
     let Ok(receipt) = serde_json::from_value::<PurgeReceipt>(answer.clone()) else { return DONE };
+    let others = at_other_cdns(&receipt, wait);
     match late(&receipt, wait, timeout) {
-        None => DONE,
+        None => others,
         Some(text) => {
             complain(format_args!("starling: {text}"));
             TIMED_OUT
         }
     }
+}
+
+/// Returns the exit code for the other CDNs, and warns of each that has not accepted the purge.
+fn at_other_cdns(receipt: &PurgeReceipt, wait: Wait) -> u8 {
+    let awaited = receipt.cdns.iter().filter(|_| matches!(wait, Wait::Applied | Wait::Fenced));
+    let code = |cdn: &Forwarded| {
+        let (code, text) = match cdn.state {
+            ForwardState::Accepted => return None,
+            ForwardState::Pending => (TIMED_OUT, "has not accepted it yet; the mesh keeps trying"),
+            ForwardState::Failed => (FAILED, "has rejected it"),
+            ForwardState::Unknown => (FAILED, "may have rejected it"),
+        };
+        complain(format_args!("starling: the purge is committed here, but {} {text}", cdn.name));
+        Some(code)
+    };
+    awaited.filter_map(code).min().unwrap_or(DONE)
 }
 
 /// The message for a purge whose wait timed out.

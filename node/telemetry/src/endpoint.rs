@@ -37,7 +37,7 @@ pub struct Endpoint {
 /// Why a receiver did not take a request.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct PostError {
+pub struct PostError {
     message: String,
     status: Option<StatusCode>,
     retry_after: Duration,
@@ -70,8 +70,18 @@ impl Endpoint {
 
     /// Sends one request. The operator's fields override `fields`. Any 2xx is a success.
     pub(super) async fn post(&self, fields: &[(&'static str, &str)], body: Bytes) -> Result<(), PostError> {
+        self.post_to(&self.url, fields, body).await.map(drop)
+    }
+
+    /// The same for another URL of this receiver. Returns the body of the response, unless that is long or broken.
+    pub async fn post_to(
+        &self,
+        url: &Uri,
+        fields: &[(&'static str, &str)],
+        body: Bytes,
+    ) -> Result<Bytes, PostError> {
         let mut request = Request::new(Full::new(body));
-        (*request.method_mut(), *request.uri_mut()) = (Method::POST, self.url.clone());
+        (*request.method_mut(), *request.uri_mut()) = (Method::POST, url.clone());
         let agent = ("user-agent", concat!("starling/", env!("CARGO_PKG_VERSION")));
         for (name, value) in fields.iter().chain([&agent]) {
             if let Ok(value) = HeaderValue::from_str(value) {
@@ -93,10 +103,10 @@ impl Endpoint {
             })?;
         let (head, body) = response.into_parts();
         let body = timeout_at(deadline, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
-        if head.status.is_success() {
-            return Ok(());
-        }
         let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
+        if head.status.is_success() {
+            return Ok(body);
+        }
         let excerpt = excerpt(&body, self.url.path_and_query().map_or("", |target| target.as_str()));
         let seconds =
             head.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
@@ -123,6 +133,10 @@ impl fmt::Debug for Endpoint {
 }
 
 impl PostError {
+    pub fn status(&self) -> Option<StatusCode> {
+        self.status
+    }
+
     /// Whether the receiver objects to this body, so that sending it again cannot help.
     pub fn is_rejection(&self) -> bool {
         self.status.is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 415 | 422))

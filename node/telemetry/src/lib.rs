@@ -39,7 +39,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use self::settings::{Settings, SinkSettings, TracingSettings};
 use self::{alerts::Alerts, otlp::Exporter, peers::Request, shipping::Shipping, tail::Tails};
 pub use self::{
-    endpoint::Endpoint,
+    endpoint::{Endpoint, PostError},
     filter::Filter,
     follow::{Follow, FollowError, Following},
     format::Format,

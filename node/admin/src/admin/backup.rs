@@ -66,11 +66,11 @@ fn is_counted(name: &str) -> bool {
     name.split_once('/').is_none_or(|(kind, _)| kind != VERSION)
 }
 
-/// Nodes, regions, invites, blackholes and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name
+/// Nodes, regions, invites, blackholes, log positions and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name
 /// that ends with a slash marks how far deletions are forgotten.
 fn is_portable(name: &str) -> bool {
     let is_local = |kind| {
-        [NODE, RETIRED, STAGED, Record::BUCKET, blackhole::KIND].contains(&kind)
+        [NODE, RETIRED, STAGED, Record::BUCKET, blackhole::KIND, starling_forward::KIND].contains(&kind)
             || invites::KINDS.contains(&kind)
     };
     name.split_once('/').is_none_or(|(kind, key)| !key.is_empty() && !is_local(kind))

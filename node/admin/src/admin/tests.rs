@@ -51,6 +51,7 @@ fn receipt(id: Option<&str>) -> PurgeReceipt {
         applied: vec![Applied { node: "lon-1".to_owned(), after_ms: 3 }],
         missing: vec!["ams-1".to_owned()],
         dead: Vec::new(),
+        cdns: Vec::new(),
     }
 }
 

@@ -19,6 +19,7 @@ use crate::{
     config::Config,
     doctor::Examiner,
     edge::Edge,
+    forward::Forwarder,
     link::LinkMetrics,
     mesh::MeshSettings,
     metrics::{self, Metrics},
@@ -36,6 +37,7 @@ pub struct Deps<'a> {
     pub routing: &'a Routing,
     pub analytics: &'a Analytics,
     pub acme: &'a Acme,
+    pub forwarder: &'a Forwarder,
     pub reload: &'a Arc<Reload>,
 }
 
@@ -59,7 +61,7 @@ impl Deps<'_> {
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
         let (adverts, files) = (Arc::clone(&routes), listeners.front.certificates());
         AdminState {
-            purges: Arc::new(purges.clone()),
+            purges: Arc::new(self.forwarder.clone()),
             control: Arc::new(NodeControl {
                 services: Arc::new(reconciler.setter(core.identity.id, core.clock, purges.committer())),
                 edge: edge.clone(),
@@ -106,6 +108,7 @@ impl Deps<'_> {
             services: self.reconciler.views(),
             certificates: self.listeners.certificates(),
             acme: self.acme.clone(),
+            forwarder: self.forwarder.clone(),
             telemetry: core.telemetry.clone(),
             draining: core.draining.subscribe(),
             trust: core.trust.clone(),
@@ -134,6 +137,7 @@ impl Deps<'_> {
         metrics.register(process.built_from(crate::COMMIT));
         metrics.register(core.store.clone());
         metrics.register(core.purges.clone());
+        metrics.register(self.forwarder.clone());
         metrics.register(core.buckets.clone());
         metrics.register(core.edge.clone());
         metrics.register(core.edge.firewall().clone());

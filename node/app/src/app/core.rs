@@ -17,6 +17,7 @@ use crate::{
     clock::Clock,
     config::Config,
     edge::{Edge, EdgeParts, MeshParts, Services},
+    forward::{self, Forwarder},
     gossip::ReadLocal,
     health::{NodeStats, QueueDelay},
     identity::Identity,
@@ -256,6 +257,22 @@ impl Core {
         });
         self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(analytics.clone().run()));
         analytics
+    }
+
+    pub(super) fn start_forwarder(&self, config: &Config, view: &ReadView) -> Forwarder {
+        let forwarder = Forwarder::new(forward::Parts {
+            me: self.identity.id,
+            purges: self.purges.clone(),
+            store: self.store.clone(),
+            records: self.records.clone(),
+            trust: self.trust.clone(),
+            clock: self.clock,
+            view: Arc::clone(view),
+            tasks: self.tasks.clone(),
+            stop: self.stop.child_token(),
+        });
+        forwarder.configure(&config.purge_forward);
+        forwarder
     }
 
     pub(super) fn start_services(&self, reconciler: Reconciler, lifetime_max_ms: u64) {

@@ -12,6 +12,7 @@ use crate::{
     access_log::AccessLog,
     acme::Acme,
     config::{self, Config, Sources},
+    forward::Forwarder,
     front::{CertificateError, Certificates},
     gossip::Gossip,
     identity::Identity,
@@ -38,6 +39,7 @@ pub struct Reload {
     gossip: Option<Gossip>,
     access_log: AccessLog,
     telemetry: Telemetry,
+    forwarder: Forwarder,
     routes: Reloader,
     pub applied: Arc<Applied>,
     /// It serialises reloads.
@@ -75,6 +77,7 @@ impl Reload {
         services: &Reconciler,
         routing: &Routing,
         acme: &Acme,
+        forwarder: &Forwarder,
     ) -> Self {
         let (sources, applied) = started.unzip();
         Self {
@@ -89,6 +92,7 @@ impl Reload {
             gossip: core.mesh.as_ref().map(|mesh| mesh.gossip.clone()),
             access_log: core.access_log.clone(),
             telemetry: core.telemetry.clone(),
+            forwarder: forwarder.clone(),
             routes: routing.reloader(),
             applied: Arc::new(applied.unwrap_or_default()),
             turn: Mutex::default(),
@@ -138,6 +142,7 @@ impl Reload {
         let (pending, services) = (self.applied.update(&config), config.take_services());
         let mut notes = self.routes.run(config.anycast, config.dns.as_ref());
         self.telemetry.configure(&config.telemetry);
+        self.forwarder.configure(&config.purge_forward);
         self.lists.configure(config.lists);
         self.services.replace(services);
         self.services_digest.send_replace(config.services_digest);

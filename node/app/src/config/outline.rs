@@ -25,7 +25,7 @@ const SHOWN: &str = "node.name node.region node.pop node.data node.http node.htt
     services.https services.freshness services.shield_region services.origin.sni services.origin.tls_verify \
     services.origin.host_header services.origins.priority services.origins.weight services.bucket.copies \
     services.key.query services.policy.store_set_cookie anycast.prefixes anycast.capacity anycast.bgp.asn \
-    anycast.rpki.asn \
+    anycast.rpki.asn purge_forward.api purge_forward.service purge_forward.name \
     anycast.bgp.peers.address anycast.bgp.peers.asn anycast.pops.pop anycast.pops.ipv4 anycast.pops.ipv6 dns.listen \
     dns.zones.name";
 /// These show their scheme, host and port.

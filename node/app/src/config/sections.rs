@@ -9,6 +9,7 @@ use super::{Outline, services};
 use crate::{
     access_log, acme, admin, anycast, bucket,
     edge::{OverloadSettings, Rule, ServiceSettings},
+    forward,
     front::{self, CertificateSettings},
     identity::NodeSettings,
     lists,
@@ -36,6 +37,7 @@ starling_proto::settings! {
         acme: Option<acme::Settings> = optional_table(),
         log: LogSettings = table(),
         telemetry: telemetry::Settings = flatten(),
+        purge_forward: Vec<forward::Target> = tables(),
         mesh: Option<MeshSettings> = table().convert(MeshSettings::if_enabled),
         anycast: Option<anycast::Settings> = optional_table(),
         dns: Option<anycast::dns::Settings> = optional_table(),
@@ -88,6 +90,7 @@ impl Config {
         self.complete_services(root, catch_all);
         self.complete_routes(root);
         self.check_admin(root);
+        forward::Target::check_all(&self.purge_forward, root);
         self.note_mistakes();
         self.connections_wanted = self.front.limits.connections_max;
         if let Some(mesh) = &self.mesh {

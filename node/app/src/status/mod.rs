@@ -61,6 +61,7 @@ pub struct Reporter {
     pub trust: Trust,
     pub mesh: Option<MeshReporter>,
     pub routes: Option<Routes>,
+    pub forwarder: crate::forward::Forwarder,
     pub roster: Option<RosterManager>,
     pub buckets: Buckets,
     pub file: FileServices,

@@ -51,6 +51,7 @@ impl Reporter {
         problems.extend(self.lists.problems());
         problems.extend(self.edge.firewall().problems(self.edge.services().firewalls()));
         let services = self.services.borrow().clone();
+        problems.extend(self.forwarder.problems(|name| services.get(name).is_some()));
         problems.extend(
             services
                 .shared

@@ -58,7 +58,7 @@ pub use self::{
     lease::Leases,
     replicate::Replicator,
     replication::Replication,
-    types::{Applied, PurgeReceipt, PurgeRequest, Wait},
+    types::{Applied, ForwardState, Forwarded, PurgeReceipt, PurgeRequest, Wait},
 };
 use self::{
     commit::{COMMITTING_MAX, Commit},

@@ -133,7 +133,8 @@ impl Purges {
         let Committed { id, at_ms, .. } = &commit.committed;
         let committed_at = (*at_ms > 0).then(|| timestamp(*at_ms));
         let dead = view.map_or_else(Vec::new, |view| dead(&view, &applied));
-        PurgeReceipt { id: Some(id.to_string()), committed_at, complete, fenced, applied, missing, dead }
+        let (id, cdns) = (Some(id.to_string()), Vec::new());
+        PurgeReceipt { id, committed_at, complete, fenced, applied, missing, dead, cdns }
     }
 
     pub(super) fn remember(&self, number: u64, commit: &Commit) {

@@ -66,6 +66,32 @@ pub struct PurgeReceipt {
     /// The names of the dead nodes that have not acknowledged it. They apply it when they return.
     #[serde(default)]
     pub dead: Vec<String>,
+    /// The other CDNs to which the purge is sent. They do not count for `complete`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cdns: Vec<Forwarded>,
+}
+
+/// A purge at another CDN.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Forwarded {
+    /// The name of its `[[purge_forward]]`.
+    pub name: String,
+    pub state: ForwardState,
+    /// Why it has failed, or is being retried.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ForwardState {
+    /// It is not sent yet, or is being retried.
+    Pending,
+    Accepted,
+    /// The CDN has rejected it.
+    Failed,
+    /// The result is no longer kept.
+    #[serde(other)]
+    Unknown,
 }
 
 /// One node's acknowledgement of a purge.

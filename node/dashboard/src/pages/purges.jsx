@@ -154,7 +154,7 @@ function Preview({ soft, objects, copies, bytes: size, estimated, origin, missin
 
 function Receipt({ id, purge, pops }) {
   const { data, error } = usePoll(id && `v1/purge/${encodeURIComponent(id)}`, 1000);
-  const { applied = [], missing = [], dead = [] } = data ?? {};
+  const { applied = [], missing = [], dead = [], cdns = [] } = data ?? {};
   const slowest = Math.max(1, ...applied.map((node) => node.after_ms));
   const times = new Map(applied.map(({ node, after_ms }) => [node, after_ms]));
   const delayOf = (pop) => Math.max(...pop.nodes.map(({ node }) => times.get(node) ?? 0)) / slowest;
@@ -190,6 +190,16 @@ function Receipt({ id, purge, pops }) {
           </li>
         ))}
       </ol>
+      {cdns.length > 0 && (
+        <ul class="routes" aria-label="Other CDNs">
+          {cdns.map(({ name, state, error }) => (
+            <li key={name}>
+              <span class={`dot ${{ accepted: 'good', failed: 'bad' }[state] ?? 'warn'}`}>{name}</span>{' '}
+              <span class="muted">{error ? `${state}: ${error}` : state}</span>
+            </li>
+          ))}
+        </ul>
+      )}
       {data && (
         <small>
           Times count from the commit of {data.id}.{data.fenced && ' The purge is fenced.'}

@@ -6,7 +6,10 @@ use super::{
     read, size,
     table::{Column, table},
 };
-use crate::admin::{NodePreview, PurgePreview, PurgeReceipt, PurgesReport};
+use crate::{
+    admin::{NodePreview, PurgePreview, PurgeReceipt, PurgesReport},
+    purges::{ForwardState, Forwarded},
+};
 
 /// One purge: every node on a line, those that have not applied it last.
 pub(in crate::cli) fn receipt(answer: &Value) -> String {
@@ -29,6 +32,17 @@ pub(in crate::cli) fn receipt(answer: &Value) -> String {
         if !rows.is_empty() {
             text.push_str(&table([Column::Left("NODE"), Column::Right("APPLIED AFTER")], &rows));
         }
+        let row = |cdn: &Forwarded| {
+            [
+                cdn.name.clone(),
+                format!("{:?}", cdn.state).to_lowercase(),
+                cdn.error.clone().unwrap_or_default(),
+            ]
+        };
+        if !receipt.cdns.is_empty() {
+            let rows: Vec<_> = receipt.cdns.iter().map(row).collect();
+            text.push_str(&table([Column::Left("CDN"), Column::Left("STATE"), Column::Left("")], &rows));
+        }
         text
     })
 }
@@ -41,12 +55,14 @@ pub(in crate::cli) fn receipts(answer: &Value) -> String {
         }
         let none = || "-".to_owned();
         let row = |(index, receipt): (usize, &PurgeReceipt)| {
+            let cdns = receipt.cdns.iter().filter(|cdn| cdn.state != ForwardState::Accepted);
+            let cdns: Vec<_> = cdns.map(|cdn| cdn.name.clone()).collect();
             [
                 receipt.id.clone().unwrap_or_else(none),
                 receipt.committed_at.clone().unwrap_or_else(none),
                 Some(nodes(receipt)).filter(|nodes| !nodes.is_empty()).unwrap_or_else(none),
                 if receipt.fenced { "yes".to_owned() } else { none() },
-                Some([&receipt.missing[..], &receipt.dead].concat().join(", "))
+                Some([&receipt.missing[..], &receipt.dead, &cdns].concat().join(", "))
                     .filter(|missing| !missing.is_empty())
                     .unwrap_or_else(none),
                 selectors(&answer["purges"][index]).unwrap_or_else(none),

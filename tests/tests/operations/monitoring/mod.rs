@@ -49,6 +49,12 @@ origins = ["{}"]
 esi = true
 [[logs]]
 url = "http://127.0.0.1:{authority}"
+[[purge_forward]]
+api = "fastly"
+service = "shop"
+id = "shop"
+token = "a-token"
+url = "http://127.0.0.1:{authority}"
 [acme]
 email = "ops@shop.test"
 directory = "https://127.0.0.1:{authority}/dir"

@@ -1,6 +1,7 @@
 //! Other CDNs' official clients against a node, and an invalidation in a mesh.
 
 mod clients;
+mod forward;
 mod plugins;
 
 use starling_tests::{Mesh, Node, Reply, Request, TestOrigin, send, until};

@@ -1,0 +1,15 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod apis;
+mod forwarder;
+mod progress;
+mod sender;
+mod settings;
+mod signing;
+
+pub use self::{
+    forwarder::{Forwarder, Parts},
+    progress::KIND,
+    settings::Target,
+};
