@@ -130,9 +130,11 @@ impl Running {
         let routing = core.start_routing(announcers, &view, &listeners);
         let analytics = core.start_analytics(&config, &view);
         steering::start(&core, &view, &analytics, names);
+        let forwarder = core.start_forwarder(&config, &view);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
         joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources));
-        let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme));
+        let reload =
+            Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme, &forwarder));
         let deps = admin::Deps {
             config: &config,
             core: &core,
@@ -141,6 +143,7 @@ impl Running {
             routing: &routing,
             analytics: &analytics,
             acme: &acme,
+            forwarder: &forwarder,
             reload: &reload,
         };
         core.start_followers(Arc::clone(&view));

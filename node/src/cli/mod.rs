@@ -6,6 +6,7 @@ mod analytics;
 mod apply;
 mod audit;
 mod backup;
+mod blackhole;
 mod certificates;
 mod check;
 mod client;
@@ -20,6 +21,7 @@ mod lists;
 mod logs;
 mod manual;
 mod peers;
+mod plan;
 mod purge;
 mod push;
 mod receipts;
@@ -48,6 +50,7 @@ pub use self::{
     apply::ApplyOptions,
     audit::AuditOptions,
     backup::{BackupOptions, RestoreOptions},
+    blackhole::BlackholeOptions,
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     doctor::DoctorOptions,
@@ -59,6 +62,7 @@ pub use self::{
     lists::{ListsCommand, ListsOptions},
     logs::LogsOptions,
     peers::{PeersCommand, PeersOptions},
+    plan::PlanCommand,
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
     regions::{RegionsCommand, RegionsOptions},
@@ -121,6 +125,11 @@ pub enum Command {
     Rum(RumOptions),
     /// Show how the visitors of each service are shared among several CDNs, and why
     Steering(WatchOptions),
+    /// Work out latency, hit ratio, PoPs, capacity and downtime, from a log, the analytics or stated numbers
+    Plan {
+        #[command(subcommand)]
+        command: PlanCommand,
+    },
     /// List the nodes of the mesh, remove an absent one, or revoke a ticket
     Peers(PeersOptions),
     /// List the regions, retire one, or recover one that has lost its quorum
@@ -167,6 +176,8 @@ pub enum Command {
     Drain(DrainOptions),
     /// End a drain
     Undrain(UndrainOptions),
+    /// Ask the routers of all nodes to drop the traffic for an address of ours, or list and end such blackholes
+    Blackhole(BlackholeOptions),
     /// Reload a node's configuration and certificates, as SIGHUP does
     Reload(ClientOptions),
     /// Make this machine a node of a mesh, with a token of `starling cluster invite`
@@ -352,6 +363,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Top(options) => analytics::top(options).await,
         Command::Rum(options) => analytics::rum(options).await,
         Command::Steering(options) => watch::get_and_print(&options, "/v1/steering", show::steering).await,
+        Command::Plan { command } => plan::run(command).await,
         Command::Peers(options) => peers::run(options).await,
         Command::Join(options) => Ok(join::join(options).await),
         Command::Cluster { command: ClusterCommand::Create(options) } => Ok(join::create(options).await),
@@ -377,6 +389,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Routes(options) => routes::run(options).await,
         Command::Drain(options) => routes::drain(options).await,
         Command::Undrain(options) => routes::undrain(options).await,
+        Command::Blackhole(options) => blackhole::run(options).await,
         Command::Reload(options) => {
             let answer =
                 Client::new(&options)?.post("/v1/reload", &serde_json::json!({}), NETWORK_TIMEOUT).await?;

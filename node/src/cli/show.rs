@@ -7,6 +7,7 @@ mod doctor;
 mod functions;
 mod invites;
 mod mesh;
+mod plan;
 mod purge;
 mod push;
 mod routes;
@@ -31,9 +32,10 @@ pub(super) use self::{
     functions::{function, function_change, functions},
     invites::{invite, invites},
     mesh::{peers, recovery, regions, ring},
+    plan::plan,
     purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},
-    routes::{drain, routes},
+    routes::{blackholes, drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},
     tokens::{token_change, tokens},

@@ -15,7 +15,7 @@ use starling_proto::wire::{Call, Gossip, Hello, Reply};
 
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 23] = [
+pub const TARGETS: [(&str, Target); 24] = [
     ("http1", starling_front::fuzz::request),
     ("chunks", starling_front::fuzz::chunks),
     ("proxy", starling_front::fuzz::proxy_header),
@@ -24,6 +24,7 @@ pub const TARGETS: [(&str, Target); 23] = [
     ("http3", http3::frames),
     ("dns", starling_anycast::dns::fuzz::query),
     ("beacon", beacon::query),
+    ("rtr", starling_anycast::rpki::pdu::fuzz),
     ("esi", markup::esi),
     ("html", markup::html),
     ("hello", |bytes| drop(wire::round_trip::<Hello>(bytes))),

@@ -7,6 +7,7 @@ mod functions;
 mod manual;
 mod messages;
 mod pages;
+mod plan;
 mod rules;
 mod structure;
 mod terms;

@@ -10,6 +10,7 @@ mod api;
 mod audit;
 mod auth;
 mod backup;
+mod blackholes;
 mod buckets;
 mod certificates;
 mod connections;
@@ -25,6 +26,7 @@ mod node;
 mod openapi;
 mod operations;
 mod overview;
+mod plan;
 mod purge;
 mod roster;
 mod router;
@@ -66,6 +68,7 @@ pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use audit::AuditReport;
 pub use backup::{Backup, Restored, SavedRecord};
+pub use blackholes::{BlackholeStatus, Blackholes};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use doctor::{
     DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,

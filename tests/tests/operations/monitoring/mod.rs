@@ -50,6 +50,12 @@ esi = true
 steering = {{ cdns = [{{ name = "own" }}, {{ name = "other", cname = "other.test", url = "http://127.0.0.1:{authority}" }}] }}
 [[logs]]
 url = "http://127.0.0.1:{authority}"
+[[purge_forward]]
+api = "fastly"
+service = "shop"
+id = "shop"
+token = "a-token"
+url = "http://127.0.0.1:{authority}"
 [acme]
 email = "ops@shop.test"
 directory = "https://127.0.0.1:{authority}/dir"
@@ -66,6 +72,8 @@ listen = ["127.0.0.1:0"]
 name = "cdn.test."
 names = ["www"]
 nameservers = [{{ name = "ns1.cdn.test.", addresses = ["192.0.2.53"] }}]
+[anycast.rpki]
+validators = ["127.0.0.1:{authority}"]
 [anycast.bgp]
 asn = 64512
 router_id = "10.0.0.2"
