@@ -4,32 +4,11 @@
 //! requests differs, it has its own connections to the origins, and its fetches skip the shields, which may stand in another
 //! PoP. Other PoPs still get the other definition from this PoP's shields.
 
-use std::{
-    pin::pin,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
-use http::StatusCode;
-use starling_base::metrics::Counter;
+pub use starling_outcomes::staged_change::StagedChange;
 
 use crate::{Rule, Scope, ServiceSettings};
-
-/// A request that has no response head after this time counts as unanswered.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A staged change at this node, with the outcomes of its clients' requests.
-#[derive(Debug)]
-pub struct StagedChange {
-    /// It is the same on all nodes, and never used again.
-    pub id: String,
-    pub since: Instant,
-    pub answered: Counter,
-    pub client_errors: Counter,
-    pub server_errors: Counter,
-    /// Cacheable requests that waited too long, or whose client gave up.
-    pub unanswered: Counter,
-}
 
 /// Marks the settings of a staged definition.
 #[derive(Clone, Debug)]
@@ -42,41 +21,6 @@ pub struct Staged {
 impl PartialEq for Staged {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.change, &other.change) && self.unstaged == other.unstaged
-    }
-}
-
-impl StagedChange {
-    pub fn new(id: String) -> Self {
-        let (answered, client_errors, server_errors, unanswered) = Default::default();
-        Self { id, since: Instant::now(), answered, client_errors, server_errors, unanswered }
-    }
-
-    pub(crate) fn count(&self, status: StatusCode) {
-        self.answered.increment();
-        if status.is_server_error() {
-            self.server_errors.increment();
-        } else if status.is_client_error() {
-            self.client_errors.increment();
-        }
-    }
-
-    /// Awaits a response. An origin that hangs would otherwise show only when its own timeout ends, or never.
-    pub(crate) async fn timed<T>(&self, response: impl Future<Output = T>) -> T {
-        struct Unanswered<'a>(&'a Counter);
-
-        impl Drop for Unanswered<'_> {
-            fn drop(&mut self) {
-                self.0.increment();
-            }
-        }
-
-        let (unanswered, mut response) = (Unanswered(&self.unanswered), pin!(response));
-        if let Ok(response) = tokio::time::timeout(ANSWER_TIMEOUT, &mut response).await {
-            std::mem::forget(unanswered);
-            return response;
-        }
-        drop(unanswered);
-        response.await
     }
 }
 

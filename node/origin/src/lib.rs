@@ -49,6 +49,7 @@ mod dial;
 mod digest;
 mod error;
 mod exchange;
+pub mod forwarding;
 mod framing;
 mod health_check;
 mod http1;

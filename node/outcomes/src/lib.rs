@@ -9,4 +9,5 @@ pub mod latency;
 pub mod sampling;
 pub mod savings;
 pub mod service_counters;
+pub mod staged_change;
 pub mod upstream_kind;

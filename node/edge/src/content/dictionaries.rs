@@ -10,6 +10,7 @@ use std::{
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, prelude::BASE64_STANDARD};
+use starling_markup::esi::vary_by;
 use starling_proto::{
     FieldList,
     cache::{fields, key::split_query},
@@ -17,7 +18,6 @@ use starling_proto::{
 };
 use starling_rules::language::wildcard::Wildcard;
 
-use super::recipe::vary_by;
 use crate::{ServiceSettings, types::Request};
 
 /// Neither version may be longer. Every client supports a window of this size (section 5).

@@ -12,6 +12,7 @@ use std::{
 use http::{HeaderValue, Method, StatusCode, header};
 use quick_cache::sync::Cache;
 use starling_images::{Format, OptionError, Options};
+use starling_markup::esi::vary_by;
 use starling_proto::{
     FieldList,
     cache::{fields, key::split_query},
@@ -300,12 +301,6 @@ pub(crate) fn finish(service: &Service, request: &Request, status: StatusCode, f
         vary_by(fields, "Accept");
     } else if !is_image {
         dictionaries::announce(&service.settings, request, fields);
-    }
-}
-
-pub(super) fn vary_by(fields: &mut FieldList, name: &str) {
-    if !fields.all("vary").flat_map(fields::list).any(|known| known.eq_ignore_ascii_case(name.as_bytes())) {
-        fields.add_member("vary", name.as_bytes());
     }
 }
 

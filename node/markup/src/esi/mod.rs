@@ -2,6 +2,7 @@
 
 mod condition;
 mod escape;
+mod lifetime;
 mod parser;
 mod tag;
 #[cfg(test)]
@@ -11,8 +12,11 @@ mod variable;
 use bytes::Bytes;
 use memchr::memmem;
 
-pub use self::variable::Visitor;
 use self::{condition::Condition, escape::Escape, variable::Variable};
+pub use self::{
+    lifetime::{Lifetime, vary_by},
+    variable::Visitor,
+};
 
 /// How deep elements, and the parentheses of a condition, may be nested.
 const NESTING_MAX: usize = 16;

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Empty};
 use memchr::memmem;
 use parking_lot::Mutex;
 use percent_encoding::{CONTROLS, percent_encode};
-use starling_markup::esi::{Include, LimitError, Part, Template, Visitor};
+use starling_markup::esi::{Include, Lifetime, LimitError, Part, Template, Visitor};
 use starling_proto::{
     FieldList,
     cache::key::{self, split_query},
@@ -24,7 +24,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{DEPTH, Inherited, MARK, caches::TemplateKey, lifetime::Lifetime};
+use super::{DEPTH, Inherited, MARK, caches::TemplateKey};
 use crate::{
     Outcome, Service, Shared,
     cache_result::CacheResult,

@@ -5,21 +5,21 @@
 
 mod caches;
 mod fragments;
-mod lifetime;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderName, Method, StatusCode};
+use starling_markup::esi::Lifetime;
 use starling_proto::cache::{
     encoding::{self, Coding},
     packed::Lines,
 };
 use tokio::sync::mpsc;
 
+use self::fragments::Rendering;
 pub(crate) use self::{caches::Caches, fragments::Page};
-use self::{fragments::Rendering, lifetime::Lifetime};
 use super::Stream;
 use crate::{
     ServiceSettings, Shared,

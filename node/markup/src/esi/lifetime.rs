@@ -2,8 +2,6 @@
 
 use starling_proto::{FieldList, cache::fields};
 
-use crate::content::recipe::vary_by;
-
 /// The strictest terms among the fragments so far.
 #[derive(Clone, Default)]
 pub struct Lifetime {
@@ -86,6 +84,13 @@ impl Lifetime {
         page.remove("expires");
         page.remove("cdn-cache-control");
         self.vary.iter().for_each(|name| vary_by(page, name));
+    }
+}
+
+/// Adds a name to `Vary`, unless it is there.
+pub fn vary_by(fields: &mut FieldList, name: &str) {
+    if !fields.all("vary").flat_map(fields::list).any(|known| known.eq_ignore_ascii_case(name.as_bytes())) {
+        fields.add_member("vary", name.as_bytes());
     }
 }
 
