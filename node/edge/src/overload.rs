@@ -87,9 +87,6 @@ impl Shared {
         // A full queue refuses by itself.
         let queued = service.pool.queue_percent();
         let level = of_node.max(level(queued, 50, 100));
-        if queued > 0 {
-            self.note_excess();
-        }
         if level > 0.0 {
             let seed = self.protection.load().seed;
             let [of_all, of_network] = [seed, mix_address(seed, network_of(client, 24, 48))].map(|key| {
@@ -105,6 +102,10 @@ impl Shared {
                     Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", text).retry_after(5),
                 ));
             }
+        }
+        // The caller notes a refusal.
+        if queued > 0 {
+            self.note_excess();
         }
         self.overload.misses.fetch_add(1, Relaxed);
         Ok(Admitted { shared: Arc::clone(self), since_ms: now_ms })
