@@ -76,6 +76,7 @@ pub struct Parts {
 pub struct Analytics(Arc<Inner>);
 
 struct Inner {
+    edge: Edge,
     store: Store,
     peers: Peers,
     clock: Clock,
@@ -83,7 +84,7 @@ struct Inner {
     collector: Arc<Mutex<Collector>>,
     replicas: Mutex<Replicas>,
     /// The last speeds that this node gathered, and when.
-    speeds: Mutex<Option<(u64, timings::SpeedsByService)>>,
+    speeds: Mutex<Option<(u64, starling_rum::Measured)>>,
     /// Wakes the replication after a write.
     written: Notify,
     query_threads: Arc<Semaphore>,
@@ -123,6 +124,7 @@ impl Analytics {
     /// The database is opened at its first use.
     pub fn new(Parts { dir, edge, store, peers, clock }: Parts) -> Self {
         Self(Arc::new(Inner {
+            edge: edge.clone(),
             store,
             peers,
             clock,
@@ -166,7 +168,7 @@ impl Analytics {
             Request::Reasons(scan) => self.scan::<reasons::Reasons>(scan).await,
             Request::Timings(scan) => self.scan::<starling_rum::Timings>(scan).await,
             Request::Probes(scan) => self.scan::<timings::Probes>(scan).await,
-            Request::Speeds => codec::encode(&self.gather_speeds().await),
+            Request::Speeds => codec::encode(&self.speeds_and_limits().await),
         }
     }
 

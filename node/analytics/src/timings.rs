@@ -5,11 +5,11 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use futures_util::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_proto::members::Status;
-use starling_rum::{CDN, Percentiles, Series, Speeds, Timings};
+use starling_proto::{NodeId, members::Status};
+use starling_rum::{CDN, Measured, Percentiles, Series, Timings};
 
 use super::{
-    Analytics, Coverage, Filter, Request, Window,
+    Analytics, Coverage, Error, Filter, Request, Window,
     places::TopAndPlaces,
     query::{Scan, Summary},
 };
@@ -20,8 +20,6 @@ const SERIES_MAX: usize = 4 * Timings::SERIES_MAX;
 const SPEEDS_WINDOW_S: u64 = 300;
 /// Speeds are gathered at most this often, however many nodes need them.
 const SPEEDS_KEPT_MS: u64 = 2_000;
-
-pub(super) type SpeedsByService = BTreeMap<String, Speeds>;
 
 /// What visitors experienced in a time range.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -88,23 +86,56 @@ impl Analytics {
             services: by(|series| Some(series.service.clone())),
             pops: groups(pops.collect(), limit),
             countries: by(|series| (!series.country.is_empty()).then(|| series.country.clone())),
-            networks: by(|series| (!series.network.is_empty()).then(|| format!("AS{}", series.network))),
+            networks: by(|series| Some(format!("AS{}", series.as_number()?))),
             coverage,
         }
     }
 
-    /// The speeds of the CDNs of each service. The live node with the lowest id gathers them for all, if it can.
-    pub async fn speeds(&self) -> BTreeMap<String, Speeds> {
+    /// The speeds of the CDNs of each service, and the limits that this node is to adopt. The live node with the lowest id
+    /// provides them for all, if it can.
+    pub async fn speeds(&self) -> Measured {
         let view = self.0.peers.view();
-        let first = view.members.iter().find(|(_, member)| member.status == Status::Alive);
-        match self.ask(first.map_or(view.me, |(id, _)| *id), &Request::Speeds).await {
-            Ok(speeds) => speeds,
-            Err(_) => self.gather_speeds().await,
+        let mut alive =
+            view.members.iter().filter(|(_, member)| member.status == Status::Alive).map(|(id, _)| *id);
+        let (first, second) = (alive.next().unwrap_or(view.me), alive.next());
+        if first != view.me {
+            return match self.ask_speeds(first).await {
+                Ok(measured) => measured,
+                Err(_) => self.gather_speeds().await,
+            };
+        }
+        let (mut measured, own) = (self.gather_speeds().await, self.0.edge.steering().limits());
+        // After a restart, it goes on from the limits that the others still have.
+        if let Some(second) = second.filter(|_| own.values().any(Option::is_none))
+            && let Ok(Measured { mut limits, .. }) = self.ask_speeds(second).await
+        {
+            limits.retain(|service, _| own.get(service) == Some(&None));
+            measured.limits = limits;
+        }
+        measured
+    }
+
+    async fn ask_speeds(&self, node: NodeId) -> Result<Measured, Error> {
+        match self.ask(node, &Request::Speeds).await {
+            // An earlier release sends the speeds alone.
+            Err(Error::Format(_)) => {
+                Ok(Measured { speeds: self.ask(node, &Request::Speeds).await?, ..Measured::default() })
+            }
+            answer => answer,
         }
     }
 
-    /// The future is boxed because it asks this node too.
-    pub(super) fn gather_speeds(&self) -> BoxFuture<'_, SpeedsByService> {
+    pub(super) async fn speeds_and_limits(&self) -> Measured {
+        let measured = self.gather_speeds().await;
+        let limits = self.0.edge.steering().limits().into_iter();
+        Measured {
+            limits: limits.filter_map(|(service, limit)| Some((service, limit?))).collect(),
+            ..measured
+        }
+    }
+
+    /// The result has no limits. The future is boxed because it asks this node too.
+    fn gather_speeds(&self) -> BoxFuture<'_, Measured> {
         Box::pin(async {
             let (mut known, clock) = (self.0.speeds.lock().await, self.0.clock);
             if let Some((_, speeds)) =
@@ -119,7 +150,9 @@ impl Analytics {
             for (start, timings) in summaries.into_values().flat_map(|(_, probes)| probes.0) {
                 intervals.entry(start).or_default().merge(&timings, SERIES_MAX);
             }
-            known.insert((clock.up_ms(), starling_rum::speeds(intervals.values().rev()))).1.clone()
+            let speeds = starling_rum::speeds(intervals.values().rev());
+            let audiences = starling_rum::audiences(intervals.values(), &speeds);
+            known.insert((clock.up_ms(), Measured { speeds, audiences, limits: BTreeMap::new() })).1.clone()
         })
     }
 }
@@ -160,4 +193,25 @@ fn groups(by_name_and_metric: BTreeMap<(String, String), Percentiles>, limit: us
     groups.sort_by_key(|group| Reverse(group.metrics.values().map(|timing| timing.samples).max()));
     groups.truncate(limit);
     groups
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_rum::{Scope, Speeds};
+
+    use super::*;
+    use crate::codec::{decode, encode};
+
+    #[test]
+    fn an_earlier_release_reads_the_speeds_and_its_own_answer_is_told_apart() {
+        let speeds: BTreeMap<String, Speeds> =
+            [("shop".to_owned(), [(Scope::World, [("a".to_owned(), 9)].into())].into())].into();
+        let measured = Measured {
+            speeds: speeds.clone(),
+            limits: [("shop".to_owned(), 5)].into(),
+            ..Measured::default()
+        };
+        assert_eq!(decode::<BTreeMap<String, Speeds>>(&encode(&measured).unwrap()).unwrap(), speeds);
+        assert!(matches!(decode::<Measured>(&encode(&speeds).unwrap()), Err(Error::Format(_))));
+    }
 }

@@ -8,7 +8,7 @@ mod timings;
 
 pub use self::{
     monitor::{CDN, METRICS, Monitor, Probes, SCRIPT, Site, local_response},
-    speeds::{Scope, Speeds, speeds},
+    speeds::{Audience, Measured, Scope, Speeds, audiences, speeds},
     timings::{Histogram, Percentiles, Series, Timings},
 };
 

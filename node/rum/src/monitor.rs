@@ -1,6 +1,13 @@
 //! The script and its beacons at a node.
 
-use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
@@ -23,11 +30,17 @@ pub const CDN: &str = "cdn.";
 const QUERY_BYTES_MAX: usize = 1_024;
 /// A larger value counts as this one.
 const VALUE_MAX: u32 = 120_000;
+/// So many beacons of a prefix may time CDNs in a minute, which is far too few to steer its network.
+const PROBES_PER_MINUTE: u32 = 1;
+/// For this long after a beacon with an AS number, the database of places is taken to have networks.
+const NETWORKS_KNOWN_MS: u64 = 3_600_000;
 
 #[derive(Default)]
 pub struct Monitor {
     pop: OnceLock<String>,
     quota: Mutex<Quota>,
+    probe_quota: Mutex<Quota>,
+    knows_networks_until_ms: AtomicU64,
     /// The beacons since the last collection.
     timings: Mutex<Timings>,
     counters: Counters,
@@ -98,7 +111,7 @@ impl Monitor {
         let is_beacon = request.method == Method::POST
             && request.body_bytes.is_none_or(|bytes| bytes == 0)
             && !is_from_another_site(site, request);
-        let Some(values) = is_beacon.then(|| values(site, query)).flatten() else {
+        let Some(mut values) = is_beacon.then(|| values(site, query)).flatten() else {
             self.counters.invalid.increment();
             return StatusCode::BAD_REQUEST;
         };
@@ -107,12 +120,23 @@ impl Monitor {
             return StatusCode::TOO_MANY_REQUESTS;
         }
         self.counters.accepted.increment();
+        if values.keys().any(|name| name.starts_with(CDN))
+            && !self.probe_quota.lock().admit(site.name, request.peer.ip(), PROBES_PER_MINUTE, now_ms)
+        {
+            values.retain(|name, _| !name.starts_with(CDN));
+        }
         let field = |name| String::from_utf8_lossy(request.fields.get(name).unwrap_or_default()).into_owned();
+        let (country, mut network) = (field(geo::COUNTRY), field(geo::ASN));
+        if !network.is_empty() {
+            self.knows_networks_until_ms.store(now_ms + NETWORKS_KNOWN_MS, Relaxed);
+        } else if now_ms < self.knows_networks_until_ms.load(Relaxed) {
+            Series::UNLISTED.clone_into(&mut network);
+        }
         let mut timings = self.timings.lock();
         for (metric, value) in values {
             let (service, metric) = (site.name.to_owned(), metric.to_owned());
             timings.record(
-                Series { service, metric, country: field(geo::COUNTRY), network: field(geo::ASN) },
+                Series { service, metric, country: country.clone(), network: network.clone() },
                 value,
             );
         }
@@ -177,9 +201,14 @@ fn is_from_another_site(site: &Site<'_>, request: &Request) -> bool {
                     .strip_prefix("*.")
                     .is_some_and(|rest| host.strip_suffix(rest).is_some_and(|label| label.ends_with('.')))
         };
-        Some(site.hosts.iter().any(covers))
+        Some(host == Authority::split(&request.authority).name() || site.hosts.iter().any(covers))
     };
-    request.fields.get("sec-fetch-site") == Some(b"cross-site") && is_own() != Some(true)
+    let may_be_foreign = match request.fields.get("sec-fetch-site") {
+        Some(relation) => relation == b"cross-site",
+        // Browsers do not send the field over plain HTTP.
+        None => request.fields.get("origin").is_some(),
+    };
+    may_be_foreign && is_own() != Some(true)
 }
 
 #[cfg(test)]
@@ -213,5 +242,43 @@ mod tests {
         let counted: Vec<_> =
             counted.iter().map(|(name, times)| (&**name, times.samples, times.p75 / 10_000)).collect();
         assert_eq!(counted, [("cdn.a", 1, 11), ("ttfb", 1, 0)]);
+    }
+
+    /// The status of a beacon over plain HTTP, to a service for all hosts.
+    fn post(monitor: &Monitor, fields: &[(&str, &str)], now_ms: u64) -> u16 {
+        let probes = Probes { percent: 1, urls: [("a".to_owned(), String::new())].into() };
+        let site =
+            Site { name: "shop", hosts: &["*".to_owned()], settings: &Settings::default(), probes: &probes };
+        let (target, peer) = (format!("{BEACON}?ttfb=1&cdn.a=1"), ([192, 0, 2, 1], 1).into());
+        let fields = fields.iter().copied().collect();
+        let request = Request::get(Scheme::Http, "shop.test:8080".to_owned(), target, fields, peer);
+        monitor.answer(&site, &Request { method: Method::POST, ..request }, now_ms).unwrap().status().as_u16()
+    }
+
+    fn samples_by(monitor: &Monitor, key: fn(&Series) -> &String) -> Vec<String> {
+        let counted = monitor.take().percentiles_by(|series| Some(key(series).clone()));
+        counted.iter().map(|(name, times)| format!("{name}:{}", times.samples)).collect()
+    }
+
+    #[test]
+    fn over_plain_http_the_origin_shows_a_foreign_page() {
+        let from = |origin| post(&Monitor::default(), &[("origin", origin)], 0);
+        assert_eq!(["http://shop.test:8080", "http://other.test", "null"].map(from), [204, 400, 400]);
+    }
+
+    #[test]
+    fn a_prefix_times_the_cdns_once_a_minute_and_its_other_values_still_count() {
+        let monitor = Monitor::default();
+        assert_eq!([0, 1, 2, 60_000].map(|now_ms| post(&monitor, &[], now_ms)), [204; 4]);
+        assert_eq!(samples_by(&monitor, |series| &series.metric), ["cdn.a:2", "ttfb:4"]);
+    }
+
+    #[test]
+    fn addresses_without_a_network_count_as_one_if_others_have_networks() {
+        let monitor = Monitor::default();
+        post(&monitor, &[], 0);
+        post(&monitor, &[(geo::ASN, "7")], 60_000);
+        post(&monitor, &[], 120_000);
+        assert_eq!(samples_by(&monitor, |series| &series.network), [":2", "0:2", "7:2"]);
     }
 }

@@ -33,13 +33,36 @@
   observe('first-input', interact);
   observe('event', interact, { durationThreshold: 40 });
 
+  const probes = [];
   const time = async ([name, url]) => {
-    const get = () => fetch(url, { mode: 'no-cors', cache: 'no-store', credentials: 'omit' });
-    // The first request opens the connection, which the CDN of this page has already.
-    await get();
-    const start = performance.now();
-    await get();
-    values['cdn.' + name] = performance.now() - start;
+    const probe = { name: 'cdn.' + name, origin: new URL(url).origin };
+    probes.push(probe);
+    const get = () => {
+      probe.start = performance.now();
+      return fetch(url, { mode: 'no-cors', cache: 'no-store', credentials: 'omit' });
+    };
+    try {
+      // The first request opens the connection, which the CDN of this page has already.
+      await get();
+      await get();
+      values[probe.name] = performance.now() - probe.start;
+    } catch {
+      probe.failed = performance.now();
+    }
+  };
+  const forbidden = [];
+  addEventListener('securitypolicyviolation', (event) => forbidden.push(event.blockedURI + '/'), true);
+  // A CDN is not to blame if the visitor reaches none, or if the page's own policies forbid the request.
+  const noteFailures = () => {
+    if (!probes.some(({ name }) => name in values)) return;
+    const now = performance.now();
+    for (const { name, origin, start, failed } of probes) {
+      const isMixed = location.protocol === 'https:' && origin.startsWith('http:');
+      if (name in values || isMixed || forbidden.some((url) => url.startsWith(origin + '/'))) continue;
+      // Some browsers abort requests just before they leave the page.
+      if (now - failed > 1000 && !self.crossOriginIsolated) values[name] = 60000;
+      else if ((failed ?? now) - start > 5000) values[name] = (failed ?? now) - start;
+    }
   };
   const timeAll = () => Object.entries(cdns).forEach((cdn) => time(cdn).catch(() => {}));
   if (Math.random() * 100 < probe) document.readyState === 'complete' ? timeAll() : addEventListener('load', timeAll);
@@ -49,11 +72,14 @@
     if (isSent) return;
     isSent = true;
     observers.forEach((flush) => flush());
+    noteFailures();
     const slowest = [...interactions.values()].sort((a, b) => b - a);
     const skipped = Math.floor((performance.interactionCount || slowest.length) / 50);
     if (slowest.length) values.inp = slowest[Math.min(skipped, slowest.length - 1)];
     for (const name in values) beacon.searchParams.set(name, Math.round(values[name]));
-    fetch(beacon, { method: 'POST', mode: 'no-cors', credentials: 'omit', keepalive: true }).catch(() => {});
+    // With the page's own referrer policy, `Origin` could be `null`.
+    const options = { method: 'POST', mode: 'no-cors', credentials: 'omit', keepalive: true, referrerPolicy: 'origin' };
+    fetch(beacon, options).catch(() => {});
   };
   addEventListener('visibilitychange', () => document.hidden && send(), true);
   addEventListener('pagehide', send);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::CDN;
+
 /// So many buckets cover a doubling, so a percentile is off by 4.5 % at most.
 const BUCKETS_PER_DOUBLING: f64 = 8.0;
 /// A network may always weigh this much, so that one stray beacon from elsewhere does not equal all of its own.
@@ -17,11 +19,11 @@ pub struct Timings(pub BTreeMap<Series, Histogram>);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Series {
     pub service: String,
-    /// One of [`METRICS`](crate::METRICS), or [`CDN`](crate::CDN) and a name.
+    /// One of [`METRICS`](crate::METRICS), or [`CDN`] and a name.
     pub metric: String,
     /// Empty if it is unknown, or too rare to be kept apart.
     pub country: String,
-    /// The AS number, or empty like the country.
+    /// The AS number, [`Self::UNLISTED`], or empty like the country.
     pub network: String,
 }
 
@@ -39,6 +41,15 @@ pub struct Percentiles {
     pub p50: u32,
     pub p75: u32,
     pub p95: u32,
+}
+
+impl Series {
+    /// The addresses that a database of networks lacks weigh as one network. No real one has this number (RFC 7607).
+    pub const UNLISTED: &str = "0";
+
+    pub fn as_number(&self) -> Option<&str> {
+        Some(&*self.network).filter(|network| !matches!(*network, "" | Self::UNLISTED))
+    }
 }
 
 impl Timings {
@@ -74,7 +85,8 @@ impl Timings {
         groups.into_iter().map(|(key, networks)| (key, Percentiles::of(&networks))).collect()
     }
 
-    /// The rarest series lose their network, and if that is not enough, their country. No sample is lost.
+    /// The rarest series lose their network, and if that is not enough, their country. No sample is lost. The times of
+    /// CDNs are rare, but steer visitors, so they come last.
     fn limit(&mut self, series_max: usize) {
         for keeps_country in [true, false] {
             if self.0.len() <= series_max {
@@ -83,10 +95,11 @@ impl Timings {
             let is_finer =
                 |series: &Series| !series.network.is_empty() || !(keeps_country || series.country.is_empty());
             let finer = self.0.iter().filter(|(series, _)| is_finer(series));
-            let mut rarest: Vec<_> =
-                finer.map(|(series, values)| (values.samples(), series.clone())).collect();
+            let mut rarest: Vec<_> = finer
+                .map(|(series, values)| (series.metric.starts_with(CDN), values.samples(), series.clone()))
+                .collect();
             rarest.sort_unstable();
-            for (_, series) in rarest {
+            for (_, _, series) in rarest {
                 // The margin makes this work rare.
                 if self.0.len() <= series_max * 7 / 8 {
                     break;
@@ -103,7 +116,7 @@ impl Timings {
 }
 
 impl Histogram {
-    fn samples(&self) -> u64 {
+    pub(crate) fn samples(&self) -> u64 {
         self.0.values().sum()
     }
 
@@ -213,5 +226,13 @@ pub(crate) mod tests {
         (0..10_000).for_each(|number| timings.record(series("ttfb", number * (number % 2)), 100));
         assert!(timings.0.len() <= Timings::SERIES_MAX);
         assert_eq!((timings.samples(), timings.0[&series("ttfb", 0)].samples()), (10_000, 5_000));
+    }
+
+    #[test]
+    fn the_times_of_cdns_keep_their_network_longest() {
+        let mut timings = Timings::default();
+        timings.record(series("cdn.a", 1), 100);
+        (0..10_000).for_each(|number| timings.record(series("ttfb", number / 2), 100));
+        assert!(timings.0.contains_key(&series("cdn.a", 1)));
     }
 }

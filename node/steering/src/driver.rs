@@ -2,12 +2,18 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::Arc,
+    net::Ipv4Addr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
-use starling_origin::{HealthSettings, OriginSettings, Pool, PoolSettings};
+use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use starling_origin::{HealthSettings, OriginSettings, Pool, PoolSettings, Request, RequestBody};
 use starling_proto::traffic::{Fitness, PopReport};
-use starling_rum::{Scope, Speeds};
+use starling_rum::{Audience, Measured, Scope, Speeds};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::TaskTracker,
@@ -21,6 +27,8 @@ use crate::{
 
 /// One decision logs the changes of so many scopes.
 const LOGGED_MAX: usize = 20;
+/// The first check begins within this time.
+const START_MAX: Duration = Duration::from_secs(1);
 
 /// Dropping it ends the health checks.
 pub struct Driver {
@@ -44,7 +52,19 @@ struct Check {
     pool: Result<Pool, String>,
     /// Until then one failure counts, since the CDN may have been down before the first check.
     new_until_ms: u64,
+    /// What holds until the first result: the verdict of the check that this one replaces, if there was one.
+    meanwhile: Verdict,
+    has_result: Arc<AtomicBool>,
+    /// By then the first check has passed, if it has not failed.
+    result_by_ms: u64,
     _stop: DropGuard,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Verdict {
+    Unchecked,
+    Healthy,
+    Down(String),
 }
 
 impl Driver {
@@ -56,7 +76,7 @@ impl Driver {
     pub fn step(
         &mut self,
         services: &[(Arc<str>, Arc<Settings>)],
-        speeds: &BTreeMap<String, Speeds>,
+        measured: &Measured,
         pops: &[&PopReport],
         now_ms: u64,
     ) {
@@ -72,17 +92,41 @@ impl Driver {
         let own_problem = serving().next().is_none().then(|| "no PoP serves".to_owned());
         let (mut before, no_speeds, mut plans) =
             (std::mem::take(&mut self.services), Speeds::new(), Vec::new());
+        let no_audience = Audience::new();
         for (service, settings) in services {
             let mut steered = before.remove(service).unwrap_or_default();
-            let mut problems = steered.check(settings, &self.tasks, now_ms);
+            let (mut problems, mut unchecked) = (BTreeMap::new(), Vec::new());
+            for cdn in &settings.cdns {
+                let url = cdn.url.as_ref().filter(|_| !cdn.is_own());
+                let verdict = url.map(|url| steered.check(url, &settings.health, &self.tasks, now_ms));
+                unchecked.push(verdict == Some(Verdict::Unchecked));
+                if let Some(Verdict::Down(problem)) = verdict {
+                    problems.insert(cdn.name.clone(), problem);
+                }
+            }
+            steered.checks.retain(|url, _| {
+                settings.cdns.iter().any(|cdn| !cdn.is_own() && cdn.url.as_ref() == Some(url))
+            });
             let own = settings.cdns.iter().find(|cdn| cdn.is_own());
             problems.extend(own.map(|cdn| cdn.name.clone()).zip(own_problem.clone()));
             let healthy: Vec<_> = settings.cdns.iter().map(|cdn| !problems.contains_key(&cdn.name)).collect();
-            let speeds = speeds.get(&**service).unwrap_or(&no_speeds);
-            let inputs = Inputs { healthy: &healthy, speeds, load_permille: self.load_permille.unwrap_or(0) };
+            let inputs = Inputs {
+                healthy: &healthy,
+                unchecked: &unchecked,
+                speeds: measured.speeds.get(&**service).unwrap_or(&no_speeds),
+                audience: measured.audiences.get(&**service).unwrap_or(&no_audience),
+                load_permille: self.load_permille.unwrap_or(0),
+                limit: measured.limits.get(&**service).copied(),
+            };
             let shares = steered.policy.decide(settings, &inputs, now_ms);
-            let plan =
-                Plan { service: Arc::clone(service), settings: Arc::clone(settings), shares, problems };
+            let plan = Plan {
+                service: Arc::clone(service),
+                settings: Arc::clone(settings),
+                shares,
+                problems,
+                unchecked,
+                limit: steered.policy.limit(),
+            };
             log_changes(&steered.shares, &plan);
             steered.shares.clone_from(&plan.shares);
             self.services.insert(Arc::clone(service), steered);
@@ -93,52 +137,83 @@ impl Driver {
 }
 
 impl Steered {
-    /// Returns why each unhealthy CDN is so.
-    fn check(&mut self, settings: &Settings, tasks: &TaskTracker, now_ms: u64) -> BTreeMap<String, String> {
-        let others = || {
-            settings
-                .cdns
-                .iter()
-                .filter(|cdn| !cdn.is_own())
-                .filter_map(|cdn| Some((&cdn.name, cdn.url.as_ref()?)))
-        };
-        self.checks
-            .retain(|url, check| check.settings == settings.health && others().any(|(_, used)| used == url));
-        let problem = |(name, url): (&String, &String)| {
-            let check = self
-                .checks
-                .entry(url.clone())
-                .or_insert_with(|| Check::start(url, &settings.health, tasks, now_ms));
-            Some((name.clone(), check.problem(now_ms)?))
-        };
-        others().filter_map(problem).collect()
+    fn check(&mut self, url: &str, settings: &HealthSettings, tasks: &TaskTracker, now_ms: u64) -> Verdict {
+        let start = |meanwhile| Check::start(url, settings, meanwhile, tasks, now_ms);
+        let check = self.checks.entry(url.to_owned()).or_insert_with(|| start(Verdict::Unchecked));
+        if check.settings != *settings {
+            *check = start(check.verdict(now_ms));
+        }
+        check.verdict(now_ms)
     }
 }
 
 impl Check {
-    fn start(url: &str, settings: &HealthSettings, tasks: &TaskTracker, now_ms: u64) -> Self {
-        let origins = vec![OriginSettings { url: url.to_owned(), ..OriginSettings::default() }];
-        let pool =
-            Pool::new(PoolSettings { origins, health: Some(settings.clone()), ..PoolSettings::default() });
-        let stop = CancellationToken::new();
+    fn start(
+        url: &str,
+        settings: &HealthSettings,
+        meanwhile: Verdict,
+        tasks: &TaskTracker,
+        now_ms: u64,
+    ) -> Self {
+        let pool = pool_of(url, Some(settings.clone()));
+        let (stop, has_result) = (CancellationToken::new(), Arc::new(AtomicBool::new(false)));
         pool.iter().for_each(|pool| pool.spawn_health_checks(tasks, stop.clone()));
+        // A pool looks the same before its first check and after a good one, so another request tells them apart.
+        let (first, has_passed) = (passes(url.to_owned(), settings.clone()), Arc::clone(&has_result));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+            has_passed.fetch_or(first.await == Some(true), Relaxed);
+        }));
+        let after = |time: Duration| now_ms.saturating_add(time.as_millis().try_into().unwrap_or(u64::MAX));
         let new_for = (settings.interval.max(settings.timeout)).saturating_mul(settings.unhealthy_after + 1);
         Self {
             settings: settings.clone(),
-            pool: pool.map_err(|error| error.to_string()),
-            new_until_ms: now_ms.saturating_add(new_for.as_millis().try_into().unwrap_or(u64::MAX)),
+            pool,
+            new_until_ms: after(new_for),
+            meanwhile,
+            has_result,
+            result_by_ms: after(settings.timeout.saturating_add(START_MAX)),
             _stop: stop.drop_guard(),
         }
     }
 
-    fn problem(&self, now_ms: u64) -> Option<String> {
+    fn verdict(&self, now_ms: u64) -> Verdict {
         let health = match &self.pool {
-            Ok(pool) => pool.health().pop()?,
-            Err(error) => return Some(error.clone()),
+            Ok(pool) => pool.health().pop(),
+            Err(error) => return Verdict::Down(error.clone()),
         };
-        let is_down = !health.healthy || (health.problem.is_some() && now_ms < self.new_until_ms);
-        is_down.then(|| health.problem.as_deref().unwrap_or("too few checks have passed yet").to_owned())
+        let (is_healthy, problem) = health.map_or((true, None), |health| (health.healthy, health.problem));
+        if !is_healthy || (problem.is_some() && now_ms < self.new_until_ms) {
+            self.has_result.store(true, Relaxed);
+            Verdict::Down(problem.as_deref().unwrap_or("too few checks have passed yet").to_owned())
+        } else if self.has_result.load(Relaxed) || now_ms >= self.result_by_ms {
+            Verdict::Healthy
+        } else {
+            self.meanwhile.clone()
+        }
     }
+}
+
+fn pool_of(url: &str, health: Option<HealthSettings>) -> Result<Pool, String> {
+    let origins = vec![OriginSettings { url: url.to_owned(), ..OriginSettings::default() }];
+    Pool::new(PoolSettings { origins, health, ..PoolSettings::default() }).map_err(|error| error.to_string())
+}
+
+/// Whether one request like a health check gets a good status. It is `None` without an answer.
+async fn passes(url: String, settings: HealthSettings) -> Option<bool> {
+    let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION"), " (health check)"));
+    let request = Request {
+        method: Method::GET,
+        path_and_query: settings.path,
+        host: url.parse::<Uri>().ok()?.authority()?.to_string(),
+        headers: HeaderMap::from_iter([(header::USER_AGENT, agent)]),
+        body: RequestBody::default(),
+        body_bytes: Some(0),
+        client: Ipv4Addr::UNSPECIFIED.into(),
+        upgrade: None,
+        interim: None,
+    };
+    let response = pool_of(&url, None).ok()?.fetch(request).await.ok()?;
+    Some((settings.status_min..=settings.status_max).contains(&response.status.as_u16()))
 }
 
 /// A scope that follows the world before and after a change has no line of its own.
@@ -163,7 +238,14 @@ fn log_changes(before: &Shares, plan: &Plan) {
 fn explain(share: &Share, plan: &Plan) -> String {
     let cdn = plan.settings.cdns.iter().find(|cdn| cdn.name == share.cdn);
     let price = cdn.map_or(0.0, |cdn| cdn.price_per_gb);
+    let is_unchecked = plan
+        .settings
+        .cdns
+        .iter()
+        .zip(&plan.unchecked)
+        .any(|(cdn, is_unchecked)| *is_unchecked && cdn.name == share.cdn);
     let why = match (share.role, share.p75_ms) {
+        _ if is_unchecked => "not checked yet".to_owned(),
         (Role::Preferred, _) => format!("preferred at {price} per GB"),
         (Role::Standby, _) => format!("standby at {price} per GB"),
         (Role::Committed, _) => "its commitment".to_owned(),

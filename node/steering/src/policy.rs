@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_rum::{Scope, Speeds};
+use starling_rum::{Audience, Scope, Speeds};
 
 use crate::Settings;
 
@@ -17,7 +17,9 @@ const MARGIN_MS: u32 = 10;
 /// The limit of this mesh changes at most this often, so that the load can follow it.
 const SETTLE_MS: u64 = 60_000;
 /// A mesh without a share is limited as if its load came from this one.
-const SHARE_ASSUMED_MIN: u32 = 50;
+const SHARE_ASSUMED: u32 = 50;
+/// The most that this mesh takes of one scope has such steps, so that it does not follow each new sample.
+const CAP_STEP: usize = 50;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "CdnShare")]
@@ -53,8 +55,13 @@ pub enum Role {
 pub(crate) struct Inputs<'a> {
     /// In the order of the settings.
     pub healthy: &'a [bool],
+    /// The healthy CDNs whose first check has not ended. They get only the visitors that no other can take.
+    pub unchecked: &'a [bool],
     pub speeds: &'a Speeds,
+    pub audience: &'a Audience,
     pub load_permille: u64,
+    /// The limit of this mesh, if another node has set it.
+    pub limit: Option<u32>,
 }
 
 /// The shares of each scope, in the order of preference. The world is always among the scopes.
@@ -64,19 +71,29 @@ pub(crate) type Shares = BTreeMap<Scope, Vec<Share>>;
 pub(crate) struct Policy {
     /// When each slow CDN was last seen outside half the margin.
     slow: BTreeMap<Scope, BTreeMap<String, u64>>,
-    /// The most that this mesh takes, and since when.
-    own_limit: Option<(u32, u64)>,
-    /// Its largest share in the last decision.
+    /// The most that this mesh takes of all visitors.
+    limit: Option<Limit>,
+    /// Its share of all visitors in the last decision.
     own_share: Option<u32>,
+    /// Whether the limit lowered that share.
+    is_full: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Limit {
+    permille: u32,
+    since_ms: u64,
+    /// It was set without knowing which share had caused the load.
+    is_guess: bool,
 }
 
 impl Policy {
     pub fn decide(&mut self, settings: &Settings, inputs: &Inputs<'_>, now_ms: u64) -> Shares {
-        let own_max = self.own_max(settings, inputs.load_permille, now_ms);
+        let limit = self.follow_load(settings, inputs, now_ms);
         let measured = inputs.speeds.iter().filter(|(_, times)| times.len() > 1).map(|(scope, _)| scope);
         let scopes: BTreeSet<Scope> =
             measured.chain(self.slow.keys()).chain([&Scope::World]).cloned().collect();
-        let (mut shares, mut slow_in_world) = (Shares::new(), vec![false; settings.cdns.len()]);
+        let (mut ranked, mut slow_in_world) = (Vec::new(), vec![false; settings.cdns.len()]);
         // The world comes first, and stands in for what a narrower scope has not measured.
         for scope in scopes {
             let time = |name| inputs.speeds.get(&scope)?.get(name).copied();
@@ -92,23 +109,47 @@ impl Policy {
             if scope == Scope::World {
                 slow_in_world.clone_from(&slow);
             }
-            shares.insert(scope, divide(settings, inputs.healthy, &slow, &times, own_max));
+            ranked.push((scope, slow, times));
         }
-        let is_own = |share: &&Share| settings.cdns.iter().any(|cdn| cdn.is_own() && cdn.name == share.cdn);
-        self.own_share = shares.values().flatten().filter(is_own).map(|share| share.permille).max();
+        let divide_all = |own_max| -> Shares {
+            ranked
+                .iter()
+                .map(|(scope, slow, times)| (scope.clone(), divide(settings, inputs, slow, times, own_max)))
+                .collect()
+        };
+        let mut shares = divide_all(ALL);
+        let wanted = own_shares(settings, &shares, inputs.audience);
+        self.is_full = mean(&wanted, ALL) > limit;
+        if self.is_full {
+            // One scope may have more than the limit while others have less.
+            let fitting = (limit..ALL).step_by(CAP_STEP).take_while(|cap| mean(&wanted, *cap) <= limit);
+            shares = divide_all(fitting.last().unwrap_or(limit));
+        }
+        self.own_share = Some(mean(&own_shares(settings, &shares, inputs.audience), ALL));
         shares
     }
 
+    /// The limit of this mesh, if other nodes may adopt it.
+    pub fn limit(&self) -> Option<u32> {
+        self.limit.filter(|limit| !limit.is_guess).map(|limit| limit.permille)
+    }
+
     /// The load is taken to grow with the share. Just below the highest load, the limit stays as it is.
-    fn own_max(&mut self, settings: &Settings, load_permille: u64, now_ms: u64) -> u32 {
+    fn follow_load(&mut self, settings: &Settings, inputs: &Inputs<'_>, now_ms: u64) -> u32 {
         let load_max = u64::from(settings.load_max_percent) * 10;
-        let is_near = (load_max * 85 / 100..=load_max).contains(&load_permille);
-        let share = self.own_share.unwrap_or(ALL).max(SHARE_ASSUMED_MIN);
-        let fitting = (u64::from(share) * load_max / load_permille.max(1)).min(ALL.into()) as u32;
-        match self.own_limit {
-            Some((limit, since_ms)) if now_ms < since_ms + SETTLE_MS || (is_near && share >= limit) => limit,
-            _ => self.own_limit.insert((fitting, now_ms)).0,
-        }
+        let is_near = (load_max * 85 / 100..=load_max).contains(&inputs.load_permille);
+        let limit = match (inputs.limit, self.limit) {
+            (Some(permille), _) => Limit { permille: permille.min(ALL), since_ms: now_ms, is_guess: false },
+            (None, Some(limit)) if now_ms < limit.since_ms + SETTLE_MS => limit,
+            (None, Some(limit)) if is_near && self.is_full => Limit { is_guess: false, ..limit },
+            (None, _) => {
+                let share =
+                    self.own_share.map_or(ALL, |share| if share == 0 { SHARE_ASSUMED } else { share });
+                let fitting = (u64::from(share) * load_max / inputs.load_permille.max(1)).min(ALL.into());
+                Limit { permille: fitting as u32, since_ms: now_ms, is_guess: self.own_share.is_none() }
+            }
+        };
+        self.limit.insert(limit).permille
     }
 
     fn slow_in(
@@ -140,22 +181,38 @@ impl Policy {
     }
 }
 
+/// The share of this mesh in each scope, and the weight of that scope. Without samples, only the world counts.
+fn own_shares(settings: &Settings, shares: &Shares, audience: &Audience) -> Vec<(u32, u64)> {
+    let is_own = |share: &&Share| settings.cdns.iter().any(|cdn| cdn.is_own() && cdn.name == share.cdn);
+    let own = |(scope, samples): (&Scope, &u64)| {
+        Some((shares.get(scope).or(shares.get(&Scope::World))?.iter().find(is_own)?.permille, *samples))
+    };
+    audience.iter().chain(audience.is_empty().then_some((&Scope::World, &1))).filter_map(own).collect()
+}
+
+/// The weighted mean, if no share is larger than `cap`.
+fn mean(shares: &[(u32, u64)], cap: u32) -> u32 {
+    let sum: u64 = shares.iter().map(|(share, weight)| u64::from(cap.min(*share)) * weight).sum();
+    sum.div_ceil(shares.iter().map(|(_, weight)| weight).sum::<u64>().max(1)) as u32
+}
+
 fn divide(
     settings: &Settings,
-    healthy: &[bool],
+    &Inputs { healthy, unchecked, .. }: &Inputs<'_>,
     slow: &[bool],
     times: &[Option<u32>],
     own_max: u32,
 ) -> Vec<Share> {
     let cdns = &settings.cdns;
     let mut order: Vec<usize> = (0..cdns.len()).collect();
-    let rank = |cdn: usize| (!healthy[cdn], slow[cdn]);
+    let rank = |cdn: usize| (!healthy[cdn], unchecked[cdn], slow[cdn]);
     order.sort_by(|a, b| {
         rank(*a).cmp(&rank(*b)).then(cdns[*a].price_per_gb.total_cmp(&cdns[*b].price_per_gb))
     });
     let share = |&cdn: &usize| {
         let (permille, role) = match (healthy[cdn], slow[cdn]) {
             (false, _) => (0, Role::Down),
+            _ if unchecked[cdn] => (0, Role::Standby),
             (true, is_slow) => {
                 (settings.standby_percent * 10, if is_slow { Role::Slow } else { Role::Standby })
             }
@@ -169,7 +226,7 @@ fn divide(
             let paid =
                 cdns[cdn].commitment_gb.saturating_mul(ALL.into()) / settings.monthly_gb.unwrap_or(u64::MAX);
             let wanted = match role {
-                Role::Committed if slow[cdn] => 0,
+                Role::Committed if slow[cdn] || unchecked[cdn] => 0,
                 Role::Committed => paid.min(ALL.into()) as u32,
                 _ => ALL,
             };
@@ -199,6 +256,9 @@ mod tests {
         settings: Settings,
         policy: Policy,
         healthy: [bool; 3],
+        unchecked: [bool; 3],
+        audience: Audience,
+        limit: Option<u32>,
         speeds: Speeds,
         load_permille: u64,
     }
@@ -219,6 +279,9 @@ mod tests {
                 settings,
                 policy: Policy::default(),
                 healthy: [true; 3],
+                unchecked: [false; 3],
+                audience: Audience::new(),
+                limit: None,
                 speeds: Speeds::new(),
                 load_permille: 0,
             }
@@ -230,8 +293,14 @@ mod tests {
         }
 
         fn shares(&mut self, scope: &Scope, now_s: u64) -> [u32; 3] {
-            let inputs =
-                Inputs { healthy: &self.healthy, speeds: &self.speeds, load_permille: self.load_permille };
+            let inputs = Inputs {
+                healthy: &self.healthy,
+                unchecked: &self.unchecked,
+                audience: &self.audience,
+                limit: self.limit,
+                speeds: &self.speeds,
+                load_permille: self.load_permille,
+            };
             let shares = self.policy.decide(&self.settings, &inputs, now_s * 1_000);
             ["own", "a", "b"]
                 .map(|name| shares[scope].iter().find(|share| share.cdn == name).unwrap().permille)
@@ -278,5 +347,42 @@ mod tests {
         assert_eq!(all, [[500, 480, 20]; 10]);
         fixture.healthy = [true, false, false];
         assert_eq!(fixture.shares(&Scope::World, 601), [1_000, 0, 0]);
+    }
+
+    #[test]
+    fn a_failover_brings_no_more_than_the_load_of_all_scopes_leaves_room_for() {
+        let (mut fixture, network) = (Fixture::new(), Scope::Network("7".to_owned()));
+        (fixture.settings.cdns[0].price_per_gb, fixture.load_permille) = (1.5, 100);
+        fixture.shares(&Scope::World, 0);
+        fixture.shares(&Scope::World, 60);
+        assert_eq!(fixture.policy.limit(), Some(160));
+        // A hundredth of the visitors prefers this mesh, and may have it.
+        fixture.measure(&network, [10, 100, 100]);
+        fixture.audience = [(Scope::World, 990), (network.clone(), 10)].into();
+        fixture.load_permille = 150;
+        assert_eq!([61, 120].map(|second| fixture.shares(&network, second)), [[960, 20, 20]; 2]);
+        fixture.healthy[1] = false;
+        assert_eq!(fixture.shares(&Scope::World, 121), [160, 0, 840]);
+    }
+
+    #[test]
+    fn a_restarted_node_offers_no_limit_adopts_one_and_goes_on_from_it() {
+        let mut fixture = Fixture::new();
+        (fixture.settings.cdns[0].price_per_gb, fixture.load_permille) = (0.0, 800);
+        fixture.shares(&Scope::World, 0);
+        assert_eq!(fixture.policy.limit(), None);
+        fixture.limit = Some(300);
+        assert_eq!(fixture.shares(&Scope::World, 1), [300, 680, 20]);
+        fixture.limit = None;
+        assert_eq!((fixture.shares(&Scope::World, 100), fixture.policy.limit()), ([300, 680, 20], Some(300)));
+    }
+
+    #[test]
+    fn an_unchecked_cdn_gets_only_the_visitors_that_no_other_can_take() {
+        let mut fixture = Fixture::new();
+        fixture.unchecked = [false, true, false];
+        assert_eq!(fixture.shares(&Scope::World, 0), [20, 0, 980]);
+        fixture.healthy = [false, true, false];
+        assert_eq!(fixture.shares(&Scope::World, 1), [0, 1_000, 0]);
     }
 }

@@ -41,6 +41,9 @@ pub(crate) struct Plan {
     pub shares: Shares,
     /// Why each unhealthy CDN is so.
     pub problems: BTreeMap<String, String>,
+    /// The CDNs whose first check has not ended, in the order of the settings.
+    pub unchecked: Vec<bool>,
+    pub limit: Option<u32>,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -125,6 +128,30 @@ impl Steering {
             scopes: plan.shares.iter().map(scope).collect(),
         };
         SteeringReport { services: self.0.load().by_service.values().map(service).collect() }
+    }
+
+    /// The thousandths of each service's visitors that this mesh has capacity for, if this node knows that yet.
+    pub fn limits(&self) -> BTreeMap<String, Option<u32>> {
+        self.0.load().by_service.iter().map(|(service, plan)| (service.to_string(), plan.limit)).collect()
+    }
+
+    /// One line for each DNS name that has no effect. `is_unserved` tells whether the node's DNS server cannot steer a name.
+    pub fn problems(&self, is_unserved: impl Fn(&str) -> bool) -> Vec<String> {
+        let (table, mut problems) = (self.0.load(), Vec::new());
+        for (service, plan) in &table.by_service {
+            for name in &plan.settings.names {
+                let why = match table.by_dns_name.get(name).filter(|first| first.service != *service) {
+                    Some(first) => format!("service {} steers it", first.service),
+                    None if is_unserved(name) => {
+                        "it must be among the `names` of a DNS zone of this node, and not be its apex"
+                            .to_owned()
+                    }
+                    None => continue,
+                };
+                problems.push(format!("service {service}: {name} in `steering.names` has no effect: {why}"));
+            }
+        }
+        problems
     }
 
     /// Of several services with one DNS name, the first by name steers it.

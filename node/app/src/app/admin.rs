@@ -122,6 +122,7 @@ impl Deps<'_> {
                 leases: mesh.replication.leases.clone(),
             }),
             routes: self.routing.routes(),
+            zones: self.routing.zones(),
             roster: core.roster.clone(),
             buckets: core.buckets.clone(),
             relays: core.relays.clone(),

@@ -6,6 +6,7 @@ mod leave;
 mod reloader;
 mod reporter;
 mod warm_up;
+mod zones;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -27,6 +28,7 @@ pub use self::{
     drain::set_draining,
     reloader::{Reloader, fixed},
     reporter::RoutesReporter,
+    zones::Zones,
 };
 use self::{drain_watcher::DrainWatcher, leave::DrainTiming, warm_up::WarmUpGate};
 use crate::{
@@ -54,6 +56,7 @@ pub struct Announcers {
     weights: watch::Sender<Arc<Weights>>,
     bgp: Option<Bgp>,
     dns: Option<dns::Server>,
+    zones: Zones,
     dns_addresses: Vec<SocketAddr>,
     counters: Option<Arc<dns::Counters>>,
     stop: DropGuard,
@@ -84,6 +87,7 @@ pub struct Routing {
     counters: Option<Arc<dns::Counters>>,
     timing: Arc<Mutex<DrainTiming>>,
     names: Option<dns::Names>,
+    zones: Zones,
     pop: PopName,
     graceful_close: GracefulClose,
     view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
@@ -100,7 +104,8 @@ impl Announcers {
         tasks: &TaskTracker,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
-        let ttl = ttl(dns);
+        let (ttl, zones) = (ttl(dns), Zones::default());
+        dns.inspect(|settings| zones.set(settings));
         let (adverts, wanted) = watch::channel(Arc::default());
         let (weights, weighed) = watch::channel(Arc::default());
         let dns = dns.map(|settings| dns::Server::bind(settings, weighed)).transpose()?;
@@ -113,7 +118,7 @@ impl Announcers {
         let counters = dns.as_ref().map(dns::Server::counters);
         let stop = stop.drop_guard();
         let routes = (settings.is_some() || dns.is_some()).then(|| Routes::channel(clock));
-        Ok(Self { settings, routes, ttl, adverts, weights, bgp, dns, dns_addresses, counters, stop })
+        Ok(Self { settings, routes, ttl, adverts, weights, bgp, dns, zones, dns_addresses, counters, stop })
     }
 
     pub fn routes(&self) -> Option<Routes> {
@@ -180,6 +185,7 @@ impl Announcers {
             counters: self.counters,
             timing: Arc::new(Mutex::new(timing)),
             names,
+            zones: self.zones,
             pop,
             graceful_close,
             view,
@@ -200,6 +206,7 @@ impl Routing {
             routes: self.routes.clone(),
             bgp: self.bgp.clone(),
             names: self.names.clone(),
+            zones: self.zones(),
             timing: Arc::clone(&self.timing),
             pop: self.pop.clone(),
         }
@@ -221,6 +228,10 @@ impl Routing {
     /// The built-in BGP speaker.
     pub fn bgp(&self) -> Option<Bgp> {
         self.bgp.clone()
+    }
+
+    pub fn zones(&self) -> Zones {
+        self.zones.clone()
     }
 
     /// Where DNS queries are answered.

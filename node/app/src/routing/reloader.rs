@@ -15,6 +15,7 @@ pub struct Reloader {
     pub(super) routes: Option<Routes>,
     pub(super) bgp: Option<Bgp>,
     pub(super) names: Option<dns::Names>,
+    pub(super) zones: super::Zones,
     pub(super) timing: Arc<Mutex<DrainTiming>>,
     pub(super) pop: PopName,
 }
@@ -41,7 +42,7 @@ impl Reloader {
     pub fn run(&self, settings: Option<anycast::Settings>, dns: Option<&dns::Settings>) -> Vec<String> {
         let mut notes = Vec::new();
         if let (Some(names), Some(settings)) = (&self.names, dns)
-            && let Err(error) = names.renew(settings)
+            && let Err(error) = names.renew(settings).map(|()| self.zones.set(settings))
         {
             notes.push(format!("the zones stay as they were: {error}"));
         }

@@ -61,6 +61,7 @@ pub struct Reporter {
     pub trust: Trust,
     pub mesh: Option<MeshReporter>,
     pub routes: Option<Routes>,
+    pub zones: crate::routing::Zones,
     pub forwarder: crate::forward::Forwarder,
     pub roster: Option<RosterManager>,
     pub relays: Option<crate::relay::Relays>,

@@ -49,6 +49,7 @@ impl Reporter {
         problems.extend(self.acme.problems());
         problems.extend(self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()));
         problems.extend(self.telemetry.problems());
+        problems.extend(self.edge.steering().problems(|name| self.zones.cannot_steer(name)));
         problems.extend(self.lists.problems());
         problems.extend(self.functions.problems());
         problems.extend(self.edge.firewall().problems(self.edge.services().firewalls()));

@@ -108,6 +108,8 @@ async fn dns_clients_leave_a_slow_a_dead_and_a_dear_cdn_once_each() {
         std::fs::write(&file, text.replace("[\"*\"]", "[\"shop.test\"]")).expect("the file can be written");
         command(&node, &["services", "set", "shop", &file.display().to_string()]).await;
     };
+    // Just after the start, DNS has no address for this mesh.
+    moves(&node, "without steering", [OWN, OWN]).await;
     set_price_of_a(1).await;
     let first = moves(&node, "at first", ["a", "a"]).await;
     assert!([OWN, "b", "c"].iter().all(|standby| first.iter().any(|answer| answer == standby)), "{first:?}");
@@ -138,7 +140,8 @@ async fn dns_clients_leave_a_slow_a_dead_and_a_dear_cdn_once_each() {
     assert_eq!(moves(&node, "nothing happens", ["c", "c"]).await, last);
 
     let log = node.stderr();
-    let changes: Vec<_> = log.lines().filter(|line| line.contains("the shares of the CDNs change")).collect();
+    let changes = log.lines().filter(|line| line.contains("the shares of the CDNs change"));
+    let changes: Vec<_> = changes.filter(|line| !line.contains("not checked yet")).collect();
     println!("{}", changes.join("\n"));
     for why in
         ["a 4 % (slow with 412 ms)", "b 0 % (down: health check: status 503)", "a 4 % (standby at 9 per GB)"]
@@ -153,6 +156,51 @@ async fn dns_clients_leave_a_slow_a_dead_and_a_dear_cdn_once_each() {
     for visitors in ["world", "AS1", "AS2"] {
         assert!(changes.iter().filter(|line| line.contains(visitors)).count() <= 4, "{visitors} flap");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_cdn_gets_no_visitors_while_its_first_check_runs_and_idle_names_are_reported() {
+    // The listener takes connections, and never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let (origin, dead) =
+        (TestOrigin::start(|_| Reply::new(200)).await, TestOrigin::start(|_| Reply::new(503)).await);
+    let node = Node::builder().origin(origin.url()).args(&["--pop", "lon"]).toml(DNS).start().await;
+    let set = async |name: &str, names: &str, path: &str| {
+        let cdns = [("dead", &dead, 1), ("good", &origin, 2)];
+        let silent = format!(
+            "{{ name = \"silent\", cname = \"s.example\", url = \"http://{}\" }}, {{ name = \"own\"",
+            silent.local_addr().expect("it is bound")
+        );
+        let text = service(&origin.url(), &format!("names = {names}"), &cdns)
+            .replace("[\"*\"]", &format!("[\"{name}.test\"]"))
+            .replace("{ name = \"own\"", &silent)
+            .replace("/health", path);
+        let file = node.dir().join("service.toml");
+        std::fs::write(&file, text).expect("the file can be written");
+        command(&node, &["services", "set", name, &file.display().to_string()]).await;
+    };
+    set("blog", r#"["www.cdn.test"]"#, "/health").await;
+    let shown = until("the good CDN is preferred", async || {
+        let text = command(&node, &["steering"]).await;
+        if text.contains("good 98.0 %") && text.contains("status 503") { Ok(text) } else { Err(text) }
+    })
+    .await;
+    assert!(shown.contains("silent 0.0 %"), "{shown}");
+
+    set("blog", r#"["www.cdn.test"]"#, "/other").await;
+    set("shop", r#"["www.cdn.test", "cdn.test", "shop.cdn.test"]"#, "/health").await;
+    let problems = until("the names are reported", async || {
+        let problems = node.admin_json("/v1/status").await["problems"].to_string();
+        if problems.contains("steering.names") { Ok(problems) } else { Err(problems) }
+    })
+    .await;
+    assert_eq!(problems.matches("steering.names").count(), 2, "{problems}");
+    assert!(
+        problems.contains("service blog steers it") && problems.contains("shop: cdn.test in"),
+        "{problems}"
+    );
+    let text = command(&node, &["steering"]).await;
+    assert!(text.contains("blog world good 98.0 %"), "{text}");
 }
 
 /// A CDN with two minutes of silent MP3 in segments. After a request for `/fail`, only its health check fails.
