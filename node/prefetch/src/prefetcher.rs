@@ -130,6 +130,10 @@ impl Prefetcher {
     pub fn serve_peer(&self, Incoming { from, fetch, answering }: Incoming) {
         let this = Arc::clone(&self.0);
         self.0.spawn(&self.0.copies, async move {
+            if this.parts.settings.copy_bytes_per_s == 0 {
+                this.counters.declined.increment();
+                return answering.refuse(Refusal::NotServed).await;
+            }
             let offered =
                 Offer::of(fetch).and_then(|(offer, request)| Some((offer, this.parts.edge.wanted(request)?)));
             let Some((offer, wanted)) = offered else { return answering.refuse(Refusal::NotServed).await };
@@ -177,7 +181,7 @@ impl Inner {
                 let since_ms =
                     is_viral.then(|| *viral_since.entry(key).or_insert(*before.get(&key).unwrap_or(&now)));
                 let may_offer = since_ms.is_some_and(|since_ms| now >= since_ms + VIRAL_AFTER_MS);
-                let may_refresh = settings.refresh && per_s >= settings.popular_per_s;
+                let may_refresh = settings.refresh && example.may_refresh && per_s >= settings.popular_per_s;
                 let job_for = |head: &StoredHead| {
                     let job = match demand::is_due(head, now) {
                         true => may_refresh.then_some(Job::Refresh),
@@ -255,8 +259,9 @@ impl Inner {
             let (nodes, next) =
                 reach.next(&view, &shields, wanted.service.settings.shield_region.as_ref(), &wanted.key.key);
             let versions = Versions::clone(&self.parts.store.stamp());
-            let fetch =
-                Arc::new(Offer { reach: next, body_bytes, ttl_ms }.into_fetch(wanted.for_peers(), versions));
+            let fetch = Arc::new(
+                Offer { reach: next, body_bytes, ttl_ms }.into_fetch(wanted.for_peers(object), versions),
+            );
             let others =
                 nodes.iter().filter(|node| **node != view.me).filter_map(|node| Peer::of(&view, *node));
             sent.extend(others.map(|peer| send(&mesh.link, peer, Arc::clone(&fetch)).boxed()));

@@ -6,7 +6,7 @@ use serde_json::json;
 use starling_tests::{Mesh, MeshBuilder, Node, Reply, Request, Response, TestOrigin, content, until};
 
 async fn get(node: &Node, target: &str) -> Response {
-    node.send(Request::get(target).host("site.test")).await.expect_status(200)
+    node.send(Request::get(target).host("site.test").header("cookie", "session=alice")).await.expect_status(200)
 }
 
 async fn count(node: &Node, name: &str, labels: &[(&str, &str)]) -> f64 {
@@ -71,9 +71,10 @@ async fn the_shield_region_supplies_all_pops_and_a_node_without_budget_declines(
         Mesh::builder().pop("eu", "lon", 1).pop("us", "nyc", 1).pop("ap", "tyo", 1).pop("ap", "sin", 1);
     let builder = builder.args_of("sin-1", &["--set", "prefetch.copy_bytes_per_s=0"]);
     let mesh = start(builder, &origin, "shield_region = \"us\"").await;
+    // It declines also what it has, and so passes nothing on.
+    get(mesh.node("sin-1"), "/viral").await;
     demand_until(&mesh, &[("tyo-1", "copied"), ("sin-1", "declined")]).await;
     assert!(get(mesh.node("tyo-1"), "/viral").await.is_hit());
-    assert!(!get(mesh.node("sin-1"), "/viral").await.is_hit());
     for name in ["tyo-1", "sin-1"] {
         assert_eq!(count(mesh.node(name), "starling_prefetch_offers_total", &[]).await, 0.0, "{name}");
     }
@@ -103,5 +104,6 @@ async fn a_popular_object_is_revalidated_through_the_shield_while_it_is_fresh() 
     assert!((2..=2 + waited).contains(&origin.count("/popular")), "{:?}", origin.requests());
     let last = origin.last("/popular").expect("the origin was asked");
     assert_eq!([last.header("if-none-match"), last.header("starling-refresh")], [Some("\"1\""), None]);
+    assert!(waited > 0 || last.header("cookie").is_none(), "the refresh has a visitor's cookie");
     assert_eq!(origin.count("/rare"), 1);
 }

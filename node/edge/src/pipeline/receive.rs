@@ -274,7 +274,7 @@ impl Received {
             mesh.count_request(&key.key, shared.clock.now_ms());
         }
         if bypass.is_none() {
-            shared.demand.observe(&key.key, || Wanted::of(service, &request, &key, decision.waf));
+            shared.demand.observe(&key.key, || Wanted::of(service, &request, &key, &decision));
         }
         let has_shortcuts =
             has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);

@@ -1,6 +1,6 @@
 //! Fetches that no client waits for: the refresh of a popular object, and its copy from another node. `prefetch` decides on them.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use http::Method;
 use starling_base::access_log::request_id;
@@ -13,16 +13,19 @@ use starling_proto::{
     ring::Hop,
     wire::{HttpRequest, SERVICE_FIELD},
 };
+use starling_rules::facts::retain_cookies;
 use starling_store::Object;
 
 use super::{RequestContext, Step};
 use crate::{
     Edge, Service,
+    cache_result::Outcome,
     collapse::Part,
     fill::FillResult,
-    forward::CONDITIONS,
+    forward::{CONDITIONS, is_untrusted},
     peer,
-    pipeline::{Exchange, select},
+    pipeline::{Exchange, function::FROM_FUNCTION, select},
+    rules::{Decision, KEY, TARGET, VALUE},
     types::Request,
     upstream::{Requester, for_peers},
 };
@@ -30,6 +33,9 @@ use crate::{
 /// Asks each hop to revalidate a response that is about to expire. No origin gets it.
 pub const REFRESH: &str = "starling-refresh";
 const FIELDS_BYTES_MAX: usize = 8 << 10;
+/// A field with one of these in its name is taken for a credential.
+const CREDENTIALS: [&str; 10] =
+    ["auth", "token", "api-key", "api_key", "apikey", "secret", "session", "jwt", "csrf", "xsrf"];
 
 /// A request for a whole object, on behalf of all clients.
 pub struct Wanted {
@@ -37,6 +43,10 @@ pub struct Wanted {
     pub key: PrimaryKey,
     request: Request,
     waf: Mode,
+    /// Whether the origin's response to it may replace the one that the visitor got.
+    pub may_refresh: bool,
+    /// The visitor sent cookies that it lacks.
+    lacks_cookies: bool,
 }
 
 impl Edge {
@@ -48,20 +58,59 @@ impl Edge {
     pub fn wanted(&self, request: HttpRequest) -> Option<Wanted> {
         let (mut request, services) = (peer::request_of(request)?, self.services());
         let (service, None) = select::for_peer(&self.0, &services, &mut request)? else { return None };
-        Wanted::of(&service, &request, &select::key(&service, &request, &request.target), Mode::Off)
+        let key = select::key(&service, &request, &request.target);
+        Wanted::of(&service, &request, &key, &Decision::default())
     }
 }
 
 impl Wanted {
-    pub(crate) fn of(service: &Arc<Service>, request: &Request, key: &PrimaryKey, waf: Mode) -> Option<Self> {
-        let is_plain = request.method == Method::GET && !request.fields.has("authorization");
-        (is_plain && service.settings.prefetch && request.fields.size() <= FIELDS_BYTES_MAX).then(|| {
-            let mut request = request.clone();
-            CONDITIONS
-                .into_iter()
-                .chain(["cache-control", "pragma"])
-                .for_each(|name| request.fields.remove(name));
-            Self { service: Arc::clone(service), key: key.clone(), request, waf }
+    /// A visitor's request without what identifies the visitor. `None` if its key depends on that.
+    pub(crate) fn of(
+        service: &Arc<Service>,
+        visitor: &Request,
+        key: &PrimaryKey,
+        decision: &Decision,
+    ) -> Option<Self> {
+        let (settings, fields) = (&service.settings, &visitor.fields);
+        let is_credential = |name: &[u8]| {
+            str::from_utf8(name).is_ok_and(|name| CREDENTIALS.iter().any(|part| name.contains(part)))
+        };
+        if visitor.method != Method::GET
+            || !settings.prefetch
+            || fields.size() > FIELDS_BYTES_MAX
+            || fields.iter().any(|(name, _)| is_credential(name))
+            || decision.vouched(&service.rules).any(|name| fields.has(name.as_str()))
+        {
+            return None;
+        }
+        let mut request = visitor.clone();
+        CONDITIONS
+            .into_iter()
+            .chain(["cache-control", "pragma", "cf-connecting-ip", FROM_FUNCTION])
+            .for_each(|name| request.fields.remove(name));
+        request.fields.retain(|name| !is_untrusted(name));
+        retain_cookies(&mut request.fields, |name| {
+            settings.key.cookies.iter().any(|kept| kept.as_bytes() == name)
+        });
+        let lacks_cookies = !request.fields.all("cookie").eq(fields.all("cookie"));
+        // The origin may answer by the same cookies that chose the key or let the visitor in.
+        let needs_cookies = || {
+            [KEY, TARGET, FROM_FUNCTION].into_iter().any(|name| fields.has(name))
+                || service.rules.reads_cookies
+        };
+        // A value that a rule computed may be a credential.
+        let has_secret = fields.has(VALUE)
+            && (fields.has("cookie")
+                || decision.cookies.is_some()
+                || computed(service).any(|name| name == "cookie" || is_credential(name.as_bytes())));
+        let may_refresh = !(has_secret || (lacks_cookies && needs_cookies()));
+        (select::key(service, &request, &request.target) == *key).then(|| Self {
+            service: Arc::clone(service),
+            key: key.clone(),
+            request,
+            waf: decision.waf,
+            may_refresh,
+            lacks_cookies,
         })
     }
 
@@ -70,22 +119,32 @@ impl Wanted {
         let variants = shared.store.peek(&self.key.key)?;
         let object = Exchange::new(shared, &self.service, &self.request, &self.key).choose(&variants)?;
         let is_fresh = object.head.is_fresh(shared.clock.now_ms()) && !object.head.rules.no_cache;
-        (is_fresh && object.body.is_whole() && shared.store.purged(object) == Purged::No)
+        let is_visitors = !(self.lacks_cookies && varies_by(object, "cookie"));
+        (is_fresh && is_visitors && object.body.is_whole() && shared.store.purged(object) == Purged::No)
             .then(|| Arc::clone(object))
     }
 
-    pub fn for_peers(&self) -> HttpRequest {
+    /// The request for an offer of `object`. It lacks the visitor's address, and computed values that select no variant.
+    pub fn for_peers(&self, object: &Object) -> HttpRequest {
         let mut fields = self.request.fields.clone();
+        if !computed(&self.service).any(|name| varies_by(object, name)) {
+            fields.remove(VALUE);
+        }
         fields.set(SERVICE_FIELD, &self.service.name_for_peers);
-        for_peers(&self.request, Method::GET, fields.to_map())
+        let client = SocketAddr::from(([0; 4], 0));
+        HttpRequest { client, ..for_peers(&self.request, Method::GET, fields.to_map()) }
     }
 
     /// Revalidates through the tiers. The fields are those of a hit, so the firewall has yet to see them.
     pub async fn refresh(&self, edge: &Edge, stored: Arc<Object>) -> bool {
         let mut ctx = self.context(edge, Hop::Client);
         Arc::make_mut(&mut ctx.request).fields.set(REFRESH, "1");
+        let now_ms = edge.0.clock.now_ms();
+        let ttl_ms = stored.head.ttl_ms(now_ms);
+        // Any hop may fall back to the response that it has.
         ctx.inspect(&mut None).await.is_ok()
-            && matches!(ctx.fetch(Some(stored), FetchReason::Stale).await, Step::Deliver(..))
+            && matches!(ctx.fetch(Some(stored), FetchReason::Stale).await, Step::Deliver(object, result)
+                if result.outcome != Outcome::Stale && object.head.ttl_ms(now_ms) > ttl_ms)
     }
 
     /// Fills from the cache of `source` alone, and waits for the body. No client joins this fetch, since it may fail.
@@ -107,6 +166,16 @@ impl Wanted {
         ctx.decision.waf = self.waf;
         ctx
     }
+}
+
+/// The fields for the origin whose values rules compute from the visitor's request.
+fn computed(service: &Service) -> impl Iterator<Item = &str> {
+    let edits = service.settings.origin_edits.iter();
+    edits.filter(|edit| edit.expression.is_some()).map(|edit| edit.name().as_str())
+}
+
+fn varies_by(object: &Object, name: &str) -> bool {
+    object.head.vary.iter().any(|(known, _)| known == name)
 }
 
 impl RequestContext {

@@ -24,6 +24,8 @@ pub struct Rules {
     pub(super) own: RuleSet,
     /// Some rule reads the pass of a challenge.
     pub(super) reads_pass: bool,
+    /// Some condition or authenticator may read cookies.
+    pub reads_cookies: bool,
     /// Some rule may need the time.
     pub reads_time: bool,
     /// Some rule is not implied by a key that earlier releases know.
@@ -183,7 +185,10 @@ impl Rules {
             uses.any(|uses| uses.fields.contains(&Fact::Seconds))
         };
         let reads_time = !signatures.is_empty() || all().any(is_timed);
-        Self { shared, own, reads_pass, reads_time, has_written, signatures }
+        let reads_cookies = all().any(|rule| {
+            rule.forward_auth.is_some() || rule.when.text().to_ascii_lowercase().contains("cookie")
+        });
+        Self { shared, own, reads_pass, reads_cookies, reads_time, has_written, signatures }
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use http::Method;
 use starling_proto::ring::Hop;
 use tokio::sync::Semaphore;
 
@@ -9,6 +10,7 @@ use super::{
     fixture::{Fault, Setup, TestMesh, fetch, id, soon},
     origin::Page,
 };
+use crate::Wanted;
 
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
@@ -64,5 +66,51 @@ async fn a_purge_removes_a_copy_that_is_on_its_way() {
     let (is_copied, ()) = soon(async { tokio::join!(biased; copy(&world), purge) }).await;
     assert!(!is_copied && !world.is_stored(TARGET, "/a"));
     assert_eq!(soon(world.get(TARGET, "/a")).await.whole(), "new");
+    world.close().await;
+}
+
+fn wanted(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> Option<Wanted> {
+    let mut request = fetch(path, true).request;
+    request
+        .headers
+        .extend(fields.iter().map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec().into())));
+    world.edges[0].wanted(request)
+}
+
+#[tokio::test]
+async fn a_prefetch_has_only_the_cookies_of_the_key_and_an_offer_has_no_address() {
+    let setup = Setup::at([("eu", "lon")]);
+    let world =
+        TestMesh::of(Setup { service: |service| service.key.cookies = vec!["lang".to_owned()], ..setup })
+            .await;
+    let edge = &world.edges[0];
+    let fields = [("cookie", "sid=alice; lang=de"), ("x-real-ip", "192.0.2.1"), ("starling-function", "1")];
+    world.origin.put("/a", Page::new("a"));
+    world.origin.put("/varies", Page::new("a").with("vary", "cookie"));
+    soon(world.ask(0, Method::GET, "/a", &fields)).await;
+    soon(world.ask(0, Method::GET, "/varies", &[("cookie", "lang=de")])).await;
+    assert!(wanted(&world, "/varies", &fields).unwrap().stored(edge).is_none(), "it is another variant");
+    assert!(wanted(&world, "/a", &[("x-api-key", "1")]).is_none());
+    assert!(!wanted(&world, "/a", &fields).unwrap().may_refresh, "the function may need the cookie");
+
+    let example = wanted(&world, "/a", &fields).unwrap();
+    let offered =
+        example.for_peers(&example.stored(edge).expect("it has the same key")).into_parts().unwrap();
+    assert!(offered.client.ip().is_unspecified());
+    assert_eq!(offered.headers["cookie"], "lang=de");
+    assert!(!offered.headers.contains_key("x-real-ip") && !offered.headers.contains_key("starling-function"));
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_refresh_that_falls_back_to_the_stored_response_has_failed() {
+    let world = TestMesh::new(1).await;
+    world.origin.put("/a", Page::new("a").with("cache-control", "max-age=60, stale-if-error=60"));
+    soon(world.get(0, "/a")).await;
+    world.origin.put("/a", Page::broken());
+    let (edge, example) = (&world.edges[0], wanted(&world, "/a", &[("cookie", "sid=alice")]).unwrap());
+    assert!(example.may_refresh && !soon(example.refresh(edge, example.stored(edge).unwrap())).await);
+    assert!(world.origin.count("/a") > 1);
+    assert!(world.origin.asked("/a").iter().all(|asked| !asked.fields.contains_key("cookie")));
     world.close().await;
 }
