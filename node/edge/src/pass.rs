@@ -134,7 +134,7 @@ async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) 
         Some(body) => forward.request_with(body, ctx.request.body_bytes, interim),
         None => forward.request(interim),
     };
-    ctx.shared.ask_source(&ctx.requester, &ctx.service, request, ctx.shared.store.stamp()).await
+    ctx.shared.ask_source(&ctx.requester, &ctx.service, request, ctx.shared.store.stamp(), false).await
 }
 
 /// Whether the key covers the whole target sent to the origin. Otherwise the response must not be shared.

@@ -85,6 +85,7 @@ impl Recorder {
         service: &Service,
         mut request: origin::Request,
         mesh: Option<&crate::Mesh>,
+        is_cacheable: bool,
     ) -> Result<origin::Response, FetchError> {
         let is_edited = |name: &str| service.settings.origin_edits.iter().any(|edit| edit.name() == name);
         if !is_edited(STARLING_REQUEST_ID.as_str()) {
@@ -98,7 +99,7 @@ impl Recorder {
             Box::new((client_span(context, &request), Instant::now()))
         });
         let fetched = match mesh.filter(|_| service.pool.is_remote()) {
-            Some(mesh) => mesh.peers.ask_origin(service, request).await,
+            Some(mesh) => mesh.peers.ask_origin(service, request, is_cacheable).await,
             None => service.pool.fetch(request).await,
         };
         if let Err(error) = &fetched {

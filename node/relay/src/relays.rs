@@ -143,7 +143,7 @@ impl Peers for Relays {
         this.counters.to_shields.increment();
         let fetch = Envelope::wrap(target, false, fetch).expect("the id of a node is short");
         let check = move |error: &AskError| {
-            if !matches!(error.kind, AskErrorKind::Refused(Refusal::NotStored | Refusal::Failed(_))) {
+            if !is_of_shield(&error.kind) {
                 detour.drop_relay();
             }
         };
@@ -160,6 +160,7 @@ impl Peers for Relays {
         &'a self,
         service: &'a Service,
         request: Request,
+        is_cacheable: bool,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
         let may_repeat = matches!(request.method, Method::GET | Method::HEAD)
             && request.body_bytes == Some(0)
@@ -168,7 +169,7 @@ impl Peers for Relays {
             && self.0.parts.settings.enabled
             && !self.0.parts.view.borrow().pops.others.is_empty()
         {
-            true => self.0.ask_origin(service, request).boxed(),
+            true => self.0.ask_origin(service, request, is_cacheable).boxed(),
             false => service.pool.fetch(request).boxed(),
         }
     }
@@ -200,11 +201,12 @@ impl Inner {
         Arc::clone(&self.parts.view.borrow())
     }
 
-    /// The direct fetch goes on while the path is probed and a relay is tried, and the first response wins.
+    /// A cacheable fetch goes on while the path is probed and a relay is tried, and the first response wins.
     async fn ask_origin(
         self: &Arc<Self>,
         service: &Service,
         request: Request,
+        is_cacheable: bool,
     ) -> Result<Response, FetchError> {
         let head = RequestParts {
             method: request.method.clone(),
@@ -218,18 +220,19 @@ impl Inner {
         let has_detours = !self.detours.read().is_empty();
         if let Some(relayed) = has_detours.then(|| self.relay_to(&Target::origins_of(service))).flatten() {
             return match Box::pin(self.ask_through(relayed, service, head)).await {
-                Some(response) => Ok(response),
+                Some(fetched) => fetched,
                 None => Box::pin(service.pool.fetch(request)).await,
             };
         }
         let mut direct = pin!(service.pool.fetch(request));
-        let early = timeout(DOUBT_AFTER, &mut direct).await;
+        let early =
+            if is_cacheable { timeout(DOUBT_AFTER, &mut direct).await } else { Ok((&mut direct).await) };
         let is_of_path = |error: &FetchError| {
             matches!(error.kind, FetchErrorKind::Connect | FetchErrorKind::ConnectTimeout)
         };
         match early {
             Ok(Err(error)) if is_of_path(&error) => {
-                return Box::pin(self.ask_around(service, head, false)).await.ok_or(error);
+                return Box::pin(self.ask_around(service, head, false)).await.unwrap_or(Err(error));
             }
             Ok(fetched) => return fetched,
             Err(_) => {}
@@ -238,11 +241,11 @@ impl Inner {
             Either::Left((Err(error), around))
                 if is_of_path(&error) && self.relay_to(&Target::origins_of(service)).is_some() =>
             {
-                around.await.ok_or(error)
+                around.await.unwrap_or(Err(error))
             }
             Either::Left((fetched, _)) => fetched,
-            Either::Right((Some(response), _)) => Ok(response),
-            Either::Right((None, direct)) => direct.await,
+            Either::Right((Some(Ok(response)), _)) => Ok(response),
+            Either::Right((_, direct)) => direct.await,
         }
     }
 
@@ -253,7 +256,7 @@ impl Inner {
         service: &Service,
         head: RequestParts,
         is_hanging: bool,
-    ) -> Option<Response> {
+    ) -> Option<Result<Response, FetchError>> {
         let (detour, mut state) = self.doubt(Target::origins_of(service), Some(&service.pool))?;
         let probed = async move {
             if *state.borrow_and_update() == State::Direct {
@@ -268,12 +271,13 @@ impl Inner {
         self.ask_through(self.relay_to(&detour.target)?, service, head).await
     }
 
+    /// `None` if the relay failed, and an error if the origin did.
     async fn ask_through(
         &self,
         (detour, relay): (Arc<Detour>, Peer),
         service: &Service,
         head: RequestParts,
-    ) -> Option<Response> {
+    ) -> Option<Result<Response, FetchError>> {
         let pool = &service.settings.pool;
         let fetch =
             plain_fetch(HttpRequest::of(head), pool.connect_timeout.saturating_add(pool.head_timeout));
@@ -284,9 +288,10 @@ impl Inner {
             Err(error) => {
                 tracing::debug!(%error, service = &*service.name, "a relay did not get a response");
                 // One URL that breaks at the origin must not cost all others their relay.
-                if !matches!(error.kind, AskErrorKind::Refused(Refusal::Failed(_))) {
-                    detour.drop_relay();
+                if let AskErrorKind::Refused(Refusal::Failed(cause)) = error.kind {
+                    return Some(Err(origin_error(cause)));
                 }
+                detour.drop_relay();
                 return None;
             }
         };
@@ -294,7 +299,13 @@ impl Inner {
         let (origin, frames) =
             (Arc::<str>::from(head.source), answer.body.map_ok(Frame::data).map_err(BoxError::from));
         let body = ResponseBody::relayed(StreamBody::new(frames).boxed_unsync(), Arc::clone(&origin));
-        Some(Response { status: head.status, headers: head.headers, body, origin, complete_by_close: false })
+        Some(Ok(Response {
+            status: head.status,
+            headers: head.headers,
+            body,
+            origin,
+            complete_by_close: false,
+        }))
     }
 
     fn relay_to(&self, target: &Target) -> Option<(Arc<Detour>, Peer)> {
@@ -358,5 +369,42 @@ impl Inner {
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.parts.tasks.spawn(self.parts.stop.clone().run_until_cancelled_owned(task));
+    }
+}
+
+/// Whether the relay may only have passed on the shield's refusal. If it is the relay's own, the next probe shows that.
+fn is_of_shield(kind: &AskErrorKind) -> bool {
+    matches!(kind, AskErrorKind::Refused(refusal) if !matches!(refusal, Refusal::Busy))
+}
+
+/// The failure that a relay describes. A timeout stays one, since it has another status.
+fn origin_error(cause: String) -> FetchError {
+    let timeouts = [FetchErrorKind::HeadTimeout, FetchErrorKind::QueueTimeout];
+    let kind = timeouts.into_iter().find(|kind| cause.starts_with(&kind.to_string()));
+    FetchError {
+        kind: kind.unwrap_or(FetchErrorKind::Reset),
+        origin: Arc::default(),
+        source: Some(cause.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_of_the_shield_is_no_failure_of_the_relay() {
+        let refusals = [Refusal::NotServed, Refusal::Draining, Refusal::NotStored, Refusal::Busy];
+        assert_eq!(
+            refusals.map(|refusal| is_of_shield(&AskErrorKind::Refused(refusal))),
+            [true, true, true, false]
+        );
+        assert!(!is_of_shield(&AskErrorKind::Connect));
+    }
+
+    #[test]
+    fn a_relayed_timeout_stays_a_timeout() {
+        assert!(origin_error(FetchErrorKind::HeadTimeout.to_string()).is_timeout());
+        assert!(!origin_error(FetchErrorKind::Reset.to_string()).is_timeout());
     }
 }

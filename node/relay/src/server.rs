@@ -8,7 +8,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Empty};
 use starling_edge::{Edge, Peers};
 use starling_link::{AskError, AskErrorKind, Incoming, Peer};
-use starling_origin::{Pool, Request, Response};
+use starling_origin::{FetchErrorKind, Pool, Request, Response};
 use starling_proto::{
     NodeId,
     wire::{Answer, AnswerParts, Fetch, Refusal, RequestParts},
@@ -84,13 +84,15 @@ impl Inner {
     }
 }
 
+/// `None` also if the target fits pools with different settings, such as credentials, since it does not say which is meant.
 fn pool_of(edge: &Edge, target: &Target) -> Option<Pool> {
     let Target::Origins { service, .. } = target else { return None };
     let services = edge.services();
     let service = services.by_name(service)?;
-    let mut all = service.unstaged.iter().chain([service]).flat_map(|service| service.with_routes());
-    all.find(|route| route.pool.is_remote() && Target::origins_of(route) == *target)
-        .map(|route| route.pool.clone())
+    let all = service.unstaged.iter().chain([service]).flat_map(|service| service.with_routes());
+    let mut fitting = all.filter(|route| route.pool.is_remote() && Target::origins_of(route) == *target);
+    let first = fitting.next()?;
+    fitting.all(|other| other.settings.pool == first.settings.pool).then(|| first.pool.clone())
 }
 
 async fn ask_origin(pool: &Pool, fetch: Fetch) -> Result<(Answer, Body), Refusal> {
@@ -108,7 +110,10 @@ async fn ask_origin(pool: &Pool, fetch: Fetch) -> Result<(Answer, Body), Refusal
         interim: None,
     };
     let Response { status, headers, mut body, origin, .. } =
-        pool.fetch(request).await.map_err(|error| Refusal::Failed(error.cause()))?;
+        pool.fetch(request).await.map_err(|error| match error.kind {
+            FetchErrorKind::Connect | FetchErrorKind::ConnectTimeout => Refusal::Busy,
+            _ => Refusal::Failed(error.cause()),
+        })?;
     body.verify_digest(status, &headers);
     let body = stream::unfold(body, |mut body| async move { Some((body.next().await?.ok(), body)) });
     Ok((head(status, headers, &origin), body.boxed()))

@@ -34,10 +34,13 @@ impl Shared {
         service: &Service,
         mut request: Request,
         stamp: Stamp,
+        is_cacheable: bool,
     ) -> Result<Reply, FetchError> {
         let mut page = PageRequest::note(service, &mut request);
         let reply = loop {
-            let reply = self.ask_bucket_or_origin(requester, service, request, Arc::clone(&stamp)).await?;
+            let reply = self
+                .ask_bucket_or_origin(requester, service, request, Arc::clone(&stamp), is_cacheable)
+                .await?;
             match page.again(service, &reply) {
                 Some(whole) => request = whole,
                 None => break reply,
@@ -52,6 +55,7 @@ impl Shared {
         service: &Service,
         mut request: Request,
         mut stamp: Stamp,
+        is_cacheable: bool,
     ) -> Result<Reply, FetchError> {
         let request_ms = self.clock.now_ms();
         let of_rules =
@@ -93,7 +97,7 @@ impl Shared {
         service.pipeline.0.iter().for_each(|filter| filter.credentials(&mut request.headers));
         let is_head = request.method == Method::HEAD;
         let mut response =
-            self.recorder.fetch_origin(requester, service, request, self.mesh.as_ref()).await?;
+            self.recorder.fetch_origin(requester, service, request, self.mesh.as_ref(), is_cacheable).await?;
         for tags in tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
             let is_update = response.status == StatusCode::NOT_MODIFIED || is_head;

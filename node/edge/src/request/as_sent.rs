@@ -71,7 +71,7 @@ impl RequestContext {
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {
         let Self { shared, service, requester, .. } = self;
         let request = Forward::of(shared, service, &self.request, true).request(self.interim.clone());
-        let reply = match shared.ask_source(requester, service, request, shared.store.stamp()).await {
+        let reply = match shared.ask_source(requester, service, request, shared.store.stamp(), false).await {
             Ok(reply) => reply,
             Err(error) => return Step::Synthetic(Synthetic::of_failure(&error)),
         };

@@ -254,7 +254,7 @@ impl Upstream {
         // Stamp before sending, so that a later purge is not mistaken for an earlier one.
         let stamp = self.requester.stamped(self.shared.store.stamp());
         let request = upstream_request.forward.request(upstream_request.interim.clone());
-        let fetched = self.shared.ask_source(&self.requester, &self.service, request, stamp).await;
+        let fetched = self.shared.ask_source(&self.requester, &self.service, request, stamp, true).await;
         if let Some(counters) = counters {
             if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
         }

@@ -48,11 +48,12 @@ pub trait Peers: Send + Sync + 'static {
         None
     }
 
-    /// Asks the origins of a service, by whichever path works.
+    /// Asks the origins of a service, by whichever path works. Only a cacheable request may take two paths at once.
     fn ask_origin<'a>(
         &'a self,
         service: &'a Service,
         request: Request,
+        _is_cacheable: bool,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
         service.pool.fetch(request).boxed()
     }
