@@ -85,7 +85,12 @@ async fn a_node_has_the_hit_ratio_that_is_predicted_for_a_trace() {
     for (memory, disk) in sizes.split(' ').filter_map(|sizes| sizes.split_once('/')) {
         let size =
             |request: &Received| request.header("size").and_then(|size| size.parse().ok()).unwrap_or(2000);
-        let origin = TestOrigin::start(move |request| Reply::cacheable(vec![b'x'; size(request)])).await;
+        // A node can fetch an evicted slice again only with a validator.
+        let origin = TestOrigin::start(move |request| match vec![b'x'; size(request)] {
+            body if body.len() > 256 << 10 => Reply::file(request, body.into(), "\"1\""),
+            body => Reply::cacheable(body),
+        })
+        .await;
         let store = format!("[store]\nmemory_bytes_max = {memory:?}\ndisk_bytes_max = {disk:?}\n");
         let toml = store + "[limits]\nrequests_per_connection_max = 1_000_000_000\n";
         let node = Node::builder().origin(origin.url()).toml(toml).start().await;

@@ -117,9 +117,13 @@ impl Tiers {
             bytes @ ..=SLICE_BYTES => UNPACKED_BYTES + bytes,
             _ => UNPACKED_BYTES,
         };
+        // The head enters first, and gains its body's weight in place.
+        self.memory.put(key, Entry { weight: self.head_bytes + UNPACKED_BYTES, object });
         self.memory.put(key, Entry { weight: self.head_bytes + own, object });
         for (key, bytes) in slices(key, object.bytes).filter(|_| with_slices) {
             self.memory.put(key, Entry { weight: SLICE_ENTRY_BYTES + bytes, object });
+            // The client that caused the fetch reads the slice, which counts as a use.
+            self.memory.get(&key);
         }
     }
 }
