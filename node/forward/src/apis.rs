@@ -107,6 +107,7 @@ impl Selectors {
         let mut plain: BTreeSet<_> = self.urls.iter().map(|url| path(url)).collect();
         plain.extend(self.tags.iter().map(|tag| format!("#{tag}")));
         let mut wild: BTreeSet<_> = self.prefixes.iter().map(|prefix| path(prefix) + "*").collect();
+        wild.extend(plain.extract_if(.., |path| path.starts_with('/') && path.ends_with('*')));
         if self.is_all || !self.hosts.is_empty() {
             (plain, wild) = (BTreeSet::new(), ["/*".to_owned()].into());
         }
@@ -174,6 +175,7 @@ mod tests {
         assert_eq!(count(Api::Cloudflare, Selector::Url, 1), 6);
         assert_eq!(count(Api::Fastly, Selector::Tag, 1), 2);
         assert_eq!(count(Api::CloudFront, Selector::Prefix, 1), 20);
+        assert_eq!(count(Api::CloudFront, |url| Selector::Url(url + "*"), 1), 20);
         assert_eq!(count(Api::Akamai, Selector::Url, 300), 3);
     }
 

@@ -21,7 +21,7 @@ use crate::{
 
 /// The interval at which a waiting node looks at the sender, and at which a failed commit is repeated.
 const TICK: Duration = Duration::from_secs(1);
-/// A sender with work commits its progress at least this often, unless the CDN asks for a longer pause.
+/// A sender with work commits its progress at least this often, unless its calls fail.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
 const STALLED: Duration = Duration::from_secs(600);
 /// The selectors from one log that are merged.
@@ -29,8 +29,8 @@ const SELECTORS_MAX: usize = 1000;
 /// An idle cursor is committed when it is this far behind, long before the log drops anything.
 const BEHIND_ENTRIES_MAX: usize = 1000;
 const BEHIND_MS_MAX: u64 = 3_600_000;
-/// CloudFront sends these errors with the status 400.
-const THROTTLED: [&str; 2] = ["TooManyInvalidations", "Throttling"];
+/// These errors have the status 400, but pass: CloudFront's throttling, a malformed token at Cloudflare, a wrong clock at Akamai.
+const PASSING: [&str; 4] = ["TooManyInvalidations", "Throttling", r#"code\":6003"#, "Invalid timestamp"];
 
 pub struct Sender {
     pub parts: Arc<Parts>,
@@ -96,7 +96,7 @@ impl Sender {
                     // The sender may have lost the table from its configuration.
                     if changed.1.elapsed() >= STALLED {
                         changed.1 = Instant::now();
-                        if self.read(&other.done, true).await.is_ok_and(|batch| !batch.purges.is_empty()) {
+                        if self.has_work(other.done.clone()).await {
                             return progress;
                         }
                     }
@@ -109,6 +109,16 @@ impl Sender {
             }
             sleep(TICK).await;
         }
+    }
+
+    async fn has_work(&self, mut cursor: Versions) -> bool {
+        while let Ok(batch) = self.read(&cursor, true).await {
+            if !batch.purges.is_empty() || !batch.lost.is_empty() || batch.entries == 0 {
+                return batch.entries > 0 || !batch.lost.is_empty();
+            }
+            cursor = batch.end;
+        }
+        false
     }
 
     async fn send_all(&self, mut progress: Progress) -> Result<std::convert::Infallible, Replaced> {
@@ -216,7 +226,8 @@ impl Sender {
                             "a purge has not reached another CDN, and is retried"
                         );
                     }
-                    if is_news || saved.elapsed() >= SIGN_OF_LIFE {
+                    // A sender that keeps failing stays silent, so that another node tries.
+                    if is_news || (pause.is_none() && saved.elapsed() >= SIGN_OF_LIFE) {
                         self.save(progress).await?;
                         saved = Instant::now();
                     }
@@ -257,9 +268,9 @@ impl Sender {
                 let text = error.to_string();
                 // A URL of a host that the account lacks must not hold up all later purges.
                 let is_foreign = call.is_by_host()
-                    && error.status().is_some_and(|status| matches!(status.as_u16(), 403 | 404));
+                    && error.status().is_some_and(|status| matches!(status.as_u16(), 403 | 404 | 414));
                 let is_final =
-                    is_foreign || (error.is_rejection() && !THROTTLED.iter().any(|code| text.contains(code)));
+                    is_foreign || (error.is_rejection() && !PASSING.iter().any(|code| text.contains(code)));
                 (text, (!is_final).then(|| error.pause(failures)))
             }
         };

@@ -171,6 +171,18 @@ async fn the_planted_causes_are_named_and_their_changes_gain_what_they_promise()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_directory_with_a_personal_one_below_it_gets_no_advice() {
+    let origin = TestOrigin::start(news).await;
+    for (other, causes) in [("/live/scores/1", 1), ("/live/account/1", 0)] {
+        let visits: Vec<_> = ["/live/1"; 60].into_iter().chain([other]).map(Request::get).collect();
+        let site = site(&origin, "", "").await;
+        play(&site, &visits).await;
+        let plan = plan(&["hit-ratio", "--log", site.1.to_str().expect("the path is text")]).await;
+        assert_eq!(plan["changes"].as_array().map_or(0, Vec::len), causes, "{plan:#}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_analytics_supply_the_inputs_that_are_not_stated() {
     let origin = TestOrigin::start(news).await;
     let site = site(&origin, "", "").await;

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io};
 
 use super::{
     Map,
-    log::{Class, Log, TRACKING, Tables},
+    log::{Class, Log, TRACKING, Tables, is_personal},
     scenario::Fix,
     spool::{Request, mix},
 };
@@ -20,9 +20,6 @@ const CANDIDATES_MAX: usize = 10;
 const NAMED_MAX: usize = 16;
 /// The equal sizes that are needed as evidence.
 const EQUAL_MIN: u64 = 10;
-/// Paths with these words are personal, whatever their sizes.
-const PERSONAL: &str = "account admin auth basket cart checkout dashboard login logout me my oauth order orders password \
-    payment profile session settings signin signup user users";
 /// A new value of these parameters names new content, or grants access to it.
 const SIGNIFICANT: &str = "v ver version rev hash id key sig signature token expires";
 
@@ -148,8 +145,8 @@ pub(super) fn candidates(tables: &Tables, evidence: &Evidence, lifetime_s: u64) 
     let mut services = BTreeMap::<&str, Vec<usize>>::new();
     for (number, section) in tables.sections.items.iter().enumerate() {
         let own = services.entry(&section.service).or_default();
-        let is_personal = |word: &str| PERSONAL.split(' ').any(|known| word.eq_ignore_ascii_case(known));
-        let is_shared = !section.path.split(|c: char| !c.is_ascii_alphabetic()).any(is_personal);
+        let is_shared = !section.has_personal_paths
+            && !section.path.split(|c: char| !c.is_ascii_alphabetic()).any(is_personal);
         own.extend((section.path.starts_with('/') && is_plain(&section.path) && is_shared).then_some(number));
     }
     let mut all = Vec::new();

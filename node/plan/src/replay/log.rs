@@ -64,6 +64,7 @@ pub(super) struct Numbered<T> {
 pub(super) struct Section {
     pub service: String,
     pub path: String,
+    pub has_personal_paths: bool,
 }
 
 #[derive(Default)]
@@ -178,8 +179,11 @@ impl LogReader {
         let directory = path.get(1..).and_then(|rest| rest.find('/')).map_or(path, |at| &path[..at + 2]);
         // Files in the root must leave room for directories.
         let room = if directory.ends_with('/') { SECTIONS_MAX } else { SECTIONS_MAX / 2 };
-        let new = || Section { service: service.into(), path: directory.into() };
+        let new = || Section { service: service.into(), path: directory.into(), has_personal_paths: false };
         let section = sections.number([service, directory], room, new) as u32;
+        // A rule for the directory would also cover these.
+        sections.items[section as usize].has_personal_paths |=
+            path.trim_end_matches(".php").split('/').any(is_personal);
         let (class, label) = classify(&line);
         let new = || Reason { class, label: label.into(), requests: 0 };
         let reason = reasons.number([text(&line.cache), label], NAMES_MAX, new);
@@ -345,4 +349,34 @@ fn skew(mut requests: Vec<u64>) -> f64 {
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / points.len() as f64;
     let (x, y) = (mean(|point| point.0), mean(|point| point.1));
     (x * y - mean(|point| point.0 * point.1)) / (mean(|point| point.0 * point.0) - x * x)
+}
+
+/// Paths with these words are personal, whatever their sizes.
+pub(super) fn is_personal(word: &str) -> bool {
+    const WORDS: &[&str] = &[
+        "account",
+        "admin",
+        "auth",
+        "basket",
+        "cart",
+        "checkout",
+        "dashboard",
+        "login",
+        "logout",
+        "me",
+        "my",
+        "oauth",
+        "order",
+        "orders",
+        "password",
+        "payment",
+        "profile",
+        "session",
+        "settings",
+        "signin",
+        "signup",
+        "user",
+        "users",
+    ];
+    WORDS.iter().any(|known| word.eq_ignore_ascii_case(known))
 }
