@@ -101,18 +101,18 @@ const operations = {
   },
 
   call(call, method, url, lines, body, cf) {
-    const headers = new Headers(FROM_NODE, lines, call);
-    const request = new Request(FROM_NODE, { url, method, headers, cf, content: contentFromNode(body) });
+    const request = new Request(FROM_NODE, url, method, lines, cf, call, body && contentFromNode(body));
     let result;
     try {
-      const results = exported
-        ? [exported.fetch(request, env, new ExecutionContext(call))]
-        : dispatchFetch(call, request);
-      if (results.length === 0) {
-        host.pass(call);
-        return releaseCall(call);
+      if (exported) result = exported.fetch(request, env, new ExecutionContext(call));
+      else {
+        const results = dispatchFetch(call, request);
+        if (results.length === 0) {
+          host.pass(call);
+          return releaseCall(call);
+        }
+        result = results[0];
       }
-      result = results[0];
     } catch (error) {
       return failCall(call, error);
     }

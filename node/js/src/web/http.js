@@ -2,6 +2,7 @@
 
 const TOKEN = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 const REDIRECTS = [301, 302, 303, 307, 308];
+const TEXT_LINES = 'content-type:text/plain;charset=UTF-8\n';
 const REDIRECTS_MAX = 20;
 const WITHOUT_BODY = [101, 204, 205, 304];
 /** A longer body is served in chunks of this size. As UTF-8, a text of this length still fits into a message. */
@@ -306,12 +307,15 @@ class Request extends Body {
   /** An object, or its JSON. */
   #cf;
 
-  constructor(input, options) {
+  constructor(input, options, method, lines, cf, call, content) {
     super();
     if (input === FROM_NODE) {
-      ({ url: this.#url, method: this.#method, headers: this.#headers, cf: this.#cf } = options);
+      this.#url = options;
+      this.#method = method;
+      this.#headers = new Headers(FROM_NODE, lines, call);
+      this.#cf = cf;
       this.#redirect = 'manual';
-      setContent(this, options.content);
+      if (content !== null) setContent(this, content);
       return;
     }
     const base = input instanceof Request ? input : undefined;
@@ -368,12 +372,14 @@ class Request extends Body {
   }
 }
 
-let isEncoded;
+/** The lines of a response for the node, which chooses the coding unless the script has encoded the body itself. */
+let responseLines;
 
 class Response extends Body {
   #status = 200;
   /** It is `null` for the usual text of a fetched response. */
   #statusText = '';
+  /** A plain text has none until the script asks for them. */
   #headers;
   #url = '';
   #redirected = false;
@@ -381,7 +387,12 @@ class Response extends Body {
   #isEncoded = false;
 
   static {
-    isEncoded = (response) => response.#isEncoded;
+    responseLines = (response) => {
+      if (!response.#headers) return TEXT_LINES;
+      const lines = linesOf(response.#headers);
+      if (response.#isEncoded || !lines.includes('content-encoding:')) return lines;
+      return lines.replace(/^content-encoding:.*\n/gm, '');
+    };
   }
 
   constructor(body = null, options) {
@@ -390,6 +401,10 @@ class Response extends Body {
       ({ status: this.#status, headers: this.#headers, url: this.#url, redirected: this.#redirected } = options);
       this.#statusText = null;
       setContent(this, options.content);
+      return;
+    }
+    if (options === undefined && typeof body === 'string') {
+      setContent(this, body);
       return;
     }
     this.#headers = new Headers(options?.headers);
@@ -439,7 +454,7 @@ class Response extends Body {
   }
 
   get headers() {
-    return this.#headers;
+    return (this.#headers ??= new Headers(FROM_NODE, TEXT_LINES));
   }
 
   get url() {
@@ -465,13 +480,6 @@ class Response extends Body {
 
 function responseFromNode(status, lines, content, url = '', redirected = false) {
   return new Response(FROM_NODE, { status, headers: new Headers(FROM_NODE, lines), content, url, redirected });
-}
-
-/** The node chooses the coding, unless the script has encoded the body itself. */
-function responseLines(response) {
-  const lines = linesOf(response.headers);
-  if (isEncoded(response) || !lines.includes('content-encoding:')) return lines;
-  return lines.replace(/^content-encoding:.*\n/gm, '');
 }
 
 /** Sends a request to the node. The result is the status, the lines and the body. */
