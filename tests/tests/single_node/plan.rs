@@ -85,7 +85,12 @@ async fn a_node_has_the_hit_ratio_that_is_predicted_for_a_trace() {
     for (memory, disk) in sizes.split(' ').filter_map(|sizes| sizes.split_once('/')) {
         let size =
             |request: &Received| request.header("size").and_then(|size| size.parse().ok()).unwrap_or(2000);
-        let origin = TestOrigin::start(move |request| Reply::cacheable(vec![b'x'; size(request)])).await;
+        // A node can fetch an evicted slice again only with a validator.
+        let origin = TestOrigin::start(move |request| match vec![b'x'; size(request)] {
+            body if body.len() > 256 << 10 => Reply::file(request, body.into(), "\"1\""),
+            body => Reply::cacheable(body),
+        })
+        .await;
         let store = format!("[store]\nmemory_bytes_max = {memory:?}\ndisk_bytes_max = {disk:?}\n");
         let toml = store + "[limits]\nrequests_per_connection_max = 1_000_000_000\n";
         let node = Node::builder().origin(origin.url()).toml(toml).start().await;
@@ -163,6 +168,18 @@ async fn the_planted_causes_are_named_and_their_changes_gain_what_they_promise()
         assert!((gain - promised).abs() <= 1.0, "{change:#} gains {gain}");
     }
     assert_near(&plan, "hit_ratio_after", try_changes(changes).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_with_a_personal_one_below_it_gets_no_advice() {
+    let origin = TestOrigin::start(news).await;
+    for (other, causes) in [("/live/scores/1", 1), ("/live/account/1", 0)] {
+        let visits: Vec<_> = ["/live/1"; 60].into_iter().chain([other]).map(Request::get).collect();
+        let site = site(&origin, "", "").await;
+        play(&site, &visits).await;
+        let plan = plan(&["hit-ratio", "--log", site.1.to_str().expect("the path is text")]).await;
+        assert_eq!(plan["changes"].as_array().map_or(0, Vec::len), causes, "{plan:#}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
