@@ -6,7 +6,9 @@ use serde_json::json;
 use starling_tests::{Mesh, MeshBuilder, Node, Reply, Request, Response, TestOrigin, content, until};
 
 async fn get(node: &Node, target: &str) -> Response {
-    node.send(Request::get(target).host("site.test").header("cookie", "session=alice")).await.expect_status(200)
+    node.send(Request::get(target).host("site.test").header("cookie", "session=alice"))
+        .await
+        .expect_status(200)
 }
 
 async fn count(node: &Node, name: &str, labels: &[(&str, &str)]) -> f64 {
