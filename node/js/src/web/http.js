@@ -307,11 +307,11 @@ class Request extends Body {
   /** An object, or its JSON. */
   #cf;
 
-  constructor(input, options, method, lines, cf, call, content) {
+  constructor(input, options, nodeMethod, lines, cf, call, content) {
     super();
     if (input === FROM_NODE) {
       this.#url = options;
-      this.#method = method;
+      this.#method = nodeMethod;
       this.#headers = new Headers(FROM_NODE, lines, call);
       this.#cf = cf;
       this.#redirect = 'manual';
