@@ -203,7 +203,7 @@ mod tests {
     use crate::codec::{decode, encode};
 
     #[test]
-    fn an_earlier_release_reads_the_speeds_and_its_own_answer_is_told_apart() {
+    fn an_earlier_release_reads_the_speeds_and_its_own_answer_is_recognised() {
         let speeds: BTreeMap<String, Speeds> =
             [("shop".to_owned(), [(Scope::World, [("a".to_owned(), 9)].into())].into())].into();
         let measured = Measured {

@@ -52,8 +52,8 @@ struct Check {
     pool: Result<Pool, String>,
     /// Until then one failure counts, since the CDN may have been down before the first check.
     new_until_ms: u64,
-    /// What holds until the first result: the verdict of the check that this one replaces, if there was one.
-    meanwhile: Verdict,
+    /// What holds until the first result: the result of the check that this one replaces, if there was one.
+    meanwhile: Health,
     has_result: Arc<AtomicBool>,
     /// By then the first check has passed, if it has not failed.
     result_by_ms: u64,
@@ -61,7 +61,7 @@ struct Check {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Verdict {
+enum Health {
     Unchecked,
     Healthy,
     Down(String),
@@ -98,9 +98,9 @@ impl Driver {
             let (mut problems, mut unchecked) = (BTreeMap::new(), Vec::new());
             for cdn in &settings.cdns {
                 let url = cdn.url.as_ref().filter(|_| !cdn.is_own());
-                let verdict = url.map(|url| steered.check(url, &settings.health, &self.tasks, now_ms));
-                unchecked.push(verdict == Some(Verdict::Unchecked));
-                if let Some(Verdict::Down(problem)) = verdict {
+                let health = url.map(|url| steered.check(url, &settings.health, &self.tasks, now_ms));
+                unchecked.push(health == Some(Health::Unchecked));
+                if let Some(Health::Down(problem)) = health {
                     problems.insert(cdn.name.clone(), problem);
                 }
             }
@@ -137,13 +137,13 @@ impl Driver {
 }
 
 impl Steered {
-    fn check(&mut self, url: &str, settings: &HealthSettings, tasks: &TaskTracker, now_ms: u64) -> Verdict {
+    fn check(&mut self, url: &str, settings: &HealthSettings, tasks: &TaskTracker, now_ms: u64) -> Health {
         let start = |meanwhile| Check::start(url, settings, meanwhile, tasks, now_ms);
-        let check = self.checks.entry(url.to_owned()).or_insert_with(|| start(Verdict::Unchecked));
+        let check = self.checks.entry(url.to_owned()).or_insert_with(|| start(Health::Unchecked));
         if check.settings != *settings {
-            *check = start(check.verdict(now_ms));
+            *check = start(check.health(now_ms));
         }
-        check.verdict(now_ms)
+        check.health(now_ms)
     }
 }
 
@@ -151,7 +151,7 @@ impl Check {
     fn start(
         url: &str,
         settings: &HealthSettings,
-        meanwhile: Verdict,
+        meanwhile: Health,
         tasks: &TaskTracker,
         now_ms: u64,
     ) -> Self {
@@ -176,17 +176,17 @@ impl Check {
         }
     }
 
-    fn verdict(&self, now_ms: u64) -> Verdict {
+    fn health(&self, now_ms: u64) -> Health {
         let health = match &self.pool {
             Ok(pool) => pool.health().pop(),
-            Err(error) => return Verdict::Down(error.clone()),
+            Err(error) => return Health::Down(error.clone()),
         };
         let (is_healthy, problem) = health.map_or((true, None), |health| (health.healthy, health.problem));
         if !is_healthy || (problem.is_some() && now_ms < self.new_until_ms) {
             self.has_result.store(true, Relaxed);
-            Verdict::Down(problem.as_deref().unwrap_or("too few checks have passed yet").to_owned())
+            Health::Down(problem.as_deref().unwrap_or("too few checks have passed yet").to_owned())
         } else if self.has_result.load(Relaxed) || now_ms >= self.result_by_ms {
-            Verdict::Healthy
+            Health::Healthy
         } else {
             self.meanwhile.clone()
         }
