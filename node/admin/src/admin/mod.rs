@@ -49,6 +49,7 @@ mod why;
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener as StdListener},
+    ops::Deref,
     sync::Arc,
     time::Duration,
 };
@@ -158,10 +159,22 @@ pub struct AdminState {
 }
 
 /// The state of all handlers.
+///
+/// The trait object saves build time: the compiler would otherwise prove that the whole node is `Send`, for each use of an extractor.
 #[derive(Clone)]
-struct Api {
+struct Api(Arc<dyn std::borrow::Borrow<ApiParts> + Send + Sync>);
+
+struct ApiParts {
     state: AdminState,
-    authorizer: Arc<auth::Authorizer>,
+    authorizer: auth::Authorizer,
+}
+
+impl Deref for Api {
+    type Target = ApiParts;
+
+    fn deref(&self) -> &ApiParts {
+        (*self.0).borrow()
+    }
 }
 
 /// The result of a handler.
@@ -216,7 +229,8 @@ impl Admin {
 
     /// Serves until `stop`, and then drains its connections.
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
-        let api = Api { state, authorizer: Arc::new(auth::Authorizer::new(&self.settings, self.tokens)) };
+        let api =
+            Api(Arc::new(ApiParts { state, authorizer: auth::Authorizer::new(&self.settings, self.tokens) }));
         let (cleartext, router) = (router::health_only(api.clone()), router::router(api));
         let admission = Admission::default();
         let mut listeners = JoinSet::new();

@@ -1,13 +1,16 @@
 //! A row of the table of routes, and the router that is built from the table.
 
+use std::sync::Arc;
+
 use axum::{
     Router,
     extract::{Request, State},
     handler::Handler,
     middleware::{self, Next},
     response::Response,
-    routing::{self, MethodFilter, MethodRouter},
+    routing::{self, MethodFilter},
 };
+use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use starling_base::tokens::Scope;
@@ -25,8 +28,11 @@ pub(super) struct Route {
     pub access: Access,
     pub operation: Operation,
     is_audited: bool,
-    handler: MethodRouter<Api>,
+    handler: BoxedHandler,
 }
+
+/// All handlers have this one type, so axum's routing is compiled once and not for each of them.
+type BoxedHandler = Arc<dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// The callers of a route. A token needs any one of the scopes.
 #[derive(Clone, Copy)]
@@ -50,10 +56,9 @@ pub(super) struct VendorApi {
 /// Begins a row. The handler's signature gives the query parameters and the JSON bodies.
 pub(super) fn route<H, T, Arguments>(method: Method, path: &'static str, access: Access, handler: H) -> Route
 where
-    H: Handler<T, Api> + Signature<Arguments>,
+    H: Handler<T, Api, Future = BoxFuture<'static, Response>> + Signature<Arguments>,
     T: 'static,
 {
-    let filter = MethodFilter::try_from(method.clone()).expect("routes use standard methods");
     let is_audited = !method.is_safe() && !access.scopes().contains(&Scope::Read);
     Route {
         method,
@@ -61,7 +66,7 @@ where
         access,
         operation: H::operation(),
         is_audited,
-        handler: routing::on(filter, handler),
+        handler: Arc::new(move |request, api| handler.clone().call(request, api)),
     }
 }
 
@@ -141,7 +146,9 @@ impl Route {
 
 pub(super) fn router(api: Api) -> Router {
     let mut router = Router::new();
-    for Route { path, access, handler, operation, is_audited, .. } in routes::all() {
+    for Route { method, path, access, handler, operation, is_audited } in routes::all() {
+        let filter = MethodFilter::try_from(method).expect("routes use standard methods");
+        let handler = routing::on(filter, move |State(api), request| handler(request, api));
         let check = middleware::from_fn_with_state((api.clone(), access), authorise);
         let mut handler = handler.route_layer(check);
         if is_audited {
