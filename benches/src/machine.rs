@@ -31,12 +31,17 @@ impl Cores {
 /// Fills a core's idle time, since a virtual core can take milliseconds to wake.
 pub fn keep_awake(core: usize) {
     std::thread::spawn(move || {
-        schedule_thread("taskset", &["-pc", &core.to_string()]).expect("the core exists");
-        schedule_thread("chrt", &["--idle", "-p", "0"]).expect("any thread may lower its priority");
+        use_idle_time(core);
         loop {
             std::hint::black_box(());
         }
     });
+}
+
+/// Confines the calling thread to the time in which no other wants this core.
+pub fn use_idle_time(core: usize) {
+    schedule_thread("taskset", &["-pc", &core.to_string()]).expect("the core exists");
+    schedule_thread("chrt", &["--idle", "-p", "0"]).expect("any thread may lower its priority");
 }
 
 /// Applies `taskset` or `chrt` to the calling thread.

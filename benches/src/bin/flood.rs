@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use starling_benches::{
     client, machine,
@@ -18,6 +18,8 @@ use starling_benches::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpSocket, TcpStream},
+    runtime::{Builder, Runtime},
+    task::JoinSet,
     time::{interval, sleep},
 };
 
@@ -35,8 +37,8 @@ struct Arguments {
     delay: u64,
     #[arg(long, default_value_t = 50_000)]
     addresses: u32,
-    /// The flood lasts so many phases of ten seconds
-    #[arg(long, default_value_t = 6)]
+    /// The quiet time and the flood each last so many phases of ten seconds
+    #[arg(long, default_value_t = 5)]
     phases: u32,
 }
 
@@ -48,52 +50,64 @@ struct Counts {
     refused: AtomicU64,
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
+fn main() -> Result<()> {
     let (arguments, counts) = (Arguments::parse(), Arc::new(Counts::default()));
-    let (scratch, listener) = (tempfile::tempdir()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
+    let core = machine::Cores::choose()?.generator;
+    let others = runtime_in_background(core)?;
+    let (scratch, listener) =
+        (tempfile::tempdir()?, others.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?);
     let more = format!("origin.concurrency_max = {}", arguments.concurrency);
     let setup = Setup { memory_bytes: 16 << 20, more, ..Setup::new(listener.local_addr()?, scratch.path())? };
-    tokio::spawn(origin(listener, Duration::from_millis(arguments.delay), Arc::clone(&counts)));
+    others.spawn(origin(listener, Duration::from_millis(arguments.delay), Arc::clone(&counts)));
     let node = Server::start(Kind::Starling, &setup)?;
-    machine::schedule_thread("taskset", &["-pc", &setup.cores.generator.to_string()])?;
+    machine::schedule_thread("taskset", &["-pc", &core.to_string()])?;
     let per_second = 2_000 * arguments.concurrency / arguments.delay;
     println!("{per_second} requests a second from {} addresses\n", arguments.addresses);
     println!(
         "| phase | hits: median, us | p99, us | visitors' misses served | flood served | refused | most at the origin | resident, MiB |"
     );
     println!("|---|---:|---:|---:|---:|---:|---:|---:|");
-    for phase in 0..=arguments.phases {
-        if phase == 1 {
-            tokio::spawn(flood(node.http, per_second, arguments.addresses, Arc::clone(&counts)));
+    let measure = |kind: &str| -> Result<Duration> {
+        let mut p99s = Vec::new();
+        for phase in 1..=arguments.phases {
+            let misses = others.spawn(misses(node.http, format!("/{kind}/{phase}")));
+            let times = hits(node.http)?;
+            let [served, refused, most] =
+                [&counts.served, &counts.refused, &counts.at_origin_max].map(|count| count.swap(0, Relaxed));
+            let [median, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
+            p99s.push(p99);
+            let (answered, resident) = (others.block_on(misses)?, node.process.resident_bytes() >> 20);
+            let [median, p99] = [median, p99].map(|time| time.as_micros());
+            println!(
+                "| {kind} {phase} | {median} | {p99} | {answered} of 10 | {served} | {refused} | {most} | {resident} |"
+            );
         }
-        let (address, mut misses) = (node.http, Vec::new());
-        let hits = tokio::task::spawn_blocking(move || hits(address));
-        for number in 0..10 {
-            misses.push(tokio::spawn(get(
-                Ipv4Addr::new(127, 200, number, 1),
-                address,
-                format!("/page/{phase}/{number}"),
-            )));
-            sleep(PHASE / 10).await;
-        }
-        let (times, mut answered) = (hits.await??, 0);
-        let [served, refused, most] =
-            [&counts.served, &counts.refused, &counts.at_origin_max].map(|count| count.swap(0, Relaxed));
-        for miss in misses {
-            answered += u32::from(miss.await?.unwrap_or(false));
-        }
-        let [median, p99] = [50, 99].map(|percent| times[times.len() * percent / 100].as_micros());
-        let (name, resident) = (
-            if phase == 0 { "quiet".to_owned() } else { format!("flood {phase}") },
-            node.process.resident_bytes() >> 20,
-        );
-        println!(
-            "| {name} | {median} | {p99} | {answered} of 10 | {served} | {refused} | {most} | {resident} |"
-        );
-    }
-    println!("\n{}", machine::facts().join("; "));
+        p99s.sort();
+        p99s.get(p99s.len() / 2).copied().context("there is no phase")
+    };
+    let quiet = measure("quiet")?;
+    others.spawn(flood(node.http, per_second, arguments.addresses, Arc::clone(&counts)));
+    let flooded = measure("flood")?;
+    println!("\nThe median p99 rises {:.2}-fold.", flooded.div_duration_f64(quiet));
+    println!("{}", machine::facts().join("; "));
     Ok(())
+}
+
+/// The flood and the origin share a core with the visitor. They give way to it, or its wait for that core would count as the node's.
+fn runtime_in_background(core: usize) -> Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(1).on_thread_start(move || machine::use_idle_time(core));
+    Ok(builder.enable_all().build()?)
+}
+
+/// How many of ten visitors get a page that is not stored.
+async fn misses(node: SocketAddr, folder: String) -> usize {
+    let mut visitors = JoinSet::new();
+    for number in 0..10 {
+        visitors.spawn(get(Ipv4Addr::new(127, 200, number, 1), node, format!("{folder}/{number}")));
+        sleep(PHASE / 10).await;
+    }
+    visitors.join_all().await.iter().filter(|served| matches!(served, Ok(true))).count()
 }
 
 /// The sorted times of one hit each millisecond.
