@@ -139,11 +139,13 @@ impl Analytics {
     }
 
     /// Collects and replicates until it is dropped.
+    #[starling_base::boxed]
     pub async fn run(self) {
         tokio::join!(self.keep_collecting(), self.keep_replicating());
     }
 
     /// Writes and replicates the last counts. The link must still be open.
+    #[starling_base::boxed]
     pub async fn close(self) {
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
         let _ = timeout(CLOSE_TIMEOUT, self.replicate()).await;
@@ -155,6 +157,7 @@ impl Analytics {
     }
 
     /// Answers the [`Call::Analytics`] of a peer.
+    #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, Error> {
         let this = self.clone();
         match codec::decode(request)? {

@@ -26,6 +26,7 @@ pub struct RecentPurge {
 
 impl Analytics {
     /// The last purges, the latest first.
+    #[starling_base::boxed]
     pub async fn recent_purges(&self) -> Result<Vec<RecentPurge>, Error> {
         let reading = tokio::time::timeout(DATABASE_TIMEOUT, self.read_purges());
         let mut purges =

@@ -66,6 +66,7 @@ pub(super) type Summaries<S> = BTreeMap<NodeId, (Source, S)>;
 
 impl Analytics {
     /// The time series and totals of the mesh.
+    #[starling_base::boxed]
     pub async fn traffic(&self, window: Window, filter: Filter) -> TrafficReport {
         let now_ms = self.0.clock.now_ms();
         let (summaries, coverage) = self.gather(window, filter, Request::Traffic).await;
@@ -73,6 +74,7 @@ impl Analytics {
     }
 
     /// The top lists of the mesh, with up to `limit` rows each.
+    #[starling_base::boxed]
     pub async fn top(&self, window: Window, filter: Filter, limit: usize) -> TopReport {
         let ((summaries, coverage), (places, _), (reasons, _)) = tokio::join!(
             self.gather(window, filter.clone(), Request::Top),

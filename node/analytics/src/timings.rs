@@ -64,6 +64,7 @@ pub(super) struct Probes(BTreeMap<u64, Timings>);
 
 impl Analytics {
     /// The timings of the mesh, with up to `limit` rows in each list.
+    #[starling_base::boxed]
     pub async fn timings(&self, window: Window, filter: Filter, limit: usize) -> TimingsReport {
         let (summaries, coverage) = self.gather::<Timings>(window, filter, Request::Timings).await;
         let (mut all, mut by_pop) = (Timings::default(), BTreeMap::<String, Timings>::new());
@@ -93,6 +94,7 @@ impl Analytics {
 
     /// The speeds of the CDNs of each service, and the limits that this node is to adopt. The live node with the lowest id
     /// provides them for all, if it can.
+    #[starling_base::boxed]
     pub async fn speeds(&self) -> Measured {
         let view = self.0.peers.view();
         let mut alive =

@@ -204,6 +204,7 @@ impl Driver {
     }
 
     /// Decides until `stop`.
+    #[starling_base::boxed]
     pub async fn run(mut self, stop: CancellationToken) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

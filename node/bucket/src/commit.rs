@@ -85,6 +85,7 @@ type Outcome = Result<Committed, BucketError>;
 
 impl Bucket {
     /// Commits an operation whose blocks were confirmed at `confirmed` or later.
+    #[starling_base::boxed]
     pub(super) async fn commit(&self, operation: Operation, confirmed: Instant) -> Outcome {
         let expires = confirmed + self.shared.parts.settings.gc_grace / 2;
         let retry_until = expires.min(Instant::now() + RETRY_FOR);

@@ -91,6 +91,7 @@ impl Bucket {
     }
 
     /// Joins contents without copying their bytes.
+    #[starling_base::boxed]
     pub async fn concat(&self, parts: &[Content]) -> Result<Content, BucketError> {
         let lists = stream::iter(parts.to_vec()).map(|part| self.blocks_of(part));
         let mut lists = lists.buffered(4 * COPYING_MAX).boxed();
@@ -104,6 +105,7 @@ impl Bucket {
     }
 
     /// A range of a content. This fails, and returns no stream, if the first byte cannot be read.
+    #[starling_base::boxed]
     pub async fn read(&self, content: &Content, range: Range<u64>) -> Result<ByteStream, BucketError> {
         let (mut pieces, mut start) = (Vec::new(), 0);
         for id in self.blocks_of(*content).await? {

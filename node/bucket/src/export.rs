@@ -16,6 +16,7 @@ pub struct Inventory {
 
 impl Bucket {
     /// Unfinished uploads are left out.
+    #[starling_base::boxed]
     pub async fn inventory(&self) -> Result<Inventory, BucketError> {
         let none = || BucketError::NotFound("the bucket has no releases".to_owned());
         let mut head = self.current_head().await?.filter(|head| head.current != 0).ok_or_else(none)?;
@@ -33,6 +34,7 @@ impl Bucket {
     }
 
     /// Gives a bucket without releases those of an [`Inventory`], whose blocks have been uploaded.
+    #[starling_base::boxed]
     pub async fn restore(&self, head: String) -> Result<Receipt, BucketError> {
         let reachable = self.reachable(&Head::parse(&head)?, |_| true).await;
         reachable.error.map_or(Ok(()), Err)?;

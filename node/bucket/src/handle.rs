@@ -79,11 +79,13 @@ impl Bucket {
         Self { space: Space::Staging, ..self.clone() }
     }
 
+    #[starling_base::boxed]
     pub async fn get(&self, key: &str) -> Result<Option<File>, BucketError> {
         self.find(self.tree().await?, key).await
     }
 
     /// Up to `limit` files whose keys start with `prefix` and are greater than `after`, in byte order.
+    #[starling_base::boxed]
     pub async fn list(
         &self,
         prefix: &str,
@@ -94,6 +96,7 @@ impl Bucket {
     }
 
     /// Sets the file of a key, and purges its cached responses.
+    #[starling_base::boxed]
     pub async fn put(&self, key: &str, mut file: File, condition: Condition) -> Result<Receipt, BucketError> {
         check_key(key)?;
         file.check()?;
@@ -108,6 +111,7 @@ impl Bucket {
 
     /// Deletes the files of these keys, if there are any. A long list takes several log entries, so an error may leave
     /// its first keys deleted.
+    #[starling_base::boxed]
     pub async fn delete(&self, keys: &[String]) -> Result<Receipt, BucketError> {
         keys.iter().try_for_each(|key| check_key(key))?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -125,6 +129,7 @@ impl Bucket {
 
     /// Deletes those of a few files, given by key and entity tag, that nobody has replaced. Releases without functions
     /// refuse this.
+    #[starling_base::boxed]
     pub async fn delete_unchanged(&self, files: Vec<(String, String)>) -> Result<Receipt, BucketError> {
         self.write(Operation::DeleteUnchanged(files), Vec::new(), &[]).await
     }

@@ -16,6 +16,7 @@ use super::{
 impl Buckets {
     /// Explains which buckets cannot do without this node now. A draining node waits for all promised copies on other
     /// nodes. Any other may hold one of several.
+    #[starling_base::boxed]
     pub async fn needs(&self) -> Vec<String> {
         let mut needs = Vec::new();
         for bucket in self.shared_buckets() {

@@ -94,6 +94,7 @@ pub struct ReleaseInfo {
 
 impl Bucket {
     /// The releases that are kept.
+    #[starling_base::boxed]
     pub async fn summary(&self) -> Result<Summary, BucketError> {
         let Some(head) = self.current_head().await? else {
             return Ok(Summary { home: None, releases: Vec::new() });
@@ -110,6 +111,7 @@ impl Bucket {
     }
 
     /// The blocks that no live node has. The grace period of the others starts again.
+    #[starling_base::boxed]
     pub async fn missing(&self, ids: &[BlockId]) -> Vec<BlockId> {
         let mut missing = Vec::new();
         for ids in ids.chunks(IDS_MAX) {
@@ -122,6 +124,7 @@ impl Bucket {
     }
 
     /// Replaces all files by those of a manifest, whose blocks have been uploaded.
+    #[starling_base::boxed]
     pub async fn release(&self, manifest: Manifest) -> Result<Released, BucketError> {
         let Manifest { files, message, dry_run } = manifest;
         if files.len() > RELEASE_FILES_MAX {

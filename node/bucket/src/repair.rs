@@ -122,6 +122,7 @@ impl Pass {
 
 impl Bucket {
     /// Counts the copies of all blocks.
+    #[starling_base::boxed]
     pub async fn copies(&self) -> Result<Copies, BucketError> {
         let reachable = self.reachable(&self.current_head().await?.unwrap_or_default(), |_| true).await;
         let ids: Vec<BlockId> = reachable.index.union(&reachable.data).copied().collect();

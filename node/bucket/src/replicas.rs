@@ -68,6 +68,7 @@ impl Bucket {
     }
 
     /// Adds copies to those on `holders` until there are `count`. The next node stands in for one that fails.
+    #[starling_base::boxed]
     pub(super) async fn spread(
         &self,
         topology: &Topology,
@@ -104,6 +105,7 @@ impl Bucket {
     }
 
     /// Makes sure that each block that exists has the promised copies, and that they stay for the grace period.
+    #[starling_base::boxed]
     pub(super) async fn secure(
         &self,
         ids: &[BlockId],
@@ -129,6 +131,7 @@ impl Bucket {
     }
 
     /// Finds `count` copies of each block, wherever they are. At most [`IDS_MAX`] blocks may be named.
+    #[starling_base::boxed]
     pub(super) async fn locate(
         &self,
         topology: &Topology,
@@ -204,6 +207,7 @@ impl Bucket {
     }
 
     /// Refuses an upload that cannot fit before it fills the disks. In a large mesh the writes find that out.
+    #[starling_base::boxed]
     pub async fn check_room(&self, bytes: u64) -> Result<(), BucketError> {
         let topology = self.shared.topology();
         let count = topology.required(self.settings.copies);
@@ -231,6 +235,7 @@ impl Bucket {
     }
 
     /// A whole block, from any node.
+    #[starling_base::boxed]
     pub(super) async fn load(&self, id: BlockId) -> Result<Block, BucketError> {
         let buffer = self.shared.transfers.loading.buffer(id.bytes()).await;
         buffer.receive(id, self.read_block(id, 0..id.bytes())).await

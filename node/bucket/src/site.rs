@@ -149,6 +149,7 @@ impl Bucket {
     /// A file as the response to a request with these conditions and ranges (RFC 9110 section 13.2.2).
     ///
     /// It has no `Last-Modified`: a rollback moves that time backward, and a browser would keep the newer file.
+    #[starling_base::boxed]
     pub async fn respond(
         &self,
         key: &str,
@@ -328,6 +329,7 @@ impl Site<'_> {
     }
 
     /// A change of a rule file purges the whole service, so it needs no tag.
+    #[starling_base::boxed]
     async fn rules(&self, key: &'static str) -> Result<Arc<Rules>, BucketError> {
         let bucket = self.bucket;
         let Some(File { content, .. }) = bucket.find(self.tree, key).await? else {

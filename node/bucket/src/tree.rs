@@ -88,6 +88,7 @@ impl Bucket {
         self.page(&self.shared.pages.leaves, id).await
     }
 
+    #[starling_base::boxed]
     pub(super) async fn find(&self, tree: Tree, key: &str) -> Result<Option<File>, BucketError> {
         let children = self.children(tree).await?;
         let Some(child) = children.get(position(&children, key)) else { return Ok(None) };

@@ -83,6 +83,7 @@ pub struct CachedCopy {
 
 impl Edge {
     /// The result is `None` if no service has the request's host.
+    #[starling_base::boxed]
     pub async fn inspect(&self, mut request: Request) -> Result<Option<Inspection>, InspectError> {
         let shared = &self.0;
         let Some(service) = self.services().for_authority(&request.authority).cloned() else {
@@ -111,6 +112,7 @@ impl Edge {
     }
 
     /// Counts the objects at this node that a purge would remove.
+    #[starling_base::boxed]
     pub async fn survey(&self, service: &str, selectors: &[Selector]) -> Result<Survey, InspectError> {
         let known = self.services().by_name(service).cloned();
         let urls = selectors.iter().filter_map(|selector| match selector {

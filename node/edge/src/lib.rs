@@ -294,6 +294,7 @@ impl Edge {
     }
 
     /// Answers a request of the operator. Rules shape it like a client's, but none refuses it.
+    #[starling_base::boxed]
     pub async fn prefill(&self, request: ClientRequest) -> ClientResponse {
         self.handle_as(request, Mode::Trusted).await
     }
@@ -318,6 +319,7 @@ impl Edge {
     }
 
     /// Answers one fetch of the peer `from`.
+    #[starling_base::boxed]
     pub async fn serve_peer(&self, from: NodeId, fetch: wire::Fetch) -> Result<PeerReply, wire::Refusal> {
         peer::serve(&self.0, from, fetch).await
     }

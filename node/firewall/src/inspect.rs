@@ -98,6 +98,7 @@ impl Default for Firewall {
 impl Firewall {
     /// Decides about a request. `body` is its body if that goes to the origin, and it stays complete. `inspected` gets the
     /// result of the rules, if they ran.
+    #[starling_base::boxed]
     pub async fn inspect(
         &self,
         outgoing: Outgoing,

@@ -31,6 +31,7 @@ pub struct JoinConnection {
 
 impl JoinConnection {
     /// Connects to the mesh port of a node. The caller bounds the time.
+    #[starling_base::boxed]
     pub async fn open(address: &str, keypair: &Keypair) -> io::Result<Self> {
         let mut config = (*tls::Configs::new(keypair).map_err(io::Error::other)?.client).clone();
         config.alpn_protocols = vec![tls::JOIN.to_vec()];

@@ -100,6 +100,7 @@ struct Inner {
 
 impl Link {
     /// Binds the listeners. `hello` is this node's greeting, and must carry the identity's ticket.
+    #[starling_base::boxed]
     pub async fn bind(
         settings: Settings,
         identity: Arc<Identity>,
@@ -161,6 +162,7 @@ impl Link {
 
     /// Accepts peers until `stop`, then closes all connections. Requests in progress get `silence_timeout` to finish.
     /// Call it once, and await it at shutdown.
+    #[starling_base::boxed]
     pub async fn run(&self, stop: CancellationToken) {
         let listener = self.0.listener.lock().take();
         if let Some(listener) = listener {
@@ -170,6 +172,7 @@ impl Link {
 
     /// Requests an object, and waits up to `ack_timeout` after connecting for the acknowledgement. A refusal is an
     /// error. Dropping the future cancels the request.
+    #[starling_base::boxed]
     pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<PendingResponse, AskError> {
         self.0.ask(to, fetch).await
     }
@@ -186,12 +189,14 @@ impl Link {
     }
 
     /// Makes a call. `timeout` includes connecting.
+    #[starling_base::boxed]
     pub async fn call(&self, to: Peer, call: wire::Call, timeout: Duration) -> Result<wire::Reply, AskError> {
         self.0.call(to, &call, timeout).await
     }
 
     /// Exchanges identities and member lists over TCP with the node at this address, which must match `expected` if
     /// given. Only a peer with a valid ticket gets this node's list.
+    #[starling_base::boxed]
     pub async fn greet(&self, address: SocketAddr, expected: Option<NodeId>) -> Result<Greeting, AskError> {
         self.0.greet(address, expected).await
     }

@@ -120,7 +120,7 @@ impl Connections {
             return Ok(stream);
         }
         self.connecting.notify_one();
-        match Box::pin(timeout(self.connect_timeout, self.make(name, after, is_alone))).await {
+        match timeout(self.connect_timeout, self.make(name, after, is_alone)).await {
             Ok(made) => made,
             Err(_) => Err((FetchErrorKind::ConnectTimeout, None)),
         }
@@ -203,6 +203,7 @@ impl Connections {
         shared.is_open() && now < shared.made + self.age_max
     }
 
+    #[starling_base::boxed]
     async fn make(
         &self,
         name: Name,

@@ -122,6 +122,7 @@ impl Pool {
 
     /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
     /// the future cancels the request.
+    #[starling_base::boxed]
     pub async fn fetch(&self, request: Request) -> Result<Response, FetchError> {
         let client = request.client;
         let (response, outgoing) = self.ask(request).await?;
@@ -227,6 +228,7 @@ impl Pool {
 
     /// Opens a new connection to an origin, by its position in [`Self::health`], as a request for `host` would. It sends no
     /// request, and its result affects neither the circuit nor the health. Without a host it uses the origin's own.
+    #[starling_base::boxed]
     pub async fn try_connect(&self, index: usize, host: Option<&str>) -> Result<(), FetchError> {
         let member = &self.0.members[index];
         let failed = |(kind, source)| FetchError { kind, origin: member.url.clone(), source };
@@ -248,6 +250,7 @@ impl Pool {
     }
 
     /// Whether one of its origins accepts a TCP connection within this time. It affects neither circuit nor health.
+    #[starling_base::boxed]
     pub async fn is_reachable(&self, within: Duration) -> bool {
         let mut dials = JoinSet::new();
         for member in self.0.members.iter().cloned() {

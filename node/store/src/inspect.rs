@@ -46,6 +46,7 @@ pub(super) struct Matcher(PurgeTable);
 
 impl Store {
     /// The copies of a key in memory and on disk, purged ones included.
+    #[starling_base::boxed]
     pub async fn inspect(&self, key: Key) -> Result<Vec<StoredCopy>, InspectError> {
         let tiers = Arc::clone(&self.0.tiers);
         let copies = match &self.0.tiers.disk {

@@ -116,6 +116,7 @@ struct Inner {
 
 impl Store {
     /// Opens or creates the store in `settings.dir`. All persisted purges are applied on return. No body is read.
+    #[starling_base::boxed]
     pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
         let dir = settings.dir.clone();
         let opened = tokio::task::spawn_blocking(move || Opened::open(settings, now)).await;

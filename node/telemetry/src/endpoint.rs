@@ -74,6 +74,7 @@ impl Endpoint {
     }
 
     /// The same for another URL of this receiver. Returns the body of the response, unless that is long or broken.
+    #[starling_base::boxed]
     pub async fn post_to(
         &self,
         url: &Uri,

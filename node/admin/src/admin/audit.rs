@@ -121,6 +121,7 @@ pub(super) async fn list(
 
 impl AdminState {
     /// Sends each new entry to the next live nodes by id, until it is dropped.
+    #[starling_base::boxed]
     pub async fn copy_audit(self) {
         loop {
             let (entries, view) = (self.audit.take_unsent().await, (self.view)());

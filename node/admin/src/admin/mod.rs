@@ -228,6 +228,7 @@ impl Admin {
     }
 
     /// Serves until `stop`, and then drains its connections.
+    #[starling_base::boxed]
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
         let api =
             Api(Arc::new(ApiParts { state, authorizer: auth::Authorizer::new(&self.settings, self.tokens) }));

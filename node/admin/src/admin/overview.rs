@@ -155,6 +155,7 @@ fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
 
 impl AdminState {
     /// Answers the [`Call::Admin`] of a peer. The error is a message for the operator.
+    #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
         let request = serde_json::from_slice(request).map_err(|_| UNKNOWN_REQUEST)?;
         if let Relayed::Drain { draining, body } = request {
@@ -164,6 +165,7 @@ impl AdminState {
         Ok(self.execute(request).await?.to_string().into_bytes())
     }
 
+    #[starling_base::boxed]
     pub(super) async fn relay(
         &self,
         view: &View,

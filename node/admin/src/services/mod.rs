@@ -165,6 +165,7 @@ impl Reconciler {
     }
 
     /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
+    #[starling_base::boxed]
     pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
         let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
         edge.services().iter().for_each(|service| checks.follow(&service.name, Some(service)));

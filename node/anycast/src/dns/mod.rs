@@ -182,6 +182,7 @@ impl Server {
 
     /// Answers until `shutdown`. Queries that came before are answered; that takes no longer than
     /// `tcp.write_timeout_ms`.
+    #[starling_base::boxed]
     pub async fn run(self, shutdown: CancellationToken) {
         let mut tasks = JoinSet::new();
         for Sockets { tcp, udp, .. } in self.sockets {

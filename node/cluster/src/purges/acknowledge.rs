@@ -96,6 +96,7 @@ impl AckTracker {
 
     /// Answers [`Call::Receipt`]. The leader uses its record. Other nodes forward requests from other regions to the
     /// leader, and refuse those from their own.
+    #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
         self.0.parts.counters.answered.increment();
         let Parts { ack_log, gossip, view, status, region, .. } = &self.0.parts;

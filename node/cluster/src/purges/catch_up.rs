@@ -23,6 +23,7 @@ impl Replicator {
     /// Pulls and applies the entries that this node lacks. If it has caught up with the peer, returns their last comparison.
     ///
     /// It is enough to have what the peer had at first. If entries come faster than a round trip, there are always more.
+    #[starling_base::boxed]
     pub async fn anti_entropy(&self, with: NodeId) -> Option<Comparison> {
         let mut goal = None;
         for _ in 0..ROUNDS_MAX {

@@ -47,6 +47,7 @@ impl Commit {
 
 impl Purges {
     /// Commits a change, then waits until this node has applied it or the deadline has passed.
+    #[starling_base::boxed]
     pub(super) async fn commit(
         &self,
         change: Change,

@@ -130,6 +130,7 @@ impl Purges {
 
     /// Returns when the purge has reached `request.wait`, or at the timeout. If the future is dropped, the purge may or
     /// may not be committed, so a caller whose client can disconnect runs it in a task.
+    #[starling_base::boxed]
     pub async fn purge(&self, request: PurgeRequest) -> Result<PurgeReceipt, CommitError> {
         let PurgeRequest { service, selectors, mode, wait, timeout, key } = request;
         let purge = Purge { service, selectors, mode };
@@ -163,6 +164,7 @@ impl Purges {
     }
 
     /// Commits a change that must not go into another region's log, and waits until this node has applied it.
+    #[starling_base::boxed]
     pub async fn change_in_own_region(
         &self,
         change: Change,

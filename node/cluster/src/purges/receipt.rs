@@ -20,6 +20,7 @@ use super::{
 
 impl Purges {
     /// Returns the receipt of an entry of any region, or `None` if the entry is unknown.
+    #[starling_base::boxed]
     pub async fn receipt(
         &self,
         id: EntryId,

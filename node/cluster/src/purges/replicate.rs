@@ -158,6 +158,7 @@ impl Replicator {
     }
 
     /// Answers [`Call::Push`], [`Call::Missing`], [`Call::Compare`] and [`Call::Catalog`].
+    #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
         match call {
             Call::Push { batch, relay } => self.on_push(from, batch, relay).await,

@@ -35,6 +35,7 @@ pub struct Replication {
 
 impl Replication {
     /// Opens the Raft log on disk. It sends nothing and starts no task.
+    #[starling_base::boxed]
     pub async fn open(
         settings: region::Settings,
         store: &Store,

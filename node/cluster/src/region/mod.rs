@@ -123,6 +123,7 @@ pub struct Group(Arc<Member>);
 
 impl Group {
     /// Opens what is on disk. Nothing is sent before [`run`](Self::run).
+    #[starling_base::boxed]
     pub async fn open(settings: Settings, parts: Parts) -> Result<Self, OpenError> {
         let Parts { link, view, log, roster } = parts;
         let wire = Arc::new(Linked { link, view: view.clone() });
@@ -170,6 +171,7 @@ impl Group {
 
     /// Forms or joins the group, and maintains its membership while leading, until `stop`. Call it once. A failed disk
     /// is retried, and meanwhile the role is `failed`.
+    #[starling_base::boxed]
     pub async fn run(&self, stop: CancellationToken) {
         self.0.run(stop).await;
     }
@@ -180,21 +182,25 @@ impl Group {
     }
 
     /// Commits a change through the region's leader. Retries across leader changes until the proposal's deadline.
+    #[starling_base::boxed]
     pub async fn propose(&self, proposal: Proposal) -> Result<Committed, NotCommitted> {
         self.0.propose(proposal, true).await
     }
 
     /// Gets the commit position from the leader, confirmed by a quorum (read index, Ongaro 2014 section 6.4).
+    #[starling_base::boxed]
     pub async fn head(&self, timeout: Duration) -> Option<Version> {
         self.0.head(timeout, true).await
     }
 
     /// Removes a dead member that will not return.
+    #[starling_base::boxed]
     pub async fn release(&self, node: NodeId, timeout: Duration) -> Result<(), String> {
         self.0.release(node, timeout).await
     }
 
     /// Releases the member with this name or id. Returns whether there was one.
+    #[starling_base::boxed]
     pub async fn remove(&self, node: &str, timeout: Duration) -> Result<bool, String> {
         let names = self.0.status.borrow().names.clone();
         if names.is_empty() {
@@ -207,6 +213,7 @@ impl Group {
     }
 
     /// Forms a new group from the region's live nodes, unless the present one has a quorum.
+    #[starling_base::boxed]
     pub async fn recover(&self, timeout: Duration) -> Result<(), String> {
         self.0.recover(timeout).await
     }
@@ -217,11 +224,13 @@ impl Group {
     }
 
     /// Answers [`Call::Group`], [`Call::Propose`] and [`Call::Head`].
+    #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
         self.0.answer(from, call).await
     }
 
     /// Hands leadership over, if this node has it, before it leaves. To be called before `run` is stopped.
+    #[starling_base::boxed]
     pub async fn hand_over(&self, timeout: Duration) {
         self.0.hand_over(timeout).await;
     }

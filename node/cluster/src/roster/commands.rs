@@ -56,6 +56,7 @@ pub enum RegionState {
 impl RosterManager {
     /// Removes the absent nodes with this name or id from the roster and from their region's group. Returns whether there
     /// was one.
+    #[starling_base::boxed]
     pub async fn remove(&self, node: &str, timeout: Duration) -> Result<bool, CommandError> {
         let (view, group) = (self.view(), &self.0.parts.replication.group);
         let absent: Vec<NodeId> =
@@ -72,6 +73,7 @@ impl RosterManager {
     }
 
     /// Shuts the key of the node with this name or id out of the mesh for good. Returns its id.
+    #[starling_base::boxed]
     pub async fn revoke(&self, node: &str) -> Result<NodeId, CommandError> {
         let (view, roster) = (self.view(), self.roster());
         let ids: Vec<NodeId> = view.named(node).map(|(id, _)| *id).collect();
@@ -126,6 +128,7 @@ impl RosterManager {
     }
 
     /// Declares that a region without live nodes will commit nothing more, so that no lease on it is needed.
+    #[starling_base::boxed]
     pub async fn retire(&self, region: &str) -> Result<(), CommandError> {
         if self.regions().iter().all(|known| known.region != region) {
             return Err(CommandError::Unknown(format!("no region {region:?} is known here")));
@@ -138,6 +141,7 @@ impl RosterManager {
     }
 
     /// Forms a new group from the live nodes of this node's region. Returns the region as it was before.
+    #[starling_base::boxed]
     pub async fn recover(&self, timeout: Duration) -> Result<Option<RegionReport>, CommandError> {
         let Parts { replication, settings, .. } = &self.0.parts;
         let before = self.regions().into_iter().find(|known| known.region == settings.region.as_str());
@@ -146,6 +150,7 @@ impl RosterManager {
     }
 
     /// Explains why the group or the catalog cannot do without this node now.
+    #[starling_base::boxed]
     pub async fn needs(&self) -> Vec<String> {
         let replication = &self.0.parts.replication;
         let mut needs = Vec::from_iter(replication.group.need().await);

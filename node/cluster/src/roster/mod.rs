@@ -66,6 +66,7 @@ impl RosterManager {
     }
 
     /// Runs until it is dropped.
+    #[starling_base::boxed]
     pub async fn run(self) {
         let observe = async {
             loop {

@@ -136,6 +136,7 @@ impl Wanted {
     }
 
     /// Revalidates through the tiers. The fields are those of a hit, so the firewall has yet to see them.
+    #[starling_base::boxed]
     pub async fn refresh(&self, edge: &Edge, stored: Arc<Object>) -> bool {
         let mut ctx = self.context(edge, Hop::Client);
         Arc::make_mut(&mut ctx.request).fields.set(REFRESH, "1");
@@ -148,6 +149,7 @@ impl Wanted {
     }
 
     /// Fills from the cache of `source` alone, and waits for the body. No client joins this fetch, since it may fail.
+    #[starling_base::boxed]
     pub async fn copy(&self, edge: &Edge, source: NodeId) -> Option<Arc<Object>> {
         let ctx = self.context(edge, Hop::Owner);
         let fill = ctx.fill(self.stored(edge), Part::Whole, ctx.upstream(0).only_cache_of(source));

@@ -64,6 +64,7 @@ struct Watched {
 
 impl AdminState {
     /// Runs until it is dropped.
+    #[starling_base::boxed]
     pub async fn watch_staged(self) {
         let (mut catalogs, mut watched) = (self.records.watch(), HashMap::<String, Watched>::new());
         loop {
