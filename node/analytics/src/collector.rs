@@ -14,7 +14,6 @@ use super::{
     places::{Places, TopAndPlaces},
     reasons::Reasons,
     table::{self, HOUR, TABLES},
-    top::Top,
 };
 
 /// A node that is killed loses the counts of about this time.
@@ -66,7 +65,13 @@ impl Analytics {
 
     async fn collect(&self, at_ms: UnixMs, writes_all: bool) {
         let mut collector = Arc::clone(&self.0.collector).lock_owned().await;
-        collector.read(at_ms);
+        // A task of its own loses no samples when the caller gives up.
+        let reading = tokio::spawn(async move {
+            collector.read(at_ms);
+            collector.read_samples(at_ms).await;
+            collector
+        });
+        let Ok(mut collector) = reading.await else { return };
         let is_due = writes_all || at_ms >= collector.next_write_ms;
         let TopAndPlaces { top, places, timings, .. } = &collector.top;
         let with_top = writes_all && (top.weight + places.weight > 0 || !timings.0.is_empty());
@@ -116,9 +121,13 @@ impl Collector {
             self.services = Arc::downgrade(&services);
         }
         self.read_counters();
-        let (top, places) = (Top::of(self.edge.take_samples(), at_ms), Places::of(&self.edge.take_places()));
-        let (reasons, timings) = (Reasons::of(self.edge.take_miss_reasons()), self.edge.monitor().take());
-        self.top.merge(&TopAndPlaces { top, places, reasons, timings });
+    }
+
+    async fn read_samples(&mut self, at_ms: UnixMs) {
+        let (places, timings) = (Places::of(&self.edge.take_places()), self.edge.monitor().take());
+        let reasons = Reasons::of(self.edge.take_miss_reasons());
+        self.top.merge(&TopAndPlaces { places, reasons, timings, ..TopAndPlaces::default() });
+        self.top.top.add_samples(self.edge.take_samples(), at_ms).await;
     }
 
     fn read_counters(&mut self) {

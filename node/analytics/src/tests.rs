@@ -141,12 +141,27 @@ fn services_beyond_the_limit_count_together() {
     assert_eq!((block.0.len(), block.0["(other)"].requests()), (2_001, 500));
 }
 
-#[test]
-fn a_url_that_becomes_popular_late_enters_a_full_sketch() {
+#[tokio::test]
+async fn the_samples_of_a_flood_are_added_in_short_steps() {
+    let sample = |number| Sample { service: "shop".into(), url: format!("/{number}"), weight: 1 };
+    let samples =
+        Samples { requests: (0..1_000).map(sample).collect(), misses: Vec::new(), errors: [].into() };
+    let (mut top, mut steps) = (Top::default(), 1);
+    let mut adding = Box::pin(top.add_samples(samples, 0));
+    while futures_util::FutureExt::now_or_never(&mut adding).is_none() {
+        steps += 1;
+    }
+    drop(adding);
+    assert!(steps >= 10, "{steps} steps");
+    assert_eq!((top.weight, top.urls.ranked().len()), (1_000, 200));
+}
+
+#[tokio::test]
+async fn a_url_that_becomes_popular_late_enters_a_full_sketch() {
     let mut top = Top::default();
     let mut add = |urls: Vec<String>, weight| {
         let requests = urls.into_iter().map(|url| Sample { service: "s".into(), url, weight }).collect();
-        top.merge(&Top::of(Samples { requests, misses: Vec::new(), errors: [].into() }, 0));
+        top.add_samples(Samples { requests, misses: Vec::new(), errors: [].into() }, 0).await;
     };
     add((0..200).map(|number| format!("early/{number}")).collect(), 10);
     (0..300).for_each(|number| add(vec!["late".to_owned(), format!("once/{number}")], 1));

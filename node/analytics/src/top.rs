@@ -11,6 +11,8 @@ use super::counts::Block;
 /// URLs that a sketch keeps.
 const URLS_MAX: usize = 200;
 const ERRORS_MAX: usize = 100;
+/// Requests share the thread, and wait for so many samples at most.
+const SAMPLES_PER_STEP: usize = 64;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Top {
@@ -45,7 +47,7 @@ struct Counter {
 }
 
 impl Top {
-    pub fn of(samples: Samples, at_ms: UnixMs) -> Self {
+    pub async fn add_samples(&mut self, samples: Samples, at_ms: UnixMs) {
         let errors = samples.errors.into_iter().rev().map(|error| Failure {
             at_ms,
             service: error.request.service.to_string(),
@@ -54,18 +56,22 @@ impl Top {
             reason: error.reason.to_owned(),
         });
         let sampled = samples.requests.iter().chain(&samples.misses);
-        Self {
-            weight: sampled.map(|sample| sample.weight).sum::<u64>() + errors.len() as u64,
-            urls: Sketch::of(samples.requests),
-            misses: Sketch::of(samples.misses),
-            errors: errors.collect(),
-        }
+        self.weight += sampled.map(|sample| sample.weight).sum::<u64>() + errors.len() as u64;
+        self.add_errors(errors);
+        self.urls.add_samples(samples.requests).await;
+        self.misses.add_samples(samples.misses).await;
     }
 
     pub fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
         self.urls.retain(&is_wanted);
         self.misses.retain(&is_wanted);
         self.errors.retain(|error| is_wanted(&error.service));
+    }
+
+    fn add_errors(&mut self, errors: impl Iterator<Item = Failure>) {
+        self.errors.extend(errors);
+        self.errors.sort_by_key(|error| Reverse(error.at_ms));
+        self.errors.truncate(ERRORS_MAX);
     }
 }
 
@@ -74,9 +80,7 @@ impl Block for Top {
         self.weight += other.weight;
         self.urls.merge(&other.urls);
         self.misses.merge(&other.misses);
-        self.errors.extend_from_slice(&other.errors);
-        self.errors.sort_by_key(|error| Reverse(error.at_ms));
-        self.errors.truncate(ERRORS_MAX);
+        self.add_errors(other.errors.iter().cloned());
     }
 }
 
@@ -87,22 +91,13 @@ impl Sketch {
 
     pub fn of(samples: Vec<Sample>) -> Self {
         let mut sketch = Self::default();
-        for Sample { service, url, weight } in samples {
-            sketch.add((service.to_string(), url), Counter { requests: weight, score: weight });
-        }
+        samples.into_iter().for_each(|sample| sketch.add_sample(sample));
         sketch
     }
 
     pub fn merge(&mut self, other: &Self) {
         other.0.iter().for_each(|(key, counter)| self.add(key.clone(), *counter));
-        if self.0.len() > URLS_MAX {
-            let mut all: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
-            all.select_nth_unstable_by_key(URLS_MAX, |(_, one)| Reverse((one.score, one.requests)));
-            let decrement = all[URLS_MAX].1.score;
-            all.truncate(URLS_MAX);
-            all.iter_mut().for_each(|(_, counter)| counter.score -= decrement);
-            self.0 = all.into_iter().collect();
-        }
+        self.trim();
     }
 
     /// Service, URL and requests, the most frequent first.
@@ -111,6 +106,31 @@ impl Sketch {
             self.0.into_iter().map(|((service, url), counter)| (service, url, counter.requests)).collect();
         all.sort_by_key(|(.., requests)| Reverse(*requests));
         all
+    }
+
+    async fn add_samples(&mut self, samples: Vec<Sample>) {
+        for (index, sample) in samples.into_iter().enumerate() {
+            if index.is_multiple_of(SAMPLES_PER_STEP) {
+                tokio::task::yield_now().await;
+            }
+            self.add_sample(sample);
+        }
+        self.trim();
+    }
+
+    fn add_sample(&mut self, Sample { service, url, weight }: Sample) {
+        self.add((service.to_string(), url), Counter { requests: weight, score: weight });
+    }
+
+    fn trim(&mut self) {
+        if self.0.len() > URLS_MAX {
+            let mut all: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
+            all.select_nth_unstable_by_key(URLS_MAX, |(_, one)| Reverse((one.score, one.requests)));
+            let decrement = all[URLS_MAX].1.score;
+            all.truncate(URLS_MAX);
+            all.iter_mut().for_each(|(_, counter)| counter.score -= decrement);
+            self.0 = all.into_iter().collect();
+        }
     }
 
     fn add(&mut self, key: (String, String), more: Counter) {
