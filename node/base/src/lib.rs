@@ -19,6 +19,7 @@ pub mod tokens;
 pub mod tracer;
 pub mod trust;
 mod tunnel;
+pub mod turns;
 
 /// Boxes the future of an `async fn`, so that its own crate compiles it. Otherwise each crate that awaits it compiles it again,
 /// with all that it awaits in turn.

@@ -111,7 +111,7 @@ impl Fill {
     pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
         let shared = Arc::clone(&self.shared);
         let mut guard = FetchGuard::of(&self, &inflight);
-        shared.spawn(shared.after_hits(Box::pin(async move {
+        shared.spawn(shared.turns.after_hits(Box::pin(async move {
             match self.run(&inflight).await {
                 FillResult::Shared(outcome, fields) => {
                     let _ = leader.send(LeaderOnly::Fields(fields));

@@ -9,7 +9,6 @@
 //! | `rules`, `routes` | the engine for rules, and the keys of routes |
 //! | `staging` | a definition that only one PoP serves |
 //! | `overload` | shedding, and the signs of pressure at an origin |
-//! | `turns` | the order of hits and misses on a busy thread |
 //! | `pipeline` | the stages of every request, and the filters of a service |
 //! | `hit` | hits from memory |
 //! | `lookup` | hits through the owner, in batches |
@@ -62,7 +61,6 @@ mod synthetic;
 #[cfg(test)]
 mod tests;
 mod trust;
-mod turns;
 mod upstream;
 
 use std::{
@@ -75,7 +73,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use starling_base::{access_log::AccessLog, clock::Clock, tracer::Tracer, trust::Trust};
+use starling_base::{access_log::AccessLog, clock::Clock, tracer::Tracer, trust::Trust, turns::Turns};
 use starling_bucket::Buckets;
 use starling_cluster::purges::Purges;
 use starling_link as link;
@@ -164,7 +162,7 @@ struct Shared {
     limiter: rules::limiter::Limiter,
     hashing: rules::authenticate::Hashing,
     overload: overload::Overload,
-    turns: turns::Turns,
+    turns: Arc<Turns>,
     pool: content::Pool,
     esi: content::esi::Caches,
     firewall: starling_firewall::Firewall,
@@ -221,7 +219,7 @@ impl Edge {
             limiter: Default::default(),
             hashing: Default::default(),
             overload: Default::default(),
-            turns: Default::default(),
+            turns: Turns::new(parts.clock),
             pool: Default::default(),
             esi: Default::default(),
             firewall: Default::default(),

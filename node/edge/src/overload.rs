@@ -105,7 +105,7 @@ impl Shared {
         }
         // The caller notes a refusal.
         if queued > 0 {
-            self.note_excess();
+            self.turns.note_excess();
         }
         self.overload.misses.fetch_add(1, Relaxed);
         Ok(Admitted { shared: Arc::clone(self), since_ms: now_ms })

@@ -184,7 +184,7 @@ impl RequestContext {
                 match self.admit(&step, body).await {
                     Ok(place) => admitted = place,
                     Err(refusal) => {
-                        self.shared.note_excess();
+                        self.shared.turns.note_excess();
                         return End::Synthetic(*refusal);
                     }
                 }

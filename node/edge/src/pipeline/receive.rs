@@ -328,10 +328,10 @@ async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) 
             return found.by(Path::Owner);
         }
     }
+    let turns = step.leaves_cache().then(|| Arc::clone(&ctx.shared.turns));
     // Its future is several times as large as those of the shortcuts.
-    let (shared, is_miss) = (Arc::clone(&ctx.shared), step.leaves_cache());
     let rest = Box::pin(run_state_machine(ctx, step, Some(body)));
-    if is_miss { shared.after_hits(rest).await } else { rest.await }
+    if let Some(turns) = turns { turns.after_hits(rest).await } else { rest.await }
 }
 
 async fn run_state_machine(

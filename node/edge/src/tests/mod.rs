@@ -20,6 +20,5 @@ mod shards;
 mod shields;
 mod targets;
 mod trust;
-mod turns;
 mod upstream;
 mod variants;

@@ -22,16 +22,16 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
-use crate::Shared;
+use crate::clock::Clock;
 
 /// So many misses that are queued or refused within [`FLOOD_MS`] make a flood, which then lasts as long again.
-pub(crate) const FLOOD_MISSES: u32 = 100;
+const FLOOD_MISSES: u32 = 100;
 const FLOOD_MS: u64 = 1_000;
 /// A step that has waited this long needs no turn. Hits thus cannot starve misses, and the queue stays short.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-#[derive(Default)]
 pub struct Turns {
+    clock: Clock,
     /// When the count of queued and refused misses began, and that count.
     excess: Mutex<(u64, u32)>,
     until_ms: AtomicU64,
@@ -41,11 +41,16 @@ pub struct Turns {
 
 type Step = (Instant, oneshot::Sender<()>);
 
-impl Shared {
+impl Turns {
+    pub fn new(clock: Clock) -> Arc<Self> {
+        let (excess, until_ms, waiting) = Default::default();
+        Arc::new(Self { clock, excess, until_ms, waiting })
+    }
+
     /// A miss was refused, or has to queue for its origin.
-    pub(crate) fn note_excess(self: &Arc<Self>) {
+    pub fn note_excess(self: &Arc<Self>) {
         let now_ms = self.clock.up_ms();
-        let mut excess = self.turns.excess.lock();
+        let mut excess = self.excess.lock();
         let (since_ms, count) = *excess;
         *excess = if now_ms < since_ms + FLOOD_MS { (since_ms, count + 1) } else { (now_ms, 1) };
         if excess.1 < FLOOD_MISSES {
@@ -53,11 +58,11 @@ impl Shared {
         }
         *excess = (now_ms, 0);
         drop(excess);
-        if self.turns.until_ms.swap(now_ms + FLOOD_MS, Relaxed) <= now_ms {
-            let shared = Arc::clone(self);
-            self.spawn(async move {
+        if self.until_ms.swap(now_ms + FLOOD_MS, Relaxed) <= now_ms {
+            let turns = Arc::clone(self);
+            tokio::spawn(async move {
                 pause_huge_pages(true);
-                while shared.is_flooded() {
+                while turns.is_flooded() {
                     tokio::time::sleep(Duration::from_millis(FLOOD_MS)).await;
                 }
                 pause_huge_pages(false);
@@ -66,19 +71,19 @@ impl Shared {
     }
 
     fn is_flooded(&self) -> bool {
-        self.clock.up_ms() < self.turns.until_ms.load(Relaxed)
+        self.clock.up_ms() < self.until_ms.load(Relaxed)
     }
 
     /// Runs the work of a miss.
-    pub(crate) fn after_hits<F: Future>(
+    pub fn after_hits<F: Future>(
         self: &Arc<Self>,
         mut work: Pin<Box<F>>,
     ) -> impl Future<Output = F::Output> + use<F> {
         let (flooded, mut turn) = (self.is_flooded().then(|| Arc::clone(self)), None);
         poll_fn(move |cx| {
-            if let Some(shared) = &flooded {
+            if let Some(turns) = &flooded {
                 // If the node stops, the step goes on without a turn.
-                let _ = ready!(turn.get_or_insert_with(|| shared.queue_step()).poll_unpin(cx));
+                let _ = ready!(turn.get_or_insert_with(|| turns.queue_step()).poll_unpin(cx));
                 turn = None;
             }
             work.as_mut().poll(cx)
@@ -87,12 +92,12 @@ impl Shared {
 
     fn queue_step(self: &Arc<Self>) -> oneshot::Receiver<()> {
         let (sender, turn) = oneshot::channel();
-        let mut waiting = self.turns.waiting.lock();
+        let mut waiting = self.waiting.lock();
         let is_first = waiting.is_none();
         waiting.get_or_insert_default().push_back((Instant::now(), sender));
         drop(waiting);
         if is_first {
-            self.tasks.spawn(Arc::clone(self).give_turns());
+            tokio::spawn(Arc::clone(self).give_turns());
         }
         turn
     }
@@ -103,7 +108,7 @@ impl Shared {
             // This returns after the runtime has polled the sockets.
             tokio::task::yield_now().await;
             requeue().await;
-            let mut waiting = self.turns.waiting.lock();
+            let mut waiting = self.waiting.lock();
             let Some(steps) = waiting.as_mut().filter(|steps| !steps.is_empty()) else {
                 return *waiting = None;
             };
@@ -144,4 +149,78 @@ async fn requeue() {
         Poll::Pending
     })
     .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write, os::unix::net::UnixStream};
+
+    use tokio::task::{JoinSet, yield_now};
+
+    use super::*;
+
+    const MISSES: usize = 40;
+
+    fn flood(turns: &Arc<Turns>) {
+        (0..FLOOD_MISSES).for_each(|_| turns.note_excess());
+    }
+
+    /// How many of a burst of misses take their step before a request that arrives during the first one.
+    async fn steps_before_a_hit(turns: &Arc<Turns>) -> usize {
+        let (client, server) = UnixStream::pair().unwrap();
+        server.set_nonblocking(true).unwrap();
+        let (client, server) = (Arc::new(client), tokio::net::UnixStream::from_std(server).unwrap());
+        let (order, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+        let of_hit = Arc::clone(&order);
+        tasks.spawn(async move {
+            server.readable().await.unwrap();
+            of_hit.lock().push("hit");
+        });
+        for number in 0..MISSES {
+            let (order, client) = (Arc::clone(&order), Arc::clone(&client));
+            tasks.spawn(turns.after_hits(Box::pin(async move {
+                if number == 0 {
+                    (&*client).write_all(b"GET").unwrap();
+                }
+                order.lock().push("miss");
+            })));
+        }
+        tasks.join_all().await;
+        order.lock().iter().position(|step| *step == "hit").unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_hit_waits_for_one_step_of_a_flood() {
+        let turns = &Turns::new(Clock::start());
+        tokio::time::pause();
+        turns.note_excess();
+        assert!(steps_before_a_hit(turns).await > 1, "one refusal is no flood");
+        flood(turns);
+        assert_eq!(steps_before_a_hit(turns).await, 1);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert!(steps_before_a_hit(turns).await > 1, "the flood has ended");
+    }
+
+    #[tokio::test]
+    async fn a_miss_that_is_no_longer_polled_blocks_no_other() {
+        let turns = &Turns::new(Clock::start());
+        flood(turns);
+        let mut stalled = turns.after_hits(Box::pin(async {}));
+        assert!((&mut stalled).now_or_never().is_none());
+        assert_eq!(turns.after_hits(Box::pin(turns.after_hits(Box::pin(async { 7 })))).await, 7);
+    }
+
+    #[tokio::test]
+    async fn overdue_steps_need_no_turn() {
+        let turns = &Turns::new(Clock::start());
+        tokio::time::pause();
+        flood(turns);
+        let mut steps: Vec<_> = (0..MISSES).map(|_| turns.after_hits(Box::pin(async {}))).collect();
+        assert!(steps.iter_mut().all(|step| step.now_or_never().is_none()));
+        tokio::time::advance(Duration::from_millis(10)).await;
+        for _ in 0..MISSES / 4 {
+            yield_now().await;
+        }
+        assert!(steps.iter_mut().all(|step| step.now_or_never().is_some()));
+    }
 }
