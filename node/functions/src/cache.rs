@@ -1,25 +1,28 @@
-//! `caches`: responses that a function stores in its node, under keys of their own.
+//! `caches` and the options `cf`: responses that a function stores in its node, under keys of their own.
 
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{Method, StatusCode};
+use http::{HeaderMap, HeaderName, Method, StatusCode};
 use starling_edge::types::Request;
 use starling_proto::{
     FieldList,
     cache::{
+        Policy, StoredHead,
         encoding::Coding,
         fields,
         key::{PrimaryKey, primary_key},
+        policy::TtlOverride,
         precondition::{self, Precondition},
         range::{self, ContentRange, Selected},
         storing::{self, Fetched},
-        vary,
+        tags, vary,
     },
     purge::Purged,
     ring::Hop,
 };
-use starling_store::{NewObject, Object, Store};
+use starling_store::{BodyWriter, NewObject, Object, Store};
+use starling_worker::{Caching, Stream};
 
 use crate::{call::Running, content::Content, subrequest::Reply};
 
@@ -39,6 +42,17 @@ impl<'a> Cache<'a> {
             primary_key(&service.name, scheme.as_str(), authority, target, fields, &service.settings.key);
         key.extend([('f', name.as_bytes()), ('t', target.as_bytes())]);
         Self { running, store: &running.program.parts.host.parts.store, key, request }
+    }
+
+    /// The cache of fetches. A script cannot open it, because the names of its caches begin with a colon.
+    pub fn of_fetch(running: &'a Running, caching: &Caching, request: Request) -> Self {
+        let mut cache = Self::new(running, &request.authority.clone(), request);
+        if !caching.key.is_empty() {
+            let request = Request { target: "/".to_owned(), ..cache.request.clone() };
+            let shared = Self::new(running, &format!("{} {}", request.authority, caching.key), request).key;
+            cache.key = PrimaryKey { url: cache.key.url, ..shared };
+        }
+        cache
     }
 
     pub async fn get(&self) -> Option<Reply> {
@@ -85,8 +99,69 @@ impl<'a> Cache<'a> {
     }
 
     /// As in Workers, a response that may not be stored is dropped in silence.
-    pub async fn put(&self, status: StatusCode, mut head: FieldList, content: Content) -> Result<(), String> {
-        let (service, total) = (&self.running.call.service, content.length());
+    pub async fn put(&self, status: StatusCode, head: FieldList, content: Content) -> Result<(), String> {
+        let head = self.admit(status, head, &self.running.call.service.settings.policy);
+        let Some((object, mut writer)) = head.and_then(|head| self.begin(head, content.length())) else {
+            return Ok(());
+        };
+        self.store.commit(&object).await;
+        let (mut chunks, mut bytes) = (content.into_chunks(), 0);
+        while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
+            bytes += chunk.len() as u64;
+            if !self.store.fits(Some(bytes)) || writer.push(chunk).await.is_err() {
+                return Ok(());
+            }
+        }
+        writer.finish().await.map_err(|error| error.to_string())
+    }
+
+    /// Stores a fetched response while it is read. Lookups find it once it is whole.
+    pub fn keep(&self, caching: &Caching, (status, fields, content): Reply) -> Reply {
+        let total = content.length();
+        let Some(fill) =
+            self.admit_fetched(caching, status, &fields).and_then(|head| self.begin(head, total))
+        else {
+            return (status, fields, content);
+        };
+        let state = (Stream::from(content), self.store.clone(), Some(fill), 0);
+        let chunks = stream::try_unfold(state, move |(mut chunks, store, mut fill, mut bytes)| async move {
+            let chunk = chunks.try_next().await?;
+            if let (Some(chunk), Some((_, writer))) = (&chunk, &mut fill) {
+                bytes += chunk.len() as u64;
+                if !store.fits(Some(bytes)) || writer.push(chunk.clone()).await.is_err() {
+                    fill = None;
+                }
+            }
+            // A reader that knows the length does not ask for the end.
+            if let Some((object, writer)) = fill.take_if(|_| chunk.is_none() || total == Some(bytes))
+                && writer.finish().await.is_ok()
+            {
+                store.commit(&object).await;
+            }
+            Ok(chunk.map(|chunk| (chunk, (chunks, store, fill, bytes))))
+        });
+        (status, fields, Content::of_stream(chunks.boxed(), total))
+    }
+
+    fn admit_fetched(&self, caching: &Caching, status: u16, fields: &FieldList) -> Option<StoredHead> {
+        let chosen = caching.lifetimes_s.iter().find(|(statuses, _)| statuses.contains(&status));
+        let lifetime = chosen.map(|(_, seconds)| TtlOverride {
+            path_prefix: "/".to_owned(),
+            statuses: vec![status],
+            ttl_ms: u64::from(*seconds) * 1_000,
+            ignore_no_cache: true,
+            spares_visitors: false,
+        });
+        let policy = self.running.call.service.settings.policy.clone();
+        let policy = Policy { ttl_override: Vec::from_iter(lifetime), ..policy };
+        let mut head = self.admit(StatusCode::from_u16(status).ok()?, fields.clone(), &policy)?;
+        let named =
+            HeaderMap::from_iter([(HeaderName::from_static("cache-tag"), caching.tags.parse().ok()?)]);
+        head.tags.extend(tags::tags(&named, &tags::FIELDS).ok()?);
+        (head.lifetime.ms > 0).then_some(head)
+    }
+
+    fn admit(&self, status: StatusCode, mut head: FieldList, policy: &Policy) -> Option<StoredHead> {
         fields::remove_hop_by_hop(&mut head);
         head.remove("content-length");
         let fetched = Fetched {
@@ -101,14 +176,15 @@ impl<'a> Cache<'a> {
                 head.get("age").and_then(fields::delta_seconds).unwrap_or(0).saturating_mul(1_000),
             ),
         };
-        let admitted = storing::admit(&fetched, &service.settings.policy).ok();
-        let Some(head) = admitted.filter(|_| !head.has("set-cookie") && self.store.fits(total)) else {
-            return Ok(());
-        };
-        let (object, mut writer) = self.store.begin(NewObject {
+        storing::admit(&fetched, policy).ok().filter(|_| !head.has("set-cookie"))
+    }
+
+    fn begin(&self, head: StoredHead, total: Option<u64>) -> Option<(Arc<Object>, BodyWriter)> {
+        self.store.fits(total).then_some(())?;
+        let (object, writer) = self.store.begin(NewObject {
             key: self.key.key,
             key_text: self.key.text.clone(),
-            service: Arc::clone(&service.name),
+            service: Arc::clone(&self.running.call.service.name),
             url: self.key.url.clone(),
             head,
             stamp: Arc::clone(&self.running.stamp),
@@ -119,18 +195,7 @@ impl<'a> Cache<'a> {
             fed_by: Hop::Origin,
             transient: false,
         });
-        if self.store.purged(&object) != Purged::No {
-            return Ok(());
-        }
-        self.store.commit(&object).await;
-        let (mut chunks, mut bytes) = (content.into_chunks(), 0);
-        while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
-            bytes += chunk.len() as u64;
-            if !self.store.fits(Some(bytes)) || writer.push(chunk).await.is_err() {
-                return Ok(());
-            }
-        }
-        writer.finish().await.map_err(|error| error.to_string())
+        (self.store.purged(&object) == Purged::No).then_some((object, writer))
     }
 
     /// Returns whether there was a response.

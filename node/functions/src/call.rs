@@ -287,7 +287,9 @@ impl Running {
     fn count(&self, target: &Target) -> Result<(), String> {
         let (parts, state) = (&self.program.parts, &mut *self.state.lock());
         let (count, limit, what) = match target {
-            Target::Network => (&mut state.subrequests, parts.options.subrequests, "subrequests"),
+            Target::Network | Target::Cached(_) => {
+                (&mut state.subrequests, parts.options.subrequests, "subrequests")
+            }
             _ => (&mut state.operations, OPERATIONS_MAX, "operations on the cache and the store"),
         };
         if *count == limit {

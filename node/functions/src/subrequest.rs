@@ -1,13 +1,13 @@
 //! What a call asks of the node: requests to its service and to other hosts, to the cache and to the store.
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http::{Method, StatusCode};
 use starling_base::clock::unix_ms;
 use starling_bucket::BucketError;
 use starling_edge::types::{Request, Response, Scheme};
 use starling_proto::{Authority, FieldList, cache::fields};
-use starling_worker::{Fields, Stream, Target};
+use starling_worker::{Caching, Fields, Stream, Target};
 
 use crate::{
     Entry,
@@ -40,6 +40,9 @@ impl Running {
                 return reply.map_err(|error| format!("KV {method} failed: {error}"));
             }
             Target::Network => return self.send(self.request(&method, &url, &fields)?, content).await,
+            Target::Cached(caching) => {
+                return self.send_cached(&caching, self.request("GET", &url, &fields)?).await;
+            }
             Target::Cache(name, stored) => (name, stored),
         };
         let cache = Cache::new(self, &name, self.request("GET", &url, &fields)?);
@@ -74,6 +77,25 @@ impl Running {
             version: client.version,
             ..Request::get(scheme, authority, target, checked(fields)?, client.peer)
         })
+    }
+
+    /// The service's own hosts are exempt, because a second cache would skip the keys and bypasses of its rules.
+    async fn send_cached(&self, caching: &Caching, request: Request) -> Result<Reply, String> {
+        let cache =
+            (!self.call.owns(&request.authority)).then(|| Cache::of_fetch(self, caching, request.clone()));
+        let sent = self.send(request, Bytes::new().into()).boxed();
+        let Some(cache) = cache else {
+            if !(caching.lifetimes_s.is_empty() && caching.key.is_empty() && caching.tags.is_empty()) {
+                self.print(
+                    "warning: rules, and not `cf`, set lifetimes, keys and tags for the service's own hosts",
+                );
+            }
+            return sent.await;
+        };
+        match cache.get().await {
+            Some(hit) => Ok(hit),
+            None => Ok(cache.keep(caching, sent.await?)),
+        }
     }
 
     async fn send(&self, mut request: Request, content: Content) -> Result<Reply, String> {

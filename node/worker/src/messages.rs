@@ -1,6 +1,6 @@
 //! The messages between the node and a worker. A frame is a length of four bytes, and a message in bincode.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -115,6 +115,19 @@ pub enum Target {
     Cache(String, Option<(u16, Fields)>),
     /// The namespace with this binding. The URL is a key for GET, PUT and DELETE, and a prefix for LIST.
     Store(String),
+    /// The network, behind a cache of the node.
+    Cached(Caching),
+}
+
+/// The options `cf` of a fetch.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Caching {
+    /// It replaces the URL in the key, unless it is empty.
+    pub key: String,
+    /// Commas separate them.
+    pub tags: String,
+    /// The first range with the response's status gives its lifetime. Without one, its own fields do.
+    pub lifetimes_s: Vec<(RangeInclusive<u16>, u32)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
