@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use aws_lc_rs::{
-    aead, cipher, constant_time, digest,
+    aead, agreement, cipher, constant_time, digest,
     encoding::AsDer,
     error::Unspecified,
     hmac, pbkdf2, rand, rsa,
@@ -65,6 +65,23 @@ pub const FUNCTIONS: &[(&str, Pure)] = &[
         given.give(key.verify(&given.bytes(2)?, &given.bytes(3)?).is_ok())
     }),
     ("generate", |given| give(given, generate(&given.text(0)?).ok_or_else(|| unknown(given))?)),
+    ("agree", |given| {
+        let key = scalar(given)?;
+        let peer = agreement::UnparsedPublicKey::new(key.algorithm(), given.bytes(2)?);
+        give(given, agreement::agree(&key, peer, Unspecified, |shared| Ok(shared.to_vec())))
+    }),
+    ("oaep", |given| {
+        let padding = match given.text(0)?.as_str() {
+            "SHA-1" => &rsa::OAEP_SHA1_MGF1SHA1,
+            "SHA-256" => &rsa::OAEP_SHA256_MGF1SHA256,
+            "SHA-384" => &rsa::OAEP_SHA384_MGF1SHA384,
+            _ => &rsa::OAEP_SHA512_MGF1SHA512,
+        };
+        give(given, oaep(padding, &given.bytes(1)?, &given.bytes(2)?, &given.bytes(3)?, given.get(4)?))
+    }),
+    ("publicOfScalar", |given| {
+        give(given, scalar(given)?.compute_public_key().map(|point| point.as_ref().to_vec()))
+    }),
     ("publicOfSeed", |given| {
         let pair = Ed25519KeyPair::from_seed_unchecked(&given.bytes(0)?).map_err(|_| Unspecified);
         give(given, pair.map(|pair| pair.public_key().as_ref().to_vec()))
@@ -88,6 +105,42 @@ fn hash(given: &Arguments<'_>) -> Result<(hmac::Algorithm, pbkdf2::Algorithm)> {
         "SHA-512" => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
         _ => return Err(unknown(given)),
     })
+}
+
+/// Takes a curve and a private number.
+fn scalar(given: &Arguments<'_>) -> Result<agreement::PrivateKey> {
+    let curve = match given.text(0)?.as_str() {
+        "P-256" => &agreement::ECDH_P256,
+        "P-384" => &agreement::ECDH_P384,
+        "P-521" => &agreement::ECDH_P521,
+        _ => return Err(unknown(given)),
+    };
+    agreement::PrivateKey::from_private_key(curve, &given.bytes(1)?)
+        .map_err(|_| rquickjs::Exception::throw_dom(&given.ctx, "DataError", "The key is invalid."))
+}
+
+/// The key is in SPKI to encrypt, and in PKCS #8 to decrypt.
+fn oaep(
+    padding: &'static rsa::OaepAlgorithm,
+    key: &[u8],
+    data: &[u8],
+    label: &[u8],
+    encrypts: bool,
+) -> Outcome {
+    // An encoded key is longer than its modulus.
+    let (mut output, label) = (vec![0; key.len()], Some(label).filter(|label| !label.is_empty()));
+    let written =
+        match encrypts {
+            true => rsa::OaepPublicEncryptingKey::new(rsa::PublicEncryptingKey::from_der(key)?)?.encrypt(
+                padding,
+                data,
+                &mut output,
+                label,
+            )?,
+            false => rsa::OaepPrivateDecryptingKey::new(rsa::PrivateDecryptingKey::from_pkcs8(key)?)?
+                .decrypt(padding, data, &mut output, label)?,
+        };
+    Ok(written.to_vec())
 }
 
 fn aes_gcm(key: &[u8], iv: &[u8], mut data: Vec<u8>, extra: &[u8], encrypts: bool) -> Outcome {

@@ -8,8 +8,8 @@ use std::{
 
 use rquickjs::{Ctx, IntoJs, Object, Result, Value};
 use starling_worker::{
-    Body, BodyMessage, CHUNK_BYTES_MAX, FIELDS_BYTES_MAX, Failure, Fields, FromWorker, Id, Request, Response,
-    Target,
+    Body, BodyMessage, CHUNK_BYTES_MAX, Caching, FIELDS_BYTES_MAX, Failure, Fields, FromWorker, Id, Request,
+    Response, Target,
 };
 
 use crate::{
@@ -17,10 +17,11 @@ use crate::{
     calls::{Calls, Wait},
     crypto,
     instance::Watch,
-    text,
+    lazy, text,
 };
 
 const TEXT_BYTES_MAX: usize = 32 << 10;
+const LIFETIMES_MAX: usize = 500;
 
 type OfCall = for<'js> fn(&mut Calls, &Arguments<'js>) -> Result<Option<Id>>;
 pub type Pure = for<'js> fn(&Arguments<'js>) -> Result<Value<'js>>;
@@ -39,6 +40,7 @@ const OF_CALL: &[(&str, OfCall)] = &[
         calls.hold(given.get(0)?, given.get(1)?);
         Ok(None)
     }),
+    ("current", |calls, _| Ok(calls.current)),
     ("print", |calls, given| {
         calls.print(given.text(0)?);
         Ok(None)
@@ -71,7 +73,7 @@ pub fn object<'js>(ctx: &Ctx<'js>, calls: &Rc<RefCell<Calls>>, watch: &Rc<Watch>
         };
         host.set(name, function(ctx, Box::new(native))?)?;
     }
-    for &(name, pure) in text::FUNCTIONS {
+    for &(name, pure) in text::FUNCTIONS.iter().chain(lazy::FUNCTIONS) {
         host.set(name, function(ctx, Box::new(pure))?)?;
     }
     for &(name, slow) in crypto::FUNCTIONS {
@@ -137,6 +139,14 @@ fn fetch(calls: &mut Calls, given: &Arguments<'_>) -> Result<Option<Id>> {
     let target = match named.text(0)?.as_str() {
         "cache" if named.has(2) => Target::Cache(name()?, Some((named.get(2)?, fields(&named, 3)?))),
         "cache" => Target::Cache(name()?, None),
+        "cached" => {
+            let (rows, text) =
+                (named.list(3)?, |index| bounded(given, "`cf`", named.text(index)?, TEXT_BYTES_MAX));
+            let lifetime =
+                |index| rows.list(index).and_then(|row| Ok((row.get(0)?..=row.get(1)?, row.get(2)?)));
+            let lifetimes_s = (0..rows.len().min(LIFETIMES_MAX)).map(lifetime).collect::<Result<_>>()?;
+            Target::Cached(Caching { key: text(1)?, tags: text(2)?, lifetimes_s })
+        }
         "store" => Target::Store(name()?),
         _ => Target::Network,
     };

@@ -12,10 +12,10 @@ use rquickjs::{
 };
 use starling_worker::{Failure, Program, sandbox::cpu_time};
 
-use crate::{calls::Calls, host};
+use crate::{calls::Calls, host, lazy};
 
 /// The name of the API in stack traces.
-const API_FILE: &str = "<starling>";
+pub const API_FILE: &str = "<starling>";
 const API: &str = concat!(
     "(function (host) {\n",
     include_str!("web/basics.js"),
@@ -24,14 +24,14 @@ const API: &str = concat!(
     include_str!("web/streams.js"),
     include_str!("web/forms.js"),
     include_str!("web/http.js"),
-    include_str!("web/keys.js"),
-    include_str!("web/crypto.js"),
+    include_str!("web/lazy.js"),
+    include_str!("web/errors.js"),
     include_str!("web/storage.js"),
     include_str!("web/rewriter.js"),
     include_str!("web/entry.js"),
     "return entry;\n})",
 );
-const STACK_BYTES: usize = 2 << 20;
+const STACK_BYTES: usize = 4 << 20;
 const LOAD_CPU: Duration = Duration::from_secs(2);
 /// After an interruption, so many more jobs are interrupted before the runtime is given up.
 const LEFT_JOBS_MAX: usize = 1_000;
@@ -176,6 +176,7 @@ fn evaluate<'js>(
     let variables: Vec<_> = program.variables.iter().map(|(name, value)| vec![&**name, &**value]).collect();
     let is_module: bool = entry.call(("prepare", &*source, variables, program.stores.clone()))?;
     let exports = if is_module {
+        lazy::declare_modules(ctx, &entry, &source)?;
         let (module, evaluated) = Module::declare(ctx.clone(), &*program.file, &*source)?.eval()?;
         evaluated.finish::<()>()?;
         module.namespace()?
@@ -201,6 +202,8 @@ fn describe<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> String {
     let stack = value.as_exception().and_then(|error| error.stack()).unwrap_or_default();
     // Either may have thrown.
     ctx.catch();
-    let frames = stack.lines().filter(|line| !line.contains(API_FILE) && !line.ends_with("(native)"));
+    let frames = stack.lines().filter(|line| {
+        line.starts_with("    at ") && !line.contains(API_FILE) && !line.ends_with("(native)")
+    });
     frames.fold(text.unwrap_or_else(|_| "null".to_owned()), |text, frame| text + "\n" + frame)
 }

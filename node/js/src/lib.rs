@@ -5,6 +5,7 @@ mod calls;
 mod crypto;
 mod host;
 mod instance;
+mod lazy;
 mod text;
 mod worker;
 

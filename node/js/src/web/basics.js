@@ -303,6 +303,18 @@ function iterable({ prototype }) {
   }
 }
 
+/** `RegExp.$1` to `RegExp.$9`. They slow every match, so only scripts that name them get them. */
+function rememberMatches() {
+  const { exec } = RegExp.prototype;
+  let last = [];
+  RegExp.prototype.exec = function (text) {
+    const found = exec.call(this, text);
+    if (found) last = [...found];
+    return found;
+  };
+  for (let group = 1; group <= 9; group++) Object.defineProperty(RegExp, `$${group}`, { get: () => last[group] ?? '' });
+}
+
 // As in V8, the text of a time names its zone.
 for (const name of ['toString', 'toTimeString']) {
   const plain = Date.prototype[name];

@@ -6,7 +6,7 @@ const ITEMS_SHOWN = 50;
 function describeError(error) {
   if (!(error instanceof Error)) return typeof error === 'string' ? error : inspect(error);
   const frames = String(error.stack ?? '').split('\n');
-  const isOwn = (frame) => frame !== '' && !frame.includes('<starling>') && !frame.endsWith('(native)');
+  const isOwn = (frame) => frame.startsWith('    at ') && !frame.includes('<starling>') && !frame.endsWith('(native)');
   return [`${error.name}: ${error.message}`, ...frames.filter(isOwn)].join('\n');
 }
 
@@ -38,8 +38,9 @@ function printer(prefix) {
 }
 
 const console = { warn: printer('warning: '), error: printer('error: ') };
-for (const name of ['log', 'info', 'debug', 'trace', 'dir', 'table', 'group']) console[name] = printer('');
-for (const name of ['groupEnd', 'time', 'timeEnd', 'timeLog', 'count', 'clear']) console[name] = ignore;
+for (const name of ['log', 'info', 'debug', 'trace', 'dir', 'dirxml', 'table', 'group', 'groupCollapsed'])
+  console[name] = printer('');
+for (const name of ['groupEnd', 'time', 'timeEnd', 'timeLog', 'count', 'countReset', 'clear']) console[name] = ignore;
 console.assert = (holds, ...values) => void (holds || console.error('Assertion failed', ...values));
 
 expose({ console, reportError: (error) => console.error(error) });

@@ -82,6 +82,7 @@ const operations = {
   prepare(source, variables, stores) {
     for (const [name, value] of variables) env[name] = value;
     for (const name of stores) env[name] = new KvNamespace(name);
+    if (source.includes('RegExp.$')) rememberMatches();
     try {
       new Function(source);
     } catch {
@@ -91,8 +92,16 @@ const operations = {
     return false;
   },
 
+  exportsOf(module) {
+    const waitUntil = (promise) => new ExecutionContext(host.current()).waitUntil(promise);
+    return part('modules')[module]({ env, waitUntil });
+  },
+
   start(exports) {
+    Error.prepareStackTrace ??= prepareStackTrace;
     if (typeof exports.default?.fetch === 'function') exported = exports.default;
+    else if (typeof exports.default?.prototype?.fetch === 'function')
+      exported = { fetch: (request, env, ctx) => new exports.default(ctx, env).fetch(request) };
     else if (fetchListeners.length === 0) {
       throw new TypeError(
         'The script has no handler: export default { fetch(request, env, ctx) { ... } }, or listen to the `fetch` event.',

@@ -55,10 +55,21 @@ class Blob {
 }
 
 class File extends Blob {
+  #name;
+  #lastModified;
+
   constructor(parts, name, options = {}) {
     super(parts, options);
-    this.name = String(name);
-    this.lastModified = options.lastModified ?? Date.now();
+    this.#name = String(name);
+    this.#lastModified = options.lastModified ?? Date.now();
+  }
+
+  get name() {
+    return this.#name;
+  }
+
+  get lastModified() {
+    return this.#lastModified;
   }
 }
 
@@ -91,6 +102,7 @@ function encodeMultipart(form) {
 }
 
 function decodeForm(bytes, type) {
+  if (!type) throw new TypeError('Parsing a Body as FormData requires a Content-Type header.');
   const form = new FormData();
   if (/^application\/x-www-form-urlencoded/i.test(type)) {
     linkPairs(form, parseQuery(decodeUtf8(bytes)));

@@ -3,6 +3,8 @@
 const TOKEN = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 const REDIRECTS = [301, 302, 303, 307, 308];
 const TEXT_LINES = 'content-type:text/plain;charset=UTF-8\n';
+const UNCACHED = ['no-store', 'no-cache'];
+const NETWORK = ['network'];
 const REDIRECTS_MAX = 20;
 const WITHOUT_BODY = [101, 204, 205, 304];
 /** A longer body is served in chunks of this size. As UTF-8, a text of this length still fits into a message. */
@@ -202,6 +204,17 @@ async function readAll(content) {
   return joinBytes(chunks);
 }
 
+async function readText(content) {
+  if (!(content instanceof ReadableStream))
+    return content instanceof Uint8Array ? decodeUtf8(content) : (content ?? '');
+  const [source, decoder] = [sourceOf(content).lock(), new TextDecoder('utf-8', { ignoreBOM: true })];
+  let text = '';
+  for (let next = await source.read(); !next.done; next = await source.read()) {
+    text += decoder.decode(chunkBytes(next.value), { stream: true });
+  }
+  return text + decoder.decode();
+}
+
 let takeContent, copyContent, setContent;
 
 class Body {
@@ -250,20 +263,12 @@ class Body {
   }
 
   async text() {
-    const content = takeContent(this);
-    if (!(content instanceof ReadableStream))
-      return content instanceof Uint8Array ? decodeUtf8(content) : (content ?? '');
-    const [source, decoder] = [sourceOf(content).lock(), new TextDecoder('utf-8', { ignoreBOM: true })];
-    let text = '';
-    for (let next = await source.read(); !next.done; next = await source.read()) {
-      text += decoder.decode(chunkBytes(next.value), { stream: true });
-    }
-    return text + decoder.decode();
+    const text = await readText(takeContent(this));
+    return text[0] === '\ufeff' ? text.slice(1) : text;
   }
 
   async json() {
-    const text = await this.text();
-    return JSON.parse(text[0] === '\ufeff' ? text.slice(1) : text);
+    return JSON.parse(await this.text());
   }
 
   async blob() {
@@ -290,6 +295,8 @@ function adoptBody(target, body) {
     type = body.type;
   } else if (isBytes(body)) {
     setContent(target, toBytes(body).slice());
+  } else if (body[Symbol.asyncIterator]) {
+    setContent(target, ReadableStream.from(body));
   } else {
     setContent(target, String(body));
     type =
@@ -297,6 +304,9 @@ function adoptBody(target, body) {
   }
   if (type && !target.headers.has('content-type')) target.headers.append('content-type', type);
 }
+
+/** The options `cf` of a request, without parsing those that the node sent. */
+let optionsOf;
 
 class Request extends Body {
   #url;
@@ -306,6 +316,11 @@ class Request extends Body {
   #signal;
   /** An object, or its JSON. */
   #cf;
+  #cache;
+
+  static {
+    optionsOf = (request) => typeof request.#cf === 'object' && request.#cf;
+  }
 
   constructor(input, options, nodeMethod, lines, cf, call, content) {
     super();
@@ -332,6 +347,7 @@ class Request extends Body {
       throw new TypeError(`Invalid redirect value: ${this.#redirect}`);
     this.#signal = options instanceof Request ? options.#signal : (options?.signal ?? base?.#signal);
     this.#cf = options instanceof Request ? options.#cf : (options?.cf ?? base?.#cf);
+    this.#cache = options?.cache ?? base?.#cache;
     const isBodiless = this.#method === 'GET' || this.#method === 'HEAD';
     if (options instanceof Request) setContent(this, takeContent(options, true));
     else if (options?.body !== undefined && options.body !== null) {
@@ -354,6 +370,10 @@ class Request extends Body {
 
   get redirect() {
     return this.#redirect;
+  }
+
+  get cache() {
+    return this.#cache;
   }
 
   get signal() {
@@ -431,7 +451,7 @@ class Response extends Body {
   }
 
   static redirect(url, status = 302) {
-    if (!REDIRECTS.includes(status)) throw new RangeError(`${status} is not a redirect status code.`);
+    if (!REDIRECTS.includes(Number(status))) throw new RangeError(`${status} is not a redirect status code.`);
     const location = host.parseUrl(String(url))?.[0];
     if (!location) throw new TypeError(`Unable to parse URL: ${url}`);
     return new Response(null, { status, headers: { location } });
@@ -507,14 +527,45 @@ function exchange(target, { method, url, lines = '', content = null, call, signa
   });
 }
 
+/** Whom a GET addresses: the network, or a cache before it if the options `cf` ask for one. */
+function targetOf(request) {
+  const cf = optionsOf(request);
+  if (!cf) return NETWORK;
+  for (const name of ['image', 'resolveOverride']) if (cf[name]) console.warn(`fetch ignores cf.${name}`);
+  const { cacheEverything, cacheTtl, cacheTtlByStatus, cacheKey, cacheTags } = cf;
+  const isWanted = cacheTtlByStatus || (cacheTtl ?? cacheEverything) > 0;
+  if (!isWanted || UNCACHED.includes(request.cache)) return NETWORK;
+  const lifetime = ([statuses, seconds]) => {
+    const [first, last = first] = statuses.split('-');
+    return [first & 1023, last & 1023, Math.min(Math.max(Math.trunc(seconds) || 0, 0), 2 ** 31)];
+  };
+  const rows = Object.entries(cacheTtlByStatus ?? {}).concat(cacheTtl > 0 ? [['200-399', cacheTtl]] : []);
+  return ['cached', String(cacheKey ?? ''), String(cacheTags ?? ''), rows.map(lifetime)];
+}
+
+/** RFC 2397. */
+function responseOfData(url) {
+  const [head, type, isBase64] = /^data:([^,]*?)(;base64)?,/i.exec(url) ?? [];
+  if (!head) throw new TypeError('Invalid data URL.');
+  const data = unescape(url.slice(head.length).split('#')[0]);
+  const lines = `content-type:${type || 'text/plain;charset=US-ASCII'}\n`;
+  return responseFromNode(200, lines, Uint8Array.fromBase64(isBase64 ? data : btoa(data)), url);
+}
+
 async function fetch(input, options) {
   const request = new Request(input, options);
   const { headers, redirect, signal } = request;
   let { method, url } = request;
   let content = takeContent(request);
+  let target = method === 'GET' ? targetOf(request) : NETWORK;
+  if (url.startsWith('data:')) return responseOfData(url);
+  if (UNCACHED.includes(request.cache))
+    for (const name of ['cache-control', 'pragma']) if (!headers.has(name)) headers.append(name, 'no-cache');
   for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
+    if (!url.startsWith('http')) throw new TypeError(`Fetch API cannot load: ${url}`);
+    if (url.includes('@') || url.includes('#')) url = url.replace(/^(\w+:\/\/)[^/]*@|#.*/g, '$1');
     const sent = { method, url, lines: linesOf(headers), content, call: callOf(headers), signal };
-    const [status, lines, body] = await exchange(['network'], sent);
+    const [status, lines, body] = await exchange(target, sent);
     const empty = method === 'HEAD' || WITHOUT_BODY.includes(status) ? null : new Uint8Array();
     const response = responseFromNode(status, lines, contentFromNode(body, signal) ?? empty, url, redirects > 0);
     const location = redirect !== 'manual' && REDIRECTS.includes(status) && response.headers.get('location');
@@ -527,9 +578,13 @@ async function fetch(input, options) {
       [method, content] = ['GET', null];
       headers.delete('content-type');
     } else if (content instanceof ReadableStream) {
-      throw new TypeError('A request with a streamed body cannot follow a redirect.');
+      throw new TypeError(
+        'A request with a one-time-use body (it was initialized from a stream, not a buffer) encountered a redirect requiring the body to be retransmitted. To avoid this error in the future, construct this request from a buffer-like body initializer.',
+      );
     }
     url = next.href;
+    // Under the script's key, the next request would find the redirect again.
+    if (target !== NETWORK) target = target.with(1, '');
   }
   throw new TypeError('Too many redirects.');
 }

@@ -39,7 +39,8 @@ class Cache {
 }
 
 const VALUE_READERS = {
-  text: (response) => response.text(),
+  // Unlike a body, a value keeps its byte order mark.
+  text: (response) => readText(takeContent(response)),
   json: (response) => response.json(),
   arrayBuffer: (response) => response.arrayBuffer(),
   stream: (response) => response.body,
@@ -54,6 +55,7 @@ class KvNamespace {
 
   /** Returns no response for a missing key. */
   async #send(method, key, fields = {}, content = null) {
+    if (key === '' && method !== 'LIST') throw new TypeError('Key name cannot be empty.');
     const line = ([name, value]) => (value === undefined || value === null ? '' : `${name}:${headerValue(value)}\n`);
     const sent = { method, url: String(key), lines: Object.entries(fields).map(line).join(''), content };
     const [status, lines, body] = await exchange(['store', this.#binding], sent);
@@ -73,7 +75,8 @@ class KvNamespace {
     return { value: response && (await VALUE_READERS[type](response)), metadata, cacheStatus: null };
   }
 
-  async put(key, value, { expiration, expirationTtl, metadata } = {}) {
+  async put(key, value, options) {
+    const { expiration, expirationTtl, metadata } = options ?? {};
     if (typeof value === 'object' && !isBytes(value) && !(value instanceof ReadableStream)) {
       throw new TypeError(
         'KV put() accepts only strings, ArrayBuffers, ArrayBufferViews, and ReadableStreams as values.',
@@ -95,3 +98,5 @@ class KvNamespace {
 }
 
 expose({ Cache, caches: { default: new Cache(''), open: async (name) => new Cache(`:${name}`) } });
+Object.assign(caches, missing('caches', 'delete has keys match'));
+Object.assign(Cache.prototype, missing('Cache', 'add addAll keys matchAll'));

@@ -21,6 +21,7 @@ const FAULTS: &str = r#"
     if (path === "/open") return new Response(new TransformStream().readable);
     if (path === "/paused") return new Response(new ReadableStream({ pull: () => scheduler.wait(1e9) }));
     if (path === "/held") return fetch(request);
+    if (path === "/errors") for (;;) try { null.a; } catch {}
     return new Response("fine");"#;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +37,7 @@ async fn each_fault_fails_its_own_request_and_harms_no_other() {
     .await;
     let (pid, mut calls) = (status(&node).await["pid"].clone(), 0);
     for (targets, reason) in [
-        (&["/loop", "/jobs", "/pattern"][..], "function-cpu"),
+        (&["/loop", "/jobs", "/pattern", "/errors"][..], "function-cpu"),
         (&["/memory", "/leak"], "function-memory"),
         (&["/stack", "/hang", "/fetches", "/header", "/nothing", "/lacking"], "function-exception"),
     ] {
@@ -55,7 +56,7 @@ async fn each_fault_fails_its_own_request_and_harms_no_other() {
     assert_eq!(status(&node).await["pid"], pid);
     let failed =
         node.metrics().await.get("starling_function_calls_total", &[("service", "site"), ("result", "cpu")]);
-    assert_eq!(failed, Some(3.0));
+    assert_eq!(failed, Some(4.0));
 
     succeed(&node, &["set", "main", "--on-failure", "pass"]).await;
     assert_eq!(node.send(Request::new("POST", "/loop").host(HOST).body("body")).await.text(), "/loopbody");

@@ -8,13 +8,17 @@ use super::*;
 async fn the_api_gives_the_results_of_workerd() {
     let origin = TestOrigin::start(echo).await;
     let node = builder(&origin, "").start().await;
-    set_file(&node, &fixture("api.js"), &[]).await;
-    let expected: Value = serde_json::from_slice(&std::fs::read(fixture("api.json")).unwrap()).unwrap();
-    let found: Value = serde_json::from_slice(&get(&node, "/").await.expect_status(200).body).unwrap();
-    let differences = expected.as_object().unwrap().iter().filter(|(name, result)| found[name] != **result);
-    let differences: Vec<_> =
-        differences.map(|(name, result)| format!("{name}:\n{result}\n{}", found[name])).collect();
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    for script in ["api.js", "imports.js"].map(fixture) {
+        set_file(&node, &script, &[]).await;
+        let expected: Value =
+            serde_json::from_slice(&std::fs::read(script.with_extension("json")).unwrap()).unwrap();
+        let found: Value = serde_json::from_slice(&get(&node, "/").await.expect_status(200).body).unwrap();
+        let differences =
+            expected.as_object().unwrap().iter().filter(|(name, result)| found[name] != **result);
+        let differences: Vec<_> =
+            differences.map(|(name, result)| format!("{name}:\n{result}\n{}", found[name])).collect();
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,7 @@
 //! What scripts keep: responses in the cache, and values in the store.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use serde_json::json;
 use starling_tests::Latch;
 
@@ -66,6 +68,49 @@ async fn a_stored_response_obeys_its_fields_and_purges_and_stays_in_its_service(
     };
     tokio::join!(put("/raced?cache-control=max-age=60&cache-tag=raced"), purge);
     get(&node, "/raced").await.expect_status(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_options_of_a_fetch_cache_the_responses_of_other_hosts() {
+    let count = AtomicU32::new(0);
+    let origin = TestOrigin::start(move |request| {
+        let reply = match request.path() {
+            "/fresh" => Reply::new(200).header("cache-control", "max-age=60"),
+            "/private" => Reply::new(200).header("cache-control", "private"),
+            "/cookie" => Reply::new(200).header("set-cookie", "a=1"),
+            "/missing" => Reply::new(404),
+            _ => Reply::new(200),
+        };
+        reply.body(count.fetch_add(1, Relaxed).to_string())
+    })
+    .await;
+    let node = builder(&origin, &format!("[functions]\ngateway = {:?}", origin.url())).start().await;
+    set(&node, "return fetch(...await request.json());", &[]).await;
+    let fetch = async |url: &str, cf: &Value| {
+        let arguments = json!([format!("http://{url}"), { "cf": cf }]).to_string();
+        node.send(Request::new("POST", "/").host(HOST).body(arguments)).await.text()
+    };
+    let minute = json!({ "cacheTtl": 60 });
+    for (url, cf, is_cached) in [
+        ("api.test/fresh", &json!({}), false),
+        ("api.test/fresh", &json!({ "cacheEverything": true }), true),
+        ("api.test/fresh", &json!({ "cacheEverything": true, "cacheTtl": 0 }), false),
+        ("api.test/", &minute, true),
+        ("api.test/private", &minute, false),
+        ("api.test/cookie", &minute, false),
+        ("api.test/missing", &minute, false),
+        ("api.test/missing", &json!({ "cacheTtlByStatus": { "400-404": 60 } }), true),
+        (HOST, &minute, false),
+    ] {
+        assert_eq!(fetch(url, cf).await == fetch(url, cf).await, is_cached, "{url} {cf}");
+    }
+    printed(&node, "rules, and not `cf`").await;
+
+    let keyed = json!({ "cacheTtl": 60, "cacheKey": "key", "cacheTags": ["one", "two"] });
+    let first = fetch("api.test/a", &keyed).await;
+    assert_eq!(fetch("api.test/b", &keyed).await, first);
+    node.purge(json!({ "service": "site", "tags": ["two"] })).await;
+    assert_ne!(fetch("api.test/b", &keyed).await, first);
 }
 
 #[tokio::test(flavor = "multi_thread")]

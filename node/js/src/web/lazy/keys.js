@@ -1,5 +1,6 @@
 // The formats of asymmetric keys: JWK, SPKI and PKCS #8. Inside, a key is the members of its JWK, as bytes.
 
+const { unsupported, toBytes, forHost, joinBytes } = api;
 const RSA_PRIVATE = ['n', 'e', 'd', 'p', 'q', 'dp', 'dq', 'qi'];
 const RSA_ID = '06092a864886f70d0101010500';
 const EC_ID = '06072a8648ce3d0201';
@@ -86,9 +87,8 @@ function readKey(format, kind, data) {
     return { ...membersOfPublic(kind, host.publicOfSeed(d.toBase64())), d };
   }
   const parts = derSequence(key);
-  const point = derElements(parts.find((part) => part.tag === EC_PUBLIC))[0];
-  if (!point) throw unsupported('An EC key without its public part');
-  return { ...membersOfPublic(kind, point.subarray(1)), d: parts[1].slice() };
+  const point = host.publicOfScalar(kind, forHost(parts[1]));
+  return { ...membersOfPublic(kind, point), d: parts[1].slice() };
 }
 
 function writeKey(format, kind, members) {

@@ -1,15 +1,20 @@
-// `crypto`, and the part of Web Crypto that tokens, signatures and stored secrets need.
+// The part of Web Crypto that tokens, signatures and stored secrets need.
 
 const HASHES = { 'SHA-1': 20, 'SHA-256': 32, 'SHA-384': 48, 'SHA-512': 64 };
 const CIPHERS = ['AES-GCM', 'AES-CBC', 'AES-CTR'];
 const DERIVATIONS = ['PBKDF2', 'HKDF'];
 const SIGNATURES = ['RSASSA-PKCS1-v1_5', 'RSA-PSS', 'ECDSA', 'Ed25519'];
 const SECRETS = ['HMAC', ...CIPHERS, ...DERIVATIONS];
+const PAIRS = [...SIGNATURES, 'ECDH', 'RSA-OAEP'];
+const PUBLIC_USAGES = ['verify', 'encrypt', 'wrapKey'];
+/** Only this file can make a key. */
+const INTERNAL = Symbol();
 
 /** The parameters, with the usual spelling of the name, which must be one of `known`. */
 function normalize(algorithm, known) {
   const given = typeof algorithm === 'string' ? { name: algorithm } : algorithm;
-  const name = known.find((one) => one.toUpperCase() === String(given?.name).toUpperCase());
+  const wanted = String(given?.name).toUpperCase().replace('NODE-ED', 'ED');
+  const name = known.find((one) => one.toUpperCase() === wanted);
   if (!name) throw unsupported(`The algorithm ${given?.name} for this operation`);
   return { ...given, name };
 }
@@ -21,8 +26,8 @@ function hashOf(algorithm) {
 /** `RSA`, the name of a curve, or nothing for a secret key. */
 function kindOf({ name, namedCurve }) {
   if (SECRETS.includes(name)) return undefined;
-  if (name === 'ECDSA' && !Object.hasOwn(CURVES, namedCurve)) throw unsupported(`The curve ${namedCurve}`);
-  return name === 'ECDSA' ? namedCurve : name === 'Ed25519' ? name : 'RSA';
+  if (name.startsWith('EC') && !Object.hasOwn(CURVES, namedCurve)) throw unsupported(`The curve ${namedCurve}`);
+  return name.startsWith('EC') ? namedCurve : name === 'Ed25519' ? name : 'RSA';
 }
 
 let membersOf;
@@ -35,16 +40,20 @@ class CryptoKey {
   }
 
   constructor(mark, given, members, extractable, usages) {
-    if (mark !== FROM_NODE) throw new TypeError('Illegal constructor');
+    if (mark !== INTERNAL) throw new TypeError('Illegal constructor');
     const { k, n, e, d } = members;
     const algorithm = { name: given.name };
     if (given.name === 'HMAC' || n) algorithm.hash = { name: hashOf(given) };
-    if (given.name === 'ECDSA') algorithm.namedCurve = given.namedCurve;
+    if (given.name.startsWith('EC')) algorithm.namedCurve = given.namedCurve;
     if (n) Object.assign(algorithm, { modulusLength: n.length * 8, publicExponent: e.slice() });
     if (k && !DERIVATIONS.includes(given.name)) algorithm.length = k.length * 8;
     if (CIPHERS.includes(given.name) ? ![16, 24, 32].includes(k.length) : algorithm.length === 0) throw invalidKey();
     this.#members = members;
     Object.assign(this, { type: k ? 'secret' : d ? 'private' : 'public', extractable, algorithm, usages: [...usages] });
+  }
+
+  get [Symbol.toStringTag]() {
+    return 'CryptoKey';
   }
 }
 
@@ -76,18 +85,60 @@ function schemeOf(given, { algorithm }) {
 }
 
 function cipher(algorithm, key, data, usage) {
-  const { name, iv, counter, additionalData, tagLength = 128 } = permit(algorithm, CIPHERS, key, usage);
-  if (name === 'AES-GCM' && (iv.byteLength !== 12 || tagLength !== 128)) {
-    throw unsupported('AES-GCM without an IV of 12 bytes and a tag of 128 bits');
+  const given = permit(algorithm, [...CIPHERS, 'RSA-OAEP'], key, usage);
+  const { name, iv, counter, additionalData, label, tagLength = 128 } = given;
+  const [encrypts, members] = [PUBLIC_USAGES.includes(usage), membersOf(key)];
+  if (name === 'RSA-OAEP') {
+    const encoded = forHost(writeKey(encrypts ? 'spki' : 'pkcs8', 'RSA', members));
+    return succeeded(host.oaep(key.algorithm.hash.name, encoded, forHost(data), label && forHost(label), encrypts));
   }
-  const extra = additionalData && forHost(additionalData);
-  return succeeded(
-    host.aes(name, forHost(membersOf(key).k), forHost(iv ?? counter), forHost(data), extra, usage === 'encrypt'),
-  );
+  const aes = (mode, start, bytes, extra, forwards = true) =>
+    toBytes(
+      succeeded(host.aes(mode, forHost(members.k), forHost(start), forHost(bytes), extra && forHost(extra), forwards)),
+    );
+  if (name === 'AES-GCM' && (iv.byteLength !== 12 || tagLength !== 128))
+    return succeeded(generalGcm(aes, given, toBytes(data), encrypts));
+  return aes(name, iv ?? counter, data, additionalData, encrypts).buffer;
+}
+
+/**
+ * GCM with any IV and tag (NIST SP 800-38D section 7), where the host has only those of 12 and 16 bytes. GHASH does
+ * not depend on the IV, so it is the unmasked tag of the same ciphertext under a fixed one. That tag stays in here.
+ */
+function generalGcm(aes, { iv, additionalData, tagLength = 128 }, data, encrypts) {
+  const [tagBytes, fixed] = [tagLength / 8, new Uint8Array(12)];
+  if (![4, 8, 12, 13, 14, 15, 16].includes(tagBytes) || iv.byteLength === 0) return null;
+  const block = (nonce, count) => joinBytes([nonce, [count >>> 24, count >>> 16, count >>> 8, count]]);
+  const ghash = (bytes, extra) => {
+    const sealed = aes('AES-GCM', fixed, aes('AES-CTR', block(fixed, 2), bytes), extra);
+    return aes('AES-CTR', block(fixed, 1), sealed.subarray(-16));
+  };
+  const first = iv.byteLength === 12 ? block(toBytes(iv), 1) : ghash(iv);
+  const [nonce, count] = [first.subarray(0, 12), new DataView(first.buffer).getUint32(12) + 1];
+  // The counter of GCM wraps at 32 bits, and that of the host carries.
+  const wrap = 16 * (2 ** 32 - count);
+  const crypt = (bytes) =>
+    joinBytes([
+      aes('AES-CTR', block(nonce, count), bytes.subarray(0, wrap)),
+      aes('AES-CTR', block(nonce, 0), bytes.subarray(wrap)),
+    ]);
+  const secret = encrypts ? crypt(data) : data.subarray(0, -tagBytes);
+  const tag = aes('AES-CTR', first, ghash(secret, additionalData)).subarray(0, tagBytes);
+  if (encrypts) return joinBytes([secret, tag]);
+  return host.isEqual(forHost(tag), forHost(data.subarray(-tagBytes))) ? crypt(secret) : null;
+}
+
+function agree(key, peer, bits) {
+  const kind = kindOf(key.algorithm);
+  const shared = succeeded(host.agree(kind, forHost(membersOf(key).d), forHost(publicBytes(kind, membersOf(peer)))));
+  const length = (bits ?? 8 * shared.byteLength) / 8;
+  if (!Number.isInteger(length) || length > shared.byteLength) throw unsupported(`Deriving ${bits} bits`);
+  return toBytes(shared).slice(0, length);
 }
 
 function derive(algorithm, key, bits, usage) {
-  const given = permit(algorithm, DERIVATIONS, key, usage);
+  const given = permit(algorithm, [...DERIVATIONS, 'ECDH'], key, usage);
+  if (given.name === 'ECDH') return agree(key, given.public, bits);
   const [hash, secret, length] = [hashOf(given), membersOf(key).k, bits / 8];
   if (!Number.isInteger(length) || length < 1 || length > 255) throw unsupported(`Deriving ${bits} bits`);
   if (given.name === 'PBKDF2') return host.pbkdf2(hash, forHost(secret), forHost(given.salt), given.iterations, length);
@@ -109,13 +160,13 @@ const subtle = {
   },
 
   async importKey(format, data, algorithm, extractable, usages) {
-    const given = normalize(algorithm, [...SECRETS, ...SIGNATURES]);
+    const given = normalize(algorithm, [...SECRETS, ...PAIRS]);
     const kind = kindOf(given);
     if (!kind && format !== 'raw' && format !== 'jwk') throw unsupported(`The key format ${format} for ${given.name}`);
     const members = kind
       ? readKey(format, kind, data)
       : { k: format === 'jwk' ? fromBase64Url(data.k) : toBytes(data).slice() };
-    return new CryptoKey(FROM_NODE, given, members, extractable, usages);
+    return new CryptoKey(INTERNAL, given, members, extractable, usages);
   },
 
   async exportKey(format, key) {
@@ -128,24 +179,18 @@ const subtle = {
   },
 
   async generateKey(algorithm, extractable, usages) {
-    const given = normalize(algorithm, ['HMAC', ...CIPHERS, ...SIGNATURES]);
+    const given = normalize(algorithm, ['HMAC', ...CIPHERS, ...PAIRS]);
     const kind = kindOf(given);
-    if (!kind) return new CryptoKey(FROM_NODE, given, { k: host.random(secretBits(given) >> 3) }, extractable, usages);
+    if (!kind) return new CryptoKey(INTERNAL, given, { k: host.random(secretBits(given) >> 3) }, extractable, usages);
     const members = readKey(
       'pkcs8',
       kind,
       succeeded(host.generate(kind === 'RSA' ? `RSA ${given.modulusLength}` : kind)),
     );
-    const only = (usage) => usages.filter((one) => one === usage);
+    const only = (isPublic) => usages.filter((usage) => PUBLIC_USAGES.includes(usage) === isPublic);
     return {
-      publicKey: new CryptoKey(
-        FROM_NODE,
-        given,
-        membersOfPublic(kind, publicBytes(kind, members)),
-        true,
-        only('verify'),
-      ),
-      privateKey: new CryptoKey(FROM_NODE, given, members, extractable, only('sign')),
+      publicKey: new CryptoKey(INTERNAL, given, membersOfPublic(kind, publicBytes(kind, members)), true, only(true)),
+      privateKey: new CryptoKey(INTERNAL, given, members, extractable, only(false)),
     };
   },
 
@@ -177,11 +222,11 @@ const subtle = {
   },
 
   async deriveKey(algorithm, key, wanted, extractable, usages) {
-    const given = normalize(wanted, ['HMAC', ...CIPHERS]);
+    const given = normalize(wanted, SECRETS);
     return new CryptoKey(
-      FROM_NODE,
+      INTERNAL,
       given,
-      { k: derive(algorithm, key, secretBits(given), 'deriveKey') },
+      { k: derive(algorithm, key, DERIVATIONS.includes(given.name) ? null : secretBits(given), 'deriveKey') },
       extractable,
       usages,
     );
@@ -192,26 +237,15 @@ const subtle = {
     return host.isEqual(forHost(one), forHost(other));
   },
 
-  wrapKey: () => Promise.reject(unsupported('crypto.subtle.wrapKey')),
-  unwrapKey: () => Promise.reject(unsupported('crypto.subtle.unwrapKey')),
-};
-
-const crypto = {
-  subtle,
-
-  getRandomValues(view) {
-    if (view.byteLength > 65536)
-      throw new DOMException('At most 65536 random bytes can be requested.', 'QuotaExceededError');
-    toBytes(view).set(host.random(view.byteLength));
-    return view;
+  async wrapKey(format, key, wrapping, algorithm) {
+    const exported = await subtle.exportKey(format, key);
+    return cipher(algorithm, wrapping, format === 'jwk' ? host.encode(JSON.stringify(exported)) : exported, 'wrapKey');
   },
 
-  randomUUID() {
-    const bytes = host.random(16);
-    bytes[6] = (bytes[6] & 0x0f) | 0x40;
-    bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    return bytes.toHex().replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+  async unwrapKey(format, data, wrapping, algorithm, ...rest) {
+    const bytes = toBytes(cipher(algorithm, wrapping, data, 'unwrapKey'));
+    return subtle.importKey(format, format === 'jwk' ? JSON.parse(api.decodeUtf8(bytes)) : bytes, ...rest);
   },
 };
 
-expose({ crypto, CryptoKey });
+return { subtle, CryptoKey };

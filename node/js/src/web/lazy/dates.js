@@ -1,0 +1,158 @@
+// `Intl.DateTimeFormat` and time zones. `data/generate.mjs` defines the patterns and their order.
+
+const { localeOf, formatter, remembering } = api.part('intl');
+const STYLES = ['full', 'long', 'medium', 'short'];
+const DIGITS = [undefined, 'numeric', '2-digit'];
+const MINUTE_MS = 60_000;
+/** The abbreviations of zones that each locale uses, by the zone's name and abbreviation. */
+const AMERICAN = /^(America|US|Canada|Pacific)\/.* ([AECMPH]|AK)[SD]T$/;
+const ABBREVIATED = {
+  en: AMERICAN,
+  'en-CA': AMERICAN,
+  'en-AU': / (A[ECW]|NZ)[SD]T$/,
+  'en-GB': / ([WCE]ES?T|BST|GMT)$/,
+  'en-IN': /(Kolkata|Calcutta) IST$/,
+  ja: / JST$/,
+};
+
+function minutesOf(text) {
+  const [, sign, hours, minutes = 0] = /([+-]?)(\d\d?):?(\d\d)?/.exec(text);
+  return (sign === '-' ? -1 : 1) * (60 * hours + Number(minutes));
+}
+
+/** The local time of a rule such as `M3.5.0/1`: in March, on the last Sunday, at one. */
+function changeIn(year, rule) {
+  const [, month, week, weekday, time = '2'] = /M(\d+)\.(\d)\.(\d)(?:\/(.*))?/.exec(rule);
+  let day = 1 + ((weekday - new Date(Date.UTC(year, month - 1)).getUTCDay() + 7) % 7) + 7 * (week - 1);
+  if (day > new Date(Date.UTC(year, month, 0)).getUTCDate()) day -= 7;
+  return Date.UTC(year, month - 1, day, 0, minutesOf(time));
+}
+
+/** Reads a rule of POSIX. `at` gives the minutes east of UTC and the abbreviation. */
+const zoneOf = remembering((wanted) => {
+  if (/^[+-]\d\d(:?\d\d)?$/.test(wanted)) return { name: wanted, at: () => [minutesOf(wanted), ''] };
+  const [name, rule] = host.zone(wanted) ?? [];
+  if (!name) throw new RangeError(`Invalid time zone specified: ${wanted}`);
+  const [offsets, start, end] = rule.split(',');
+  const [, winterName, west, summerName, summerWest] = /(<.*?>|[a-z]+)([-\d:]+)(<.*?>|[a-z]+)?(.*)/i.exec(offsets);
+  const winter = -minutesOf(west);
+  const summer = summerWest ? -minutesOf(summerWest) : winter + 60;
+  const isSummer = (time) => {
+    const year = new Date(time).getUTCFullYear();
+    const [from, until] = [changeIn(year, start) - winter * MINUTE_MS, changeIn(year, end) - summer * MINUTE_MS];
+    return from < until ? time >= from && time < until : time >= from || time < until;
+  };
+  return { name, at: (time) => (start && isSummer(time) ? [summer, summerName] : [winter, winterName]) };
+}, 64);
+
+function padded(number, length = 2) {
+  return String(number).padStart(length, '0');
+}
+
+function zoneText(zone, time, style, locale) {
+  const [offset, abbreviation] = zone.at(time);
+  const isUsual = abbreviation === 'UTC' || ABBREVIATED[locale.name]?.test(`${zone.name} ${abbreviation}`);
+  if (style === 'short' && isUsual) return abbreviation;
+  const [start, hours, minutes] = [
+    offset < 0 ? 'GMT-' : 'GMT+',
+    Math.trunc(Math.abs(offset) / 60),
+    Math.abs(offset) % 60,
+  ];
+  if (style.startsWith('long')) return `${start}${padded(hours)}:${padded(minutes)}`;
+  return start + hours + (minutes ? `:${minutes}` : '');
+}
+
+function patternOf(locale, options, is24) {
+  const { dateStyle, timeStyle, weekday, year, month, day, hour, minute, second } = options;
+  const position = (name, values) => {
+    const at = values.indexOf(options[name]);
+    if (at < 0) throw api.unsupported(`Intl.DateTimeFormat with the ${name} "${options[name]}"`);
+    return at;
+  };
+  const pick = (list, at) => locale[list].split('|')[at];
+  for (const name of ['era', 'dayPeriod']) position(name, [undefined]);
+  position('calendar', [undefined, locale.yearOffset ? 'buddhist' : 'gregory']);
+  let date, time, join;
+  if (dateStyle || timeStyle) {
+    date = dateStyle && pick('dateStyles', (join = position('dateStyle', STYLES)));
+    time = timeStyle && pick('timeStyles', 4 * is24 + position('timeStyle', STYLES));
+  } else {
+    const [weekdays, months] = [
+      position('weekday', [undefined, 'short', 'long']),
+      position('month', [...DIGITS, 'short', 'long']),
+    ];
+    if (weekday || year || month || day)
+      date = pick('dates', 30 * weekdays + (year ? 15 : 0) + 3 * months + position('day', DIGITS));
+    if (hour || minute || second)
+      time = pick(
+        'times',
+        18 * is24 + 6 * position('hour', DIGITS) + 2 * position('minute', DIGITS) + (second ? 1 : 0),
+      );
+    if (year === '2-digit') date = date.replace('%y', '%Y');
+    if (options.fractionalSecondDigits) time = time?.replace(/%s/i, `$&${locale.point}%f`);
+    if (options.timeZoneName) time = time ? locale.zoned.replace('{time}', time) : '%z';
+    join = { long: 4, short: 5 }[month] ?? (year || month || day ? 6 : 7);
+  }
+  return date && time ? pick('joins', join).replace('{date}', date).replace('{time}', time) : date || time;
+}
+
+/** `kind` is what stands between `toLocale` and `String`, if such a method asks. */
+function withDefaults(options, kind) {
+  const hasDate = options.weekday || options.year || options.month || options.day;
+  const hasTime = options.hour || options.minute || options.second;
+  if (options.dateStyle || options.timeStyle || (hasDate && kind !== 'Time') || (hasTime && kind !== 'Date'))
+    return options;
+  return {
+    ...options,
+    ...(kind !== 'Time' && { year: 'numeric', month: 'numeric', day: 'numeric' }),
+    ...((kind === 'Time' || kind === '') && { hour: 'numeric', minute: 'numeric', second: 'numeric' }),
+  };
+}
+
+function dateFormat(locales, given = {}, kind) {
+  const [locale, options] = [localeOf(locales), withDefaults(given, kind)];
+  if (/-ca-(?!gregory)/.test(locale.tag)) throw api.unsupported(`The calendar of ${locale.tag}`);
+  const { timeZone = 'UTC', hour12, hourCycle = locale.hourCycle } = options;
+  const zone = zoneOf(String(timeZone));
+  const cycle = hour12 === undefined ? hourCycle : !hour12 ? 'h23' : locale.name === 'ja' ? 'h11' : 'h12';
+  const hours = cycle >= 'h23' ? 24 : 12;
+  const tokens = patternOf(locale, options, hours === 24).match(/%.|[^%]+/g);
+  const zoneStyle = options.timeZoneName ?? (options.timeStyle === 'full' ? 'long' : 'short');
+  const partsOf = (value = Date.now()) => {
+    const time = new Date(Number(value)).getTime();
+    if (Number.isNaN(time)) throw new RangeError('Invalid time value');
+    const local = new Date(time + zone.at(time)[0] * MINUTE_MS);
+    const numbers = {
+      y: ['year', local.getUTCFullYear() + locale.yearOffset],
+      o: ['month', local.getUTCMonth() + 1],
+      d: ['day', local.getUTCDate()],
+      h: ['hour', local.getUTCHours() % hours || (cycle === `h${hours}` ? hours : 0)],
+      m: ['minute', local.getUTCMinutes()],
+      s: ['second', local.getUTCSeconds()],
+      f: ['fractionalSecond', padded(local.getUTCMilliseconds(), 3).slice(0, options.fractionalSecondDigits)],
+    };
+    return tokens.map((token) => {
+      if (token[0] !== '%') return ['literal', token];
+      if (token === '%z') return ['timeZoneName', zoneText(zone, time, zoneStyle, locale)];
+      const [type, number] = numbers[token[1].toLowerCase()] ?? [];
+      if (type) return [type, token[1] in numbers ? String(number) : padded(number % 100)];
+      const names = locale.names[token[1]].split('|');
+      if (names.length === 12) return ['month', names[local.getUTCMonth()]];
+      if (names.length === 7) return ['weekday', names[local.getUTCDay()]];
+      return ['dayPeriod', names[Math.trunc((local.getUTCHours() * names.length) / 24)]];
+    });
+  };
+  return formatter(partsOf, {
+    locale: locale.tag,
+    calendar: 'gregory',
+    numberingSystem: 'latn',
+    ...options,
+    timeZone: zone.name,
+  });
+}
+
+function localeText(date, kind, locales, options) {
+  return Number.isNaN(date.getTime()) ? 'Invalid Date' : dateFormat(locales, options, kind).format(date);
+}
+
+return { dateFormat, localeText };
