@@ -5,7 +5,7 @@ use std::{cell::RefCell, io::Write};
 use flate2::{Compression, write};
 use rquickjs::{Result, Value};
 use starling_markup::scripted::{Edit, Event, Rewriter};
-use url::{Url, quirks};
+use url::{Url, form_urlencoded, quirks};
 
 use crate::{
     arguments::{Arguments, function},
@@ -26,6 +26,11 @@ pub const FUNCTIONS: &[(&str, Pure)] = &[
         given.give(status.and_then(|status| status.canonical_reason()).unwrap_or_default())
     }),
     ("parseUrl", parse_url),
+    ("parseQuery", |given| {
+        let text = given.text(0)?;
+        let pairs = form_urlencoded::parse(text.strip_prefix('?').unwrap_or(&text).as_bytes());
+        given.give(pairs.map(|(name, value)| given.give(vec![&*name, &*value])).collect::<Result<Vec<_>>>()?)
+    }),
     ("editUrl", edit_url),
     ("codec", codec),
     ("rewriter", rewriter),

@@ -46,7 +46,8 @@ class Headers {
     } else if (source && Symbol.iterator in source) {
       for (const [name, value] of pairsOf(source)) this.append(name, value);
     } else if (source) {
-      for (const name of Object.keys(source)) this.append(name, source[name]);
+      const names = Object.keys(source);
+      for (let at = 0; at < names.length; at++) this.#append(names[at], source[names[at]]);
     }
   }
 
@@ -67,16 +68,16 @@ class Headers {
 
   #all(name) {
     if (this.#values) return this.#values.get(name) ?? [];
-    const [lines, start, values] = [`\n${this.#lines}`, `\n${name}:`, []];
-    for (let at = lines.indexOf(start); at >= 0; at = lines.indexOf(start, at + 1)) {
-      values.push(lines.slice(at + start.length, lines.indexOf('\n', at + 1)));
+    const values = [];
+    for (let at = valueAt(this.#lines, name, 0); at >= 0; at = valueAt(this.#lines, name, at)) {
+      values.push(this.#lines.slice(at, this.#lines.indexOf('\n', at)));
     }
     return values;
   }
 
   get(name) {
     const values = this.#all(headerName(name));
-    return values.length > 0 ? values.join(', ') : null;
+    return values.length > 1 ? values.join(', ') : (values[0] ?? null);
   }
 
   getAll(name) {
@@ -88,14 +89,19 @@ class Headers {
   }
 
   has(name) {
-    return this.#all(headerName(name)).length > 0;
+    return this.#values ? this.#values.has(headerName(name)) : valueAt(this.#lines, headerName(name), 0) >= 0;
   }
 
   set(name, value) {
-    this.#map.set(headerName(name), [headerValue(value)]);
+    if (this.#values || this.has(name)) this.#map.set(headerName(name), [headerValue(value)]);
+    else this.#append(name, value);
   }
 
   append(name, value) {
+    this.#append(name, value);
+  }
+
+  #append(name, value) {
     if (this.#values) this.#add(headerName(name), headerValue(value));
     else this.#lines += `${headerName(name)}:${headerValue(value)}\n`;
   }
@@ -110,6 +116,14 @@ class Headers {
   }
 }
 iterable(Headers);
+
+/** Where the next value of a header begins in the lines, or -1. */
+function valueAt(lines, name, from) {
+  for (let at = lines.indexOf(name, from); at >= 0; at = lines.indexOf(name, at + 1)) {
+    if ((at === 0 || lines[at - 1] === '\n') && lines[at + name.length] === ':') return at + name.length + 1;
+  }
+  return -1;
+}
 
 /** A check by regular expression costs more than the rest of a call, so valid names are remembered. */
 const knownNames = new Map();
@@ -284,7 +298,10 @@ class Body {
 function adoptBody(target, body) {
   let type = '';
   if (body instanceof FormData) body = encodeMultipart(body);
-  if (body instanceof ReadableStream) {
+  if (typeof body === 'string') {
+    setContent(target, body);
+    type = 'text/plain;charset=UTF-8';
+  } else if (body instanceof ReadableStream) {
     if (sourceOf(body).isDisturbed)
       throw new TypeError(
         'This ReadableStream is disturbed (has already been read from), and cannot be used as a body.',

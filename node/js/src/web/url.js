@@ -1,24 +1,10 @@
 // `URL` and `URLSearchParams`. The host parses, and this keeps the parts.
 
-function decodeComponent(text) {
-  const spaced = text.replaceAll('+', ' ');
-  if (!spaced.includes('%')) return spaced;
-  return spaced.replace(/(?:%[0-9a-f]{2})+/gi, (run) => decodeUtf8(Uint8Array.fromHex(run.replaceAll('%', ''))));
-}
+const { parseQuery } = host;
 
 function encodeComponent(text) {
   const escape = (mark) => (mark === '%20' ? '+' : `%${mark.charCodeAt(0).toString(16).toUpperCase()}`);
   return encodeURIComponent(text.toWellFormed()).replace(/[!'()~]|%20/g, escape);
-}
-
-function parseQuery(query) {
-  const pair = (part) => {
-    const at = part.indexOf('=');
-    return at < 0
-      ? [decodeComponent(part), '']
-      : [decodeComponent(part.slice(0, at)), decodeComponent(part.slice(at + 1))];
-  };
-  return query.replace(/^\?/, '').split('&').filter(Boolean).map(pair);
 }
 
 /** The pairs of an iterable or of a plain object, as text. */
@@ -44,7 +30,9 @@ class PairList {
   }
 
   get(name) {
-    return this.getAll(name)[0] ?? null;
+    const pairs = this.#pairs;
+    for (let at = 0; at < pairs.length; at++) if (pairs[at][0] === String(name)) return pairs[at][1];
+    return null;
   }
 
   getAll(name) {
@@ -91,6 +79,7 @@ iterable(PairList);
 class URLSearchParams extends PairList {
   constructor(source = '') {
     super();
+    if (source === '') return;
     linkPairs(this, typeof source === 'object' && source !== null ? pairsOf(source) : parseQuery(String(source)));
   }
 
