@@ -9,6 +9,9 @@ use starling_worker::{CONSOLE_BYTES_MAX, Failure, FromWorker, Id, encode};
 
 /// Timers, fetches and reads that one call may have at once.
 const WAITS_MAX: usize = 10_000;
+/// What reading a chunk earns, so that a body of any length can pass through a script.
+const CPU_PER_CHUNK: Duration = Duration::from_millis(1);
+const CPU_PER_BYTE: Duration = Duration::from_nanos(100);
 
 #[derive(Default)]
 pub struct Calls {
@@ -35,6 +38,8 @@ pub struct Calls {
 #[derive(Default)]
 pub struct Call {
     pub cpu: Duration,
+    /// The part of that which counts towards the limit.
+    pub charged: Duration,
     /// The handler, and each promise of `waitUntil`.
     holds: u32,
     waits: Vec<Id>,
@@ -109,6 +114,13 @@ impl Calls {
         self.waits.get(&id).map(|(call, _)| *call).inspect(|_| _ = self.pulled.insert(id))
     }
 
+    /// Refunds CPU time to the call that waits for this chunk. It cannot be saved up, so no turn exceeds the limit.
+    pub fn refund(&mut self, wait: Id, bytes: usize) {
+        if let Some(call) = self.waits.get(&wait).and_then(|(call, _)| self.running.get_mut(call)) {
+            call.charged = call.charged.saturating_sub(CPU_PER_CHUNK + CPU_PER_BYTE * bytes as u32);
+        }
+    }
+
     /// Returns the call that waited.
     pub fn end_wait(&mut self, id: Id) -> Option<Id> {
         let (owner, wait) = self.waits.remove(&id)?;
@@ -162,5 +174,21 @@ impl Calls {
         call.waits.iter().for_each(|wait| _ = self.end_wait(*wait));
         self.send(&FromWorker::Done { call: id, cpu_us: call.cpu.as_micros() as u64 });
         call.waits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_refunds_only_cpu_time_that_its_reader_has_used() {
+        let mut calls = Calls::default();
+        calls.running.insert(1, Call { charged: Duration::from_millis(3), ..Call::default() });
+        let wait = calls.wait(Some(1), Wait::Read(7)).unwrap();
+        for left_ms in [1, 0] {
+            calls.refund(wait, 10_000);
+            assert_eq!(calls.running[&1].charged, Duration::from_millis(left_ms));
+        }
     }
 }

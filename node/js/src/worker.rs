@@ -150,6 +150,7 @@ impl Worker {
                 let Some(id) = self.calls.borrow().reads.get(&body).copied() else { return };
                 match chunk {
                     Ok(Some(bytes)) => {
+                        self.calls.borrow_mut().refund(id, bytes.len());
                         self.wake(id, arguments!(ctx: "wake", id, (), bytes_to_js(ctx, &bytes)?))
                     }
                     Ok(None) => self.wake(id, arguments!(ctx: "wake", id)),
@@ -194,7 +195,7 @@ impl Worker {
 
     fn turn(&mut self, call: Id, arguments: MakeArguments<'_>) {
         let Some(instance) = self.instances.get(&call).cloned() else { return };
-        let used = self.calls.borrow().running.get(&call).map_or(Duration::ZERO, |call| call.cpu);
+        let used = self.calls.borrow().running.get(&call).map_or(Duration::ZERO, |call| call.charged);
         self.calls.borrow_mut().current = Some(call);
         let Turn { is_interrupted, is_lost, uncaught } =
             instance.turn(self.cpu + instance.cpu_max.saturating_sub(used), arguments);
@@ -203,7 +204,10 @@ impl Worker {
         let mut is_full = false;
         let failures = {
             let mut calls = self.calls.borrow_mut();
-            calls.running.entry(call).and_modify(|call| call.cpu = used);
+            calls.running.entry(call).and_modify(|call| {
+                call.cpu += self.cpu - began;
+                call.charged = used;
+            });
             for text in uncaught {
                 is_full |= instance.classify(Failure::Exception, &text) == Failure::Memory;
                 calls.print(format!("Uncaught {text}"));
