@@ -99,7 +99,14 @@ impl<'a> Cache<'a> {
     }
 
     /// As in Workers, a response that may not be stored is dropped in silence.
-    pub async fn put(&self, status: StatusCode, head: FieldList, content: Content) -> Result<(), String> {
+    pub async fn put(&self, status: StatusCode, mut head: FieldList, content: Content) -> Result<(), String> {
+        // Cloudflare's own examples write `public; max-age=60`.
+        let lines: Vec<_> =
+            head.all("cache-control").flat_map(|line| line.split(|byte| *byte == b';')).collect();
+        if lines.len() > 1 {
+            let joined = lines.join(&b',');
+            head.set("cache-control", joined);
+        }
         let head = self.admit(status, head, &self.running.call.service.settings.policy);
         let Some((object, mut writer)) = head.and_then(|head| self.begin(head, content.length())) else {
             return Ok(());

@@ -40,7 +40,7 @@ async fn a_stored_response_obeys_its_fields_and_purges_and_stays_in_its_service(
         json!({ "urls": [format!("{HOST}/a")] }),
         json!({ "all": true, "soft": true }),
     ] {
-        put("/a?cache-control=max-age=60&cache-tag=one").await;
+        put("/a?cache-control=public;max-age=60&cache-tag=one").await;
         get(&node, "/a").await.expect_status(200);
         let mut purge = purge;
         purge["service"] = "site".into();
