@@ -8,7 +8,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use starling_edge::{
     function::{Call, Function, Refusal},
-    types::{Request, RequestBody, Response},
+    types::{Request, RequestBody, Response, Scheme},
 };
 use starling_proto::{cache::fields::delta_seconds, purge::Stamp};
 use starling_rules::geo::{ASN, COUNTRY};
@@ -444,6 +444,11 @@ fn place(request: &Request, pop: &str) -> String {
         _ => "HTTP/1.1",
     };
     let mut json = ["{\"colo\":\"", pop, "\",\"httpProtocol\":\"", protocol, "\""].concat();
+    if request.scheme == Scheme::Https {
+        // Scripts refuse clients below some version. A request does not know its own, so this is the lowest possible.
+        let version = if request.version == http::Version::HTTP_3 { "1.3" } else { "1.2" };
+        json.extend([",\"tlsVersion\":\"TLSv", version, "\""]);
+    }
     let field = |name| str::from_utf8(request.fields.get(name)?).ok();
     if let Some(country) =
         field(COUNTRY).filter(|country| country.bytes().all(|byte| byte.is_ascii_alphanumeric()))

@@ -26,7 +26,7 @@ async fn a_request_passes_through_a_script_and_the_cache_over_all_versions() {
     let (origin, ca, dir) = (TestOrigin::start(echo).await, TestCa::new(), tempfile::tempdir().unwrap());
     let node = builder(&origin, "").certificate(&ca.issue(dir.path(), "edge", &[HOST])).start().await;
     let script = r#"
-        if (path === "/who") return new Response(`${request.url} ${request.cf.httpProtocol} ${request.headers.get("cf-connecting-ip")}`);
+        if (path === "/who") return new Response(`${request.url} ${request.cf.httpProtocol} ${request.headers.get("cf-connecting-ip")}${request.cf.tlsVersion?.padStart(8) ?? ""}`);
         if (path === "/length") return new Response(String((await (await fetch(new URL("/page", url), request)).text()).length));
         if (path === "/missing") return new Response("none", { status: 404, headers: { "cache-control": "max-age=5" } });
         const fetched = await fetch(request);
@@ -40,7 +40,7 @@ async fn a_request_passes_through_a_script_and_the_cache_over_all_versions() {
         H2Client::connect(node.http()).await.send(&forged).await.unwrap().text().contains("HTTP/2 127.0.0.1")
     );
     let over_http3 = H3Client::connect(&ca, node.https(), HOST).await.unwrap().get("/who").await.unwrap();
-    assert!(String::from_utf8(over_http3).unwrap().ends_with("/who HTTP/3 127.0.0.1"));
+    assert!(String::from_utf8(over_http3).unwrap().ends_with("/who HTTP/3 127.0.0.1 TLSv1.3"));
     assert_eq!(get(&node, "/missing").await.expect_status(404).header("cache-control"), Some("max-age=5"));
 
     let page = get(&node, "/page").await;
