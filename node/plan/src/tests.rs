@@ -24,7 +24,7 @@ fn text<'a>(plan: &'a Plan, name: &str) -> &'a str {
 
 fn read(lines: impl Iterator<Item = String>) -> Result<Observed, PlanError> {
     let mut reader = LogReader::new(None).unwrap();
-    lines.for_each(|line| reader.push(&line).unwrap());
+    reader.push(&lines.collect::<Vec<_>>().join("\n")).unwrap();
     reader.finish(|_| ())
 }
 
@@ -171,4 +171,74 @@ fn logged_keys_show_ignored_parameters_and_cookies_that_split_the_cache() {
     let changes: Vec<_> =
         plan.changes.iter().map(|change| (&*change.cause, change.gain_points.round())).collect();
     assert_eq!(changes, [("key", 50.0)]);
+}
+
+fn advice(lines: impl Iterator<Item = String>) -> Plan {
+    try_plan("hit-ratio", &[], &read(lines).unwrap()).unwrap()
+}
+
+fn gains(plan: &Plan) -> Vec<(&str, f64)> {
+    plan.changes.iter().map(|change| (&*change.cause, change.gain_points.round())).collect()
+}
+
+#[test]
+fn two_causes_of_one_request_are_both_named() {
+    let plan =
+        advice((0..300).map(|at| line(at, &format!("/a/1?fbclid={at}"), "uncacheable", "no-store", 900)));
+    assert_eq!(gains(&plan), [("query", 100.0), ("no-store", 100.0)]);
+    assert!(plan.changes[0].finding.ends_with("needs the other changes too."));
+}
+
+#[test]
+fn parameters_that_change_together_are_dropped_but_not_one_that_never_changes() {
+    let plan =
+        advice((0..300).map(|at| line(at, &format!("/a?as=json&sid={at}&t={at}"), "miss", "uri-miss", 900)));
+    assert_eq!(plan.changes[0].paste, "[[services.rules]]\ndrop_query = [\"sid\", \"t\"]\n");
+}
+
+#[test]
+fn a_size_for_each_coding_is_the_same_content_and_more_sizes_get_a_note() {
+    let with =
+        |sizes| advice((0..300).map(|at| line(at, "/a/1", "uncacheable", "no-store", 900 + at % sizes)));
+    assert_eq!(gains(&with(3)), [("no-store", 100.0)]);
+    let plan = with(50);
+    assert!(plan.changes.is_empty() && plan.notes.concat().contains("`no-store` in /a/"), "{:?}", plan.notes);
+}
+
+#[test]
+fn a_rule_covers_many_pages_in_the_root_or_in_a_language_without_the_personal_ones() {
+    for (start, name) in [("/story-", "/A-TITLE"), ("/en/", "/en/NAME"), ("/en-gb/news/", "/en-gb/news/")] {
+        let path = |at| if at % 2 == 0 { format!("{start}{}", at % 200) } else { format!("{start}cart") };
+        let plan = advice((0..1000).map(|at| line(at, &path(at), "uncacheable", "cookie", 900)));
+        assert_eq!(gains(&plan), [("cookie", 40.0)]);
+        let Change { finding, paste, .. } = &plan.changes[0];
+        assert!(finding.ends_with(&format!("in {name} (but not paths with `cart`).")), "{finding}");
+        assert!(paste.contains("|cart|") && paste.contains("http.request.method"), "{paste}");
+    }
+}
+
+#[test]
+fn cookies_are_not_removed_for_an_origin_that_would_set_new_ones() {
+    let reason = |at| if at % 10 == 0 { "set-cookie" } else { "cookie" };
+    let plan = advice((0..300).map(|at| line(at, "/a/1", "uncacheable", reason(at), 900)));
+    assert_eq!(gains(&plan), [("set-cookie", 100.0)]);
+}
+
+#[test]
+fn variants_for_one_user_agent_are_not_blamed_on_it() {
+    let plan = advice((0..300).map(|at| line(at, "/a/1", "miss", "vary-miss", 900)));
+    assert_eq!(plan.changes[0].paste, "Vary: Accept-Encoding\n");
+}
+
+#[test]
+fn merged_objects_expire_like_their_neighbours() {
+    let campaign = (0..98).map(|at| line(10 * at, &format!("/a/2?gclid={at}"), "miss", "uri-miss", 900));
+    let neighbour = [line(0, "/a/1", "miss", "uri-miss", 900), line(20, "/a/1", "miss", "stale", 900)];
+    assert!(gains(&advice(neighbour.into_iter().chain(campaign))).contains(&("query", 49.0)));
+}
+
+#[test]
+fn a_trace_whose_objects_change_their_sizes_gets_both_ratios() {
+    let plan = advice(["1 10", "1 10", "1 20", "1 20"].map(str::to_owned).into_iter());
+    assert_eq!(numbers(&plan, ["hit_ratio", "hit_ratio_sizes_apart"]), [75.0, 50.0]);
 }

@@ -4,6 +4,8 @@ use std::{
     collections::BTreeMap,
     io::{self, IsTerminal},
     path::PathBuf,
+    sync::mpsc,
+    thread,
 };
 
 use clap::{Arg, ArgMatches, Args, FromArgMatches, Subcommand, error::ErrorKind};
@@ -17,6 +19,7 @@ use super::{
 use crate::output::complain;
 
 const PROGRESS_EVERY_LINES: u64 = 1_000_000;
+const BATCH_BYTES: usize = 2 << 20;
 
 #[derive(Debug)]
 pub struct PlanCommand {
@@ -66,19 +69,37 @@ fn compute(PlanCommand { name, stated, options }: &PlanCommand) -> anyhow::Resul
     if options.log.is_empty() {
         return Ok(calculator.run(stated, &Observed::default())?);
     }
-    let (mut reader, mut lines) = (LogReader::new(options.service.clone())?, 0_u64);
-    for file in &options.log {
+    let mut reader = LogReader::new(options.service.clone())?;
+    let lines = thread::scope(|scope| {
+        let (sender, batches) = mpsc::sync_channel(1);
+        let reading = scope.spawn(move || read_batches(&options.log, &sender));
+        batches.into_iter().try_for_each(|batch| reader.push(&batch))?;
+        reading.join().expect("reading does not panic")
+    })?;
+    let is_long =
+        lines >= PROGRESS_EVERY_LINES || (lines >= PROGRESS_EVERY_LINES / 10 && io::stderr().is_terminal());
+    Ok(calculator.run(stated, &reader.finish(if is_long { |step| complain(step) } else { |_| () })?)?)
+}
+
+/// Returns the number of lines.
+fn read_batches(files: &[PathBuf], batches: &mpsc::SyncSender<String>) -> anyhow::Result<u64> {
+    let (mut batch, mut lines) = (String::new(), 0_u64);
+    for file in files {
         for_each_line(file, |line| {
             lines += 1;
             if lines.is_multiple_of(PROGRESS_EVERY_LINES) {
                 complain(format_args!("{}: {lines} lines read", file.display()));
             }
-            Ok(reader.push(line)?)
+            if batch.len() + line.len() >= BATCH_BYTES {
+                batches.send(std::mem::replace(&mut batch, String::with_capacity(BATCH_BYTES)))?;
+            }
+            batch.push_str(line);
+            batch.push('\n');
+            Ok(())
         })?;
     }
-    let is_long =
-        lines >= PROGRESS_EVERY_LINES || (lines >= PROGRESS_EVERY_LINES / 10 && io::stderr().is_terminal());
-    Ok(calculator.run(stated, &reader.finish(if is_long { |step| complain(step) } else { |_| () })?)?)
+    batches.send(batch)?;
+    Ok(lines)
 }
 
 impl Subcommand for PlanCommand {

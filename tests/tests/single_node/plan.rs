@@ -171,14 +171,19 @@ async fn the_planted_causes_are_named_and_their_changes_gain_what_they_promise()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_with_a_personal_one_below_it_gets_no_advice() {
+async fn a_proposed_rule_leaves_the_cookies_of_personal_paths_and_of_forms() {
     let origin = TestOrigin::start(news).await;
-    for (other, causes) in [("/live/scores/1", 1), ("/live/account/1", 0)] {
-        let visits: Vec<_> = ["/live/1"; 60].into_iter().chain([other]).map(Request::get).collect();
-        let site = site(&origin, "", "").await;
-        play(&site, &visits).await;
-        let plan = plan(&["hit-ratio", "--log", site.1.to_str().expect("the path is text")]).await;
-        assert_eq!(plan["changes"].as_array().map_or(0, Vec::len), causes, "{plan:#}");
+    let others = [("GET", "/articles/my-account/1"), ("POST", "/articles/2")];
+    let visits = [("GET", "/articles/1"); 50].into_iter().chain(others);
+    let visits: Vec<_> =
+        visits.map(|(method, path)| Request::new(method, path).header("cookie", "a=1")).collect();
+    let before = site(&origin, "", "").await;
+    play(&before, &visits).await;
+    let plan = plan(&["hit-ratio", "--log", before.1.to_str().expect("the path is text")]).await;
+    let after = site(&origin, "", plan["changes"][0]["paste"].as_str().expect("a rule")).await;
+    assert_near(&plan, "hit_ratio_after", play(&after, &visits).await);
+    for (_, path) in others {
+        assert_eq!(origin.last(path).expect("the origin was asked").header("cookie"), Some("a=1"), "{path}");
     }
 }
 

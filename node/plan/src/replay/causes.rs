@@ -1,153 +1,31 @@
 //! What spoils the hit ratio of a log, and the change for each cause.
 //!
-//! A log has no bodies. Responses count as the same content if they have the same size, and every change says what the
-//! operator must still confirm.
+//! A log has no bodies, so every change says what the operator must still confirm.
 
-use std::{collections::BTreeMap, io};
+use std::collections::BTreeMap;
 
 use super::{
-    Map,
-    log::{Class, Log, TRACKING, Tables, is_personal},
+    evidence::{Evidence, OfSection},
+    log::{Kind, Tables, UNSTORED},
     scenario::Fix,
-    spool::{Request, mix},
+    section::{Section, Shape, Words},
 };
 use crate::Change;
 
-/// Each table of URLs has at most this many. The popular ones appear early.
-const URLS_MAX: usize = 900_000;
 /// The changes that are replayed, and the sections or parameters in one.
 const CANDIDATES_MAX: usize = 10;
-const NAMED_MAX: usize = 16;
-/// The equal sizes that are needed as evidence.
-const EQUAL_MIN: u64 = 10;
-/// A new value of these parameters names new content, or grants access to it.
-const SIGNIFICANT: &str = "v ver version rev hash id key sig signature token expires";
+const NAMED_MAX: usize = 64;
 
-/// The comparisons of sizes.
-#[derive(Clone, Copy, Default)]
-struct Comparisons {
-    equal: u64,
-    different: u64,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct FirstRequest {
-    pub key: u64,
-    bytes: Option<u32>,
-}
-
-#[derive(Clone, Default)]
-struct OfSection {
-    /// Between successive responses for one URL.
-    repeats: Comparisons,
-    /// Between responses for one URL under different keys.
-    split: Comparisons,
-    /// The hits and the variant misses of user agents that were new to a varying URL.
-    new_agents: (u64, u64),
-}
-
-pub(super) struct Evidence {
-    /// The first key of each URL without tracking parameters, and its last size.
-    pub urls: Map<FirstRequest>,
-    /// The paths that had a miss because of `Vary`.
-    pub varying: Map<()>,
-    sections: Vec<OfSection>,
-    /// The requests by section and reason.
-    counts: Map<u64>,
-    /// Between responses whose URLs differ only in that parameter.
-    parameters: Vec<Comparisons>,
-}
-
-impl Comparisons {
-    fn add(&mut self, one: Option<u32>, other: Option<u32>) {
-        if let Some((one, other)) = one.zip(other) {
-            *(if one == other { &mut self.equal } else { &mut self.different }) += 1;
-        }
-    }
-
-    /// Codings and updates change the size of the same content now and then.
-    fn is_same_content(self) -> bool {
-        self.equal >= EQUAL_MIN && self.equal >= 2 * self.different
-    }
-}
-
-impl Evidence {
-    pub fn gather(log: &Log) -> io::Result<Self> {
-        let Tables { sections, parameters, reasons, .. } = &log.tables;
-        let is_tracking: Vec<_> = parameters.items.iter().map(|one| TRACKING.contains(&&*one.name)).collect();
-        let mut evidence = Self {
-            urls: Map::default(),
-            varying: Map::default(),
-            sections: vec![OfSection::default(); sections.items.len()],
-            counts: Map::default(),
-            parameters: vec![Comparisons::default(); parameters.items.len()],
-        };
-        let (mut without, mut agents) = (Map::<(u64, Option<u32>)>::default(), Map::<()>::default());
-        log.spool.for_each(|request| {
-            let class = reasons.items[usize::from(request.reason)].class;
-            if !matches!(class, Class::Hit | Class::Absent | Class::Unknown) {
-                *evidence.counts.entry(cell(request.section as usize, request.reason.into())).or_default() +=
-                    1;
-            }
-            let tracks = |name: u8| is_tracking[usize::from(name)];
-            if !request.parameters.iter().any(|[name, ..]| tracks(*name)) {
-                evidence.compare_url(request, class);
-            }
-            let url = request.url(tracks);
-            for &[name, ..] in request.parameters.iter().filter(|[name, ..]| *name > 0 && !tracks(*name)) {
-                let rest = mix(request.url(|other| other == name || tracks(other)), name.into());
-                if let Some((_, bytes)) = without.get(&rest).filter(|(other, _)| *other != url) {
-                    evidence.parameters[usize::from(name)].add(*bytes, request.bytes);
-                }
-                put(&mut without, rest, (url, request.bytes));
-            }
-            if class == Class::OtherVariant {
-                put(&mut evidence.varying, request.path, ());
-            }
-            let is_new = |agents: &mut Map<()>| put(agents, mix(request.key, request.agent.into()), ());
-            if evidence.varying.contains_key(&request.path) && is_new(&mut agents) {
-                let (hits, misses) = &mut evidence.sections[request.section as usize].new_agents;
-                *hits += u64::from(class == Class::Hit);
-                *misses += u64::from(class == Class::OtherVariant);
-            }
-        })?;
-        Ok(evidence)
-    }
-
-    fn compare_url(&mut self, request: &Request<'_>, class: Class) {
-        let (url, section) = (request.url(|_| false), &mut self.sections[request.section as usize]);
-        let Some(first) = self.urls.get_mut(&url) else {
-            put(&mut self.urls, url, FirstRequest { key: request.key, bytes: request.bytes });
-            return;
-        };
-        // A hit repeats a stored body, which says nothing about the origin.
-        if class != Class::Hit {
-            section.repeats.add(first.bytes, request.bytes);
-        }
-        if first.key != request.key && class == Class::Absent {
-            section.split.add(first.bytes, request.bytes);
-        }
-        first.bytes = request.bytes.or(first.bytes);
-    }
-}
-
-/// Inserts or replaces within the bound, and returns whether the key was added.
-fn put<T>(map: &mut Map<T>, key: u64, value: T) -> bool {
-    (map.len() < URLS_MAX || map.contains_key(&key)) && map.insert(key, value).is_none()
-}
-
-fn cell(section: usize, reason: usize) -> u64 {
-    (section << 8 | reason) as u64
-}
-
-/// The changes that may help, without their gains.
-pub(super) fn candidates(tables: &Tables, evidence: &Evidence, lifetime_s: u64) -> Vec<(Fix, Change)> {
+/// The changes that may help, without their gains. A cause for which no change is safe gets a note.
+pub(super) fn candidates(
+    tables: &Tables,
+    evidence: &Evidence,
+    lifetime_s: u64,
+    notes: &mut Vec<String>,
+) -> Vec<(Fix, Change)> {
     let mut services = BTreeMap::<&str, Vec<usize>>::new();
     for (number, section) in tables.sections.items.iter().enumerate() {
-        let own = services.entry(&section.service).or_default();
-        let is_shared = !section.has_personal_paths
-            && !section.path.split(|c: char| !c.is_ascii_alphabetic()).any(is_personal);
-        own.extend((section.path.starts_with('/') && is_plain(&section.path) && is_shared).then_some(number));
+        services.entry(&section.service).or_default().extend(is_plain(&section.path).then_some(number));
     }
     let mut all = Vec::new();
     for (service, sections) in services {
@@ -155,6 +33,7 @@ pub(super) fn candidates(tables: &Tables, evidence: &Evidence, lifetime_s: u64) 
         advisor.queries();
         advisor.lifetimes();
         advisor.variants();
+        notes.extend(advisor.doubts());
         all.append(&mut advisor.found);
     }
     all.retain(|(requests, ..)| *requests > 0 && *requests >= tables.requests / 200);
@@ -175,27 +54,26 @@ struct Advisor<'a> {
 }
 
 /// The sections in which a cause is most frequent.
-struct Affected {
+struct Affected<'a> {
     requests: u64,
     is_chosen: Vec<bool>,
-    paths: Vec<String>,
+    sections: Vec<&'a Section>,
 }
 
-impl Advisor<'_> {
+impl<'a> Advisor<'a> {
     fn queries(&mut self) {
         let items = &self.tables.parameters.items;
         let is_idle = |number: &usize| {
-            let name = &*items[*number].name;
-            let is_significant = SIGNIFICANT.split(' ').any(|known| name.eq_ignore_ascii_case(known));
-            let is_same =
-                is_plain(name) && !is_significant && self.evidence.parameters[*number].is_same_content();
-            items[*number].service == self.service && (is_same || TRACKING.contains(&name))
+            let one = &items[*number];
+            let is_same = is_plain(&one.name) && self.evidence.is_idle(*number);
+            one.service == self.service && (is_same || one.kind() == Kind::Tracking)
         };
         let mut numbers: Vec<_> = (1..items.len()).filter(is_idle).collect();
         numbers.sort_by_key(|number| std::cmp::Reverse(items[*number].requests));
         numbers.truncate(NAMED_MAX);
         let names: Vec<_> = numbers.iter().map(|number| &*items[*number].name).collect();
-        let guessed: Vec<_> = names.iter().copied().filter(|name| !TRACKING.contains(name)).collect();
+        let guessed = numbers.iter().map(|number| &items[*number]).filter(|one| one.kind() == Kind::Unknown);
+        let guessed: Vec<_> = guessed.map(|one| &*one.name).collect();
         let check = match guessed.is_empty() {
             true => "The origin does not need them; scripts in the page still see them.".into(),
             false => format!("The content does not depend on {}; its size does not.", guessed.join(", ")),
@@ -209,13 +87,13 @@ impl Advisor<'_> {
     }
 
     fn lifetimes(&mut self) {
-        const SAME: &str = "These responses are the same for all visitors; their sizes are.";
-        const UNSTORED: [&str; 3] = ["freshness-unsaid", "no-use", "no-cache"];
         let seconds = self.lifetime_s;
-        let (header, ttl) =
-            (format!("CDN-Cache-Control: max-age={seconds}\n"), format!("ttl_ms = \"{seconds}s\"\n"));
-        let always = format!("{ttl}ignore_no_cache = true\n");
-        let causes: [(&str, &[&str], &str, Option<String>); 5] = [
+        let header = format!("CDN-Cache-Control: max-age={seconds}\n");
+        let ttl = format!("ttl_ms = \"{seconds}s\"\n");
+        // A page that was made for a visitor's cookies must not become everybody's.
+        let shared = format!("keep_cookies = []\n{ttl}ignore_no_cache = true\n");
+        let unshared = [&UNSTORED[..], &["cookie"]].concat();
+        let causes: [(&str, &[&str], &str, Option<&str>); 5] = [
             ("no-store", &["no-store"], "The origin sends `no-store`, which no rule overrides, for", None),
             (
                 "set-cookie",
@@ -223,80 +101,114 @@ impl Advisor<'_> {
                 "The origin sets cookies without allowing shared caches, for",
                 None,
             ),
+            ("cookie", &["cookie"], "Cookies keep pages from the cache in", Some(&shared)),
             (
-                "cookie",
-                &["cookie"],
-                "Cookies keep pages from the cache in",
-                Some(format!("keep_cookies = []\n{always}")),
+                "lifetime",
+                &UNSTORED,
+                "Responses have no lifetime, or none for visitors with cookies, in",
+                Some(&shared),
             ),
-            ("lifetime", &UNSTORED, "Responses have no lifetime in", Some(always)),
-            ("expiry", &["stale"], "Unchanged objects expire in", Some(ttl)),
+            ("expiry", &["stale"], "Unchanged objects expire in", Some(&ttl)),
         ];
+        let (count_unshared, count_private) = (self.counter(&unshared), self.counter(&["private"]));
         let mut taken = vec![false; self.tables.sections.items.len()];
         for (cause, labels, finding, actions) in causes {
             let count = self.counter(labels);
             let affected = self.affected(|section, of| {
-                // One rule for a section is enough.
-                let is_open = actions.is_none() || !taken[section];
-                if is_open && of.repeats.is_same_content() { count(section) } else { 0 }
+                // Such an origin answers each request without cookies with a new one, so removing them gains nothing.
+                let has_sessions = 4 * of.in_sessions > count_unshared(section);
+                match () {
+                    () if !of.is_same_content() => 0,
+                    () if cause == "set-cookie" => count(section) + of.in_sessions,
+                    // One rule for a section is enough.
+                    () if actions.is_some() && (taken[section] || has_sessions) => 0,
+                    () => count(section),
+                }
             });
-            drop(count);
-            let paste = actions.as_ref().map_or_else(|| header.clone(), |actions| affected.rule(actions));
+            let paste = actions.map_or_else(|| header.clone(), |actions| affected.rule(actions));
             if actions.is_some() {
                 taken.iter_mut().zip(&affected.is_chosen).for_each(|(taken, is_chosen)| *taken |= is_chosen);
             }
             // A lifetime also ends the reasons that come from lacking one.
-            let is_ended =
-                |label: &str| labels.contains(&label) || (cause != "expiry" && UNSTORED.contains(&label));
+            let is_ended = |label: &str| match cause {
+                "expiry" => false,
+                "no-store" => label == cause,
+                _ => label == cause || unshared.contains(&label),
+            };
             let reasons = self.tables.reasons.items.iter().map(|reason| is_ended(&reason.label)).collect();
             let place = if actions.is_some() { "service" } else { "origin" };
-            let check = format!("{SAME} They may be {seconds} s old, or are purged.");
-            let texts = [cause, place, &format!("{finding} {}.", affected.paths.join(", ")), &check];
+            let mut check = format!(
+                "These responses are the same for all visitors; their sizes are. They may be {seconds} s old, or are purged."
+            );
+            if cause != "expiry"
+                && self.sections.iter().any(|&at| affected.is_chosen[at] && count_private(at) > 0)
+            {
+                check +=
+                    " Others there are `private`: leave their paths or their visitors out of this change.";
+            }
+            let texts = [cause, place, &format!("{finding} {}.", affected.names()), &check];
             self.add(affected.requests, Fix::Store { sections: affected.is_chosen, reasons }, texts, paste);
         }
     }
 
     fn variants(&mut self) {
-        let is_by_agent = |of: &OfSection| of.new_agents.1 > 10 * of.new_agents.0;
+        let is_by_agent = |of: &OfSection| of.has_many_variants && of.varies_by_agent();
         let count = self.counter(&["vary-miss"]);
         let by_agent = self.affected(|section, of| if is_by_agent(of) { count(section) } else { 0 });
-        let is_needless = |of: &OfSection| !is_by_agent(of) && of.repeats.is_same_content();
+        let is_needless = |of: &OfSection| of.has_many_variants && !is_by_agent(of) && of.is_same_content();
         let by_other = self.affected(|section, of| if is_needless(of) { count(section) } else { 0 });
         let by_key = self.affected(|_, of| if of.split.is_same_content() { of.split.equal } else { 0 });
-        drop(count);
-        let finding =
-            format!("Each new user agent misses because of `Vary` in {}.", by_agent.paths.join(", "));
-        let check = "`Vary` names `User-Agent`, and only phones, tablets and desktops differ. The key goes above all rules.";
+        let finding = format!("Each new user agent misses because of `Vary` in {}.", by_agent.names());
+        let check = "`Vary` names `User-Agent`, and only phones, tablets and desktops differ.";
         let fix = Fix::MergeVariants { sections: by_agent.is_chosen, by_device: true };
         self.add(
             by_agent.requests,
             fix,
             ["vary", "service", &finding, check],
-            "device_classes = true\n".into(),
+            "device_classes = true    # beside `hosts`, above all rules\n".into(),
         );
-        let finding = format!("`Vary` makes variants of one size in {}.", by_other.paths.join(", "));
+        let finding = format!(
+            "`Vary` names a field such as `Cookie`, and makes variants of one size in {}.",
+            by_other.names()
+        );
         let texts = ["vary", "origin", &finding, "No other request header changes the content."];
         let fix = Fix::MergeVariants { sections: by_other.is_chosen, by_device: false };
         self.add(by_other.requests, fix, texts, "Vary: Accept-Encoding\n".into());
-        let finding =
-            format!("Cookies or headers in the key make copies of one size in {}.", by_key.paths.join(", "));
+        let finding = format!("Cookies or headers in the key make copies of one size in {}.", by_key.names());
         let texts =
             ["key", "service", &finding, "They change no response of the service, and no rule has a `key`."];
-        let paste = "[services.key]\ncookies = []\nheaders = []\n".into();
+        let paste =
+            "[services.key]    # in the place of its present keys\ncookies = []\nheaders = []\n".into();
         self.add(by_key.requests, Fix::MergeKeys(by_key.is_chosen), texts, paste);
     }
 
-    /// Counts the requests of a section that have one of these reasons.
-    fn counter(&self, labels: &[&str]) -> Box<dyn Fn(usize) -> u64 + '_> {
-        let reasons = self.tables.reasons.items.iter().enumerate();
-        let reasons: Vec<_> =
-            reasons.filter(|(_, one)| labels.contains(&&*one.label)).map(|(at, _)| at).collect();
-        Box::new(move |section| {
-            reasons.iter().filter_map(|at| self.evidence.counts.get(&cell(section, *at))).sum()
+    /// Names the frequent causes in sections whose responses may be personal.
+    fn doubts(&self) -> impl Iterator<Item = String> {
+        ["no-store", "set-cookie", "cookie", "vary-miss"].into_iter().chain(UNSTORED).filter_map(|label| {
+            let count = self.counter(&[label]);
+            let has_advice = |of: &OfSection| of.is_same_content() || (label == "vary-miss" && of.varies_by_agent());
+            let affected = self.affected(|section, of| if has_advice(of) { 0 } else { count(section) });
+            let percent = 100.0 * affected.requests as f64 / self.tables.requests as f64;
+            (percent >= 1.0).then(|| {
+                format!(
+                    "{percent:.1} % of the requests miss with `{label}` in {}. No change is proposed, because their sizes do not \
+                     show that all visitors get the same.",
+                    affected.names()
+                )
+            })
         })
     }
 
-    fn affected(&self, count: impl Fn(usize, &OfSection) -> u64) -> Affected {
+    /// Counts the requests of a section that have one of these reasons.
+    fn counter(&self, labels: &[&str]) -> impl Fn(usize) -> u64 + use<'a> {
+        let reasons = self.tables.reasons.items.iter().enumerate();
+        let reasons: Vec<_> =
+            reasons.filter(|(_, one)| labels.contains(&&*one.label)).map(|(at, _)| at).collect();
+        let evidence = self.evidence;
+        move |section| reasons.iter().map(|at| evidence.count(section, *at)).sum()
+    }
+
+    fn affected(&self, count: impl Fn(usize, &OfSection) -> u64) -> Affected<'a> {
         let counted =
             self.sections.iter().map(|&section| (count(section, &self.evidence.sections[section]), section));
         let mut ranked: Vec<_> = counted.filter(|(count, _)| *count > self.tables.requests / 2000).collect();
@@ -305,8 +217,8 @@ impl Advisor<'_> {
         let items = &self.tables.sections.items;
         let mut is_chosen = vec![false; items.len()];
         ranked.iter().for_each(|(_, section)| is_chosen[*section] = true);
-        let paths = ranked.iter().map(|(_, section)| items[*section].path.clone()).collect();
-        Affected { requests: ranked.iter().map(|(count, _)| count).sum(), is_chosen, paths }
+        let sections = ranked.iter().map(|(_, section)| &items[*section]).collect();
+        Affected { requests: ranked.iter().map(|(count, _)| count).sum(), is_chosen, sections }
     }
 
     fn add(&mut self, requests: u64, fix: Fix, texts: [&str; 4], paste: String) {
@@ -320,14 +232,31 @@ impl Advisor<'_> {
     }
 }
 
-impl Affected {
+impl Affected<'_> {
+    fn names(&self) -> String {
+        let names = self.sections.iter().map(|section| section.name()).collect::<Vec<_>>().join(", ");
+        match &self.personal().list()[..] {
+            [] => names,
+            words => format!("{names} (but not paths with `{}`)", words.join("`, `")),
+        }
+    }
+
     fn rule(&self, actions: &str) -> String {
-        let condition = |path: &String| match path.len() > 1 && path.ends_with('/') {
-            true => format!("starts_with(http.request.uri.path, \"{path}\")"),
-            false => format!("http.request.uri.path eq \"{path}\""),
-        };
-        let conditions: Vec<_> = self.paths.iter().map(condition).collect();
-        format!("[[services.rules]]\nwhen = '{}'\n{actions}", conditions.join(" or "))
+        let paths = self.sections.iter().map(|section| section.condition()).collect::<Vec<_>>().join(" or ");
+        let mut when = if self.sections.len() > 1 { format!("({paths})") } else { paths };
+        // A form that is posted there needs its cookies.
+        if actions.contains("keep_cookies") {
+            when += " and http.request.method in {\"GET\" \"HEAD\"}";
+        }
+        let is_wide = |section: &&Section| matches!(section.shape, Shape::Children | Shape::Titles);
+        if self.personal().0 != 0 || self.sections.iter().any(is_wide) {
+            when += &format!(" and {}", Words::exclusion());
+        }
+        format!("[[services.rules]]\nwhen = '{when}'\n{actions}")
+    }
+
+    fn personal(&self) -> Words {
+        Words(self.sections.iter().fold(0, |all, section| all | section.personal.0))
     }
 }
 

@@ -1,16 +1,23 @@
 //! Reads a log into the spool, and counts what needs no replay.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::mpsc,
+    thread,
+};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Map,
     line::{Line, text},
+    section::{Section, Shape, Words},
     spool::{PARAMETERS_MAX, Request, Spool, Writer},
 };
 use crate::{Observed, PlanError, Source};
 
+/// The parser hands over so many lines at once.
+const PARSED_LINES: usize = 256;
 const SECTIONS_MAX: usize = 20_000;
 const NAMES_MAX: usize = 255;
 const COUNTRIES_MAX: usize = 512;
@@ -21,22 +28,16 @@ const OBJECTS_MAX: usize = 1 << 16;
 const DISORDER_MS: u64 = 10 * 60_000;
 
 /// Parameters that only track campaigns and clicks.
-pub(super) const TRACKING: [&str; 14] = [
-    "utm_*",
-    "gclid",
-    "gbraid",
-    "wbraid",
-    "gad_source",
-    "dclid",
-    "fbclid",
-    "msclkid",
-    "ttclid",
-    "twclid",
-    "igshid",
-    "mc_cid",
-    "mc_eid",
-    "_ga",
+#[rustfmt::skip]
+const TRACKING: [&str; 22] = [
+    "utm_*", "gclid", "gbraid", "wbraid", "gad_source", "gad_campaignid", "dclid", "srsltid", "fbclid", "msclkid", "ttclid",
+    "twclid", "yclid", "igshid", "li_fat_id", "mc_cid", "mc_eid", "mkt_tok", "_hsenc", "_hsmi", "_ga", "_gl",
 ];
+/// A new value of these parameters names new content, or grants access to it.
+const SIGNIFICANT: &str = "v ver version rev hash id key sig signature token expires \
+    p page offset cursor sort order q query search lang locale currency";
+/// The reasons that come from lacking a lifetime.
+pub(super) const UNSTORED: [&str; 3] = ["freshness-unsaid", "no-use", "no-cache"];
 
 /// What the log says about a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,12 +60,12 @@ pub(super) struct Numbered<T> {
     pub items: Vec<T>,
 }
 
-/// A directory below the root, or a file in the root.
-#[derive(Default)]
-pub(super) struct Section {
-    pub service: String,
-    pub path: String,
-    pub has_personal_paths: bool,
+/// What the name of a parameter says about it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Tracking,
+    Significant,
+    Unknown,
 }
 
 #[derive(Default)]
@@ -148,13 +149,29 @@ impl LogReader {
         })
     }
 
-    pub fn push(&mut self, line: &str) -> Result<(), PlanError> {
+    /// Adds whole lines, best thousands at once: another thread parses them while this one counts.
+    pub fn push(&mut self, lines: &str) -> Result<(), PlanError> {
+        thread::scope(|scope| {
+            let ((sender, parsed), mut lines) = (mpsc::sync_channel(8), lines.lines().map(Line::parse));
+            scope.spawn(move || {
+                loop {
+                    let some: Vec<_> = lines.by_ref().take(PARSED_LINES).collect();
+                    if some.is_empty() || sender.send(some).is_err() {
+                        break;
+                    }
+                }
+            });
+            parsed.into_iter().flatten().try_for_each(|line| self.add(line))
+        })
+    }
+
+    fn add(&mut self, line: Option<Line<'_>>) -> Result<(), PlanError> {
         let is_wanted = |line: &Line<'_>| {
             let own = text(&line.service);
             line.hop.is_none()
                 && self.service.as_ref().is_none_or(|wanted| line.cache.is_none() || wanted == own)
         };
-        let Some(line) = Line::parse(line).filter(is_wanted) else {
+        let Some(line) = line.filter(is_wanted) else {
             self.skipped += 1;
             return Ok(());
         };
@@ -176,14 +193,13 @@ impl LogReader {
             slot[1..].copy_from_slice(&hash([pair]).to_le_bytes()[..4]);
             count += 1;
         }
-        let directory = path.get(1..).and_then(|rest| rest.find('/')).map_or(path, |at| &path[..at + 2]);
+        let ((start, shape), personal) = (Section::locate(path), Words::of(path));
         // Files in the root must leave room for directories.
-        let room = if directory.ends_with('/') { SECTIONS_MAX } else { SECTIONS_MAX / 2 };
-        let new = || Section { service: service.into(), path: directory.into(), has_personal_paths: false };
-        let section = sections.number([service, directory], room, new) as u32;
-        // A rule for the directory would also cover these.
-        sections.items[section as usize].has_personal_paths |=
-            path.trim_end_matches(".php").split('/').any(is_personal);
+        let room = if shape == Shape::File { SECTIONS_MAX / 2 } else { SECTIONS_MAX };
+        let new = || Section { service: service.into(), path: start.into(), shape, personal };
+        let section = sections.number([service, if shape == Shape::Titles { "*" } else { start }], room, new);
+        sections.items[section].personal.0 |= personal.0;
+        let section = if personal.0 == 0 { section as u32 } else { 0 };
         let (class, label) = classify(&line);
         let new = || Reason { class, label: label.into(), requests: 0 };
         let reason = reasons.number([text(&line.cache), label], NAMES_MAX, new);
@@ -283,6 +299,17 @@ impl LogReader {
     }
 }
 
+impl Parameter {
+    pub fn kind(&self) -> Kind {
+        match &*self.name {
+            "" => Kind::Significant,
+            name if TRACKING.contains(&name) => Kind::Tracking,
+            name if SIGNIFICANT.split(' ').any(|known| name.eq_ignore_ascii_case(known)) => Kind::Significant,
+            _ => Kind::Unknown,
+        }
+    }
+}
+
 impl Tables {
     pub fn logged_hit_ratio(&self) -> Option<f64> {
         let count = |class| {
@@ -349,34 +376,4 @@ fn skew(mut requests: Vec<u64>) -> f64 {
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / points.len() as f64;
     let (x, y) = (mean(|point| point.0), mean(|point| point.1));
     (x * y - mean(|point| point.0 * point.1)) / (mean(|point| point.0 * point.0) - x * x)
-}
-
-/// Paths with these words are personal, whatever their sizes.
-pub(super) fn is_personal(word: &str) -> bool {
-    const WORDS: &[&str] = &[
-        "account",
-        "admin",
-        "auth",
-        "basket",
-        "cart",
-        "checkout",
-        "dashboard",
-        "login",
-        "logout",
-        "me",
-        "my",
-        "oauth",
-        "order",
-        "orders",
-        "password",
-        "payment",
-        "profile",
-        "session",
-        "settings",
-        "signin",
-        "signup",
-        "user",
-        "users",
-    ];
-    WORDS.iter().any(|known| word.eq_ignore_ascii_case(known))
 }

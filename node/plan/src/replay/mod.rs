@@ -1,20 +1,23 @@
 //! The hit ratio of a log, as it is and under each change.
 
 mod causes;
+mod evidence;
 mod line;
 mod log;
 mod scenario;
+mod section;
 mod spool;
 mod tiers;
 
 use std::{
     collections::HashMap,
     hash::{BuildHasherDefault, Hasher},
+    io, thread,
 };
 
 pub use self::log::{Log, LogReader};
 use self::{
-    causes::Evidence,
+    evidence::Evidence,
     log::Class,
     scenario::{Fix, Scenario},
     tiers::Sizes,
@@ -85,15 +88,18 @@ pub(crate) fn plan(log: &Log, values: &Values) -> Result<Plan, PlanError> {
         "hits / requests, in a replay through memory and disk that begin empty",
     );
     plan.add("origin_relief", Count, 100.0 / (100.0 - ratio), "1 / (1 − hit_ratio)");
-
-    let mut fixes = Vec::<Fix>::new();
-    for (fix, change) in causes::candidates(tables, &evidence, values["lifetime"].ceil() as u64) {
-        let gain = Scenario { fixes: std::slice::from_ref(&fix), ..now }.hit_percent(&change.cause)? - ratio;
-        if gain >= GAIN_POINTS_MIN {
-            fixes.push(fix);
-            plan.changes.push(Change { gain_points: gain, ..change });
+    // A trace does not say whether a number with another size is the same object.
+    if tables.span_ms == 0 && tables.object_bytes > 0.0 && tables.logged_hit_ratio().is_none() {
+        let apart = Scenario { fixes: &[&Fix::SplitBySize], ..now }.hit_percent("each size apart")?;
+        if ratio - apart >= GAIN_POINTS_MIN {
+            let formula = "the same replay, if a number with another size is another URL";
+            plan.add("hit_ratio_sizes_apart", Percent, apart, formula);
         }
     }
+
+    let candidates = causes::candidates(tables, &evidence, values["lifetime"].ceil() as u64, &mut plan.notes);
+    let fixes;
+    (fixes, plan.changes) = worthwhile(now, ratio, &candidates)?.into_iter().unzip::<_, _, Vec<_>, _>();
     let (tier, size) = if sizes.disk > 0 { ("disk", sizes.disk) } else { ("memory", sizes.memory) };
     let resized = |bytes| {
         if sizes.disk > 0 { Sizes { disk: bytes, ..sizes } } else { Sizes { memory: bytes, ..sizes } }
@@ -119,7 +125,7 @@ pub(crate) fn plan(log: &Log, values: &Values) -> Result<Plan, PlanError> {
             "hit_ratio_after",
             Percent,
             all,
-            "the same replay with all changes; each gain is that of one alone",
+            "the same replay with all changes; their gains need not add up",
         );
     }
     if tables.logged_hit_ratio().is_some() {
@@ -135,24 +141,20 @@ pub(crate) fn plan(log: &Log, values: &Values) -> Result<Plan, PlanError> {
     }
 
     let largest = ((catalogue + tables.objects * 1024.0) as u64).clamp(1 << 20, 1 << 60).next_power_of_two();
-    let mut rows = Vec::new();
-    for bytes in (0..SIZE_STEPS).rev().map(|step| largest >> step).filter(|bytes| *bytes >= 1 << 20) {
-        rows.push(vec![
-            bytes.into(),
-            rounded(Scenario { sizes: resized(bytes), ..now }.hit_percent("a size")?),
-        ]);
-    }
+    let steps: Vec<_> =
+        (0..SIZE_STEPS).rev().map(|step| largest >> step).filter(|bytes| *bytes >= 1 << 20).collect();
+    let rows = two_at_once(&steps, |&bytes| {
+        Ok(vec![bytes.into(), rounded(Scenario { sizes: resized(bytes), ..now }.hit_percent("a size")?)])
+    })?;
     let columns = [(tier, Bytes), ("hit_ratio", Percent)];
     let table = Table::new(&format!("hit_ratio by {tier}"), "a replay for each size", &columns, rows);
     plan.curves.push(Curve { table, is_logarithmic: true });
-    let mut rows = Vec::new();
-    for seconds in LIFETIMES_S.into_iter().filter(|_| tables.span_ms > 0) {
+    let within = LIFETIMES_S.partition_point(|seconds| 1000 * seconds <= tables.span_ms);
+    let steps = if tables.span_ms > 0 { LIFETIMES_S.len().min(within + 1) } else { 0 };
+    let rows = two_at_once(&LIFETIMES_S[..steps], |&seconds| {
         let scenario = Scenario { lifetime_ms: 1000 * seconds, overrides_lifetimes: true, ..now };
-        rows.push(vec![seconds.into(), rounded(scenario.hit_percent("a lifetime")?)]);
-        if 1000 * seconds > tables.span_ms {
-            break;
-        }
-    }
+        Ok(vec![seconds.into(), rounded(scenario.hit_percent("a lifetime")?)])
+    })?;
     if rows.is_empty() {
         plan.notes.push("The log has no times, so nothing expires.".into());
     } else {
@@ -167,4 +169,43 @@ pub(crate) fn plan(log: &Log, values: &Values) -> Result<Plan, PlanError> {
         plan.notes.push(format!("The replays use a sample of {:.1} % of the objects.", 100.0 * now.share()));
     }
     Ok(plan)
+}
+
+/// The changes that gain enough. Where one request has two causes, neither change gains anything without the other.
+fn worthwhile<'a>(
+    now: Scenario<'_>,
+    ratio: f64,
+    candidates: &'a [(Fix, Change)],
+) -> Result<Vec<(&'a Fix, Change)>, PlanError> {
+    let all: Vec<_> = candidates.iter().map(|(fix, _)| fix).collect();
+    let (mut found, mut with_all) = (Vec::new(), None);
+    let alone = two_at_once(candidates, |(fix, change)| {
+        Scenario { fixes: &[fix], ..now }.hit_percent(&change.cause)
+    })?;
+    for (at, (fix, change)) in candidates.iter().enumerate() {
+        let replay = |fixes: &[&Fix]| Scenario { fixes, ..now }.hit_percent(&change.cause);
+        let mut change = Change { gain_points: alone[at] - ratio, ..change.clone() };
+        if change.gain_points < GAIN_POINTS_MIN && all.len() > 1 {
+            let best = *with_all.insert(with_all.map_or_else(|| replay(&all), Ok)?);
+            change.gain_points = best - replay(&[&all[..at], &all[at + 1..]].concat())?;
+            change.finding += " The gain needs the other changes too.";
+        }
+        if change.gain_points >= GAIN_POINTS_MIN {
+            found.push((fix, change));
+        }
+    }
+    Ok(found)
+}
+
+/// Each replay has caches of its own, so more threads would take more memory.
+fn two_at_once<T: Sync, R: Send>(
+    items: &[T],
+    replay: impl Fn(&T) -> io::Result<R> + Sync,
+) -> io::Result<Vec<R>> {
+    let (first, second) = items.split_at(items.len() / 2);
+    let all = |items: &[T]| items.iter().map(&replay).collect::<Vec<_>>();
+    thread::scope(|scope| {
+        let other = scope.spawn(|| all(second));
+        all(first).into_iter().chain(other.join().expect("a replay does not panic")).collect()
+    })
 }

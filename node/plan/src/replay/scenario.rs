@@ -3,7 +3,8 @@
 use std::io;
 
 use super::{
-    causes::Evidence,
+    Map,
+    evidence::Evidence,
     log::{Class, Log},
     spool::{Request, mix},
     tiers::{Object, Sizes, Tiers},
@@ -27,6 +28,8 @@ pub(super) enum Fix {
     },
     /// A URL has one key in these sections.
     MergeKeys(Vec<bool>),
+    /// Each size of a URL is an object of its own.
+    SplitBySize,
 }
 
 #[derive(Clone, Copy)]
@@ -38,7 +41,7 @@ pub(super) struct Scenario<'a> {
     pub default_bytes: u64,
     /// Otherwise objects expire when the log says that they did.
     pub overrides_lifetimes: bool,
-    pub fixes: &'a [Fix],
+    pub fixes: &'a [&'a Fix],
 }
 
 impl Scenario<'_> {
@@ -51,21 +54,37 @@ impl Scenario<'_> {
         (self.log.progress)(&format!("replaying for {subject}"));
         let (share, requests) = (self.share(), self.log.tables.requests as f64);
         let (mut tiers, threshold) = (Tiers::new(self.sizes, share), (share * u64::MAX as f64) as u64);
-        let (mut certain, mut sampled) = (0_u64, 0_u64);
+        let (mut certain, mut sampled, mut merged) = (0_u64, 0_i64, Map::<()>::default());
         self.log.spool.for_each(|request| {
             let (key, class) = self.apply(request);
             let is_certain = !matches!(class, Class::Hit | Class::Absent | Class::Unknown);
             certain += u64::from(is_certain);
-            if class == Class::Uncacheable || key > threshold {
+            if key > threshold {
                 return;
             }
-            let is_fresh = |object: &Object| {
-                class != Class::Unknown
-                    || request.time_ms.saturating_sub(object.fetched_ms) < self.lifetime_ms
+            // The log does not say when an object expires that stands for several of its own.
+            if key != request.key {
+                merged.insert(key, ());
+            }
+            let is_merged = merged.contains_key(&key);
+            let label = &*self.log.tables.reasons.items[usize::from(request.reason)].label;
+            // A cookie keeps a response out of the cache, but not a visitor from what another one has left there.
+            let may_hit = !is_certain
+                || (is_merged && (class == Class::Expired || matches!(label, "cookie" | "set-cookie")));
+            if class == Class::Uncacheable && !may_hit {
+                return;
+            }
+            let lifetime_ms = match class {
+                Class::Unknown => self.lifetime_ms,
+                _ if is_merged => self.evidence.lifetime_ms(request),
+                _ => u64::MAX,
             };
             let stored = tiers.get(key);
-            if is_certain || !stored.as_ref().is_some_and(is_fresh) {
-                sampled += u64::from(!is_certain);
+            let is_hit = may_hit
+                && stored
+                    .is_some_and(|object| request.time_ms.saturating_sub(object.fetched_ms) < lifetime_ms);
+            sampled += i64::from(!is_hit) - i64::from(is_certain);
+            if !is_hit && class != Class::Uncacheable {
                 let bytes = request.bytes.map(u64::from).or(stored.map(|object| object.bytes));
                 tiers.put(
                     key,
@@ -73,7 +92,7 @@ impl Scenario<'_> {
                 );
             }
         })?;
-        Ok((100.0 * (1.0 - (certain as f64 + sampled as f64 / share) / requests)).max(0.0))
+        Ok((100.0 * (1.0 - (certain as f64 + sampled as f64 / share) / requests)).clamp(0.0, 100.0))
     }
 
     /// The key and the class of a request after the changes. [`Class::Unknown`] has the planned lifetime.
@@ -98,15 +117,16 @@ impl Scenario<'_> {
                 }
                 Fix::MergeVariants { sections, by_device } if sections[section] => {
                     class = if class == Class::OtherVariant { Class::Absent } else { class };
-                    let varies = *by_device && self.evidence.varying.contains_key(&request.path);
-                    variant = varies.then_some(request.agent & 3);
+                    let device = if *by_device { request.agent & 3 } else { 0 };
+                    variant = self.evidence.varies(request).then_some(device);
                 }
+                Fix::SplitBySize => variant = request.bytes,
                 _ => {}
             }
         }
         if is_merged || dropped.is_some() {
             let url = request.url(|name| dropped.is_some_and(|names| names[usize::from(name)]));
-            key = self.evidence.urls.get(&url).map_or(url, |first| first.key);
+            key = self.evidence.key_of(url);
         }
         let key = variant.map_or(key, |variant| mix(key, variant.into()));
         (key, if is_overridden && is_timed(class) { Class::Unknown } else { class })
