@@ -4,10 +4,12 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CDN, Series, Timings};
+use crate::{CDN, Percentiles, Series, Timings};
 
 /// Fewer samples decide nothing.
 const SAMPLES_MIN: u64 = 30;
+/// Times that differ by this factor do not differ by chance.
+const CLEAR_FACTOR: u32 = 2;
 
 /// A group of visitors.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,9 +41,17 @@ const SCOPES: [fn(&Series) -> Option<Scope>; 3] = [
     |series| Some(Scope::Network(series.as_number()?.to_owned())),
 ];
 
-/// The speeds by service. Each comes from as few of the latest intervals as have enough samples, so that a change shows soon.
+/// The time of one CDN in one scope, while older and older samples are added.
+struct Estimate {
+    times: Percentiles,
+    /// The times that all shorter windows allow. `None` once a longer one has contradicted them.
+    allowed: Option<(u32, u32)>,
+}
+
+/// The speeds by service. Older intervals count as long as the later ones agree with them, so a steady time has little noise
+/// and a change still shows soon. A time is left out if chance may explain why it is behind the best.
 pub fn speeds<'a>(latest_first: impl Iterator<Item = &'a Timings>) -> BTreeMap<String, Speeds> {
-    let (mut found, mut sum) = (BTreeMap::<String, Speeds>::new(), Timings::default());
+    let (mut estimates, mut sum) = (BTreeMap::<_, BTreeMap<String, Estimate>>::new(), Timings::default());
     for timings in latest_first {
         sum.merge(timings, 4 * Timings::SERIES_MAX);
         for scope in SCOPES {
@@ -54,16 +64,25 @@ pub fn speeds<'a>(latest_first: impl Iterator<Item = &'a Timings>) -> BTreeMap<S
                     _ => times.is_diverse && times.weight >= SAMPLES_MIN,
                 };
                 if is_enough {
-                    found
-                        .entry(service)
-                        .or_default()
-                        .entry(scope)
-                        .or_default()
-                        .entry(cdn)
-                        .or_insert(times.p75);
+                    let first = Estimate { times, allowed: Some((0, u32::MAX)) };
+                    estimates.entry((service, scope)).or_default().entry(cdn).or_insert(first).extend(times);
                 }
             }
         }
+    }
+    let mut found = BTreeMap::<String, Speeds>::new();
+    for ((service, scope), cdns) in estimates {
+        let Some(best) = cdns.values().map(|cdn| cdn.times).min_by_key(|times| times.p75) else { continue };
+        let is_clear = |times: Percentiles| {
+            times.p75 <= best.p75 + best.p75 / 5
+                || times.likely.0 > best.likely.1
+                || times.p75 > CLEAR_FACTOR * best.p75
+        };
+        let clear = cdns.into_iter().filter(|(_, cdn)| is_clear(cdn.times));
+        found
+            .entry(service)
+            .or_default()
+            .insert(scope, clear.map(|(name, cdn)| (name, cdn.times.p75)).collect());
     }
     found
 }
@@ -83,6 +102,17 @@ pub fn audiences<'a>(
         *found.entry(series.service.clone()).or_default().entry(scope).or_default() += histogram.samples();
     }
     found
+}
+
+impl Estimate {
+    fn extend(&mut self, longer: Percentiles) {
+        self.allowed = self.allowed.filter(|(low, high)| (*low..=*high).contains(&longer.p75));
+        if let Some((low, high)) = &mut self.allowed {
+            *low = longer.possible.0.max(longer.p75 / CLEAR_FACTOR).max(*low);
+            *high = longer.possible.1.min(*high);
+            self.times = longer;
+        }
+    }
 }
 
 impl fmt::Display for Scope {

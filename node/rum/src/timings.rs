@@ -41,6 +41,9 @@ pub struct Percentiles {
     pub p50: u32,
     pub p75: u32,
     pub p95: u32,
+    /// The 75th percentile of all visitors lies between these, within two and within three standard errors.
+    pub(crate) likely: (u32, u32),
+    pub(crate) possible: (u32, u32),
 }
 
 impl Series {
@@ -165,6 +168,8 @@ impl Percentiles {
                 }
             }
         };
+        let error = (0.75 * 0.25 / weight.max(1) as f64).sqrt();
+        let within = |errors: f64| (at(0.75 - errors * error), at((0.75 + errors * error).min(0.99)));
         Self {
             samples: total(u64::MAX),
             weight,
@@ -172,6 +177,8 @@ impl Percentiles {
             p50: at(0.5),
             p75: at(0.75),
             p95: at(0.95),
+            likely: within(2.0),
+            possible: within(3.0),
         }
     }
 }

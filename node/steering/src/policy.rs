@@ -100,11 +100,18 @@ impl Policy {
             let times: Vec<_> = settings.cdns.iter().map(|cdn| time(&cdn.name)).collect();
             let mut slow = self.slow_in(&scope, settings, inputs.healthy, &times, now_ms);
             (0..slow.len()).for_each(|cdn| slow[cdn] |= times[cdn].is_none() && slow_in_world[cdn]);
-            let healthy = || (0..times.len()).filter(|cdn| inputs.healthy[*cdn]);
+            // Without a URL this mesh is never timed, so nothing shows that it is faster than the others.
+            let is_timed = |cdn: usize| {
+                times[cdn].is_some() || settings.cdns[cdn].url.is_some() || !settings.cdns[cdn].is_own()
+            };
+            let healthy = || (0..times.len()).filter(|cdn| inputs.healthy[*cdn] && is_timed(*cdn));
             if healthy().all(|cdn| slow[cdn])
                 && let Some(fastest) = healthy().min_by_key(|cdn| times[*cdn].unwrap_or(u32::MAX))
             {
                 slow[fastest] = false;
+                if let Some(held) = self.slow.get_mut(&scope) {
+                    held.remove(&settings.cdns[fastest].name);
+                }
             }
             if scope == Scope::World {
                 slow_in_world.clone_from(&slow);
@@ -248,6 +255,8 @@ fn divide(
 
 #[cfg(test)]
 mod tests {
+    use starling_rum::{Series, Timings, speeds};
+
     use super::*;
     use crate::CdnSettings;
 
@@ -305,6 +314,56 @@ mod tests {
             ["own", "a", "b"]
                 .map(|name| shares[scope].iter().find(|share| share.cdn == name).unwrap().permille)
         }
+    }
+
+    /// The seconds at which `a` loses or regains a network. All times are scattered, and its own double at `slow_s`.
+    fn moves(per_minute: u64, slow_s: u64) -> Vec<u64> {
+        let (mut fixture, network) = (Fixture::new(), Scope::Network("7".to_owned()));
+        let (mut minutes, mut moves) = (BTreeMap::<u64, Timings>::new(), Vec::new());
+        let mut state = 7_u64;
+        let mut dice = || {
+            state = state * 48_271 % 2_147_483_647;
+            (state % 256) as f64
+        };
+        for now_s in (0..slow_s + 600).step_by(5) {
+            for sample in 0..per_minute / 4 {
+                let cdn = ["own", "a", "b"][sample as usize % 3];
+                // Nine in ten lie between 30 and 120 ms.
+                let ms = 60.0 * (((0..8).map(|_| dice()).sum::<f64>() - 1_020.0) / 500.0).exp();
+                let [service, metric, country, network] =
+                    ["shop", &format!("cdn.{cdn}"), "", "7"].map(str::to_owned);
+                let ms = if cdn == "a" && now_s >= slow_s { 2.0 * ms } else { ms };
+                minutes
+                    .entry(now_s / 60)
+                    .or_default()
+                    .record(Series { service, metric, country, network }, ms as u32);
+            }
+            fixture.speeds = speeds(minutes.values().rev().take(6)).remove("shop").unwrap_or_default();
+            let is_measured = fixture.speeds.get(&network).is_some_and(|times| times.len() > 1);
+            if is_measured && (fixture.shares(&network, now_s)[1] < 500) == moves.len().is_multiple_of(2) {
+                moves.push(now_s);
+            }
+        }
+        moves
+    }
+
+    /// The 75th percentile of the latest 30 samples alone made one of several equal CDNs slow every few minutes.
+    #[test]
+    fn scattered_times_move_nobody_until_a_cdn_is_really_slower() {
+        let all = [12, 60, 240].map(|per_minute| moves(per_minute, 3_620));
+        for (moves, within_s) in all.iter().zip([240, 40, 40]) {
+            assert!(matches!(moves[..], [at] if (3_620..=3_620 + within_s).contains(&at)), "{all:?}");
+        }
+    }
+
+    #[test]
+    fn of_cdns_that_were_slow_in_turn_the_fastest_keeps_the_visitors_from_an_untimed_mesh() {
+        let mut fixture = Fixture::new();
+        let shares = [(0, 200, 50), (1, 50, 200), (2, 52, 50)].map(|(now_s, a, b)| {
+            fixture.speeds.insert(Scope::World, [("a".to_owned(), a), ("b".to_owned(), b)].into());
+            fixture.shares(&Scope::World, now_s)
+        });
+        assert_eq!(shares, [[20, 20, 960], [20, 960, 20], [20, 960, 20]]);
     }
 
     #[test]
