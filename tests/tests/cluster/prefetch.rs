@@ -91,11 +91,17 @@ async fn a_popular_object_is_revalidated_through_the_shield_while_it_is_fresh() 
     })
     .await;
     let builder = Mesh::builder().pop("eu", "lon", 1).pop("us", "nyc", 1);
-    let mesh = start(builder, &origin, "shield_region = \"us\"").await;
+    // The visitor passes both rules, but a request without cookies only the first.
+    let keys = r#"shield_region = "us"
+        rules = [{ when = 'http.cookie contains "admin="', bypass = true },
+            { when = 'http.request.uri.path eq "/members" and not http.cookie contains "session="', bypass = true }]"#;
+    let mesh = start(builder, &origin, keys).await;
     let (node, mut waited) = (mesh.node("lon-1"), 0);
+    get(node, "/members").await;
     get(node, "/rare").await;
     get(node, "/popular").await;
     until("the object is refreshed", async || {
+        get(node, "/members").await;
         waited += usize::from(!get(node, "/popular").await.is_hit());
         let done = count(node, "starling_prefetch_refreshes_total", &[("result", "done")]).await;
         if done > 0.0 { Ok(()) } else { Err("not so far".to_owned()) }
@@ -108,4 +114,5 @@ async fn a_popular_object_is_revalidated_through_the_shield_while_it_is_fresh() 
     assert_eq!([last.header("if-none-match"), last.header("starling-refresh")], [Some("\"1\""), None]);
     assert!(waited > 0 || last.header("cookie").is_none(), "the refresh has a visitor's cookie");
     assert_eq!(origin.count("/rare"), 1);
+    assert!(origin.requests().iter().all(|one| one.path() != "/members" || one.header("cookie").is_some()));
 }

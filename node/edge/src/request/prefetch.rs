@@ -25,7 +25,7 @@ use crate::{
     forward::{CONDITIONS, is_untrusted},
     peer,
     pipeline::{Exchange, function::FROM_FUNCTION, select},
-    rules::{Decision, KEY, TARGET, VALUE},
+    rules::{self, Decision, KEY, TARGET, VALUE},
     types::Request,
     upstream::{Requester, for_peers},
 };
@@ -36,6 +36,8 @@ const FIELDS_BYTES_MAX: usize = 8 << 10;
 /// A field with one of these in its name is taken for a credential.
 const CREDENTIALS: [&str; 10] =
     ["auth", "token", "api-key", "api_key", "apikey", "secret", "session", "jwt", "csrf", "xsrf"];
+/// Apple's players send this with every request. It is no credential.
+const PLAYBACK: &str = "x-playback-session-id";
 
 /// A request for a whole object, on behalf of all clients.
 pub struct Wanted {
@@ -77,8 +79,7 @@ impl Wanted {
         };
         if visitor.method != Method::GET
             || !settings.prefetch
-            || fields.size() > FIELDS_BYTES_MAX
-            || fields.iter().any(|(name, _)| is_credential(name))
+            || fields.iter().any(|(name, _)| is_credential(name) && name != PLAYBACK.as_bytes())
             || decision.vouched(&service.rules).any(|name| fields.has(name.as_str()))
         {
             return None;
@@ -86,7 +87,7 @@ impl Wanted {
         let mut request = visitor.clone();
         CONDITIONS
             .into_iter()
-            .chain(["cache-control", "pragma", "cf-connecting-ip", FROM_FUNCTION])
+            .chain(["cache-control", "pragma", "cf-connecting-ip", PLAYBACK, FROM_FUNCTION])
             .for_each(|name| request.fields.remove(name));
         request.fields.retain(|name| !is_untrusted(name));
         retain_cookies(&mut request.fields, |name| {
@@ -96,7 +97,7 @@ impl Wanted {
         // The origin may answer by the same cookies that chose the key or let the visitor in.
         let needs_cookies = || {
             [KEY, TARGET, FROM_FUNCTION].into_iter().any(|name| fields.has(name))
-                || service.rules.reads_cookies
+                || (service.rules.reads_cookies && !cookies_only_bypass(service))
         };
         // A value that a rule computed may be a credential.
         let has_secret = fields.has(VALUE)
@@ -104,7 +105,8 @@ impl Wanted {
                 || decision.cookies.is_some()
                 || computed(service).any(|name| name == "cookie" || is_credential(name.as_bytes())));
         let may_refresh = !(has_secret || (lacks_cookies && needs_cookies()));
-        (select::key(service, &request, &request.target) == *key).then(|| Self {
+        let fits = request.fields.size() <= FIELDS_BYTES_MAX;
+        (fits && select::key(service, &request, &request.target) == *key).then(|| Self {
             service: Arc::clone(service),
             key: key.clone(),
             request,
@@ -137,6 +139,9 @@ impl Wanted {
 
     /// Revalidates through the tiers. The fields are those of a hit, so the firewall has yet to see them.
     pub async fn refresh(&self, edge: &Edge, stored: Arc<Object>) -> bool {
+        if self.lacks_cookies && self.service.rules.reads_cookies && self.is_bypassed(edge) {
+            return false;
+        }
         let mut ctx = self.context(edge, Hop::Client);
         Arc::make_mut(&mut ctx.request).fields.set(REFRESH, "1");
         let now_ms = edge.0.clock.now_ms();
@@ -158,6 +163,14 @@ impl Wanted {
         outcome.object().filter(|object| edge.0.store.purged(object) == Purged::No).cloned()
     }
 
+    /// Whether a rule keeps the request from the cache now that it lacks the visitor's cookies.
+    fn is_bypassed(&self, Edge(shared): &Edge) -> bool {
+        let (protection, mut decision) = (shared.protection.load(), Decision::default());
+        let context = shared.context(&protection, &self.service, rules::Mode::Trusted);
+        self.service.rules.decide(&mut self.request.clone(), &context, &mut decision, None);
+        decision.bypass || decision.answer.is_some()
+    }
+
     fn context(&self, Edge(shared): &Edge, hop: Hop) -> RequestContext {
         let (routed, requester) = ((Arc::clone(&self.service), None), Requester::client(request_id(), None));
         let (request, key) = (self.request.clone(), self.key.clone());
@@ -166,6 +179,14 @@ impl Wanted {
         ctx.decision.waf = self.waf;
         ctx
     }
+}
+
+/// Whether rules read cookies only to keep requests from the cache, as those of users who are logged in.
+fn cookies_only_bypass(service: &Service) -> bool {
+    service.rules.iter().map(|(_, compiled)| &compiled.rule).all(|rule| {
+        rule.forward_auth.is_none()
+            && (rule.bypass || !rule.when.text().to_ascii_lowercase().contains("cookie"))
+    })
 }
 
 /// The fields for the origin whose values rules compute from the visitor's request.

@@ -91,6 +91,8 @@ async fn a_prefetch_has_only_the_cookies_of_the_key_and_an_offer_has_no_address(
     soon(world.ask(0, Method::GET, "/varies", &[("cookie", "lang=de")])).await;
     assert!(wanted(&world, "/varies", &fields).unwrap().stored(edge).is_none(), "it is another variant");
     assert!(wanted(&world, "/a", &[("x-api-key", "1")]).is_none());
+    let long = format!("consent={}", "x".repeat(9_000));
+    assert!(wanted(&world, "/a", &[("x-playback-session-id", "1"), ("cookie", &long)]).is_some());
     assert!(!wanted(&world, "/a", &fields).unwrap().may_refresh, "the function may need the cookie");
 
     let example = wanted(&world, "/a", &fields).unwrap();
