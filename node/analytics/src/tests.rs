@@ -159,12 +159,14 @@ async fn the_samples_of_a_flood_are_added_in_short_steps() {
 #[tokio::test]
 async fn a_url_that_becomes_popular_late_enters_a_full_sketch() {
     let mut top = Top::default();
-    let mut add = |urls: Vec<String>, weight| {
+    let mut add = async |urls: Vec<String>, weight| {
         let requests = urls.into_iter().map(|url| Sample { service: "s".into(), url, weight }).collect();
         top.add_samples(Samples { requests, misses: Vec::new(), errors: [].into() }, 0).await;
     };
-    add((0..200).map(|number| format!("early/{number}")).collect(), 10);
-    (0..300).for_each(|number| add(vec!["late".to_owned(), format!("once/{number}")], 1));
+    add((0..200).map(|number| format!("early/{number}")).collect(), 10).await;
+    for number in 0..300 {
+        add(vec!["late".to_owned(), format!("once/{number}")], 1).await;
+    }
     let ranked = top.urls.ranked();
     assert_eq!((ranked.len(), &*ranked[0].1), (200, "late"));
     assert!((290..=300).contains(&ranked[0].2), "{:?}", ranked[0]);
