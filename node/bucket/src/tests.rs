@@ -104,6 +104,23 @@ async fn two_leaders_lose_no_write_and_only_one_creates_a_file() {
 }
 
 #[tokio::test]
+async fn replaced_pages_leave_the_memory_of_writers_and_readers() {
+    let (dir, log) = (tempfile::tempdir().unwrap(), Arc::default());
+    let (writer, reader) = (bucket(dir.path(), &log), bucket(dir.path(), &log));
+    upload(&reader, "x").await;
+    let file = File::new(upload(&writer, "x").await);
+    for round in 0..30 {
+        writer.put("key", File { etag: round.to_string(), ..file.clone() }, Condition::Always).await.unwrap();
+        assert_eq!(reader.get("key").await.unwrap().unwrap().etag, round.to_string());
+    }
+    assert_eq!(
+        [writer, reader].map(|node| node.shared.pages.count()),
+        [8, 8],
+        "four roots with their leaves"
+    );
+}
+
+#[tokio::test]
 async fn the_index_behaves_as_a_sorted_map() {
     let (dir, log) = (tempfile::tempdir().unwrap(), Arc::default());
     let writer = bucket(dir.path(), &log);

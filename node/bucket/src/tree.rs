@@ -4,11 +4,12 @@
 //! trees are compared by reading only the leaves that differ.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use quick_cache::{Weighter, sync::Cache};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
@@ -27,6 +28,8 @@ const LEAF_BYTES_MAX: usize = 256 << 10;
 const ENTRY_BYTES: usize = 64;
 /// For roots and for leaves each, counted by their encoded length.
 const CACHE_BYTES: u64 = 16 << 20;
+/// So many of a bucket's latest roots stay cached even if its head does not name them. They may be drafts, or have readers.
+const ROOTS_SPARED: usize = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tree {
@@ -53,6 +56,8 @@ pub(super) type Edits = BTreeMap<String, Option<File>>;
 pub(super) struct PageCache {
     roots: Pages<Child>,
     leaves: Pages<Entry>,
+    /// The roots that each bucket has loaded or made, oldest first.
+    known: Mutex<HashMap<Arc<str>, Vec<BlockId>>>,
 }
 
 type Pages<T> = Cache<BlockId, Arc<Vec<T>>, ByLength>;
@@ -72,16 +77,25 @@ impl Default for PageCache {
             // Few expected items make few shards, so that the largest root fits into one.
             roots: Cache::with_weighter(64, CACHE_BYTES, ByLength),
             leaves: Cache::with_weighter(1024, CACHE_BYTES, ByLength),
+            known: Mutex::default(),
         }
+    }
+}
+
+#[cfg(test)]
+impl PageCache {
+    pub fn count(&self) -> usize {
+        self.roots.len() + self.leaves.len()
     }
 }
 
 impl Bucket {
     pub(super) async fn children(&self, tree: Tree) -> Result<Arc<Vec<Child>>, BucketError> {
-        match tree.root {
-            Some(root) => self.page(&self.shared.pages.roots, root).await,
-            None => Ok(Arc::default()),
+        let Some(root) = tree.root else { return Ok(Arc::default()) };
+        if let Some(children) = self.shared.pages.roots.get(&root) {
+            return Ok(children);
         }
+        self.page(&self.shared.pages.roots, root).await.inspect(|_| self.evict_replaced(root))
     }
 
     pub(super) async fn leaf(&self, id: BlockId) -> Result<Arc<Vec<Entry>>, BucketError> {
@@ -166,6 +180,7 @@ impl Bucket {
         }
         let tree = Tree { root: Some(root.id), files, bytes: children.iter().map(|child| child.bytes).sum() };
         self.shared.pages.roots.insert(root.id, Arc::new(children));
+        self.evict_replaced(root.id);
         blocks.push(root);
         Ok((tree, self.store_index(blocks).await?))
     }
@@ -200,6 +215,28 @@ impl Bucket {
             }
         }
         Ok(Some(changed))
+    }
+
+    /// Each write makes a root and a leaf. The pages that they replace would fill the cache, however small the bucket is.
+    fn evict_replaced(&self, new_root: BlockId) {
+        let Ok(Some(head)) = self.head() else { return };
+        let trees = || head.releases.iter().map(|release| release.tree).chain([head.staging]);
+        let PageCache { roots, leaves, known } = &self.shared.pages;
+        let mut of_all = known.lock();
+        let known = of_all.entry(Arc::clone(&self.name)).or_default();
+        known.retain(|root| *root != new_root);
+        known.push(new_root);
+        let older = ..known.len().saturating_sub(ROOTS_SPARED);
+        let replaced = known.extract_if(older, |root| trees().all(|tree| tree.root != Some(*root)));
+        let replaced: Vec<_> = replaced.filter_map(|root| roots.remove(&root)).collect();
+        let kept: Vec<_> = known.iter().rev().filter_map(|root| roots.peek(root)).collect();
+        drop(of_all);
+        for child in replaced.iter().flat_map(|(_, children)| children.iter()) {
+            let mut successors = kept.iter().filter_map(|root| root.get(position(root, &child.last_key)));
+            if successors.all(|successor| successor.id != child.id) {
+                leaves.remove(&child.id);
+            }
+        }
     }
 
     async fn page<T: DeserializeOwned>(

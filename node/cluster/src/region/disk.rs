@@ -462,7 +462,7 @@ fn db_options() -> Options {
 fn family_options() -> Options {
     let mut options = Options::default();
     options.set_block_based_table_factory(&formats::tables());
-    options.set_write_buffer_size(4 << 20);
+    options.set_write_buffer_size(2 << 20);
     options.set_max_write_buffer_number(2);
     options
 }

@@ -12,6 +12,8 @@ use crate::{disk, settings::Settings};
 
 /// The smallest and the largest write buffer, in bytes.
 const BUFFER_BYTES: (u64, u64) = (128 << 10, 8 << 20);
+/// The largest write buffer of the logs and of the catalog. They take few bytes, and a larger one would only hold old versions.
+const LOG_BUFFER_BYTES: u64 = 1 << 20;
 /// The cache of data blocks, in bytes.
 pub(super) const CACHE_BYTES: usize = 8 << 20;
 
@@ -67,7 +69,7 @@ impl Tuning {
                 blocks.set_whole_key_filtering(false);
             }
             SEGMENTS => options.set_prefix_extractor(SliceTransform::create_fixed_prefix(4)),
-            _ => {}
+            _ => options.set_write_buffer_size(self.buffer_bytes.min(LOG_BUFFER_BYTES) as usize),
         }
         options.set_block_based_table_factory(&blocks);
         options
