@@ -66,6 +66,7 @@ impl Analytics {
     async fn collect(&self, at_ms: UnixMs, writes_all: bool) {
         let mut collector = Arc::clone(&self.0.collector).lock_owned().await;
         // A task of its own loses no samples when the caller gives up.
+        #[allow(clippy::disallowed_methods, reason = "`close` waits for its lock")]
         let reading = tokio::spawn(async move {
             collector.read(at_ms);
             collector.read_samples(at_ms).await;

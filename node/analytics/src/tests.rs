@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::{
     Filter, Window, codec,
-    counts::{Block, ByService, Counts, column},
+    counts::{ByService, Counts, column},
     database::{Batch, Database, Source},
     query::{Scan, Summaries, Summary, Traffic, keep_best},
     table::{HOUR, TRAFFIC},

@@ -21,6 +21,7 @@ use std::{
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
+use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 
@@ -32,6 +33,7 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 
 pub struct Turns {
     clock: Clock,
+    tasks: TaskTracker,
     /// When the count of queued and refused misses began, and that count.
     excess: Mutex<(u64, u32)>,
     until_ms: AtomicU64,
@@ -42,9 +44,9 @@ pub struct Turns {
 type Step = (Instant, oneshot::Sender<()>);
 
 impl Turns {
-    pub fn new(clock: Clock) -> Arc<Self> {
+    pub fn new(clock: Clock, tasks: TaskTracker) -> Arc<Self> {
         let (excess, until_ms, waiting) = Default::default();
-        Arc::new(Self { clock, excess, until_ms, waiting })
+        Arc::new(Self { clock, tasks, excess, until_ms, waiting })
     }
 
     /// A miss was refused, or has to queue for its origin.
@@ -60,7 +62,7 @@ impl Turns {
         drop(excess);
         if self.until_ms.swap(now_ms + FLOOD_MS, Relaxed) <= now_ms {
             let turns = Arc::clone(self);
-            tokio::spawn(async move {
+            self.tasks.spawn(async move {
                 pause_huge_pages(true);
                 while turns.is_flooded() {
                     tokio::time::sleep(Duration::from_millis(FLOOD_MS)).await;
@@ -97,7 +99,7 @@ impl Turns {
         waiting.get_or_insert_default().push_back((Instant::now(), sender));
         drop(waiting);
         if is_first {
-            tokio::spawn(Arc::clone(self).give_turns());
+            self.tasks.spawn(Arc::clone(self).give_turns());
         }
         turn
     }
@@ -191,7 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hit_waits_for_one_step_of_a_flood() {
-        let turns = &Turns::new(Clock::start());
+        let turns = &Turns::new(Clock::start(), TaskTracker::new());
         tokio::time::pause();
         turns.note_excess();
         assert!(steps_before_a_hit(turns).await > 1, "one refusal is no flood");
@@ -203,7 +205,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_miss_that_is_no_longer_polled_blocks_no_other() {
-        let turns = &Turns::new(Clock::start());
+        let turns = &Turns::new(Clock::start(), TaskTracker::new());
         flood(turns);
         let mut stalled = turns.after_hits(Box::pin(async {}));
         assert!((&mut stalled).now_or_never().is_none());
@@ -212,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn overdue_steps_need_no_turn() {
-        let turns = &Turns::new(Clock::start());
+        let turns = &Turns::new(Clock::start(), TaskTracker::new());
         tokio::time::pause();
         flood(turns);
         let mut steps: Vec<_> = (0..MISSES).map(|_| turns.after_hits(Box::pin(async {}))).collect();

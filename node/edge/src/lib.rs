@@ -207,6 +207,7 @@ impl Shared {
 impl Edge {
     pub fn new(parts: EdgeParts) -> Self {
         let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
+        let tasks = TaskTracker::new();
         let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
         let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
         Self(Arc::new(Shared {
@@ -219,7 +220,7 @@ impl Edge {
             limiter: Default::default(),
             hashing: Default::default(),
             overload: Default::default(),
-            turns: Turns::new(parts.clock),
+            turns: Turns::new(parts.clock, tasks.clone()),
             pool: Default::default(),
             esi: Default::default(),
             firewall: Default::default(),
@@ -242,7 +243,7 @@ impl Edge {
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             read_ahead: Arc::new(Semaphore::new(stream::READ_AHEAD_BYTES_MAX)),
             leaving: AtomicBool::new(false),
-            tasks: TaskTracker::new(),
+            tasks,
             stop: CancellationToken::new(),
         }))
     }
