@@ -146,11 +146,12 @@ impl Percentiles {
         };
         let diverse_max = std::iter::successors(Some(second), lower).find(|max| is_diverse(*max));
         let weight_max = diverse_max.unwrap_or(second);
-        let (mut buckets, mut weight) = (BTreeMap::<u8, f64>::new(), 0);
+        let (mut buckets, mut weight, mut squares) = (BTreeMap::<u8, f64>::new(), 0, 0.0_f64);
         for (network, histogram) in networks {
             let samples = histogram.samples().max(1);
             let counted = if network.is_empty() { samples } else { samples.min(weight_max) };
             weight += counted;
+            squares += (counted as f64).powi(2) / samples as f64;
             for (bucket, count) in &histogram.0 {
                 *buckets.entry(*bucket).or_default() += *count as f64 * counted as f64 / samples as f64;
             }
@@ -168,7 +169,8 @@ impl Percentiles {
                 }
             }
         };
-        let error = (0.75 * 0.25 / weight.max(1) as f64).sqrt();
+        // The error of a weighted share. A network whose weight is limited still gains precision from all its samples.
+        let error = (0.75 * 0.25 * squares).sqrt() / weight.max(1) as f64;
         let within = |errors: f64| (at(0.75 - errors * error), at((0.75 + errors * error).min(0.99)));
         Self {
             samples: total(u64::MAX),

@@ -351,6 +351,7 @@ mod tests {
     #[test]
     fn scattered_times_move_nobody_until_a_cdn_is_really_slower() {
         let all = [12, 60, 240].map(|per_minute| moves(per_minute, 3_620));
+        println!("one CDN slows down at 3,620 s, and visitors move at {all:?}");
         for (moves, within_s) in all.iter().zip([240, 40, 40]) {
             assert!(matches!(moves[..], [at] if (3_620..=3_620 + within_s).contains(&at)), "{all:?}");
         }
