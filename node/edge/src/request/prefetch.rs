@@ -105,6 +105,8 @@ impl Wanted {
                 || decision.cookies.is_some()
                 || computed(service).any(|name| name == "cookie" || is_credential(name.as_bytes())));
         let may_refresh = !(has_secret || (lacks_cookies && needs_cookies()));
+        // Removed lines keep their text in a list.
+        request.fields = request.fields.iter().collect();
         let fits = request.fields.size() <= FIELDS_BYTES_MAX;
         (fits && select::key(service, &request, &request.target) == *key).then(|| Self {
             service: Arc::clone(service),
