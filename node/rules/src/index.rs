@@ -21,16 +21,20 @@ const AFFIX_BYTES_MAX: usize = 127;
 /// A conjunction with more alternatives keeps those of one side.
 const PRODUCT_MAX: usize = 1_024;
 
-/// Positions of rules.
-pub type Candidates = SmallVec<[u32; 32]>;
+/// Positions of rules. The first 64 are bits, so most sets need neither copying nor sorting.
+#[derive(Default)]
+pub struct Candidates<List = SmallVec<[u32; 32]>> {
+    first: u64,
+    others: List,
+}
 
 #[derive(Default)]
 pub struct Index(Affixes<ByPath>);
 
 #[derive(Default)]
 struct ByPath {
-    starts: Affixes<Vec<u32>>,
-    ends: Affixes<Vec<u32>>,
+    starts: Affixes<Candidates<Vec<u32>>>,
+    ends: Affixes<Candidates<Vec<u32>>>,
 }
 
 /// Values by the hash of a text that begins what is looked up. A collision only adds candidates.
@@ -59,13 +63,47 @@ impl Index {
         }
     }
 
-    /// Appends the candidates, in no order and perhaps repeatedly.
+    /// Adds the candidates to those that were found.
     #[inline]
     pub fn find(&self, host: &str, path: &str, found: &mut Candidates) {
         self.0.visit(host.as_bytes().iter().rev(), |by_path| {
-            by_path.starts.visit(path.as_bytes().iter(), |rules| found.extend_from_slice(rules));
-            by_path.ends.visit(path.as_bytes().iter().rev(), |rules| found.extend_from_slice(rules));
+            by_path.starts.visit(path.as_bytes().iter(), |rules| found.add(rules));
+            by_path.ends.visit(path.as_bytes().iter().rev(), |rules| found.add(rules));
         });
+    }
+}
+
+impl<List: Extend<u32>> Candidates<List> {
+    #[inline]
+    pub fn push(&mut self, position: u32) {
+        match 1_u64.checked_shl(position) {
+            Some(bit) => self.first |= bit,
+            None => self.others.extend([position]),
+        }
+    }
+}
+
+impl Candidates {
+    /// Each position once, from the lowest.
+    #[inline]
+    pub fn in_order(&mut self) -> impl Iterator<Item = u32> {
+        self.others.sort_unstable();
+        self.others.dedup();
+        let (mut bits, mut others) = (self.first, self.others.iter().copied());
+        std::iter::from_fn(move || {
+            if bits == 0 {
+                return others.next();
+            }
+            let lowest = bits.trailing_zeros();
+            bits &= bits - 1;
+            Some(lowest)
+        })
+    }
+
+    #[inline(always)]
+    fn add(&mut self, more: &Candidates<Vec<u32>>) {
+        self.first |= more.first;
+        more.others.iter().for_each(|position| self.others.push(*position));
     }
 }
 

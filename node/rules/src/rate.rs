@@ -99,13 +99,13 @@ impl Window {
     /// Like [`take`](Self::take), but it counts nothing.
     #[inline]
     pub fn check(&mut self, rate: Rate, now_ms: u64) -> Result<(), u64> {
-        if now_ms >= self.refused_until_ms && self.count(rate, now_ms) >= rate.requests {
+        if now_ms >= self.refused_until_ms {
+            if self.count(rate, now_ms) < rate.requests {
+                return Ok(());
+            }
             self.refused_until_ms = now_ms + u64::from(rate.penalty_ms);
         }
-        match self.wait_ms(rate, now_ms) {
-            0 => Ok(()),
-            wait_ms => Err(wait_ms),
-        }
+        Err(self.wait_ms(rate, now_ms))
     }
 
     /// The time until the rate has room for a request.

@@ -177,15 +177,15 @@ impl Pass<'_> {
     ) -> Option<(u32, Mask, Resume)> {
         let paths = Paths::of(request);
         let (facts, all) = (paths.facts(request, self.context, self.decision.has_pass), paths.all());
-        let mut candidates = Candidates::new();
+        let mut candidates: Candidates = Candidates::default();
         match self.trace.is_some() || set.rules.len() <= SCANNED_MAX {
-            true => candidates.extend(0..set.rules.len() as u32),
+            true => (0..set.rules.len() as u32).for_each(|at| candidates.push(at)),
             false => paths.candidates(&set.index, set.rules.len(), &facts, &mut candidates),
         }
         let (mut source, mut active) =
             from.active.map_or((None, all), |(source, active)| (Some(source), active & all));
         let is_plain = paths.is_one() && self.trace.is_none();
-        for at in candidates.iter().copied().filter(|at| *at >= from.next) {
+        for at in candidates.in_order().filter(|at| *at >= from.next) {
             let compiled = &set.rules[at as usize];
             // Most candidates end here, without the work for several readings.
             let holds = (is_plain && compiled.is_plain).then(|| compiled.when.holds(&facts));

@@ -123,7 +123,7 @@ impl<'a> Paths<'a> {
         active & !(matched & !UNKNOWN)
     }
 
-    /// The rules that may match in some reading, in order.
+    /// The rules that may match in some reading.
     #[inline]
     pub fn candidates(&self, index: &Index, rules: usize, facts: &Facts<'_>, found: &mut Candidates) {
         index.find(facts.host, facts.path, found);
@@ -133,10 +133,8 @@ impl<'a> Paths<'a> {
                 index.find(facts.host, &path, found);
                 index.find(facts.host, reading.path(), found);
             }
-            found.extend((0..rules as u32).take_while(|_| !self.readings.is_complete()));
+            (0..rules as u32).take_while(|_| !self.readings.is_complete()).for_each(|at| found.push(at));
         }
-        found.sort_unstable();
-        found.dedup();
     }
 
     fn others(&self) -> impl Iterator<Item = (Cow<'_, str>, Reading<'_>)> {

@@ -1,18 +1,35 @@
 //! Evaluates a parsed expression. `element` is the current one of the enclosing `any` or `all`.
 
+use std::{cmp::Ordering, slice};
+
 use memchr::{memchr_iter, memmem};
 
 use super::{Array, Check, Field, Finding, Node, Subject, Term, Test, Value};
 
 impl<F: Field> Node<F> {
-    /// Most nodes compare a part of the request's head with a constant, which takes no further call.
+    /// Most conditions join comparisons of the request's head with constants, which takes no further call.
     pub(super) fn holds(&self, subject: &impl Subject<F>, element: &Value<'_>) -> bool {
-        if let Self::Leaf(Check::Compare(Term::Field(field), test), _) = self
-            && let Some(holds) = subject.text(*field).and_then(|text| test.holds_for_text(text))
-        {
-            return holds;
+        let (nodes, deciding, result) = match self {
+            Self::Constant(value) => return *value,
+            Self::All(nodes) => (&nodes[..], false, false),
+            Self::Any(nodes) => (&nodes[..], true, true),
+            Self::Not(node) => (slice::from_ref(&**node), true, false),
+            Self::Leaf(..) | Self::Odd(_) => (slice::from_ref(self), true, true),
+        };
+        for node in nodes {
+            let holds = if let Self::Leaf(Check::Compare(Term::Field(field), test), _) = node
+                && let Some(text) = subject.text(*field)
+                && let Some(holds) = test.holds_for_text(text)
+            {
+                holds
+            } else {
+                node.holds_in_general(subject, element)
+            };
+            if holds == deciding {
+                return result;
+            }
         }
-        self.holds_in_general(subject, element)
+        !result
     }
 
     #[inline(never)]
@@ -20,10 +37,7 @@ impl<F: Field> Node<F> {
         let holds = |node: &Self| node.holds(subject, element);
         match self {
             Self::Leaf(check, _) => check.holds(subject, element),
-            Self::Constant(value) => *value,
-            Self::Not(node) => !holds(node),
-            Self::All(nodes) => nodes.iter().all(holds),
-            Self::Any(nodes) => nodes.iter().any(holds),
+            Self::Constant(_) | Self::Not(_) | Self::All(_) | Self::Any(_) => holds(self),
             Self::Odd(nodes) => nodes.iter().filter(|node| holds(node)).count() % 2 == 1,
         }
     }
@@ -88,7 +102,7 @@ impl Test {
             Self::EndsWith(end) => text.ends_with(end),
             Self::Matches(regex) => regex.is_match(text),
             Self::Wildcard(pattern) => pattern.matches(text),
-            Self::Texts(texts) => texts.contains(text),
+            Self::Texts(texts) => texts.binary_search_by(|known| order(known, text)).is_ok(),
             _ => return None,
         })
     }
@@ -112,13 +126,22 @@ impl Test {
     }
 }
 
+/// The order of [`Test::Texts`], in which most comparisons need only a length and one byte.
+#[inline]
+pub(super) fn order(one: &[u8], other: &[u8]) -> Ordering {
+    (one.len(), one.first(), one).cmp(&(other.len(), other.first(), other))
+}
+
 /// A search by `memmem` has tables that take longer to load than a part of a head takes to scan for one byte.
 #[inline]
 fn contains(text: &[u8], part: &[u8]) -> bool {
     let Some(first) = part.first() else { return true };
     match text.len() {
         length if length < part.len() => false,
-        ..256 => memchr_iter(*first, text)
+        ..24 => text
+            .windows(part.len())
+            .any(|window| window[0] == *first && window.last() == part.last() && window == part),
+        24..256 => memchr_iter(*first, text)
             .any(|at| text.get(at + part.len() - 1) == part.last() && text[at..].starts_with(part)),
         _ => memmem::find(text, part).is_some(),
     }

@@ -10,7 +10,7 @@ mod scanner;
 mod tests;
 pub mod wildcard;
 
-use std::{borrow::Cow, cmp::Ordering, collections::BTreeSet, fmt, net::IpAddr, str::FromStr, sync::Arc};
+use std::{borrow::Cow, cmp::Ordering, fmt, net::IpAddr, str::FromStr, sync::Arc};
 
 use regex::bytes::Regex;
 use starling_proto::cache::path::Reading;
@@ -151,7 +151,8 @@ pub(crate) enum Test {
     EndsWith(Vec<u8>),
     Matches(Regex),
     Wildcard(Wildcard),
-    Texts(BTreeSet<Vec<u8>>),
+    /// Sorted by [`evaluate::order`].
+    Texts(Vec<Vec<u8>>),
     Numbers(Vec<(f64, f64)>),
     Networks(Networks),
     Listed(String),

@@ -279,7 +279,10 @@ impl<F: Field> Parser<'_, F> {
         Ok(match kind {
             Type::Number => Test::Numbers(words.map(|word| range(&word)).collect::<Result<_, _>>()?),
             Type::Address => Test::Networks(words.map(|word| addresses(&word)).collect::<Result<_, _>>()?),
-            _ => Test::Texts(items.into_iter().collect()),
+            _ => {
+                items.sort_unstable_by(|one, other| super::evaluate::order(one, other));
+                Test::Texts(items)
+            }
         })
     }
 

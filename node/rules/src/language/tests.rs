@@ -178,11 +178,14 @@ proptest! {
         requests in prop::collection::vec(("a[a.]{0,2}a?", "/[/aA.?]{0,3}"), 8),
     ) {
         let (conditions, mut index) = (Vec::from_iter(texts.iter().filter_map(|text| text.parse::<Condition>().ok())), Index::default());
-        conditions.iter().zip(0..).for_each(|(condition, position)| index.insert(position, condition));
+        // These positions lie on both sides of the 64 that are bits.
+        conditions.iter().zip(60..).for_each(|(condition, position)| index.insert(position, condition));
         for (host, target) in requests {
-            let mut found = Candidates::new();
+            let mut found = Candidates::default();
             index.find(&host, split_query(&target).0, &mut found);
-            for (condition, position) in conditions.iter().zip(0..) {
+            let found = Vec::from_iter(found.in_order());
+            prop_assert!(found.is_sorted_by(|one, next| one < next), "{found:?}");
+            for (condition, position) in conditions.iter().zip(60..) {
                 let holds = with_facts(&host, &target, |facts| condition.holds(facts));
                 prop_assert!(!holds || found.contains(&position), "{condition:?} for {host}{target}");
             }
