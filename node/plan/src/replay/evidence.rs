@@ -60,7 +60,7 @@ pub(super) struct Comparisons {
 struct OfUrl {
     /// The first key of a request without tracking parameters.
     key: Option<u64>,
-    sizes: Recent,
+    sizes: LastSizes,
 }
 
 #[derive(Default)]
@@ -81,12 +81,12 @@ struct OfKey {
 
 /// Hashes of the last distinct sizes, the latest first, each with a hash of what was requested. A free place has size 0.
 #[derive(Default)]
-struct Recent([(u16, u16); CODINGS]);
+struct LastSizes([(u16, u16); CODINGS]);
 
 /// The tables that are needed only while the evidence is gathered.
 #[derive(Default)]
 struct Seen {
-    without: Map<Recent>,
+    without: Map<LastSizes>,
     keys: Map<OfKey>,
     /// The variant misses that a key had when a user agent first requested it.
     agents: Map<u32>,
@@ -258,7 +258,7 @@ impl Comparisons {
     }
 }
 
-impl Recent {
+impl LastSizes {
     /// Records a size, and returns whether it is a known one. With a value, only the sizes of other values count.
     fn compare(&mut self, bytes: Option<u32>, value: Option<u16>) -> Option<bool> {
         let size = (bytes? % u32::from(u16::MAX)) as u16 + 1;
