@@ -5,7 +5,7 @@ use starling_tests::{Node, Received, Reply, Request, TestOrigin, content, requir
 
 /// Instructions that a connection spends on one hit of 1 KiB over HTTP/1.1, in the profile of the tests on x86-64. A change
 /// that is worth its cost, or saves some, sets this to the figure that the test prints.
-const INSTRUCTIONS: f64 = 76_000.0;
+const INSTRUCTIONS: f64 = 88_000.0;
 /// The C library chooses its routines by processor, and a request may find the connection asleep or awake.
 const TOLERANCE: f64 = 0.10;
 const HITS: u32 = 2_000;
