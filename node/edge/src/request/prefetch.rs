@@ -97,7 +97,7 @@ impl Wanted {
         // The origin may answer by the same cookies that chose the key or let the visitor in.
         let needs_cookies = || {
             [KEY, TARGET, FROM_FUNCTION].into_iter().any(|name| fields.has(name))
-                || (service.rules.reads_cookies && !cookies_only_bypass(service))
+                || service.rules.needs_cookies
         };
         // A value that a rule computed may be a credential.
         let has_secret = fields.has(VALUE)
@@ -183,14 +183,6 @@ impl Wanted {
         ctx.decision.waf = self.waf;
         ctx
     }
-}
-
-/// Whether rules read cookies only to keep requests from the cache, as those of users who are logged in.
-fn cookies_only_bypass(service: &Service) -> bool {
-    service.rules.iter().map(|(_, compiled)| &compiled.rule).all(|rule| {
-        rule.forward_auth.is_none()
-            && (rule.bypass || !rule.when.text().to_ascii_lowercase().contains("cookie"))
-    })
 }
 
 /// The fields for the origin whose values rules compute from the visitor's request.

@@ -26,6 +26,8 @@ pub struct Rules {
     pub(super) reads_pass: bool,
     /// Some condition or authenticator may read cookies.
     pub reads_cookies: bool,
+    /// One of those does more than keep requests from the cache.
+    pub needs_cookies: bool,
     /// Some rule may need the time.
     pub reads_time: bool,
     /// Some rule is not implied by a key that earlier releases know.
@@ -185,10 +187,11 @@ impl Rules {
             uses.any(|uses| uses.fields.contains(&Fact::Seconds))
         };
         let reads_time = !signatures.is_empty() || all().any(is_timed);
-        let reads_cookies = all().any(|rule| {
-            rule.forward_auth.is_some() || rule.when.text().to_ascii_lowercase().contains("cookie")
-        });
-        Self { shared, own, reads_pass, reads_cookies, reads_time, has_written, signatures }
+        let names_cookies = |rule: &Arc<Rule>| rule.when.text().to_ascii_lowercase().contains("cookie");
+        let needs_cookies =
+            all().any(|rule| rule.forward_auth.is_some() || (!rule.bypass && names_cookies(rule)));
+        let reads_cookies = needs_cookies || all().any(names_cookies);
+        Self { shared, own, reads_pass, reads_cookies, needs_cookies, reads_time, has_written, signatures }
     }
 
     #[inline]
