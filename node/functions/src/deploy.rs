@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture, stream};
+use futures_util::stream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
@@ -79,91 +79,84 @@ pub struct Changed {
     _checked: Option<Arc<Program>>,
 }
 
-type Change = BoxFuture<'static, Result<Changed, FunctionError>>;
-
 impl Functions {
     /// Loads the version on this node, and commits it only if that works.
-    pub fn deploy(self, service: String, name: String, mut deployment: Deployment) -> Change {
-        async move {
-            ensure(is_name(&name), "name", NAME_RULE)?;
-            if self.0.edge.services().by_name(&service).is_none() {
-                return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
-            }
-            let (key, code) = (format!("{service}/{name}"), deployment.take_code()?);
-            let build = || {
-                let known = self.definition(&key).transpose()?.unwrap_or_default();
-                let definition = deployment.applied_to(known, &name, code.as_ref())?;
-                self.check_selection(&key, &definition).map(|()| definition)
-            };
-            let checked = self.check(&key, &build()?, code.as_ref().map(|(_, code)| code.clone())).await?;
-            let _writing = self.0.writing.lock().await;
-            let (mut definition, bucket) = (build()?, self.0.host.bucket(&service));
-            if let Some((_, code)) = code {
-                let length = code.len() as u64;
-                let content = bucket.upload(stream::iter([Ok::<_, BucketError>(code)]), Some(length)).await?;
-                bucket
-                    .put(&code_key(&name, &checked.parts.options.hash), File::new(content), Condition::Always)
-                    .await?;
-            }
-            let dropped: Vec<_> = definition
-                .versions
-                .drain(..definition.versions.len().saturating_sub(VERSIONS_KEPT))
-                .collect();
-            let id = self.commit(&key, Some(&definition)).await?;
-            let is_unused =
-                |old: &&Version| definition.versions.iter().all(|kept| kept.options.hash != old.options.hash);
-            self.delete_code(
-                &service,
-                dropped.iter().filter(is_unused).map(|old| code_key(&name, &old.options.hash)).collect(),
-            )
-            .await;
-            Ok(Changed { id, version: Some(definition.current), _checked: Some(checked) })
+    #[starling_base::boxed]
+    pub async fn deploy(
+        self,
+        service: String,
+        name: String,
+        mut deployment: Deployment,
+    ) -> Result<Changed, FunctionError> {
+        ensure(is_name(&name), "name", NAME_RULE)?;
+        if self.0.edge.services().by_name(&service).is_none() {
+            return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
         }
-        .boxed()
+        let (key, code) = (format!("{service}/{name}"), deployment.take_code()?);
+        let build = || {
+            let known = self.definition(&key).transpose()?.unwrap_or_default();
+            let definition = deployment.applied_to(known, &name, code.as_ref())?;
+            self.check_selection(&key, &definition).map(|()| definition)
+        };
+        let checked = self.check(&key, &build()?, code.as_ref().map(|(_, code)| code.clone())).await?;
+        let _writing = self.0.writing.lock().await;
+        let (mut definition, bucket) = (build()?, self.0.host.bucket(&service));
+        if let Some((_, code)) = code {
+            let length = code.len() as u64;
+            let content = bucket.upload(stream::iter([Ok::<_, BucketError>(code)]), Some(length)).await?;
+            bucket
+                .put(&code_key(&name, &checked.parts.options.hash), File::new(content), Condition::Always)
+                .await?;
+        }
+        let dropped: Vec<_> =
+            definition.versions.drain(..definition.versions.len().saturating_sub(VERSIONS_KEPT)).collect();
+        let id = self.commit(&key, Some(&definition)).await?;
+        let is_unused =
+            |old: &&Version| definition.versions.iter().all(|kept| kept.options.hash != old.options.hash);
+        self.delete_code(
+            &service,
+            dropped.iter().filter(is_unused).map(|old| code_key(&name, &old.options.hash)).collect(),
+        )
+        .await;
+        Ok(Changed { id, version: Some(definition.current), _checked: Some(checked) })
     }
 
     /// Makes a kept version the current one; by default the one before it.
-    pub fn roll_back(self, key: String, number: Option<u64>) -> Change {
-        async move {
-            let _writing = self.0.writing.lock().await;
-            let mut definition = self.definition(&key).ok_or_else(|| no_function(&key))??;
-            let numbers: Vec<_> = definition.versions.iter().map(|version| version.number).collect();
-            let earlier = numbers.iter().copied().rfind(|kept| *kept < definition.current);
-            let wanted = number.or(earlier).filter(|number| numbers.contains(number));
-            let none = || {
-                FunctionError::NotFound(format!(
-                    "there is no such version: {key} runs {}, and has {numbers:?}",
-                    definition.current
-                ))
-            };
-            definition.current = wanted.ok_or_else(none)?;
-            self.check_selection(&key, &definition)?;
-            let checked = self.check(&key, &definition, None).await?;
-            Ok(Changed {
-                id: self.commit(&key, Some(&definition)).await?,
-                version: wanted,
-                _checked: Some(checked),
-            })
-        }
-        .boxed()
+    #[starling_base::boxed]
+    pub async fn roll_back(self, key: String, number: Option<u64>) -> Result<Changed, FunctionError> {
+        let _writing = self.0.writing.lock().await;
+        let mut definition = self.definition(&key).ok_or_else(|| no_function(&key))??;
+        let numbers: Vec<_> = definition.versions.iter().map(|version| version.number).collect();
+        let earlier = numbers.iter().copied().rfind(|kept| *kept < definition.current);
+        let wanted = number.or(earlier).filter(|number| numbers.contains(number));
+        let none = || {
+            FunctionError::NotFound(format!(
+                "there is no such version: {key} runs {}, and has {numbers:?}",
+                definition.current
+            ))
+        };
+        definition.current = wanted.ok_or_else(none)?;
+        self.check_selection(&key, &definition)?;
+        let checked = self.check(&key, &definition, None).await?;
+        Ok(Changed {
+            id: self.commit(&key, Some(&definition)).await?,
+            version: wanted,
+            _checked: Some(checked),
+        })
     }
 
     /// Deletes its versions and secrets. The key-value data belongs to the service, and stays.
-    pub fn delete(self, key: String) -> Change {
-        async move {
-            let _writing = self.0.writing.lock().await;
-            let versions =
-                self.definition(&key).ok_or_else(|| no_function(&key))?.unwrap_or_default().versions;
-            let (id, (service, name)) =
-                (self.commit(&key, None).await?, key.split_once('/').unwrap_or_default());
-            self.delete_code(
-                service,
-                versions.iter().map(|version| code_key(name, &version.options.hash)).collect(),
-            )
-            .await;
-            Ok(Changed { id, version: None, _checked: None })
-        }
-        .boxed()
+    #[starling_base::boxed]
+    pub async fn delete(self, key: String) -> Result<Changed, FunctionError> {
+        let _writing = self.0.writing.lock().await;
+        let versions = self.definition(&key).ok_or_else(|| no_function(&key))?.unwrap_or_default().versions;
+        let (id, (service, name)) = (self.commit(&key, None).await?, key.split_once('/').unwrap_or_default());
+        self.delete_code(
+            service,
+            versions.iter().map(|version| code_key(name, &version.options.hash)).collect(),
+        )
+        .await;
+        Ok(Changed { id, version: None, _checked: None })
     }
 
     fn definition(&self, key: &str) -> Option<Result<Definition, FunctionError>> {
