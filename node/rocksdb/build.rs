@@ -1,7 +1,7 @@
 //! Compiles RocksDB once, for every profile and target directory of this workspace.
 //!
 //! `librocksdb-sys` brings the sources, and would compile each of its 342 files by itself, in each profile: most of
-//! that time goes into reading the same headers again. Here some fifty files at a time are one translation unit, a
+//! that time goes into reading the same headers again. Here fifty files or more are one translation unit, a
 //! way to build that RocksDB supports (its `unity` target), and the library lies in `target/rocksdb`, where
 //! `.cargo/config.toml` has `librocksdb-sys` look for it.
 
@@ -10,13 +10,17 @@ use std::{
     fmt::Write,
     fs::{self, File},
     path::{Path, PathBuf},
+    thread,
     time::{Duration, UNIX_EPOCH},
 };
 
 use anyhow::{Context, Result, ensure};
 
-/// Translation units. Fewer are quicker in all, but need more memory each (up to 2 GB with six) and keep fewer cores busy.
-const UNITS: usize = 6;
+/// The number of translation units, and how many of them compile at once. Fewer units take less CPU in all, but more memory
+/// each (up to 2 GB with six). A small machine compiles one at a time, while Rust's crates keep its other core busy.
+fn division() -> (usize, usize) {
+    if thread::available_parallelism().is_ok_and(|cores| cores.get() > 2) { (6, 6) } else { (3, 1) }
+}
 
 /// The beginnings of the paths of sources that no function of the node reaches. The linker drops the functions of the C API that
 /// call them, and names any that is needed after all.
@@ -90,7 +94,7 @@ fn main() -> Result<()> {
 
 /// What the library depends on, and is the same for every profile.
 fn recipe(sources: &Path) -> Result<String> {
-    let mut recipe = format!("{UNITS} units of {} without {UNUSED:?}, {QUICKER_GCC:?}", sources.display());
+    let mut recipe = format!("{} without {UNUSED:?}, {QUICKER_GCC:?}", sources.display());
     for setting in ["TARGET", "CARGO_CFG_TARGET_FEATURE", "CXX", "CXXFLAGS"] {
         write!(recipe, "\n{setting}={}", env::var(setting).unwrap_or_default())?;
     }
@@ -165,19 +169,26 @@ fn build(sources: &Path, scratch: &Path) -> Result<()> {
     }
     let all: u64 = sizes.iter().sum();
 
-    let mut units = vec![String::new(); UNITS];
+    let (count, at_once) = division();
+    let mut units = vec![String::new(); count];
     let mut before = 0;
     for (file, size) in files.iter().zip(&sizes) {
-        let unit = usize::try_from(before * UNITS as u64 / all)?;
+        let unit = usize::try_from(before * count as u64 / all)?;
         writeln!(units[unit], "#include \"{file}\"")?;
         before += size;
     }
-    let mut compiler = compiler(sources)?;
+    let mut paths = Vec::new();
     for (number, text) in units.iter().enumerate() {
         let unit = scratch.join(format!("unit{number}.cc"));
         fs::write(&unit, text)?;
-        compiler.file(unit);
+        paths.push(unit);
     }
-    compiler.file(sources.join("build_version.cc")).out_dir(scratch).try_compile("rocksdb")?;
+    let mut compiler = compiler(sources)?;
+    compiler.out_dir(scratch);
+    let mut objects = Vec::new();
+    for batch in paths.chunks(at_once) {
+        objects.extend(compiler.clone().files(batch).try_compile_intermediates()?);
+    }
+    compiler.objects(objects).file(sources.join("build_version.cc")).try_compile("rocksdb")?;
     Ok(())
 }
