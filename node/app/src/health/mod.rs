@@ -25,7 +25,7 @@ use crate::{
     trust::Trust,
 };
 
-/// The shortest interval for rates. More frequent calls get the previous rates.
+/// The shortest interval between samples. More frequent calls get the previous one.
 const SAMPLE_MIN: Duration = Duration::from_millis(250);
 /// A failed write marks the disk unhealthy for this long.
 const DISK_ERROR_WINDOW: Duration = Duration::from_secs(30);
@@ -60,6 +60,8 @@ pub struct Sample {
     totals: Totals,
     rates: Rates,
     disk_failed: Option<Instant>,
+    /// Finding this out visits every service.
+    origins_ok: bool,
 }
 
 /// Monotonic counters.
@@ -80,7 +82,7 @@ struct Rates {
 }
 
 impl NodeStats {
-    /// The current load and health. Every heartbeat calls this, so it only reads a few counters.
+    /// The current load and health. Every heartbeat calls this, and a lone node does for every view, so it must be cheap.
     pub fn local(&self) -> Local {
         let stats = self.store.stats();
         let counters = self.edge.counters();
@@ -90,7 +92,7 @@ impl NodeStats {
             sent_bytes: counters.body_bytes() + counters.peers.body_bytes.get(),
             disk_write_errors: self.store.counters().disk_write_errors.get(),
         };
-        let sample = self.sample(totals, Instant::now());
+        let sample = Sample::latest(&mut self.sampled.lock(), totals, Instant::now(), || self.origins_ok());
         let draining = *self.draining.borrow();
         let mut local = Local {
             load: Load {
@@ -105,7 +107,7 @@ impl NodeStats {
             health: Health {
                 ready: !*self.ending.borrow(),
                 draining,
-                origins_ok: self.origins_ok(),
+                origins_ok: sample.origins_ok,
                 disk_ok: stats.index_problem.is_none()
                     && stats.disk_problem.is_none()
                     && sample.disk_failed.is_none_or(|at| at.elapsed() > DISK_ERROR_WINDOW),
@@ -122,17 +124,6 @@ impl NodeStats {
         };
         add_routes(&mut local, status, self.routes.as_ref());
         local
-    }
-
-    fn sample(&self, totals: Totals, now: Instant) -> Sample {
-        let mut sampled = self.sampled.lock();
-        let sample = match *sampled {
-            Some(last) if now - last.at < SAMPLE_MIN => return last,
-            Some(last) => last.next(totals, now),
-            None => Sample { at: now, totals, rates: Rates::default(), disk_failed: None },
-        };
-        *sampled = Some(sample);
-        sample
     }
 
     fn origins_ok(&self) -> bool {
@@ -168,6 +159,22 @@ fn add_routes(local: &mut Local, status: RouteStatus, routes: Option<&Routes>) {
 }
 
 impl Sample {
+    fn latest(
+        last: &mut Option<Self>,
+        totals: Totals,
+        now: Instant,
+        origins_ok: impl FnOnce() -> bool,
+    ) -> Self {
+        let sample = match *last {
+            Some(last) if now - last.at < SAMPLE_MIN => last,
+            Some(last) => Self { origins_ok: origins_ok(), ..last.next(totals, now) },
+            None => {
+                Self { at: now, totals, rates: Rates::default(), disk_failed: None, origins_ok: origins_ok() }
+            }
+        };
+        *last.insert(sample)
+    }
+
     fn next(&self, totals: Totals, now: Instant) -> Self {
         let ms = u64::try_from((now - self.at).as_millis()).unwrap_or(u64::MAX).max(1);
         let per_s = |now: u64, before: u64| now.saturating_sub(before).saturating_mul(1000) / ms;
@@ -179,7 +186,8 @@ impl Sample {
             sent_bytes: per_s(totals.sent_bytes, before.sent_bytes),
         };
         let has_failed = totals.disk_write_errors > before.disk_write_errors;
-        Self { at: now, totals, rates, disk_failed: if has_failed { Some(now) } else { self.disk_failed } }
+        let disk_failed = if has_failed { Some(now) } else { self.disk_failed };
+        Self { at: now, totals, rates, disk_failed, ..*self }
     }
 }
 
@@ -239,10 +247,24 @@ mod tests {
     }
 
     #[test]
+    fn frequent_calls_visit_the_services_once_in_each_interval() {
+        let (start, mut last, mut visits) = (Instant::now(), None, Vec::new());
+        for ms in 0..1_000 {
+            let now = start + Duration::from_millis(ms);
+            let sample = Sample::latest(&mut last, Totals::default(), now, || {
+                visits.push(ms);
+                ms < 400
+            });
+            assert_eq!(sample.origins_ok, ms < 500);
+        }
+        assert_eq!(visits, [0, 250, 500, 750]);
+    }
+
+    #[test]
     fn rates_are_per_second_and_a_failed_write_is_remembered() {
         let start = Instant::now();
         let totals = Totals { cpu_ticks: 100, requests: 10, sent_bytes: 1_000, disk_write_errors: 1 };
-        let first = Sample { at: start, totals, rates: Rates::default(), disk_failed: None };
+        let first = Sample::latest(&mut None, totals, start, || true);
         let more = Totals { requests: 60, sent_bytes: 2_000, ..totals };
         let second = first.next(more, start + Duration::from_millis(500));
         assert_eq!(second.rates, Rates { cpu_permille: 0, requests: 100, sent_bytes: 2_000 });
