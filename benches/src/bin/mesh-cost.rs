@@ -72,9 +72,10 @@ fn through_the_owner(setup: &Setup, objects: u64, behind: &Behind) -> Result<()>
     let (asked, fetched) = (behind.requests()?, fetches()?);
     let mixed_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, 0..objects))?;
     let remote = fetches()? - fetched;
+    let missed = behind.requests()? - asked;
     ensure!(
-        remote > 0.0 && behind.requests()? - asked <= objects / 100,
-        "the objects did not come from the owner"
+        remote > 0.0 && missed <= objects / 100,
+        "of {objects} objects, {remote} came from the owner and {missed} from the origin"
     );
     let hot = std::iter::repeat_n(0, objects as usize);
     let local_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, hot))? / objects as f64;
