@@ -1,8 +1,9 @@
-//! Checks what the compiler cannot: that `proto` stays pure, and that files stay short.
+//! Checks what the compiler cannot: that `proto` stays pure, that files and crates stay small, and what a change selects.
 
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use starling_tests::workspace;
@@ -86,6 +87,51 @@ fn no_file_grows_past_six_hundred_lines() {
         .map(|(lines, file)| format!("{}: {lines} lines", file.display()))
         .collect();
     assert!(long.is_empty(), "one noun per file: {long:#?}");
+}
+
+#[test]
+fn no_crate_of_the_node_grows_past_fifteen_thousand_lines_without_its_tests() {
+    let node = workspace().join("node");
+    let crates = fs::read_dir(&node).expect("it exists").map(|entry| entry.expect("it is listed").path());
+    for source in crates.chain([node]).map(|root| root.join("src")) {
+        let is_test = |file: &Path| {
+            let path = file.strip_prefix(&source).expect("it lies there").with_extension("");
+            path.iter().any(|part| part.to_string_lossy().ends_with("tests"))
+        };
+        let count = |file| {
+            let text = fs::read_to_string(file).expect("it is text");
+            text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines().count()
+        };
+        let lines: usize = rust_files(&source).iter().filter(|file| !is_test(file)).map(count).sum();
+        assert!(lines <= 15_000, "{} has {lines} lines", source.display());
+    }
+}
+
+#[test]
+fn a_change_of_sources_selects_dependent_crates_and_any_other_selects_all() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for file in ["tests/changed", "node/Cargo.toml", "node/edge/Cargo.toml", "node/wasm/Cargo.toml"] {
+        let copy = dir.path().join(file);
+        fs::create_dir_all(copy.with_file_name("src")).expect("it is made");
+        fs::copy(workspace().join(file), copy).expect("it is copied");
+    }
+    let filter_after = |change: &str| {
+        let script = format!("{change} && bash tests/changed");
+        let path = std::env::var_os("PATH").expect("a path");
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &script]).env_clear().env("PATH", path).current_dir(&dir);
+        let output = bash.output().expect("bash runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+    let commit = "git add . && git -c user.name=test -c user.email=test@example.org commit -qm test";
+    let edge = "package(starling-tests) | rdeps(=starling-edge)";
+    assert_eq!(filter_after(&format!("git init -q && {commit}")), "all()");
+    assert_eq!(filter_after("touch node/edge/src/{a,b}.rs"), edge);
+    assert_eq!(filter_after("touch node/edge/src/page.html"), "all()");
+    let moved = filter_after(&format!("{commit} && git mv node/edge/src/a.rs node/src/"));
+    assert_eq!(moved, format!("{edge} | rdeps(=starling)"));
+    assert_eq!(filter_after("touch node/wasm/src/main.rs"), "all()", "nextest does not know this crate");
 }
 
 fn manifest(path: &str) -> toml::Table {
