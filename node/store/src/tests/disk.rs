@@ -300,7 +300,7 @@ async fn the_cache_gives_back_what_purges_need_of_the_disk() {
     assert!(before.disk_bytes.get() >= 2_000_000 && before.segments_evicted.get() == 0, "{before:?}");
     taken.store(u64::MAX, Relaxed);
     until("all that is not needed is given back", async || segment_files(dir.path()).is_empty()).await;
-    assert_eq!(store.counters().disk_bytes.get(), 0);
+    until("the gauge follows the files", async || store.counters().disk_bytes.get() == 0).await;
     store.write(purge_url("7"), 0, NOW).await.expect("there is room");
     assert_eq!(store.purged(&object), Purged::Hard);
     put(&store, "new", &content(9, 9_000)).await;
@@ -311,11 +311,13 @@ async fn the_cache_gives_back_what_purges_need_of_the_disk() {
     })
     .await;
     taken.store(0, Relaxed);
-    until("bodies are written again", async || {
-        put(&store, "later", &content(8, 9_000)).await;
+    until("the disk is written again", async || {
+        put(&store, "probe", &content(8, 9_000)).await;
         !segment_files(dir.path()).is_empty()
     })
     .await;
+    // The pause in writing may have ended between the probe's body and its record, which also opens a segment.
+    put(&store, "later", &content(8, 9_000)).await;
     let store = reopen(store, dir.path()).await;
     assert_eq!(read_all(&find(&store, "later").await.expect("is on disk")).await, Ok(content(8, 9_000)));
     assert!(find(&store, "3").await.is_none(), "its record went with its bytes");
