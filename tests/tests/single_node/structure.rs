@@ -98,10 +98,7 @@ fn no_crate_of_the_node_grows_past_fifteen_thousand_lines_without_its_tests() {
             let path = file.strip_prefix(&source).expect("it lies there").with_extension("");
             path.iter().any(|part| part.to_string_lossy().ends_with("tests"))
         };
-        let count = |file| {
-            let text = fs::read_to_string(file).expect("it is text");
-            text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines().count()
-        };
+        let count = |file| without_tests(&fs::read_to_string(file).expect("it is text")).lines().count();
         let lines: usize = rust_files(&source).iter().filter(|file| !is_test(file)).map(count).sum();
         assert!(lines <= 15_000, "{} has {lines} lines", source.display());
     }
@@ -141,11 +138,11 @@ fn manifest(path: &str) -> toml::Table {
 /// The code of a file: without comments, strings and the tests at its end.
 fn code_of(file: &Path) -> String {
     let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let code = strip_comments(&text);
-    match code.find("#[cfg(test)]\nmod tests {") {
-        Some(tests) => code[..tests].to_owned(),
-        None => code,
-    }
+    without_tests(&strip_comments(&text)).to_owned()
+}
+
+fn without_tests(text: &str) -> &str {
+    text.split_once("#[cfg(test)]\nmod tests {").map_or(text, |(code, _)| code)
 }
 
 fn strip_comments(text: &str) -> String {
