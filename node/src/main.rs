@@ -4,9 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use starling::cli::{self, Cli};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use starling_allocator as _;
 
 fn main() -> ExitCode {
     cli::run(Cli::parse().command)
