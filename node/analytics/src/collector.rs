@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use starling_base::tasks::spawn_blocking;
 use starling_edge::{Edge, ServiceCounters, Services};
 use starling_proto::UnixMs;
 
@@ -81,7 +82,7 @@ impl Analytics {
         }
         let inner = Arc::clone(&self.0);
         // The thread owns the lock, so a caller that gives up neither loses nor repeats a write.
-        let writing = tokio::task::spawn_blocking(move || {
+        let writing = spawn_blocking(move || {
             let written = collector.write(&inner, with_top);
             if let (Err(error), false) = (&written, collector.is_failing) {
                 tracing::warn!(%error, "this node keeps its analytics in memory until it can write them");

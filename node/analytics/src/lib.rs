@@ -21,7 +21,7 @@ mod top;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use starling_base::clock::Clock;
+use starling_base::{clock::Clock, tasks::spawn_blocking};
 use starling_edge::Edge;
 use starling_proto::{
     NodeId,
@@ -149,7 +149,7 @@ impl Analytics {
     pub async fn close(self) {
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
         let _ = timeout(CLOSE_TIMEOUT, self.replicate()).await;
-        let _ = timeout(CLOSE_TIMEOUT, tokio::task::spawn_blocking(move || self.0.database.close())).await;
+        let _ = timeout(CLOSE_TIMEOUT, spawn_blocking(move || self.0.database.close())).await;
     }
 
     pub fn peers(&self) -> &Peers {
@@ -195,7 +195,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, Error> {
     let done = async {
         let permit = Arc::clone(threads).acquire_owned().await;
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let _permit = permit;
             work()
         });

@@ -22,6 +22,7 @@ mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
+use starling_base::tasks::spawn_blocking;
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -233,7 +234,7 @@ impl Running {
         core.tasks.wait().await;
         let access_log = core.access_log;
         // The log reports its own flush errors. A hung disk may block the flush for ever.
-        let closing = tokio::task::spawn_blocking(move || access_log.close());
+        let closing = spawn_blocking(move || access_log.close());
         let _ = tokio::time::timeout(LOG_TIMEOUT, closing).await;
     }
 }

@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, FutureExt};
 use http::StatusCode;
+use starling_base::tasks::Tasks;
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -103,9 +104,9 @@ impl CertificateManager {
         };
         let (hosts, following) = hosts(services);
         if self.orders {
-            tasks.spawn(stop.child_token().run_until_cancelled_owned(following));
+            tasks.start_until(stop, following);
         }
-        tasks.spawn(self.orderer.among(exchange).run(Channels { hosts, files }, stop.child_token()));
+        tasks.start(self.orderer.among(exchange).run(Channels { hosts, files }, stop.child_token()));
         Arc::new(api)
     }
 }

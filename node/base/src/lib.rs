@@ -14,6 +14,7 @@ pub mod per_core;
 pub mod records;
 pub mod secret;
 pub mod sigv4;
+pub mod tasks;
 pub mod text;
 pub mod tokens;
 pub mod tracer;

@@ -11,6 +11,7 @@ use futures_util::{TryStreamExt, stream::BoxStream};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use starling_base::tasks::spawn_blocking;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::BucketError;
@@ -191,7 +192,7 @@ impl Buffer {
         if bytes.len() <= SMALL_BYTES_MAX {
             return Ok(Block::new(bytes));
         }
-        let hashed = tokio::task::spawn_blocking(|| Block::new(bytes)).await;
+        let hashed = spawn_blocking(|| Block::new(bytes)).await;
         hashed.map_err(|error| BucketError::Unavailable(error.to_string()))
     }
 }

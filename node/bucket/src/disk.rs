@@ -23,7 +23,7 @@ use bytes::Bytes;
 use futures_util::{Stream, stream};
 use nix::{fcntl::OFlag, sys::statvfs::statvfs};
 use parking_lot::{Mutex, MutexGuard};
-use starling_base::metrics::Counter;
+use starling_base::{metrics::Counter, tasks::spawn_blocking};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::Instant,
@@ -389,7 +389,7 @@ impl Lane {
         let thread = tokio::time::timeout(TIMEOUT, Arc::clone(&self.threads).acquire_owned()).await;
         let thread = Arc::new(thread.map_err(|_| stalled())?.expect("it is never closed"));
         let running = Arc::downgrade(&thread);
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let _thread = thread;
             work()
         });

@@ -56,7 +56,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use starling_base::{clock::Clock, trust::Trust};
+use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
 use starling_link::Link;
 use starling_proto::{
     NodeId,
@@ -254,7 +254,7 @@ impl Shared {
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.parts.tasks.spawn(self.parts.stop.clone().run_until_cancelled_owned(work));
+        self.parts.tasks.start_until(&self.parts.stop, work);
     }
 
     /// An error of this node's disk, with the node's name.

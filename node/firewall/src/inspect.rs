@@ -13,9 +13,10 @@ use parking_lot::Mutex;
 use starling_base::{
     handler::{Request, RequestBody},
     metrics::Counter,
+    tasks::spawn_blocking,
 };
 use starling_waf::{self as waf, Inspection, Limit};
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{
     Event, Exclusion, Inspected, Mode, Observed, Set, Settings,

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use starling_base::records::Records;
+use starling_base::{records::Records, tasks::spawn_blocking};
 use starling_proto::purge::Catalog;
 
 use crate::{Exclusion, Files, Firewall, Set, Settings};
@@ -43,7 +43,7 @@ impl Firewall {
         if !self.is_current(records) {
             let (firewall, records) = (self.clone(), records.clone());
             // A panic is reported by the runtime, and leaves all as it was.
-            let _ = tokio::task::spawn_blocking(move || firewall.load(&records)).await;
+            let _ = spawn_blocking(move || firewall.load(&records)).await;
         }
     }
 

@@ -8,6 +8,7 @@ use starling_base::{
     clock::Clock,
     metrics::{By, Collector, Scrape, expose},
     records::{CommitError, Records},
+    tasks::Tasks,
     trust::Trust,
 };
 use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt, PurgeRequest, Purger, Purges, Wait};
@@ -73,7 +74,7 @@ impl Forwarder {
                 target: Arc::clone(&target),
                 requests: Arc::clone(&requests),
             };
-            parts.tasks.spawn(stop.clone().run_until_cancelled_owned(sender.run(since)));
+            parts.tasks.start_until(&stop, sender.run(since));
             running.push(Running { target, requests, _stop: stop.drop_guard() });
         }
     }

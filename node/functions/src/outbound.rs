@@ -23,7 +23,7 @@ use hyper_util::{
 };
 use ipnet::IpNet;
 use rustls::{ClientConfig, crypto::aws_lc_rs};
-use starling_base::pem;
+use starling_base::{pem, tasks::spawn_blocking};
 use starling_edge::{
     Service,
     types::{Request, RequestBody, Response, Scheme},
@@ -168,7 +168,7 @@ impl tower_service::Service<Name> for Resolver {
         };
         async move {
             let permit = lookups.acquire_owned().await;
-            tokio::task::spawn_blocking(move || resolve(permit)).await?
+            spawn_blocking(move || resolve(permit)).await?
         }
         .boxed()
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use starling_base::channels::seen;
+use starling_base::{channels::seen, tasks::Tasks};
 use starling_worker::{self as wire, Id, ToWorker};
 use tokio::{
     sync::watch,
@@ -60,7 +60,7 @@ impl Program {
         let (parts, (state, watched)) = (Arc::new(parts), watch::channel(None));
         let (kept, unload) = (Arc::clone(&parts), parts.host.parts.stop.child_token());
         let _unloads = unload.clone().drop_guard();
-        parts.host.parts.tasks.spawn(async move {
+        parts.host.parts.tasks.start(async move {
             let mut worker = None;
             unload.run_until_cancelled(kept.keep_loaded(code, &state, &mut worker)).await;
             worker.inspect(|worker| worker.channel.send(&ToWorker::Unload(kept.id)));

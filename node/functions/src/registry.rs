@@ -17,6 +17,7 @@ use starling_base::{
     clock::{Clock, unix_ms},
     metrics::Counter,
     records::Records,
+    tasks::spawn_blocking,
 };
 use starling_bucket::{Bucket, Buckets};
 use starling_edge::{Edge, function};
@@ -371,9 +372,7 @@ impl Host {
     pub async fn outbound(&self) -> Result<&Outbound, String> {
         let open = || async {
             let settings = self.parts.settings.clone();
-            tokio::task::spawn_blocking(move || Outbound::new(&settings))
-                .await
-                .map_err(|error| error.to_string())?
+            spawn_blocking(move || Outbound::new(&settings)).await.map_err(|error| error.to_string())?
         };
         self.outbound.get_or_try_init(open).await
     }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use starling_base::clock::ticks;
+use starling_base::{clock::ticks, tasks::Tasks};
 use starling_worker::{self as wire, FRAME_BYTES_MAX, FromWorker, Id, PROTOCOL, ToWorker, receive};
 use tokio::{
     net::UnixStream,
@@ -97,7 +97,7 @@ impl Slot {
         });
         // A worker without a sandbox must end, also if this future is dropped.
         let unless_ready = worker.channel.closed.clone().drop_guard();
-        host.parts.tasks.spawn(Arc::clone(&worker).run(
+        host.parts.tasks.start(Arc::clone(&worker).run(
             Arc::clone(host),
             self.service.clone(),
             child,

@@ -22,7 +22,7 @@ use super::{
 use http::{HeaderMap, HeaderValue, Method, header, uri::Authority};
 use parking_lot::Mutex;
 use rand::Rng;
-use starling_base::listen;
+use starling_base::{listen, tasks::Tasks};
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 use tokio::{
     task::JoinSet,
@@ -272,13 +272,13 @@ impl Pool {
     /// Starts the background tasks: health checks, if configured, and pruning and warming of idle connections.
     pub fn spawn_health_checks(&self, tracker: &TaskTracker, stop: CancellationToken) {
         if self.0.redirects.is_some() {
-            tracker.spawn(stop.clone().run_until_cancelled_owned(prune_redirects(self.clone())));
+            tracker.start_until(&stop, prune_redirects(self.clone()));
         }
         for member in &self.0.members {
-            tracker.spawn(stop.clone().run_until_cancelled_owned(prune(member.clone())));
+            tracker.start_until(&stop, prune(member.clone()));
             if let Some(health) = self.0.health.clone() {
                 let host = self.0.host_header.as_ref().map(|h| h.as_str().to_owned());
-                tracker.spawn(stop.clone().run_until_cancelled_owned(watch(member.clone(), host, health)));
+                tracker.start_until(&stop, watch(member.clone(), host, health));
             }
         }
     }

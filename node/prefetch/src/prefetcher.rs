@@ -9,6 +9,7 @@ use quick_cache::sync::Cache;
 use starling_base::{
     clock::{Clock, ticks},
     metrics::{Collector, Scrape, counters},
+    tasks::Tasks,
 };
 use starling_edge::{Edge, Wanted};
 use starling_link::{AskError, Incoming, Link, Peer};
@@ -118,7 +119,7 @@ impl Prefetcher {
             parts,
         }));
         let Parts { tasks, stop, .. } = &this.0.parts;
-        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this.0).run()));
+        tasks.start_until(stop, Arc::clone(&this.0).run());
         this
     }
 
@@ -304,7 +305,7 @@ impl Inner {
     fn spawn(&self, permits: &Arc<Semaphore>, work: impl Future<Output = ()> + Send + 'static) {
         let Ok(permit) = Arc::clone(permits).try_acquire_owned() else { return };
         let work = timeout(TASK_TIMEOUT, Box::pin(work)).map(move |_| drop(permit));
-        self.parts.tasks.spawn(self.parts.stop.clone().run_until_cancelled_owned(work));
+        self.parts.tasks.start_until(&self.parts.stop, work);
     }
 }
 

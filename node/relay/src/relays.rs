@@ -15,6 +15,7 @@ use parking_lot::RwLock;
 use starling_base::{
     clock::ticks,
     metrics::{Collector, Scrape, counters, expose},
+    tasks::Tasks,
 };
 use starling_edge::{Accepted, Edge, Peers, Service};
 use starling_link::{AskError, AskErrorKind, Carrier, Incoming, Link, Peer};
@@ -368,7 +369,7 @@ impl Inner {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.parts.tasks.spawn(self.parts.stop.clone().run_until_cancelled_owned(task));
+        self.parts.tasks.start_until(&self.parts.stop, task);
     }
 }
 

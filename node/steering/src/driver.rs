@@ -11,6 +11,7 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use starling_base::tasks::Tasks;
 use starling_origin::{HealthSettings, OriginSettings, Pool, PoolSettings, Request, RequestBody};
 use starling_proto::traffic::{Fitness, PopReport};
 use starling_rum::{Audience, Measured, Scope, Speeds};
@@ -160,9 +161,9 @@ impl Check {
         pool.iter().for_each(|pool| pool.spawn_health_checks(tasks, stop.clone()));
         // A pool looks the same before its first check and after a good one, so another request tells them apart.
         let (first, has_passed) = (passes(url.to_owned(), settings.clone()), Arc::clone(&has_result));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+        tasks.start_until(&stop, async move {
             has_passed.fetch_or(first.await == Some(true), Relaxed);
-        }));
+        });
         let after = |time: Duration| now_ms.saturating_add(time.as_millis().try_into().unwrap_or(u64::MAX));
         let new_for = (settings.interval.max(settings.timeout)).saturating_mul(settings.unhealthy_after + 1);
         Self {

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use starling_base::channels::seen;
+use starling_base::{channels::seen, tasks::spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
 use super::{index::Index, purges::Purges, tiers::Tiers};
@@ -39,7 +39,7 @@ impl IndexRecovery {
                 pause = (2 * pause).min(RETRY_MAX);
                 let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
                 // The result is logged and shown in the status.
-                let _ = tokio::task::spawn_blocking(move || purges.reopen(&tiers.index)).await;
+                let _ = spawn_blocking(move || purges.reopen(&tiers.index)).await;
             }
         };
         tokio::select! {

@@ -58,6 +58,7 @@ use std::{
     time::Duration,
 };
 
+use starling_base::tasks::{Tasks, spawn_blocking};
 use starling_proto::{
     Key, UnixMs,
     cache::storing::StoredHead,
@@ -119,7 +120,7 @@ impl Store {
     #[starling_base::boxed]
     pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
         let dir = settings.dir.clone();
-        let opened = tokio::task::spawn_blocking(move || Opened::open(settings, now)).await;
+        let opened = spawn_blocking(move || Opened::open(settings, now)).await;
         let Opened { settings, index, startup, purges, segments } = match opened {
             Ok(opened) => opened?,
             Err(error) => {
@@ -135,16 +136,16 @@ impl Store {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         if let (Some(disk), Some(queue)) = (disk, queue) {
             let disk_writer = DiskWriter::new(tiers.clone(), disk, index, startup.oldest_segment);
-            tasks.spawn(disk_writer.run(queue, stop.clone()));
+            tasks.start(disk_writer.run(queue, stop.clone()));
         }
         let purges = Arc::new(purges);
         tiers.memory.leave(purges.bytes());
         let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.spawn(sweeper.run(now, stop.clone()));
+        tasks.start(sweeper.run(now, stop.clone()));
         let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.spawn(recovery.run(stop.clone()));
+        tasks.start(recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().expire()));
+        tasks.start_until(&stop, files.clone().expire());
         let (writing, surveying) = Default::default();
         Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing, surveying, tasks, stop })))
     }
@@ -491,7 +492,7 @@ impl Store {
         let close = async {
             tasks.wait().await;
             let tiers = tiers.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || tiers.index.flush()).await {
+            if let Ok(Err(error)) = spawn_blocking(move || tiers.index.flush()).await {
                 tracing::warn!(%error, "the index was not flushed; its log is replayed at the next start");
             }
         };

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use starling_base::tasks::spawn_blocking;
 use starling_proto::{
     Key, UnixMs,
     purge::{Purged, Subject},
@@ -100,5 +101,5 @@ type Found = (Vec<(Key, u64)>, Option<Vec<u8>>);
 
 /// Runs blocking work; `None` if the runtime is stopping.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(work).await.ok()
+    spawn_blocking(work).await.ok()
 }

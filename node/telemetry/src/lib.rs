@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use starling_base::{
     access_log::AccessLog,
     metrics::{Collector, Scrape},
+    tasks::Tasks,
     tracer::Tracer,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -97,11 +98,11 @@ impl Telemetry {
     /// Starts its tasks. Alerts and followers end with `stop`; logs and spans are sent until [`close`](Self::close).
     pub fn start(&self, peers: Peers, observe: alerts::Observe, stop: CancellationToken) -> Following {
         let shared = Arc::clone(&self.0);
-        self.0.tasks.spawn(async move { shared.exporter.run(&shared.stop).await });
+        self.0.tasks.start(async move { shared.exporter.run(&shared.stop).await });
         let (shared, mesh) = (Arc::clone(&self.0), peers.clone());
-        self.0.tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+        self.0.tasks.start_until(&stop, async move {
             tokio::join!(shared.tails.expire(), shared.alerts.run(&mesh, observe));
-        }));
+        });
         Following::new(self.clone(), peers, stop)
     }
 

@@ -54,7 +54,7 @@ use std::{
     time::Duration,
 };
 
-use starling_base::{clock::Clock, metrics::Metrics, records::Records, tokens::Tokens};
+use starling_base::{clock::Clock, metrics::Metrics, records::Records, tasks::Tasks, tokens::Tokens};
 use starling_bucket::Buckets;
 use starling_cluster::{purges::Purger, roster::RosterManager};
 use starling_proto::{Key, members::View, traffic::Advert};
@@ -238,7 +238,7 @@ impl Admin {
         for listener in self.listeners {
             let tls = self.tls.clone().map(|tls| (tls, cleartext.clone()));
             let server = Server { router: router.clone(), tls, admission: admission.clone() };
-            listeners.spawn(connections::serve(listener, server, stop.clone()));
+            listeners.start(connections::serve(listener, server, stop.clone()));
         }
         while listeners.join_next().await.is_some() {}
     }

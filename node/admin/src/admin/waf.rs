@@ -11,7 +11,7 @@ use axum::{
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::records::CommitError;
+use starling_base::{records::CommitError, tasks::spawn_blocking};
 use starling_firewall::{EXCLUSIONS, Exclusion, Files, Firewall, SETS, Set};
 use starling_proto::settings::formats::{NAME_RULE, is_name};
 
@@ -152,7 +152,7 @@ pub(super) async fn put_set(
         let files = Files::of_archive(&archive)?;
         Ok((files.to_record()?, files.compile()?))
     };
-    let checked = tokio::task::spawn_blocking(check).await;
+    let checked = spawn_blocking(check).await;
     // While `set` lives, this node need not compile the record again.
     let (value, set) =
         checked.map_err(|error| ApiError::unavailable(error.to_string()))?.map_err(|why: String| {

@@ -16,6 +16,7 @@ use starling_base::{
     access_log::timestamp,
     clock::unix_now,
     metrics::{Collector, Counter, Scrape, expose},
+    tasks::spawn_blocking,
     tokens::Tokens,
 };
 use starling_edge::{PurgeObserver, describe_selector};
@@ -224,7 +225,7 @@ impl Audit {
     ) -> io::Result<T> {
         let done = async {
             let (files, this) = (Arc::clone(&self.0.files).lock_owned().await, Arc::clone(&self.0));
-            let task = tokio::task::spawn_blocking(move || {
+            let task = spawn_blocking(move || {
                 let entries = std::mem::take(&mut this.queues.lock().unwritten);
                 if let Err(error) = files.append(&entries) {
                     this.lost.add(entries.len() as u64);

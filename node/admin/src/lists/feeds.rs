@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, header};
 use http_body_util::{BodyExt, Empty};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{clock::unix_ms, records::CommitError, text};
+use starling_base::{clock::unix_ms, records::CommitError, tasks::spawn_blocking, text};
 use starling_origin::{OriginSettings, Pool, PoolSettings, Request};
 use starling_proto::{UnixMs, purge::EntryId};
 use starling_rules::list;
@@ -180,7 +180,7 @@ async fn entries_at(url: &str) -> Result<Vec<String>, String> {
                 return Err("it exceeds 32 MiB".to_owned());
             }
         }
-        let parsed = tokio::task::spawn_blocking(move || list::entries_in(&text::lossy(body))).await;
+        let parsed = spawn_blocking(move || list::entries_in(&text::lossy(body))).await;
         return parsed.map_err(|error| error.to_string())?;
     }
     Err("it redirects too often".to_owned())

@@ -27,6 +27,7 @@ use starling_base::{
     channels::seen,
     clock::unix_ms,
     records::{CommitError, Records},
+    tasks::spawn_blocking,
 };
 use starling_edge::Edge;
 use starling_proto::{
@@ -36,7 +37,6 @@ use starling_proto::{
 use starling_rules::{facts::CRAWLERS, geo::Geo, list};
 use tokio::{
     sync::watch,
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 

@@ -30,6 +30,7 @@ use starling_base::{
     channels::seen,
     clock::Clock,
     records::{Commit, CommitError},
+    tasks::spawn_blocking,
 };
 use starling_edge::{ALL, Edge, Service, ServiceSettings, Services, ServicesError};
 use starling_origin::Pool;
@@ -187,7 +188,7 @@ impl Reconciler {
                 (Arc::clone(&self.registry), self.catalog.clone(), edge.services());
             let views = ServiceViews::clone(&self.views.borrow());
             // The update reads certificate files.
-            match tokio::task::spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
+            match spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
                 Ok(Update { services, views, names, catalog }) => {
                     names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
                     edge.set_services(services);

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use starling_base::channels::seen;
+use starling_base::{channels::seen, tasks::Tasks};
 use starling_proto::traffic::Advert;
 use tokio::sync::watch;
 use tokio_util::{
@@ -143,7 +143,7 @@ impl Speaker {
         let (session, state) = Session::new(settings, peer.clone(), self.wanted.clone(), bfd);
         let (stop, ended) = (self.stop.child_token(), CancellationToken::new());
         let (stopped, ending) = (stop.clone(), ended.clone().drop_guard());
-        self.tasks.spawn(async move {
+        self.tasks.start(async move {
             if let Some(earlier) = earlier {
                 earlier.cancelled().await;
             }

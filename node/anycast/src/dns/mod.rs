@@ -56,8 +56,11 @@ use std::{
     time::Instant,
 };
 
-use starling_base::listen::{ConnectionLimiter, ConnectionLimits};
 use starling_base::output::low_port;
+use starling_base::{
+    listen::{ConnectionLimiter, ConnectionLimits},
+    tasks::Tasks,
+};
 use starling_proto::traffic::{Prefix, Weights};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -187,11 +190,11 @@ impl Server {
         let mut tasks = JoinSet::new();
         for Sockets { tcp, udp, .. } in self.sockets {
             for socket in udp {
-                tasks.spawn(udp::serve(socket, self.answerer.clone(), shutdown.clone()));
+                tasks.start(udp::serve(socket, self.answerer.clone(), shutdown.clone()));
             }
-            tasks.spawn(tcp::serve(tcp, self.answerer.clone(), shutdown.clone()));
+            tasks.start(tcp::serve(tcp, self.answerer.clone(), shutdown.clone()));
         }
-        tasks.spawn(follow(self.weights, self.answerer, shutdown));
+        tasks.start(follow(self.weights, self.answerer, shutdown));
         while let Some(ended) = tasks.join_next().await {
             if let Err(error) = ended
                 && error.is_panic()

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::tasks::Tasks;
 use starling_proto::{settings::Section, traffic::Prefix};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
@@ -75,7 +76,7 @@ impl Monitor {
         }
         *monitor = settings.map(|settings| {
             let ((sender, session), mut task) = (watch::channel(Arc::default()), JoinSet::new());
-            task.spawn(Client::new(prefixes.to_vec(), sender).run(settings.validators.clone()));
+            task.start(Client::new(prefixes.to_vec(), sender).run(settings.validators.clone()));
             Self { settings: settings.clone(), prefixes: prefixes.to_vec(), session, _task: task }
         });
     }

@@ -42,6 +42,7 @@ use std::{
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use starling_base::tasks::spawn_blocking;
 use starling_proto::UnixMs;
 use tokio::sync::Notify;
 
@@ -317,7 +318,7 @@ impl Acme {
     /// Persists unwritten records. Failed writes are retried at the orderer's next check.
     async fn write_down(&self) {
         let this = self.clone();
-        let written = tokio::task::spawn_blocking(move || {
+        let written = spawn_blocking(move || {
             // Serialise writers, so that writes are ordered and a concurrent caller's are done before this returns.
             let _turn = this.0.writing.lock();
             let unwritten = std::mem::take(&mut this.0.state.lock().unwritten);

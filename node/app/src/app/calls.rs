@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use starling_base::tasks::Tasks;
 use starling_proto::{
     NodeId,
     wire::{Call, Refusal, Reply},
@@ -88,7 +89,7 @@ impl Calls {
             while tasks.try_join_next().is_some() {}
             if tasks.len() < max {
                 let this = Arc::clone(&this);
-                tasks.spawn(async move { drop(reply.send(this.answer(from, call).await)) });
+                tasks.start(async move { drop(reply.send(this.answer(from, call).await)) });
             } else {
                 drop(reply.send(this.answer_now(&call)));
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use starling_base::tasks::Tasks;
 use starling_proto::{members::View, purge::Region, traffic::PopName};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -201,9 +202,7 @@ impl Core {
         edge.observe_purges(audit.purge_observer(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
         edge.firewall().catch_up(&records).await;
-        tasks.spawn(
-            stop.child_token().run_until_cancelled_owned(edge.firewall().clone().follow(records.clone())),
-        );
+        tasks.start_until(&stop, edge.firewall().clone().follow(records.clone()));
         let parts_of_functions = functions::Parts {
             settings: config.functions.clone(),
             pop: node.pop.clone(),
@@ -248,7 +247,7 @@ impl Core {
 
     pub(super) fn start_health(&self, config: &Config, routes: Option<Routes>) -> ReadLocal {
         let queue_delay = QueueDelay::default();
-        self.tasks.spawn(queue_delay.clone().run(self.stop.child_token()));
+        self.tasks.start(queue_delay.clone().run(self.stop.child_token()));
         let stats = NodeStats {
             edge: self.edge.clone(),
             store: self.store.clone(),
@@ -302,7 +301,7 @@ impl Core {
             peers: analytics::Peers::new(Arc::clone(view), self.link()),
             clock: self.clock,
         });
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(analytics.clone().run()));
+        self.tasks.start_until(&self.stop, analytics.clone().run());
         analytics
     }
 
@@ -326,16 +325,16 @@ impl Core {
         let (store, trust) = (self.store.clone(), self.trust.clone());
         let forget =
             limits::forget_deletions(store, reconciler.of_file(), trust, self.clock, lifetime_max_ms);
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(forget));
+        self.tasks.start_until(&self.stop, forget);
         reconciler.serve_staged(&self.labels.region, &self.labels.pop);
-        self.tasks.spawn(reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()));
+        self.tasks.start(reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()));
     }
 
     /// Starts the audit log, and the watch over staged changes.
     pub(super) fn start_changes(&self, admin: &AdminState) {
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(self.audit.clone().run()));
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(admin.clone().copy_audit()));
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(admin.clone().watch_staged()));
+        self.tasks.start_until(&self.stop, self.audit.clone().run());
+        self.tasks.start_until(&self.stop, admin.clone().copy_audit());
+        self.tasks.start_until(&self.stop, admin.clone().watch_staged());
     }
 
     /// Starts what keeps lists and functions current. The node of the first rank does their periodic work.
@@ -345,8 +344,8 @@ impl Core {
             view.members.range(..view.me).filter(|(_, member)| member.status.is_in_ring()).count()
         };
         let functions = self.functions.clone().run(Box::new(rank.clone()));
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(functions));
-        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(self.lists.clone().run(rank)));
+        self.tasks.start_until(&self.stop, functions);
+        self.tasks.start_until(&self.stop, self.lists.clone().run(rank));
     }
 
     /// Hands each fetch of a peer to the module that answers it.

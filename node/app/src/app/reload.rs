@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use starling_base::tasks::spawn_blocking;
 
 use super::{applied::Applied, core::Core, listeners::Listeners};
 use crate::{
@@ -105,7 +106,7 @@ impl Reload {
     /// Reloads on a blocking thread, and reports the result to the log and the service manager.
     pub async fn run(self: Arc<Self>) -> Result<Vec<String>, String> {
         service_manager::reloading();
-        let reloaded = tokio::task::spawn_blocking(move || self.apply()).await;
+        let reloaded = spawn_blocking(move || self.apply()).await;
         let reloaded = reloaded.unwrap_or_else(|error| Err(format!("the reload task failed: {error}")));
         match &reloaded {
             Ok(notes) => {

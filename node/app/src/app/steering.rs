@@ -7,6 +7,7 @@ use std::{
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
+use starling_base::tasks::Tasks;
 
 use super::core::{Core, ReadView};
 use crate::{
@@ -24,7 +25,7 @@ pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: 
     names.inspect(|names| names.share_with(Box::new(Chooser(core.edge.clone()))));
     let (edge, view, analytics, clock) = (core.edge.clone(), Arc::clone(view), analytics.clone(), core.clock);
     let mut driver = Driver::new(edge.steering().clone(), core.tasks.clone());
-    core.tasks.spawn(core.stop.child_token().run_until_cancelled_owned(async move {
+    core.tasks.start_until(&core.stop, async move {
         let (speeds, needs_speeds) = (Mutex::new(Default::default()), Mutex::new(false));
         // A slow query must not hold up a failover.
         let measure = async {
@@ -57,7 +58,7 @@ pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: 
             }
         };
         tokio::join!(measure, decide)
-    }));
+    });
 }
 
 struct Chooser(Edge);

@@ -16,7 +16,8 @@ use std::{
 use futures_util::FutureExt;
 use ipnet::IpNet;
 use serde_json::{Value, json};
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use starling_base::tasks::spawn_blocking;
+use tokio::{sync::Semaphore, time::timeout};
 
 pub use self::{files::unreadable_files, machine::Needs, startup::obstacles};
 use crate::{

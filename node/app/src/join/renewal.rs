@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use starling_base::tasks::spawn_blocking;
 use starling_proto::{NodeId, ticket::Ticket};
 
 use super::{Membership, Request, ask};
@@ -45,7 +46,7 @@ impl Renewal {
         let request = Request::Renew { ticket: ticket.to_text(), permit: permit.to_owned() };
         let renewed = ask(&addresses, self.cluster, &self.identity.keypair, &request).await?.ticket;
         let (membership, stored) = (self.membership.clone(), renewed.clone());
-        tokio::task::spawn_blocking(move || membership.store_ticket(&stored)).await??;
+        spawn_blocking(move || membership.store_ticket(&stored)).await??;
         self.gossip.renew_ticket(renewed.clone());
         Ok(renewed)
     }

@@ -10,6 +10,7 @@ mod settings;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
+use starling_base::tasks::Tasks;
 use starling_proto::{
     UnixMs,
     members::{Addresses, Member, NodeState, Profile, Status, View},
@@ -188,7 +189,7 @@ impl Mesh {
             }
         });
         let serve = self.replication.replicator.clone().catch_up(fetches, on_fetch);
-        self.link_tasks.tasks.spawn(self.stop_serving.clone().run_until_cancelled_owned(serve));
+        self.link_tasks.tasks.start_until(&self.stop_serving, serve);
     }
 
     /// Runs a task until the node leaves.
@@ -228,7 +229,7 @@ struct TaskGroup {
 
 impl TaskGroup {
     fn spawn<F: Future<Output: Send> + Send + 'static>(&self, task: impl FnOnce(CancellationToken) -> F) {
-        self.tasks.spawn(task(self.stop.clone()));
+        self.tasks.start(task(self.stop.clone()));
     }
 
     fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {

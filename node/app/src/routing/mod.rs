@@ -12,6 +12,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use starling_base::tasks::Tasks;
 use starling_proto::{
     NodeId,
     members::{Member, View},
@@ -162,7 +163,7 @@ impl Announcers {
                 weights: self.weights,
                 catalog: deps.catalog,
             };
-            tasks.spawn(Driver::new(parts, mailbox).run(stop.clone()));
+            tasks.start(Driver::new(parts, mailbox).run(stop.clone()));
             let drain_watcher = DrainWatcher {
                 routes: routes.clone(),
                 draining: deps.draining,
@@ -171,11 +172,11 @@ impl Announcers {
                 pause: timing.sidecar_poll.max(CONVERGENCE),
                 mesh: deps.mesh,
             };
-            tasks.spawn(stop.clone().run_until_cancelled_owned(drain_watcher.run()));
+            tasks.start_until(&stop, drain_watcher.run());
             routes
         });
         if let Some(server) = self.dns {
-            tasks.spawn(server.run(stop.clone()));
+            tasks.start(server.run(stop.clone()));
         }
         Routing {
             routes,

@@ -18,7 +18,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use parking_lot::Mutex;
-use starling_base::{clock::Clock, trust::Trust};
+use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
 use starling_link::Peer;
 use starling_proto::{
     NodeId,
@@ -123,7 +123,7 @@ impl Leases {
                 () = sleep_until(next), if renewing.is_empty() => {
                     began = Instant::now();
                     let (this, heads) = (self.clone(), Arc::clone(&heads));
-                    renewing.spawn(async move { this.renew(&*heads).await });
+                    renewing.start(async move { this.renew(&*heads).await });
                 }
             }
         }

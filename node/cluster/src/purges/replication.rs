@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use starling_base::{clock::Clock, trust::Trust};
+use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
 use starling_link::Link;
 use starling_proto::{members::View, roster::Roster};
 use starling_store::Store;
@@ -96,7 +96,7 @@ impl Replication {
 
     /// Replicates and renews leases until `stop`. The caller runs the group, because the group must stop earlier.
     pub fn start(&self, tasks: &TaskTracker, stop: &CancellationToken) {
-        tasks.spawn(self.replicator.clone().run(self.group.status(), stop.clone()));
-        tasks.spawn(self.leases.clone().run(Arc::new(self.clone()), stop.clone()));
+        tasks.start(self.replicator.clone().run(self.group.status(), stop.clone()));
+        tasks.start(self.leases.clone().run(Arc::new(self.clone()), stop.clone()));
     }
 }

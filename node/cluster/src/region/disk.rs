@@ -24,6 +24,7 @@ use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, Direction, IteratorMode, Options, WriteBatch, WriteOptions,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_base::tasks::spawn_blocking;
 use starling_proto::NodeId;
 use starling_rocksdb::{
     formats,
@@ -221,7 +222,7 @@ impl Disk {
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let disk = Arc::clone(self);
-        match tokio::task::spawn_blocking(move || work(&disk)).await {
+        match spawn_blocking(move || work(&disk)).await {
             Ok(done) => done,
             Err(error) => Err(io::Error::other(error)),
         }

@@ -13,7 +13,10 @@ use std::{
 
 use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use starling_base::clock::{self, Clock};
+use starling_base::{
+    clock::{self, Clock},
+    tasks::{Tasks, spawn_blocking},
+};
 use starling_proto::{
     NodeId,
     members::{Member as Node, Status, View},
@@ -265,7 +268,7 @@ impl Member {
     }
 
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) {
-        self.tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).listen()));
+        self.tasks.start_until(&stop, Arc::clone(self).listen());
         let mut pause = self.tuning.retry;
         loop {
             let since = Instant::now();
@@ -351,7 +354,7 @@ impl Member {
         let machine = {
             let (disk, log) = (Arc::clone(&disk), Arc::clone(&self.log));
             let region = self.settings.region.clone();
-            let opening = tokio::task::spawn_blocking(move || Machine::open(disk, log, region));
+            let opening = spawn_blocking(move || Machine::open(disk, log, region));
             opening.await.map_err(io::Error::other)??
         };
         machine.refill().await?;
@@ -531,7 +534,7 @@ pub(super) fn election_timeout_ms(heartbeat_ms: u64, silence_ms: u64) -> Range<u
 /// Opens the disk, off the async threads.
 pub(super) async fn open(settings: &Settings) -> io::Result<Arc<Disk>> {
     let (dir, region) = (settings.dir.clone(), settings.region.clone());
-    let opening = tokio::task::spawn_blocking(move || {
+    let opening = spawn_blocking(move || {
         let disk = Disk::open(&dir)?;
         disk.assign_to(region.as_str())?;
         Ok(Arc::new(disk))

@@ -9,7 +9,7 @@ use std::{
 };
 
 use openraft::error::{ClientWriteError, RaftError};
-use starling_base::channels::seen;
+use starling_base::{channels::seen, tasks::Tasks};
 use starling_proto::{
     NodeId, UnixMs,
     purge::{Change, EntryId, Version},
@@ -219,7 +219,7 @@ impl Member {
         let (member, raft) = (Arc::clone(self), running.raft.clone());
         let (sender, response) = oneshot::channel();
         // The task outlives the caller, so that the key stays locked until the outcome is known.
-        self.tasks.spawn(async move {
+        self.tasks.start(async move {
             let written = raft.client_write(proposed).await;
             if let Some(setting) = setting {
                 member.unlock_key(CATALOG, setting);

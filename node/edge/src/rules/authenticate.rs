@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use http::{HeaderValue, Method, StatusCode, header};
+use starling_base::tasks::spawn_blocking;
 use starling_origin::Pool;
 use starling_proto::{FieldList, cache::fields};
 use starling_rules::password;
@@ -58,7 +59,7 @@ pub(super) fn by_password(shared: &Shared, service: &Arc<Service>, position: u32
     let (turn, service) = (Arc::clone(&shared.hashing.turn), Arc::clone(service));
     Step::Waits(Box::pin(async move {
         let permits = (place, turn.acquire_owned().await);
-        let is_valid = tokio::task::spawn_blocking(move || {
+        let is_valid = spawn_blocking(move || {
             // The permits stay with the thread, which goes on if the client leaves.
             let _permits = permits;
             let known = service.rules.get(position).credentials.iter();

@@ -24,7 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use starling_base::clock;
+use starling_base::{clock, tasks::spawn_blocking};
 use starling_proto::Key;
 use tokio::sync::mpsc;
 
@@ -136,7 +136,7 @@ impl DiskWriter {
                 self.step = None;
                 self
             };
-            match tokio::task::spawn_blocking(work).await {
+            match spawn_blocking(work).await {
                 Ok(disk_writer) => self = disk_writer,
                 Err(error) => {
                     tracing::error!(%error, "the disk writer stopped; bodies are kept in memory only");

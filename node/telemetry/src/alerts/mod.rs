@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     clock::unix_ms,
     metrics::{Counter, Scrape, expose},
+    tasks::spawn_blocking,
 };
 use tokio::sync::{Notify, watch};
 
@@ -151,7 +152,7 @@ impl Alerts {
         loop {
             self.unsaved.notified().await;
             let (history, file) = (self.history.lock().clone(), self.file.clone());
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || history.save(&file)).await {
+            if let Ok(Err(error)) = spawn_blocking(move || history.save(&file)).await {
                 tracing::warn!(%error, file = ?self.file, "alerts cannot be saved; a restart may repeat them");
             }
         }

@@ -2,8 +2,8 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use starling_base::metrics::Counter;
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use starling_base::{metrics::Counter, tasks::spawn_blocking};
+use tokio::{sync::watch, time::sleep};
 use tokio_util::task::TaskTracker;
 
 use super::{

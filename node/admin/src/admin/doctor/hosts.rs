@@ -7,8 +7,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use starling_base::tasks::spawn_blocking;
 use starling_proto::Authority;
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{sync::Semaphore, time::timeout};
 
 use super::Finding;
 

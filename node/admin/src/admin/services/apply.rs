@@ -11,6 +11,7 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::tasks::spawn_blocking;
 use starling_proto::{purge::Catalog, settings::formats::NAME_RULE, ticket::is_name};
 
 use super::{
@@ -152,7 +153,7 @@ async fn check(
         }
     }
     let editor = api.state.editor.clone();
-    let ordered = tokio::task::spawn_blocking(move || editor.order(edits)).await;
+    let ordered = spawn_blocking(move || editor.order(edits)).await;
     let ordered = ordered.map_err(|error| ApiError::unavailable(error.to_string()))?;
     Ok((ordered.map_err(|problems| invalid(problems.join("\n")))?, unchanged))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::tasks::spawn_blocking;
 use starling_firewall::{Event, Observed, Suggestions};
 
 use crate::{
@@ -79,8 +80,7 @@ pub(in crate::admin) async fn suggest(
         let own = settings.into_iter().flat_map(|settings| &settings.exclusions);
         own.chain(added.get(name).into_iter().flatten()).cloned().collect()
     };
-    let found =
-        tokio::task::spawn_blocking(move || starling_firewall::suggest(&observed, present, clients_min));
+    let found = spawn_blocking(move || starling_firewall::suggest(&observed, present, clients_min));
     let found = found.await.map_err(|error| ApiError::unavailable(error.to_string()))?;
     Ok(Json(WafSuggestions { found, missing }))
 }

@@ -13,7 +13,7 @@ use std::{
 use rand::Rng;
 use rustix::process::setpriority_process;
 use socket2::{SockFilter, Socket};
-use starling_base::listen;
+use starling_base::{listen, tasks::Tasks};
 use tokio::{
     net::UdpSocket,
     sync::{mpsc, oneshot, watch},
@@ -97,7 +97,7 @@ impl Thread {
         let (orders, heard) = mpsc::channel(ORDERS_MAX);
         let beat = Arc::new(RuntimeHeartbeat { started: Instant::now(), last_ms: AtomicU64::new(0) });
         let (done, is_done) = oneshot::channel::<()>();
-        tasks.spawn(show_movement(beat.clone(), stop.clone(), is_done));
+        tasks.start(show_movement(beat.clone(), stop.clone(), is_done));
         let stop = stop.clone();
         let thread = std::thread::Builder::new().name("bfd".to_owned()).spawn(move || {
             let _done = done;
