@@ -167,7 +167,11 @@ struct Failures {
 
 impl Failures {
     fn add(&mut self, why: NotCommitted, is_me: impl Fn(&str) -> bool) {
-        let text = why.to_string();
+        let text = match &why {
+            // `Failure::Unknown` says that the outcome is unknown.
+            NotCommitted::Unknown(cause) => cause.clone(),
+            _ => why.to_string(),
+        };
         match why {
             NotCommitted::NotDurable { node, .. } if is_me(&node) => self.is_disk = true,
             // The disk of another node failed: it may have sent the change to others before.
