@@ -15,10 +15,6 @@ use super::{
     propose::{self, Failure, PendingChange, Regions},
 };
 
-/// The limit of concurrent commits. Without it, every change of a burst would miss its deadline.
-pub(super) const COMMITTING_MAX: usize = 64;
-/// A waiting change is refused once it has less than this left, and less than half of its timeout.
-const COMMIT_TIME: Duration = Duration::from_secs(3);
 /// A committed entry that has not arrived after this time is fetched.
 const FETCH_AFTER: Duration = Duration::from_millis(50);
 const FETCH_EVERY: Duration = Duration::from_millis(250);
@@ -72,10 +68,7 @@ impl Purges {
     ) -> Result<(Commit, Option<NodeId>), Failure> {
         let Parts { clock, replication, .. } = &self.0.parts;
         let counters = &self.0.counters;
-        let left = deadline.saturating_duration_since(Instant::now());
-        let Ok(Ok(permit)) =
-            timeout_at(deadline - COMMIT_TIME.min(left / 2), self.0.committing.acquire()).await
-        else {
+        let Some(permit) = self.0.admission.admit(deadline).await else {
             counters.failed.increment();
             return Err(Failure::Busy);
         };

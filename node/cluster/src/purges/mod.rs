@@ -21,6 +21,7 @@
 
 mod ack_log;
 mod acknowledge;
+mod admission;
 mod apply;
 mod catch_up;
 mod commit;
@@ -44,13 +45,14 @@ use parking_lot::Mutex;
 use starling_base::{
     clock::Clock,
     records::{self, CommitError},
+    tasks::Tasks,
 };
 use starling_proto::{
     NodeId,
     purge::{Change, EntryId, Purge, Versions},
 };
 use starling_store::Store;
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::{
@@ -61,10 +63,7 @@ pub use self::{
     types::{Applied, ForwardState, Forwarded, PurgeReceipt, PurgeRequest, Wait},
 };
 use self::{
-    commit::{COMMITTING_MAX, Commit},
-    metrics::Proposals,
-    propose::Regions,
-    recent_purges::RecentPurges,
+    admission::Admission, commit::Commit, metrics::Proposals, propose::Regions, recent_purges::RecentPurges,
 };
 
 /// The timeout of a change whose caller sets none.
@@ -95,7 +94,7 @@ struct Inner {
     writing: tokio::sync::Mutex<()>,
     /// One fetch of late entries runs at a time, because it brings what all callers wait for.
     fetching: tokio::sync::Mutex<()>,
-    committing: Semaphore,
+    admission: Admission,
     accepted: TaskTracker,
     stop: CancellationToken,
     counters: Proposals,
@@ -108,7 +107,7 @@ impl Purges {
             recent: Mutex::default(),
             writing: Default::default(),
             fetching: Default::default(),
-            committing: Semaphore::new(COMMITTING_MAX),
+            admission: Admission::new(),
             accepted: TaskTracker::new(),
             stop: CancellationToken::new(),
             counters: Proposals::default(),
@@ -125,7 +124,7 @@ impl Purges {
     /// Makes all later commits fail, for tests.
     #[doc(hidden)]
     pub fn refuse_commits(&self) {
-        self.0.committing.close();
+        self.0.admission.close();
     }
 
     /// Returns when the purge has reached `request.wait`, or at the timeout. If the future is dropped, the purge may or
@@ -221,7 +220,7 @@ impl Purges {
         }
         let (this, number) = (self.clone(), self.0.recent.lock().begin());
         let deadline = Instant::now() + timeout.max(ACCEPTED_TIMEOUT);
-        accepted.spawn(self.0.stop.clone().run_until_cancelled_owned(async move {
+        accepted.start_until(&self.0.stop, async move {
             match this.propose(Change::Purge(purge), key, deadline, Regions::Any).await {
                 Ok((commit, _)) => {
                     tracing::info!(id = %commit.committed.id, "an accepted purge is committed");
@@ -231,7 +230,7 @@ impl Purges {
                 }
                 Err(error) => tracing::error!(%error, "an accepted purge failed"),
             }
-        }));
+        });
         Ok(PurgeReceipt { complete: true, ..PurgeReceipt::default() })
     }
 }

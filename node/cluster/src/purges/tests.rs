@@ -109,7 +109,8 @@ async fn an_accepted_purge_is_carried_out_though_nobody_waits() {
 async fn a_purge_beyond_the_limit_of_a_burst_is_refused_and_not_started() {
     let dir = tempfile::tempdir().expect("a directory");
     let purges = alone(&dir).await;
-    let burst = purges.0.committing.acquire_many(COMMITTING_MAX as u32).await.expect("it is never closed");
+    let admit = |_| purges.0.admission.admit(Instant::now() + TIMEOUT);
+    let burst = futures_util::future::join_all((0..admission::COMMITTING_MAX).map(admit)).await;
     let brief = || PurgeRequest { timeout: Duration::from_millis(10), ..request(Wait::Applied) };
     let refused = purges.purge(brief()).await;
     assert!(matches!(refused, Err(CommitError::Unavailable(_))), "{refused:?}");

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use starling_tests::{Mesh, Request, TestOrigin, try_send, until};
 
 const PURGES: usize = 1_024;
+/// Twice the default, because these nodes are unoptimised and share their cores. `purges::admission` tests the default.
+const TIMEOUT_MS: u64 = 10_000;
 
 /// Regression: a third lost their connection, and others ended with an unknown outcome. Regions with one voter then
 /// started a new epoch, and receipts were wrong.
@@ -25,7 +27,9 @@ async fn burst(nodes: usize) {
     let epoch = async || node.admin_json("/v1/status").await["group"]["epoch"].clone();
     let before = epoch().await;
     let purge = |number: usize| {
-        let body = json!({"tags": [format!("article-{number}")], "wait": "applied"}).to_string();
+        let body =
+            json!({"tags": [format!("article-{number}")], "wait": "applied", "timeout_ms": TIMEOUT_MS})
+                .to_string();
         try_send(
             node.admin(),
             Request::new("POST", "/v1/purge").header("content-type", "application/json").body(body),
