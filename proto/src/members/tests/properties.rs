@@ -173,6 +173,11 @@ proptest! {
         prop_assert_eq!(member.profile.incarnation, START + incarnation);
         prop_assert_eq!(u64::from(member.load.requests_per_s), incarnation * 100 + seq);
     }
+}
+
+proptest! {
+    // A case has hundreds of inputs.
+    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
     #[test]
     fn bounds_hold_and_neighbours_stay_whatever_is_made_up(
