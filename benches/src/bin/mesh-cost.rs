@@ -64,13 +64,15 @@ fn cpu_us(nodes: &[Server], work: impl FnOnce() -> Result<()>) -> Result<f64> {
     Ok(now()? - before)
 }
 
-/// The first node is the shield. The second owns about half of the objects, and gets the others from their owner each time.
+/// Either node may be the shield, which has all objects. The other owns about half, and gets the rest from their owner each time.
 fn through_the_owner(setup: &Setup, objects: u64, behind: &Behind) -> Result<()> {
     let nodes = pop::start(Kind::Starling, setup, 2, false)?;
     fill(nodes[1].http, 1024, 0..objects)?;
+    let from_origin = |nodes| metric(nodes, "starling_origin_requests_total");
+    let other = &nodes[usize::from(from_origin(&nodes[..1])? > from_origin(&nodes[1..])?)];
     let fetches = || metric(&nodes, "starling_peer_fetches_total");
     let (asked, fetched) = (behind.requests()?, fetches()?);
-    let mixed_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, 0..objects))?;
+    let mixed_us = cpu_us(&nodes, || fill(other.http, 1024, 0..objects))?;
     let remote = fetches()? - fetched;
     let missed = behind.requests()? - asked;
     ensure!(
@@ -78,7 +80,7 @@ fn through_the_owner(setup: &Setup, objects: u64, behind: &Behind) -> Result<()>
         "of {objects} objects, {remote} came from the owner and {missed} from the origin"
     );
     let hot = std::iter::repeat_n(0, objects as usize);
-    let local_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, hot))? / objects as f64;
+    let local_us = cpu_us(&nodes, || fill(other.http, 1024, hot))? / objects as f64;
     let remote_us = (mixed_us - local_us * (objects as f64 - remote)) / remote;
     println!(
         "a hit: {local_us:.1} us at one node, {remote_us:.1} us through the owner ({:.1} times)",
