@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl RequestContext {
-    /// Gets the response through the cache. It is private unless it is stored and no known purge covers it.
+    /// Gets the response through the cache. It is private if it is not stored, or if a purge calls for its revalidation.
     ///
     /// The future is boxed because the state machine calls this function, too.
     pub fn into_source(mut self) -> BoxFuture<'static, Reply> {
@@ -64,7 +64,8 @@ impl RequestContext {
         let reader = FillingReader::new(Arc::clone(object), range, Some(Refill::of(self)));
         let body = reader.start(object.body.is_arriving()).await.ok()?;
         let mut reply = Reply::of_object(&self.shared, object, body);
-        if self.shared.store.purged(object) != Purged::No {
+        // After a hard purge the stamp makes every hop discard the result and fetch again. A private one would be served.
+        if matches!(self.shared.store.purged(object), Purged::Soft | Purged::Unknown) {
             reply.make_private();
         }
         Some(reply)
