@@ -9,9 +9,10 @@ pub struct Field<T> {
     read: Box<Read<T>>,
     default: Box<dyn Fn() -> T + Send + Sync>,
     key: Key,
-    nested: fn(&str, &mut Vec<Key>),
+    nested: Describe,
 }
 
+type Describe = fn(&str, &mut Vec<Key>);
 type Read<T> = dyn Fn(&Section<'_>) -> Option<T> + Send + Sync;
 
 /// The description of a key or table.
@@ -53,9 +54,7 @@ impl<T: Clone + Send + Sync + 'static> Format<T> {
     pub fn default(self, text: impl Display) -> Field<T> {
         let text = text.to_string();
         let value = self.constant(&text);
-        let is_bare = text.parse::<f64>().is_ok() || text.parse::<bool>().is_ok();
-        let shown = if is_bare { format!("`{text}`") } else { format!("`{text:?}`") };
-        self.computed(&shown, move || value.clone())
+        self.computed(&as_written(&text), move || value.clone())
     }
 
     /// Declares a key whose default the reference describes in words.
@@ -98,6 +97,12 @@ impl<T: Clone + Send + Sync + 'static> Format<T> {
         field.key.values = values;
         field.shown(&format!("`{texts:?}`"))
     }
+}
+
+/// A value as it stands in a file, in Markdown.
+fn as_written(text: &str) -> String {
+    let is_bare = text.parse::<f64>().is_ok() || text.parse::<bool>().is_ok();
+    if is_bare { format!("`{text}`") } else { format!("`{text:?}`") }
 }
 
 /// Declares a field that is not a key.
@@ -218,22 +223,30 @@ impl<T: 'static> Field<T> {
 
     pub fn read(&self, table: &Section<'_>) -> T {
         let section = table.at(&self.key.path);
-        if self.key.is_required && section.value.is_none() {
-            section.reject(format!("missing: the key is required. {}.", self.key.summary()));
-        }
+        self.key.check_presence(&section);
         (self.read)(&section).unwrap_or_else(|| self.default_value())
     }
 
     pub fn describe(&self, table: &str, keys: &mut Vec<Key>) {
-        let path = join(table, &self.key.path);
-        if self.key.shape != Shape::Hidden {
-            keys.push(Key { path: path.clone(), ..self.key.clone() });
-        }
-        (self.nested)(&path, keys);
+        self.key.describe(table, self.nested, keys);
     }
 }
 
 impl Key {
+    fn check_presence(&self, section: &Section<'_>) {
+        if self.is_required && section.value.is_none() {
+            section.reject(format!("missing: the key is required. {}.", self.summary()));
+        }
+    }
+
+    fn describe(&self, table: &str, nested: Describe, keys: &mut Vec<Self>) {
+        let path = join(table, &self.path);
+        if self.shape != Shape::Hidden {
+            keys.push(Self { path: path.clone(), ..self.clone() });
+        }
+        nested(&path, keys);
+    }
+
     /// The first paragraph of the doc, on one line.
     pub fn description(&self) -> String {
         self.doc.lines().map(str::trim).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")

@@ -65,7 +65,11 @@ impl<T: 'static> Format<T> {
 
     /// What is wanted, without the examples.
     pub(super) fn summary(&self) -> String {
-        let end = [": ", ", such as"].into_iter().filter_map(|mark| self.wanted.find(mark)).min();
-        self.wanted[..end.unwrap_or(self.wanted.len())].to_owned()
+        without_examples(&self.wanted)
     }
+}
+
+fn without_examples(wanted: &str) -> String {
+    let end = [": ", ", such as"].into_iter().filter_map(|mark| wanted.find(mark)).min();
+    wanted[..end.unwrap_or(wanted.len())].to_owned()
 }
