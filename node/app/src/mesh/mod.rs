@@ -233,7 +233,7 @@ impl TaskGroup {
     }
 
     fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn(|stop| stop.run_until_cancelled_owned(task));
+        self.tasks.start_until(&self.stop, task);
     }
 
     async fn stop(&self) {
