@@ -5,13 +5,13 @@ use std::{sync::mpsc, thread::JoinHandle};
 use super::{super::stall::StallDetector, *};
 
 /// Operations of one kind that do not return.
-struct Hang {
+pub(super) struct Hang {
     holding: mpsc::SyncSender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Hang {
-    fn begin(detector: &Arc<StallDetector>) -> Self {
+    pub(super) fn begin(detector: &Arc<StallDetector>) -> Self {
         let (holding, held) = mpsc::sync_channel(0);
         let detector = Arc::clone(detector);
         let thread = std::thread::spawn(move || {
@@ -23,7 +23,7 @@ impl Hang {
         Self { holding, thread }
     }
 
-    fn end(self) {
+    pub(super) fn end(self) {
         drop(self.holding);
         self.thread.join().expect("it ends");
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_proto::purge::{Mode, Purge, Selector};
 
-use super::{purges::SKEW_MAX_MS, *};
+use super::{hanging::Hang, purges::SKEW_MAX_MS, *};
 
 fn purge_of(selector: Selector, mode: Mode) -> Purge {
     Purge { service: "default".to_owned(), selectors: vec![selector], mode }
@@ -88,8 +88,10 @@ async fn a_purge_whose_caller_went_away_is_whole_or_absent() {
     let store = open(dir.path()).await;
     let object = put(&store, "a", &content(1, 100)).await;
     let mut asked = Box::pin(store.write(Change::Purge(purge_of(url("a"), Mode::Hard)), 0, NOW));
+    let hang = Hang::begin(&store.0.health.logs);
     assert!(futures_util::poll!(&mut asked).is_pending());
     drop(asked);
+    hang.end();
     let next =
         store.write(Change::Purge(purge_of(url("b"), Mode::Hard)), 0, NOW).await.expect("purges").version;
     assert_eq!((next.index, store.purged(&object)), (2, Purged::Hard));
