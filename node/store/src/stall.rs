@@ -1,7 +1,7 @@
 //! Detects a stalled disk, as opposed to a failing one.
 //!
 //! A call on a hung device neither returns nor can be cancelled. So each operation on the data directory is registered
-//! while it runs, and the oldest is checked ten times a second. After fifteen checks it counts as stalled until it
+//! while it runs, and the oldest is checked four times a second. After six checks it counts as stalled until it
 //! returns. Counting checks instead of time avoids false alarms when the process is suspended.
 //!
 //! A small write goes to the disk every second, so that an idle node notices, too.
