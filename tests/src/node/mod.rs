@@ -28,9 +28,10 @@ use crate::{Metrics, RawConn, Request, Response, TEST_TIMEOUT, logs::NodeLogs, s
 /// The whole log is in [`log_dir`](crate::log_dir).
 pub struct Node {
     builder: NodeBuilder,
+    /// Dropped before `dir`, which cannot be removed while the process writes to it.
+    running: Option<Running>,
     dir: TempDir,
     logs: NodeLogs,
-    running: Option<Running>,
 }
 
 impl Node {
