@@ -1,4 +1,7 @@
 //! The periodic work of leaders and followers.
+//!
+//! A leader never takes away its own vote. If it were deposed before that entry arrived, the others could need its vote,
+//! which it would refuse to their shorter logs. And openraft lets only voters campaign.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -99,7 +102,7 @@ impl Member {
         leading.changed = Some(Instant::now());
         let membership = metrics.membership_config.membership();
         let Some(id_and_epoch) = id_and_epoch(membership) else { return };
-        if let Some(voters) = unfinished(membership) {
+        if let Some(voters) = unfinished(membership, self.settings.me) {
             tracing::info!(region = %self.settings.region, ?voters, "a change of the voters is finished");
             self.change(running, leading, ChangeMembers::ReplaceAllVoters(voters), false);
             return;
@@ -113,8 +116,16 @@ impl Member {
             replace_after_ms: millis(self.tuning.replace_after),
             release_after_ms: millis(RELEASE_AFTER),
         };
-        let step = self.successor(&voters, &learners, &seen).map(|node| Step::SetVoters([node].into()));
-        let step = step.or_else(|| next_change(self.settings.me, &voters, &learners, &seen, bounds));
+        let step = match self.successor(&voters, &learners, &seen) {
+            Some(node) if voters.contains(&node) => {
+                // As the leader, the successor makes the number of voters odd again.
+                self.hand_over(HAND_OVER_TIMEOUT).await;
+                self.stay();
+                None
+            }
+            Some(node) => Some(Step::SetVoters([self.settings.me, node].into())),
+            None => next_change(self.settings.me, &voters, &learners, &seen, bounds),
+        };
         let Some(step) = step.filter(|_| is_voter) else { return };
         tracing::info!(region = %self.settings.region, ?step, "the group changes");
         let change = match step {
@@ -129,7 +140,7 @@ impl Member {
         self.change(running, leading, change, false);
     }
 
-    /// The learner that takes over if the only voter drains.
+    /// The node that takes over if the only voter drains: at first a learner, and then the second voter.
     fn successor(
         &self,
         voters: &BTreeSet<NodeId>,
@@ -142,7 +153,12 @@ impl Member {
             seen.get(node).is_some_and(|seen| seen.caught_up)
                 && view.members.get(node).is_some_and(|member| !member.passed_over)
         };
-        learners.iter().copied().find(|node| drains && voters.len() == 1 && is_fit(node))
+        let candidates = match voters.len() {
+            1 => learners,
+            2 => voters,
+            _ => return None,
+        };
+        candidates.iter().copied().find(|node| drains && *node != view.me && is_fit(node))
     }
 
     /// The quorum's log lacks applied entries, so it was rolled back. A new epoch keeps new entries distinct from the
@@ -334,13 +350,11 @@ impl Member {
     }
 }
 
-/// The target voters of a joint membership whose initiator is gone or was refused. Until the change completes, commits
-/// need majorities of both the old and the new voters.
-fn unfinished(membership: &Membership) -> Option<BTreeSet<NodeId>> {
-    match membership.get_joint_config().as_slice() {
-        [_, .., last] => Some(last.clone()),
-        _ => None,
-    }
+/// The voters that end a joint membership whose initiator is gone or was refused: the new ones, or the old ones if only
+/// those include the leader. Until then, commits need majorities of both.
+fn unfinished(membership: &Membership, leader: NodeId) -> Option<BTreeSet<NodeId>> {
+    let configs = membership.get_joint_config();
+    configs.iter().rfind(|voters| configs.len() > 1 && voters.contains(&leader)).cloned()
 }
 
 fn millis(time: Duration) -> u64 {

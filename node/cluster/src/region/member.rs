@@ -110,6 +110,8 @@ pub(super) struct Member {
     pub is_lacking: AtomicBool,
     /// A leaving node does not campaign, or it could win back the leadership that it transferred.
     pub leaving: AtomicU32,
+    /// Writes share this lock, and a transfer of leadership holds it alone.
+    pub writing: Arc<tokio::sync::RwLock<()>>,
     /// A write holds the lock of its key until its outcome is known.
     pub key_locks: Mutex<HashMap<u128, Arc<tokio::sync::Mutex<()>>>>,
     pub proposal_permits: Semaphore,

@@ -159,6 +159,7 @@ impl Group {
             is_lost: false.into(),
             is_lacking: false.into(),
             leaving: 0.into(),
+            writing: Arc::default(),
             key_locks: Mutex::default(),
             proposal_permits: Semaphore::new(PROPOSALS_MAX),
             forwards: Semaphore::new(FORWARDS_MAX),

@@ -4,6 +4,7 @@
 //! until the write's outcome is known.
 
 use std::{
+    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -17,7 +18,7 @@ use starling_proto::{
 };
 use tokio::{
     sync::{OwnedMutexGuard, oneshot},
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
@@ -169,6 +170,9 @@ impl Member {
 
     /// Writes the proposal as the leader, unless its key is already in the log.
     async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Attempt {
+        let Ok(writing) = Arc::clone(&self.writing).try_read_owned() else {
+            return not("the leader is transferring its leadership");
+        };
         let Some(held) = self.lock_key(proposal.key, deadline).await else {
             return Attempt::Not {
                 may_be_written: true,
@@ -221,6 +225,7 @@ impl Member {
         // The task outlives the caller, so that the key stays locked until the outcome is known.
         self.tasks.start(async move {
             let written = raft.client_write(proposed).await;
+            drop(writing);
             if let Some(setting) = setting {
                 member.unlock_key(CATALOG, setting);
             }
@@ -303,9 +308,15 @@ impl Member {
         // The successor's first campaign deposes this leader, but can win only after the followers' leader leases
         // expire.
         running.raft.runtime_config().elect(false);
-        if !running.leads() {
+        if !running.leads() || self.voters() == [self.settings.me] {
             return;
         }
+        let deadline = Instant::now() + limit;
+        // A successor that lacks an entry cannot win this node's vote. The queued lock already holds back new writes,
+        // also if those in progress outlast the wait.
+        let mut idle = pin!(self.writing.write());
+        let patience = if self.log.is_stalled() { Duration::ZERO } else { limit / 2 };
+        let _idle = timeout(patience, &mut idle).await;
         let metrics = running.metrics();
         let Some((group_id, _)) = id_and_epoch(metrics.membership_config.membership()) else { return };
         let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
@@ -314,7 +325,6 @@ impl Member {
         let mut successors: Vec<_> =
             successors.map(|(id, reached)| (reached.map(|reached| reached.index), *id)).collect();
         successors.sort_unstable_by(|a, b| b.cmp(a));
-        let deadline = Instant::now() + limit;
         for (_, successor) in successors {
             let left = deadline.saturating_duration_since(Instant::now());
             // A successor that is also leaving refuses.

@@ -85,10 +85,11 @@ impl Member {
             let config = &metrics.membership_config;
             config.membership().get_joint_config().len() > 1 || *config.log_id() > metrics.last_applied
         });
-        if is_changing {
+        let voters = self.voters();
+        // Two voters are a step in the drain of one, and neither is a majority.
+        if is_changing || voters.len() == 2 {
             return Some(format!("the voters of region {region} are changing"));
         }
-        let voters = self.voters();
         if voters == [me] && self.region().len() > 1 {
             return Some(format!(
                 "it is the only voter of region {region}; a drain makes a live node take over"

@@ -3,7 +3,7 @@
 use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc, time::Duration};
 
 use openraft::{
-    ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageIOError,
+    EntryPayload, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageIOError,
     storage::{LogFlushed, RaftLogStorage},
 };
 use starling_proto::NodeId;
@@ -95,7 +95,10 @@ impl RaftLogStorage<Types> for LogStore {
             }
             let own = entries.last().map(|last| last.log_id).filter(|last| disk.is_own(last, me));
             let before = if own.is_some() { disk.last()? } else { None };
-            disk.write(writes, own.is_none())?;
+            // After a power cut, a demoted voter must not be the only node with the entry that demotes it.
+            let changes_members =
+                entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Membership(_)));
+            disk.write(writes, own.is_none() || changes_members)?;
             own.inspect(|last| disk.syncing.wrote(before, *last));
             Ok(own.is_some())
         };

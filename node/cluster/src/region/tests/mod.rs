@@ -3,6 +3,7 @@
 mod bounds;
 mod changing;
 mod damage;
+mod draining;
 pub(super) mod faults;
 mod forming;
 mod losing;

@@ -159,6 +159,21 @@ pub struct Net {
     pub narrow: Mutex<HashMap<NodeId, usize>>,
     /// Nodes of the first release: they know no pieces.
     pub old: Mutex<HashSet<NodeId>>,
+    /// The first link to carry the entry with this Raft index is cut instead, which clears the field.
+    pub breaks_at: Mutex<Option<u64>>,
+}
+
+impl Net {
+    fn break_if_due(&self, from: NodeId, to: NodeId, call: &Call) {
+        let mut breaks_at = self.breaks_at.lock();
+        if let (Some(index), Call::Group(bytes)) = (*breaks_at, call)
+            && let Ok(Request::Append(_, rpc)) = codec::decode(bytes)
+            && rpc.entries.iter().any(|entry| entry.log_id.index == index)
+        {
+            self.cut.lock().extend([(from, to), (to, from)]);
+            *breaks_at = None;
+        }
+    }
 }
 
 struct End {
@@ -171,6 +186,7 @@ impl Wire for End {
         let (me, net) = (self.me, Arc::clone(&self.net));
         Box::pin(async move {
             let lost = |may_have_arrived| Lost { may_have_arrived, why: "cut off".to_owned() };
+            net.break_if_due(me, to, &call);
             if net.cut.lock().contains(&(me, to)) {
                 return Err(lost(false));
             }
@@ -222,6 +238,7 @@ pub struct World {
     members: BTreeMap<u8, (String, Status)>,
     /// The applied positions that nodes advertise.
     advertised: BTreeMap<u8, Version>,
+    draining: Option<u8>,
 }
 
 impl World {
@@ -248,6 +265,7 @@ impl World {
             views: BTreeMap::new(),
             members: BTreeMap::new(),
             advertised: BTreeMap::new(),
+            draining: None,
         }
     }
 
@@ -322,6 +340,11 @@ impl World {
         self.show();
     }
 
+    pub fn drain(&mut self, number: u8) {
+        self.draining = Some(number);
+        self.show();
+    }
+
     /// Makes only these nodes advertise a position.
     pub fn advertise(&mut self, numbers: &[u8], at: Version) {
         self.advertised = numbers.iter().map(|number| (*number, at)).collect();
@@ -352,6 +375,7 @@ impl World {
             .iter()
             .map(|(number, (pop, status))| {
                 let mut member = member(*number, pop, *status);
+                member.health.draining = self.draining == Some(*number);
                 if let Some(at) = self.advertised.get(number) {
                     member.versions.set(region(), *at);
                 }
