@@ -10,8 +10,9 @@ use super::*;
 
 /// A BIRD process, killed on drop.
 pub(super) struct Bird {
-    dir: TempDir,
+    /// Dropped before the directory that it writes to.
     _process: Child,
+    dir: TempDir,
 }
 
 impl Bird {
