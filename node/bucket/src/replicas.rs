@@ -1,14 +1,15 @@
 //! The copies of blocks in the mesh: writing them, counting them, and reading from any of them.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
     FutureExt, StreamExt, TryStreamExt,
     future::{BoxFuture, join_all},
-    stream,
+    stream::{self, FuturesUnordered},
 };
 use starling_proto::NodeId;
+use tokio::time::timeout;
 
 use super::{
     BlockId, Bucket, BucketError, ByteStream, Holder,
@@ -21,6 +22,8 @@ use super::{
 pub(super) const COPYING_MAX: usize = 4;
 /// An error names at most this many nodes.
 const NAMED_MAX: usize = 8;
+/// A read also asks the next node after this. The link's default timeouts are shorter, so it still reports a bad path.
+const HEDGE_AFTER: Duration = Duration::from_millis(2_500);
 
 /// The known copies of one block. Nodes are positions in a [`Topology`].
 pub(super) struct Located {
@@ -285,15 +288,30 @@ impl Reader {
             if self.range.is_empty() {
                 return Ok(None);
             }
-            let Some(node) = self.nodes.pop() else {
+            self.body = self.open(&mut errors).await;
+            if self.body.is_none() {
                 let (id, name) = (self.id, Arc::clone(&self.bucket.name));
                 let why = reasons(&self.bucket.shared.topology(), &errors);
                 return Err(BucketError::Unavailable(format!(
                     "the block {id} of {name} cannot be read: {why}"
                 )));
-            };
-            match self.bucket.read_at(node, self.id, self.range.clone()).await {
-                Ok(body) => self.body = Some(body),
+            }
+        }
+    }
+
+    /// The body of the first node that has the block. Nodes that have not answered by then can be asked again.
+    async fn open(&mut self, errors: &mut Vec<BucketError>) -> Option<ByteStream> {
+        let (mut unasked, mut asked) = (self.nodes.clone(), FuturesUnordered::new());
+        loop {
+            if let Some(node) = unasked.pop() {
+                let read = self.bucket.read_at(node, self.id, self.range.clone());
+                asked.push(read.map(move |answer| (node, answer)));
+            }
+            let Ok(next) = timeout(HEDGE_AFTER, asked.next()).await else { continue };
+            let (node, answer) = next?;
+            self.nodes.retain(|other| *other != node);
+            match answer {
+                Ok(body) => return Some(body),
                 Err(error) => errors.push(error),
             }
         }

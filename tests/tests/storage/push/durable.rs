@@ -20,10 +20,11 @@ async fn put_files(node: &Node, count: usize) {
 
 /// Reads past the cache, which would hide a lost block.
 async fn has_files(node: &Node, count: usize) {
-    for n in 0..count {
+    let reads = (0..count).map(async |n| {
         let file = send(node.admin(), file_request("GET", &format!("/{n}"))).await.expect_status(200);
         assert!(file.body == content(n as u64, LENGTH), "file {n} at {}", node.name());
-    }
+    });
+    join_all(reads).await;
 }
 
 /// Writes fail until the returned file is removed.
@@ -116,6 +117,18 @@ async fn copies_of_a_dead_node_are_made_again_and_move_to_a_late_joiner() {
     eventually("the surplus copies are gone", || copies(&mesh) == 40).await;
     push(joiner, &["--check"]).await;
     has_files(joiner, 20).await;
+}
+
+#[tokio::test]
+async fn a_read_does_not_wait_for_a_silent_holder_that_nobody_suspects() {
+    let timeouts = "[mesh]\nsuspect_after_ms = '100s'\ndead_after_ms = '2m'\nconnect_timeout_ms = '100s'\n\
+                    ack_timeout_ms = '100s'\nsilence_timeout_ms = '100s'\n";
+    let mesh = Mesh::builder().toml(timeouts).toml(SITE).pop("eu", "lon", 3).start().await;
+    ready(&mesh).await;
+    put_files(mesh.node("lon-1"), 40).await;
+    // It is the first choice for a sixth of the blocks.
+    mesh.freeze("lon-2").await;
+    has_files(mesh.node("lon-1"), 40).await;
 }
 
 #[tokio::test]
