@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use starling_tests::{H2Client, H3Client, starling};
+use starling_tests::{H2Client, H3Client, starling, until};
 
 use super::*;
 
@@ -86,14 +86,23 @@ async fn a_page_is_shared_no_more_than_its_fragments() {
         ]"#;
     let node = shop(&origin, keys).start().await;
 
+    // A request is counted a moment after the client has its last byte.
+    let counted = async |requests| {
+        let look = async || {
+            let metrics = node.metrics().await;
+            let all = metrics.get("starling_requests_by_path_total", &[]);
+            if all == Some(requests) { Ok(metrics) } else { Err(format!("{all:?}")) }
+        };
+        until("all requests are counted", look).await
+    };
     get(&node, "/page/0", &[]).await;
-    let before = node.metrics().await;
+    let before = counted(1.0).await;
     let shared = get(&node, "/page/0", &[]).await;
     let max_age =
         shared.joined("cache-control").strip_prefix("max-age=").map(|seconds| seconds.parse().unwrap());
     assert!(max_age.is_some_and(|seconds: u32| (500..700).contains(&seconds)), "{shared:?}");
     assert_eq!((shared.text(), shared.joined("vary")), ("menu".into(), "Accept-Language".into()));
-    let after = node.metrics().await;
+    let after = counted(2.0).await;
     let grown =
         |name, labels: &[_]| after.get(name, labels).unwrap() - before.get(name, labels).unwrap_or(0.0);
     assert_eq!(grown("starling_requests_by_path_total", &[("path", "fast")]), 1.0);
