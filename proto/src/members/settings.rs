@@ -46,12 +46,12 @@ impl Settings {
 
     /// Silence of a node or PoP elsewhere, after which it is suspected.
     pub fn remote_suspect_after_ms(&self) -> u64 {
-        self.summary_ms.saturating_mul(5)
+        self.summary_ms.saturating_mul(5).max(self.suspect_after_ms)
     }
 
     /// Silence of a node or PoP elsewhere, after which it is dead.
     pub fn remote_dead_after_ms(&self) -> u64 {
-        self.summary_ms.saturating_mul(15)
+        self.summary_ms.saturating_mul(15).max(self.dead_after_ms)
     }
 
     /// The timeout for a remote node whose probes all failed. It is a neighbour's, extended to tolerate three lost

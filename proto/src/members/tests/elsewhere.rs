@@ -28,6 +28,33 @@ fn a_pop_is_known_by_its_speakers_and_its_silence_is_that_of_all_its_nodes() {
 }
 
 #[test]
+fn a_node_elsewhere_never_times_out_before_a_neighbour() {
+    for (suspect_after_ms, dead_after_ms) in
+        [(2_000, 6_000), (2_000, 60_000), (20_000, 25_000), (40_000, 60_000)]
+    {
+        for is_awaited in [false, true] {
+            let mut fixture =
+                Fixture::with(Settings { suspect_after_ms, dead_after_ms, ..Settings::default() });
+            fixture.par_publishes(1, 1, &roster(&[1]));
+            for silent_ms in (500..=61_000).step_by(500) {
+                fixture.passes(500, &[]);
+                if is_awaited {
+                    fixture.feed(Input::Missed(id(1)));
+                }
+                let status = fixture.status(1);
+                let timeout_ms = match status {
+                    Some(Status::Alive) => continue,
+                    Some(Status::Suspect) => suspect_after_ms,
+                    _ => dead_after_ms,
+                };
+                assert!(silent_ms > timeout_ms, "{status:?} after {silent_ms} of {timeout_ms} ms");
+            }
+            assert_eq!(fixture.status(1), Some(Status::Dead));
+        }
+    }
+}
+
+#[test]
 fn a_summary_without_roster_keeps_those_alive_whose_roster_is_known() {
     let mut fixture = Fixture::begins();
     fixture.par_publishes(1, 1, &roster(&[1, 2]));
