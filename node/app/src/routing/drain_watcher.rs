@@ -15,7 +15,7 @@ use crate::{
     channels::seen,
     front::GracefulClose,
     gossip::Gossip,
-    region::{Group, HAND_OVER_TIMEOUT},
+    region::Group,
 };
 
 /// The longest wait for the withdrawal to reach the routers.
@@ -63,8 +63,7 @@ impl DrainWatcher {
                     self.graceful_close.begin();
                 }
                 if let Some((_, group)) = self.mesh.as_ref().filter(|_| is_gone && is_node) {
-                    group.hand_over(HAND_OVER_TIMEOUT).await;
-                    group.stay();
+                    group.step_down().await;
                 }
             }
             (was_on, was_gone) = (is_on, is_gone);

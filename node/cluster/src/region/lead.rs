@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    HAND_OVER_TIMEOUT,
     member::{Member, Running},
     types::{MemberInfo, Membership, Metrics, end, id_and_epoch},
 };
@@ -63,11 +62,9 @@ struct Changing {
 impl Member {
     /// Begins one change at most, and none while another is under way.
     pub async fn lead(&self, running: &Running, leading: &mut Leading) {
-        let is_voter = running.metrics().membership_config.voter_ids().any(|voter| voter == self.settings.me);
-        if self.log.is_stalled() || !is_voter {
+        if self.log.is_stalled() {
             // A leader acknowledges only what it has applied.
-            self.hand_over(HAND_OVER_TIMEOUT).await;
-            self.stay();
+            self.step_down().await;
         }
         if let Some(changing) = leading.changing.take() {
             if changing.task.is_finished() {
@@ -119,14 +116,13 @@ impl Member {
         let step = match self.successor(&voters, &learners, &seen) {
             Some(node) if voters.contains(&node) => {
                 // As the leader, the successor makes the number of voters odd again.
-                self.hand_over(HAND_OVER_TIMEOUT).await;
-                self.stay();
+                self.step_down().await;
                 None
             }
             Some(node) => Some(Step::SetVoters([self.settings.me, node].into())),
             None => next_change(self.settings.me, &voters, &learners, &seen, bounds),
         };
-        let Some(step) = step.filter(|_| is_voter) else { return };
+        let Some(step) = step else { return };
         tracing::info!(region = %self.settings.region, ?step, "the group changes");
         let change = match step {
             Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),

@@ -236,6 +236,12 @@ impl Group {
         self.0.hand_over(timeout).await;
     }
 
+    /// Hands leadership over, if this node has it. The node may campaign again afterwards.
+    #[starling_base::boxed]
+    pub async fn step_down(&self) {
+        self.0.step_down().await;
+    }
+
     /// Cancels a hand-over, so that the node may campaign again.
     pub fn stay(&self) {
         self.0.stay();

@@ -22,6 +22,7 @@ use tokio::{
 };
 
 use super::{
+    HAND_OVER_TIMEOUT,
     calls::is_unwritten,
     member::{Member, PROPOSALS_MAX, Running},
     types::{Proposed, id_and_epoch},
@@ -300,6 +301,11 @@ impl Member {
     /// Takes back one [`Self::hand_over`]; another may be under way.
     pub fn stay(&self) {
         self.leaving.fetch_sub(1, Relaxed);
+    }
+
+    pub async fn step_down(&self) {
+        self.hand_over(HAND_OVER_TIMEOUT).await;
+        self.stay();
     }
 
     pub async fn hand_over(&self, limit: Duration) {
