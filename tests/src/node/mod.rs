@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use self::process::{Running, not_ready, tail};
-use crate::{Metrics, RawConn, Request, Response, TEST_TIMEOUT, logs::NodeLogs, send, try_send};
+use crate::{Metrics, RawConn, Request, Response, TEST_TIMEOUT, logs::NodeLogs, send, try_send, until};
 
 /// One node. When dropped it is killed and its data removed; when its test fails, the end of its log is shown.
 /// The whole log is in [`log_dir`](crate::log_dir).
@@ -169,6 +169,15 @@ impl Node {
 
     pub async fn metrics(&self) -> Metrics {
         Metrics::parse(&self.admin_get("/metrics").await.expect_status(200).text())
+    }
+
+    /// Waits until a metric has this value. A request, for example, is counted a moment after its last byte is sent.
+    pub async fn metric_is(&self, name: &str, labels: &[(&str, &str)], value: f64) {
+        until(&format!("{name} {labels:?} is {value}"), async || {
+            let found = self.metrics().await.get(name, labels);
+            if found == Some(value) { Ok(()) } else { Err(format!("{found:?}")) }
+        })
+        .await;
     }
 
     /// The peak resident memory of the current process (`VmHWM`).

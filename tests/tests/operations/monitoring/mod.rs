@@ -173,13 +173,8 @@ async fn each_service_counts_its_own_requests_until_it_is_gone() {
     let count = |metrics: &Metrics, name: &str, label: (&str, &str)| {
         metrics.get(&format!("starling_service_{name}_total"), &[label]).unwrap_or(-1.0)
     };
-    // A request is counted when its response is over, a moment after the client has it.
-    let metrics = until("all requests are counted", async || {
-        let metrics = node.metrics().await;
-        let all = metrics.get("starling_service_requests_total", &[]);
-        if all == Some(5.0) { Ok(metrics) } else { Err(format!("{all:?}")) }
-    })
-    .await;
+    node.metric_is("starling_service_requests_total", &[], 5.0).await;
+    let metrics = node.metrics().await;
     let of_shop = |name: &str, label: &str, value: &str| {
         metrics.get(&format!("starling_service_{name}_total"), &[("service", "shop"), (label, value)])
     };

@@ -52,7 +52,7 @@ async fn a_mesh_alerts_once_though_its_evaluator_dies() {
     mesh.led("eu", 3).await;
     let first = evaluator(&mesh).await;
     origin.answer(|_| Reply::new(503));
-    metric_is(mesh.node(&first), "starling_alerts_sent_total", &[], 1.0).await;
+    mesh.node(&first).metric_is("starling_alerts_sent_total", &[], 1.0).await;
     for node in mesh.running() {
         assert_eq!(node.admin_json("/v1/alerts").await["alerts"][0], alerts(&webhook, "OriginDown")[0]);
     }
@@ -65,7 +65,7 @@ async fn a_mesh_alerts_once_though_its_evaluator_dies() {
     at_least(1, async || alerts(&webhook, "PurgeIncomplete")).await;
     assert_eq!(alerts(&webhook, "OriginDown").len(), 1);
     origin.answer(|_| Reply::new(200));
-    metric_is(mesh.node(&second), "starling_alerts_sent_total", &[], 2.0).await;
+    mesh.node(&second).metric_is("starling_alerts_sent_total", &[], 2.0).await;
 
     // It comes back with an alert on its disk that has been resolved since.
     mesh.restart(&first).await;

@@ -33,14 +33,6 @@ async fn at_least<T: std::fmt::Debug>(count: usize, mut list: impl AsyncFnMut() 
     .await
 }
 
-async fn metric_is(node: &Node, name: &str, labels: &[(&str, &str)], value: f64) {
-    until(&format!("{name} is {value}"), async || {
-        let found = node.metrics().await.get(name, labels);
-        if found == Some(value) { Ok(()) } else { Err(format!("{found:?}")) }
-    })
-    .await;
-}
-
 async fn problem(node: &Node, part: &str) -> String {
     until(part, async || {
         let problems = node.admin_json("/v1/status").await["problems"].to_string();

@@ -98,7 +98,7 @@ async fn every_format_arrives_over_https_at_a_trusted_receiver() {
     assert_eq!(at_least(1, async || lines(&receiver, "errors").await).await, ["test-1 500 /broken"]);
     assert!(problem(&node, "[[logs]] untrusted").await.contains("certificate"));
     assert!(receiver.requests().iter().all(|batch| batch.header("authorization") == Some("Bearer key")));
-    metric_is(&node, "starling_log_sink_lines_total", &[("sink", "own")], 3.0).await;
+    node.metric_is("starling_log_sink_lines_total", &[("sink", "own")], 3.0).await;
 }
 
 #[tokio::test]
@@ -116,7 +116,7 @@ async fn a_batch_outlasts_an_outage_and_a_crash_with_its_id() {
 
     receiver.answer(|_| Reply::new(200));
     node.restart().await;
-    metric_is(&node, "starling_log_sink_lines_total", &[], 2.0).await;
+    node.metric_is("starling_log_sink_lines_total", &[], 2.0).await;
     assert_eq!(lines(&receiver, "main").await, ["/before-the-crash", "/before-the-stop"]);
     assert_eq!(fs::read_dir(node.data().join("log-spool/main")).unwrap().count(), 0);
 }
@@ -131,8 +131,8 @@ async fn a_rejected_batch_is_counted_and_holds_up_no_other() {
     node.get("/bad").await;
     receiver.asked("/main", 1).await;
     node.get("/good").await;
-    metric_is(&node, "starling_log_sink_lines_total", &[], 1.0).await;
-    metric_is(&node, "starling_log_sink_dropped_lines_total", &[("reason", "rejected")], 1.0).await;
+    node.metric_is("starling_log_sink_lines_total", &[], 1.0).await;
+    node.metric_is("starling_log_sink_dropped_lines_total", &[("reason", "rejected")], 1.0).await;
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn reloads_under_load_lose_and_repeat_no_line() {
         is_done.set(true);
     };
     tokio::join!(load, reloads);
-    metric_is(&node, "starling_log_sink_lines_total", &[], sent as f64).await;
+    node.metric_is("starling_log_sink_lines_total", &[], sent as f64).await;
     assert_eq!(BTreeSet::from_iter(lines(&right, "main").await).len(), sent);
     reload(&node, "").await;
     assert_eq!(node.metrics().await.get("starling_log_sink_lines_total", &[]), None);

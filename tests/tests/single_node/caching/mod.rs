@@ -17,8 +17,7 @@ mod stale;
 mod streaming;
 mod transparency;
 
-use starling_tests::{Node, Received, Reply, Request, Response, TEST_TIMEOUT, TestOrigin};
-use tokio::{task::yield_now, time::timeout};
+use starling_tests::{Node, Received, Reply, Request, Response, TestOrigin};
 
 /// The host that all requests of these tests name, so that purges can name it too.
 const HOST: &str = "www.example.org";
@@ -61,13 +60,5 @@ fn request(target: &str, headers: &[(&str, &str)]) -> Request {
 
 /// Waits until the node has exactly this many requests in flight.
 async fn under_way(node: &Node, requests: u32) {
-    let counted = async || node.metrics().await.get("starling_requests_in_flight", &[]);
-    let waited = async {
-        while counted().await != Some(f64::from(requests)) {
-            yield_now().await;
-        }
-    };
-    if timeout(TEST_TIMEOUT, waited).await.is_err() {
-        panic!("{:?} requests are under way, not {requests}", counted().await);
-    }
+    node.metric_is("starling_requests_in_flight", &[], requests.into()).await;
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use starling_tests::{H2Client, H3Client, starling, until};
+use starling_tests::{H2Client, H3Client, starling};
 
 use super::*;
 
@@ -86,14 +86,9 @@ async fn a_page_is_shared_no_more_than_its_fragments() {
         ]"#;
     let node = shop(&origin, keys).start().await;
 
-    // A request is counted a moment after the client has its last byte.
     let counted = async |requests| {
-        let look = async || {
-            let metrics = node.metrics().await;
-            let all = metrics.get("starling_requests_by_path_total", &[]);
-            if all == Some(requests) { Ok(metrics) } else { Err(format!("{all:?}")) }
-        };
-        until("all requests are counted", look).await
+        node.metric_is("starling_requests_by_path_total", &[], requests).await;
+        node.metrics().await
     };
     get(&node, "/page/0", &[]).await;
     let before = counted(1.0).await;
