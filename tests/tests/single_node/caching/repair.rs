@@ -154,14 +154,41 @@ async fn a_part_that_comes_after_the_whole_does_not_replace_it() {
     crossing.the_whole_is_stored().await;
 }
 
+/// The node fills the gaps around a part that is arriving, and replaces one that has arrived. A fill ends a moment after
+/// its client has the last byte, so either can follow a complete response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_part_that_came_first_gives_way_to_the_whole() {
-    let crossing = Crossing::new().await;
-    let part = crossing.ask_for_part().await;
-    crossing.part_lands(part).await;
-    let whole = crossing.ask_for_whole().await;
-    crossing.whole_lands(whole).await;
-    crossing.the_whole_is_stored().await;
+    for is_arriving in [false, true] {
+        let (body, latch) = (content(4, 3_000_000), Latch::new());
+        let (file, closed) = (body.clone(), latch.clone());
+        let (origin, node) =
+            site(move |request| Reply::file(request, file.clone(), "\"1\"").body_waits_at(500, &closed))
+                .await;
+        let (mut part, mut whole) = (node.connect().await, node.connect().await);
+        let head = part.begin(&request("/a", &[("range", "bytes=2500000-2500999")])).await;
+        assert_eq!(head.expect("the head comes before the body").status, 206);
+        if !is_arriving {
+            latch.open();
+            part.read_exactly(1_000, &mut |_: &[u8]| ()).await.expect("the part arrives");
+        }
+        assert_eq!(
+            whole.begin(&request("/a", &[])).await.expect("the head comes before the body").status,
+            200
+        );
+        latch.open();
+        let mut check = starling_tests::Check::against(body.clone());
+        whole
+            .read_exactly(3_000_000, &mut |piece: &[u8]| check.push(piece))
+            .await
+            .expect("the whole arrives");
+        assert!(check.is_whole(), "{}", check.describe());
+
+        let after = get(&node, "/a").await.expect_status(200);
+        assert!(after.is_hit() && after.body == body, "{}", after.cache_status());
+        let ranges: Vec<_> = origin.requests().iter().skip(1).map(|asked| asked.joined("range")).collect();
+        let has_filled_gaps = ranges == ["bytes=0-2499999", "bytes=2501000-2999999"];
+        assert!(has_filled_gaps || (!is_arriving && ranges == [""]), "{ranges:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
