@@ -295,10 +295,13 @@ impl RequestContext {
         if self.decide(&object) != Decision::Serve {
             return None;
         }
-        let whole = || 0..self.until.or(object.body.total()).unwrap_or(u64::MAX);
-        let part = self.part_of(&object).unwrap_or_else(whole);
-        let is_here = self.request.method == Method::HEAD || object.body.has(part);
+        let is_here = self.request.method == Method::HEAD || object.body.has(self.wanted(&object));
         is_here.then_some(object)
+    }
+
+    /// The bytes that the response needs.
+    fn wanted(&self, object: &Object) -> Range<u64> {
+        self.part_of(object).unwrap_or_else(|| 0..self.until.or(object.body.total()).unwrap_or(u64::MAX))
     }
 
     fn selecting_fields(&self, variants: &Variants) -> Option<Selecting> {
@@ -343,7 +346,11 @@ impl RequestContext {
         let body = &object.body;
         // Order matters: an arriving body may become whole at any moment, but not the reverse.
         if body.is_arriving_at(self.requester.hop) || body.is_whole() || (is_head && body.total().is_some()) {
-            return self.deliver_or_skip(object, result);
+            return match self.only_if_cached() {
+                // What arrives may be just a part.
+                Some(refusal) if !is_head && body.gaps(self.wanted(&object)) > 0 => refusal,
+                _ => self.deliver_or_skip(object, result),
+            };
         }
         match self.part_of(&object) {
             // A few gaps are filled during delivery.

@@ -231,13 +231,30 @@ async fn a_head_of_a_partial_object_brings_no_body() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_if_cached_does_not_fill_a_partial_object() {
     let (origin, node) = partial().await;
+    only_the_part_is_cached(&origin, &node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_if_cached_does_not_fill_the_gaps_around_an_arriving_part() {
+    let (body, latch) = (content(6, 1_000_000), Latch::new());
+    let (origin, node) = site(move |request| {
+        let reply = Reply::file(request, body.clone(), "\"1\"");
+        if request.header("range") == Some("bytes=0-99") { reply.body_waits_at(50, &latch) } else { reply }
+    })
+    .await;
+    let mut first = node.connect().await;
+    first.begin(&request("/a", &[("range", "bytes=0-99")])).await.expect("the head comes before the body");
+    only_the_part_is_cached(&origin, &node).await;
+}
+
+async fn only_the_part_is_cached(origin: &TestOrigin, node: &Node) {
     let only = ("cache-control", "only-if-cached");
     for range in ["bytes=500000-500099", "bytes=50-149", "bytes=-1", "bytes=100-"] {
-        get_with(&node, "/a", &[only, ("range", range)]).await.expect_status(504);
+        get_with(node, "/a", &[only, ("range", range)]).await.expect_status(504);
         assert_eq!(origin.total(), 1, "{range}");
     }
-    get_with(&node, "/a", &[only]).await.expect_status(504);
-    let held = get_with(&node, "/a", &[only, ("range", "bytes=10-19")]).await.expect_status(206);
+    get_with(node, "/a", &[only]).await.expect_status(504);
+    let held = get_with(node, "/a", &[only, ("range", "bytes=10-19")]).await.expect_status(206);
     assert_eq!(held.body, content(6, 1_000_000).slice(10..20));
     assert_eq!(origin.total(), 1);
 }
