@@ -23,7 +23,7 @@ use hyper_util::{
 };
 use ipnet::IpNet;
 use rustls::{ClientConfig, crypto::aws_lc_rs};
-use starling_base::{pem, tasks::spawn_blocking};
+use starling_base::{handler::CDN_ID, pem, tasks::spawn_blocking};
 use starling_edge::{
     Service,
     types::{Request, RequestBody, Response, Scheme},
@@ -119,6 +119,7 @@ impl Outbound {
             None => &self.guarded,
         };
         request.fields.set("host", &request.authority);
+        request.fields.add("cdn-loop", CDN_ID);
         // The target stays as it is written, since it may be signed.
         let uri = |target: &str| format!("{scheme}://{server}{target}").parse::<Uri>();
         let uri = uri(&request.target).or_else(|_| uri(&key::encode(&request.target)));

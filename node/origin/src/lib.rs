@@ -36,8 +36,9 @@
 //!
 //! ## Edges
 //!
-//! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This crate sets `Host` and the
-//! framing fields, and returns response fields as received, except for the origin's own name (`relocate`). It knows
+//! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This crate sets `Host`, the
+//! framing fields, and `CDN-Loop` if both of the first two are missing.
+//! It returns response fields as received, except for the origin's own name (`relocate`). It knows
 //! nothing of caching.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]

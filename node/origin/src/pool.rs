@@ -22,7 +22,7 @@ use super::{
 use http::{HeaderMap, HeaderValue, Method, header, uri::Authority};
 use parking_lot::Mutex;
 use rand::Rng;
-use starling_base::{listen, tasks::Tasks};
+use starling_base::{handler::CDN_ID, listen, tasks::Tasks};
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 use tokio::{
     task::JoinSet,
@@ -136,6 +136,10 @@ impl Pool {
     pub(super) async fn ask(&self, mut request: Request) -> Result<(Response, Outgoing), FetchError> {
         let inner = &*self.0;
         let nobody = Arc::<str>::default;
+        // Whatever was edited or left out, a server that trusts this machine must see that the request is not its own.
+        if !request.headers.contains_key(header::VIA) {
+            request.headers.entry("cdn-loop").or_insert(HeaderValue::from_static(CDN_ID));
+        }
         let outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
             .map_err(|kind| FetchError::new(kind, &nobody()))?;
         let body = take_in(request.body, request.body_bytes).await.map_err(|source| {

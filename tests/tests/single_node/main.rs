@@ -1,5 +1,6 @@
 //! One node as its users meet it, and checks of the source tree. `tests/run --quick` runs these tests.
 
+mod admin_access;
 mod caching;
 mod config_and_cli;
 mod doctor;

@@ -3,11 +3,16 @@
 //! If the node's file has tokens, a request needs one with the right scope. Otherwise the listener is on loopback and
 //! open, and any web page in a local browser can reach it. To stop DNS rebinding, such a request must name the listener
 //! by an IP address, `localhost` or a configured name. Cross-origin requests are always refused.
+//!
+//! A proxy on this machine connects from loopback on behalf of anybody, so the listener is not open to its requests.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, StatusCode, header};
-use starling_base::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
+use starling_base::{
+    handler::PROXY_FIELDS,
+    tokens::{PREFIX, Refusal, Scope, Token, Tokens},
+};
 use starling_proto::Authority;
 
 use super::{ApiError, ServiceView, ServiceViews, Settings, audit};
@@ -75,6 +80,7 @@ impl Authorizer {
         };
         let credentials = ["authorization", "x-auth-key", "fastly-key"].into_iter();
         self.tokens.configured().is_empty()
+            && !is_proxied(headers)
             && !credentials.filter_map(|name| headers.get(name)?.to_str().ok()).any(is_issued)
     }
 
@@ -105,6 +111,10 @@ impl Authorizer {
             asked.reduce(|one, other| if one.1.is_ok() { one } else { other }).expect("a scope");
         let token = token.map_err(|refusal| {
             let (status, code) = match refusal {
+                Refusal::Missing if self.tokens.configured().is_empty() && is_proxied(headers) => {
+                    let message = "a request through a proxy, or in HTTP/1.0, needs a token: run `starling tokens create` on the node";
+                    return ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message);
+                }
                 Refusal::Missing | Refusal::Unknown => (StatusCode::UNAUTHORIZED, "unauthorized"),
                 Refusal::Scope => {
                     let names: Vec<_> = scopes.iter().map(|scope| format!("`{}`", scope.as_str())).collect();
@@ -126,6 +136,10 @@ impl Authorizer {
         let name = Authority::split(host).unbracketed_host().to_ascii_lowercase();
         name == "localhost" || name.parse::<std::net::IpAddr>().is_ok() || self.hosts.contains(&name)
     }
+}
+
+fn is_proxied(headers: &HeaderMap) -> bool {
+    PROXY_FIELDS.iter().any(|name| headers.contains_key(*name))
 }
 
 impl Permit {

@@ -14,7 +14,7 @@ use axum::{
     Router,
     response::{IntoResponse, Response},
 };
-use http::Request;
+use http::{HeaderValue, Request, Version, header};
 use hyper::{
     body::Incoming,
     server::conn::http1,
@@ -262,7 +262,7 @@ async fn serve_http(
 
 async fn answer(
     router: Router,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
     tracked: Arc<Tracked>,
     requests: Requests,
 ) -> Result<Response, std::convert::Infallible> {
@@ -274,6 +274,10 @@ async fn answer(
             None => return Ok(refused().into_response()),
         },
     };
+    // A plain `proxy_pass` of nginx adds no field, and shows only in its version.
+    if request.version() < Version::HTTP_11 {
+        request.headers_mut().entry(header::VIA).or_insert(HeaderValue::from_static("1.0 unknown"));
+    }
     TowerToHyperService::new(router).call(request).await
 }
 

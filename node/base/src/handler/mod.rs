@@ -33,6 +33,27 @@ pub type RequestBody = UnsyncBoxBody<Bytes, BoxError>;
 /// The path prefix of ACME HTTP-01 challenges (RFC 8555 section 8.3).
 pub const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
+/// A request with one of these fields has passed a proxy, so its connection does not identify its sender.
+pub const PROXY_FIELDS: &[&str] = &[
+    "cdn-loop",
+    "cf-connecting-ip",
+    "client-ip",
+    "forwarded",
+    "true-client-ip",
+    "via",
+    "x-client-ip",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-proto",
+    "x-forwarded-server",
+    "x-real-ip",
+    "x-varnish",
+];
+
+/// The `CDN-Loop` of a request that would otherwise not show that it comes from a node.
+pub const CDN_ID: &str = "starling";
+
 /// A request handler: the edge, or a stub in the front's tests.
 pub trait Handler: Clone + Send + Sync + 'static {
     /// Answers one request. It never fails: a failure is a response.

@@ -18,7 +18,10 @@ async fn the_request_goes_out_as_it_came() {
     asked.headers.insert("transfer-encoding", HeaderValue::from_static("chunked"));
     assert_eq!(text(pool.fetch(asked).await.expect("answered")).await.expect("whole"), "hi");
     let head = origin.heads.recv().await.expect("asked");
-    assert_eq!(head, "GET /a//b/../c?x=%2f&y HTTP/1.1\r\nhost: client.example\r\nx-one: 1\r\n\r\n");
+    assert_eq!(
+        head,
+        "GET /a//b/../c?x=%2f&y HTTP/1.1\r\nhost: client.example\r\nx-one: 1\r\ncdn-loop: starling\r\n\r\n"
+    );
 }
 
 #[tokio::test]

@@ -275,3 +275,11 @@ async fn a_websocket_passes_through_a_function() {
     connection.read_exactly(5, &mut |piece| frame.extend_from_slice(piece)).await.unwrap();
     assert_eq!((head.status, head.header("upgrade"), &frame[..]), (101, Some("websocket"), &b"frame"[..]));
 }
+
+#[tokio::test]
+async fn a_function_that_may_reach_the_admin_listener_needs_a_token() {
+    let origin = TestOrigin::start(echo).await;
+    let node = builder(&origin, "[functions]\nallow_networks = ['127.0.0.0/8']").start().await;
+    set(&node, &format!("return fetch('{}/v1/status');", node.admin_url()), &[]).await;
+    get(&node, "/").await.expect_status(401);
+}

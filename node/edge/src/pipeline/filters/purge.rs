@@ -84,7 +84,8 @@ async fn purge(shared: &Shared, settings: &ServiceSettings, request: &Request) -
 /// is the proxy's.
 fn may_purge_by_address(settings: &ServiceSettings, request: &Request) -> bool {
     let address = request.peer.ip().to_canonical();
-    let is_passed_on =
-        ["forwarded", "via", "x-forwarded-for", "x-real-ip"].iter().any(|name| request.fields.has(name));
+    let is_passed_on = ["cdn-loop", "forwarded", "via", "x-forwarded-for", "x-real-ip"]
+        .iter()
+        .any(|name| request.fields.has(name));
     !is_passed_on && settings.purge_from.iter().any(|network| network.contains(&address))
 }
