@@ -15,14 +15,11 @@ use quinn::{
 use quinn_proto::HashedConnectionIdGenerator;
 use starling_base::{
     handler::Scheme,
-    listen::{self, ConnectionLimiter, Drained},
+    listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained},
     secret::ClusterSecret,
 };
 use starling_proto::http3::Code;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::{Handshake, Link, SEND_WINDOW, connection, number};
@@ -34,11 +31,11 @@ use crate::{
     tls::{Tls, TlsError},
 };
 
-/// Limit on concurrent handshakes. Further clients are refused.
-const HANDSHAKES_MAX: usize = 512;
-/// From this many handshakes on, clients must validate their address (RFC 9000 section 8.1). That costs a round trip,
-/// and stops spoofed addresses from taking the slots.
-const TRUSTING_HANDSHAKES_MAX: usize = 64;
+/// Limit on first packets that await acceptance.
+const INCOMING_MAX: usize = 512;
+/// Limits on handshakes from addresses that may be spoofed, and so cannot count as those addresses' connections. Further
+/// clients must validate their address (RFC 9000 section 8.1), which costs them a round trip and the node no memory.
+const UNVALIDATED: ConnectionLimits = ConnectionLimits { total: 512, per_address: 64, exempt: Vec::new() };
 /// The receive window per stream, in bytes.
 const STREAM_WINDOW: u32 = 256 << 10;
 /// The receive window per connection, in bytes, which bounds its memory. Sixteen uploads that wait for their origin leave
@@ -66,7 +63,7 @@ impl Listener {
         config
             .transport_config(Arc::new(transport(&settings.limits)))
             .migration(!settings.is_anycast)
-            .max_incoming(HANDSHAKES_MAX)
+            .max_incoming(INCOMING_MAX)
             .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
             .incoming_buffer_size_total(INCOMING_BYTES_MAX);
         let socket = listen::quic(address)?;
@@ -141,10 +138,10 @@ impl QuicAcceptor {
     /// Serves until `closing`, then until the remaining clients are gone or the drain times out.
     pub(crate) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
         let Listener { endpoint, address } = listener;
-        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        let unvalidated = ConnectionLimiter::new(UNVALIDATED);
         let serve = |incoming| {
-            let (incoming, turn) = self.admit(incoming, &handshakes)?;
-            Some(Arc::clone(&self).serve(incoming, turn, address))
+            let (incoming, slot) = self.admit(incoming, &unvalidated)?;
+            Some(Arc::clone(&self).serve(incoming, slot, address))
         };
         let mut connections = listen::accept(&endpoint, &self.closing, None, serve).await;
         let refuse = async {
@@ -165,33 +162,24 @@ impl QuicAcceptor {
     }
 
     /// Refuses a client at its first packet if a limit is reached.
-    fn admit(
-        &self,
-        incoming: Incoming,
-        handshakes: &Arc<Semaphore>,
-    ) -> Option<(Incoming, OwnedSemaphorePermit)> {
-        let is_crowded = handshakes.available_permits() <= HANDSHAKES_MAX - TRUSTING_HANDSHAKES_MAX;
-        if is_crowded && !incoming.remote_address_validated() && incoming.may_retry() {
+    fn admit(&self, incoming: Incoming, unvalidated: &ConnectionLimiter) -> Option<(Incoming, Slot)> {
+        let (counters, peer) = (&self.shared.counters, incoming.remote_address());
+        let provisional = (!incoming.remote_address_validated()).then(|| unvalidated.admit(peer.ip()));
+        let Ok(provisional) = provisional.transpose() else {
             if let Err(error) = incoming.retry() {
                 error.into_incoming().ignore();
             }
             return None;
-        }
-        self.shared.counters.connections_accepted.increment();
-        let Ok(turn) = Arc::clone(handshakes).try_acquire_owned() else {
-            self.shared.counters.refused_total.increment();
+        };
+        counters.connections_accepted.increment();
+        let Some(permit) = admit(&self.limiter, counters, peer) else {
             incoming.refuse();
             return None;
         };
-        // The permit is kept only once the address is validated.
-        if admit(&self.limiter, &self.shared.counters, incoming.remote_address()).is_none() {
-            incoming.refuse();
-            return None;
-        }
-        Some((incoming, turn))
+        Some((incoming, provisional.map_or(Slot::Connection(permit), Slot::Unvalidated)))
     }
 
-    async fn serve(self: Arc<Self>, incoming: Incoming, turn: OwnedSemaphorePermit, address: SocketAddr) {
+    async fn serve(self: Arc<Self>, incoming: Incoming, slot: Slot, address: SocketAddr) {
         let (counters, limits) = (&self.shared.counters, &self.shared.limits);
         let deadline = Instant::now() + limits.handshake_timeout;
         let failed = |error: ConnectionError| {
@@ -205,7 +193,11 @@ impl QuicAcceptor {
         };
         // Use the address that the handshake validated. A later one could briefly be spoofed.
         let peer = quic.remote_address();
-        let Some(_permit) = admit(&self.limiter, counters, peer) else {
+        let (permit, provisional) = match slot {
+            Slot::Connection(permit) => (Some(permit), None),
+            Slot::Unvalidated(provisional) => (admit(&self.limiter, counters, peer), Some(provisional)),
+        };
+        let Some(_permit) = permit else {
             return quic.close(number(Code::ExcessiveLoad), b"");
         };
         let local = SocketAddr::new(quic.local_ip().unwrap_or(address.ip()), address.port());
@@ -220,11 +212,17 @@ impl QuicAcceptor {
                 counters.timeout_handshake.increment();
                 quic.close(number(Code::NoError), b"");
             }
-            drop(turn);
+            drop(provisional);
         };
         let link = Link::new(quic.clone(), client, handshake.clone());
         tokio::join!(whole, connection::serve(link, first));
     }
+}
+
+/// The limit that a handshake counts against.
+enum Slot {
+    Connection(ConnectionPermit),
+    Unvalidated(ConnectionPermit),
 }
 
 /// A connection whose client address is validated.

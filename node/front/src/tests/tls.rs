@@ -242,3 +242,24 @@ async fn a_client_resumes_at_any_node_with_the_same_secret() {
     }
     assert_eq!(kinds, [HandshakeKind::Full, HandshakeKind::Resumed, HandshakeKind::Full]);
 }
+
+#[tokio::test]
+async fn unfinished_handshakes_keep_no_other_client_waiting() {
+    let directory = TempDir::new().unwrap();
+    let (pair, der) = certificate(directory.path(), "a", &["a.example"]);
+    let mut settings = settings(vec![pair]);
+    settings.limits.handshake_timeout = std::time::Duration::from_secs(120);
+    let (front, _) = run_with(settings).await;
+    let (config, mut hello) = (Arc::new(client(&[&der], b"http/1.1")), Vec::new());
+    let mut session = rustls::ClientConnection::new(config, "a.example".try_into().unwrap()).unwrap();
+    session.write_tls(&mut hello).unwrap();
+    let mut unfinished = Vec::new();
+    for _ in 0..600 {
+        let mut stream = front.connect().await;
+        stream.write_all(&hello).await.unwrap();
+        stream.read_u8().await.unwrap();
+        unfinished.push(stream);
+    }
+    connect(&front, "a.example", &[&der], b"http/1.1").await.unwrap();
+    assert_eq!(front.counters.timeout_handshake.get(), 0, "a client waited for another's timeout");
+}

@@ -12,7 +12,7 @@ use rustls::{
     server::{Acceptor, ClientHello, ServerSessionMemoryCache},
 };
 use starling_base::{clock::Clock, secret::ClusterSecret};
-use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
+use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 use self::certificates::{Certificate, CertificateError, CertificateResolver, Validity};
@@ -22,8 +22,6 @@ use super::{client::Shared, settings::CertificateSettings};
 
 /// Limit on resumable QUIC sessions, of a few hundred bytes each. The oldest are evicted.
 const SESSIONS_MAX: usize = 32_768;
-/// Limit on concurrent handshakes, the costliest work an anonymous client can cause. More would only slow them all.
-const HANDSHAKES_MAX: usize = 512;
 
 /// Why TLS cannot be offered.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +42,6 @@ pub(crate) type Presented = (String, Arc<Certificate>);
 pub(crate) struct Tls {
     acceptor: TlsAcceptor,
     chooser: Arc<CertificateResolver>,
-    handshakes: Arc<Semaphore>,
 }
 
 /// A connection after its handshake.
@@ -76,11 +73,7 @@ impl Tls {
             Some(secret) => Arc::new(Tickets { secret, clock: Clock::start() }),
             None => aws_lc_rs::Ticketer::new()?,
         };
-        Ok(Self {
-            acceptor: TlsAcceptor::from(Arc::new(config)),
-            chooser,
-            handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
-        })
+        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), chooser })
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
@@ -145,13 +138,14 @@ impl Tls {
     }
 
     /// Performs the handshake. Returns `None` after a failure, which is counted, or an ACME challenge.
+    ///
+    /// Handshakes have no limit beside that of connections: they mostly wait for their clients, who could hold all its slots.
     pub(crate) async fn accept(&self, stream: TcpStream, shared: &Shared) -> Option<Accepted> {
         let handshake = async {
             let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
             if let Some((managed, name)) = self.demanded(&begun.client_hello()) {
                 managed.demand(name).await;
             }
-            let _turn = self.handshakes.acquire().await;
             begun.into_stream(Arc::clone(self.acceptor.config())).await
         };
         let mut stream = match timeout(shared.limits.handshake_timeout, handshake).await {

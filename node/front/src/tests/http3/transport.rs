@@ -135,3 +135,36 @@ async fn a_node_with_the_same_key_resets_a_connection_that_it_does_not_know() {
     let _request = pair.send(&get("/a-request-that-is-longer-than-a-reset")).await;
     assert_eq!(pair.quic.closed().await, ConnectionError::Reset);
 }
+
+#[tokio::test]
+async fn unfinished_handshakes_count_against_their_own_address_only() {
+    let patience = Duration::from_secs(300);
+    let limits = Limits {
+        handshake_timeout: patience,
+        idle_timeout: patience,
+        connections_per_address_max: 520,
+        ..limits()
+    };
+    let pair = pair(limits).await;
+    let counters = &pair.front.counters;
+    // Clients behind this relay have another address. They can prove it, and hear nothing else.
+    let relay = tokio::net::UdpSocket::bind("127.0.0.2:0").await.unwrap();
+    let (client, front) = (pair.endpoint.local_addr().unwrap(), pair.front.address);
+    let mut packet = [0; 2048];
+    let mut unfinished = Vec::new();
+    while counters.refused_address.get() == 0 {
+        let accepted = counters.connections_accepted.get();
+        unfinished.push(pair.endpoint.connect(relay.local_addr().unwrap(), NAME).unwrap());
+        while counters.connections_accepted.get() == accepted {
+            let (length, from) = relay.recv_from(&mut packet).await.unwrap();
+            let is_retry = packet[0] & 0xb0 == 0xb0;
+            if from == client || is_retry {
+                relay.send_to(&packet[..length], if from == client { front } else { client }).await.unwrap();
+            }
+        }
+        assert_eq!(counters.refused_total.get(), 0);
+        assert!(unfinished.len() < 1_000, "their number has no bound");
+    }
+    let (quic, _control) = connect(&pair.endpoint, &pair.front).await;
+    assert_eq!(Pair { quic, ..pair }.ask(&get("/")).await.unwrap().status, 200);
+}
