@@ -112,6 +112,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
             true
         }
         b"accept-encoding" => !is_bypassed,
+        _ if name == starling_base::handler::login::FIELD.as_bytes() => !is_bypassed,
         // The client's cache directives are forwarded only if they are honoured here.
         b"cache-control" | b"pragma" => !is_bypassed && !policy.honour_request_directives,
         _ if name.contains(&b'_') => is_look_alike(name, service, is_safe),

@@ -10,7 +10,7 @@ use std::{
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
-use starling_base::handler::{Begun, ConnectionOptions, Request, Scheme};
+use starling_base::handler::{Begun, ConnectionOptions, Request, Scheme, login::Login};
 use starling_proto::{Authority, FieldList};
 use tokio_util::sync::CancellationToken;
 
@@ -103,6 +103,7 @@ pub(crate) struct Client {
     /// The SNI name, and the certificate presented for it.
     pub(crate) shown: Option<(String, Arc<Certificate>)>,
     pub(crate) starts: Starts,
+    login: Login,
 }
 
 impl Client {
@@ -129,6 +130,7 @@ impl Client {
             graceful_closes,
             shown,
             starts: Starts::default(),
+            login: Login::default(),
         }
     }
 
@@ -138,6 +140,7 @@ impl Client {
         let Request { fields, version, body_bytes, peer, scheme, .. } = &mut request;
         self.shared.counters.count_request(*version);
         (*peer, *scheme) = forwarded::of(self.peer, self.scheme, fields, self.trusted_proxies(*version));
+        self.login.mark(fields, &self.peer, peer);
         request.options = ConnectionOptions::of(fields, *version, *body_bytes);
         let port = if self.offer == Offer::None { None } else { Authority::split(&request.authority).port() };
         ((self.begin)(request), port)

@@ -23,7 +23,11 @@ use hyper_util::{
 };
 use ipnet::IpNet;
 use rustls::{ClientConfig, crypto::aws_lc_rs};
-use starling_base::{handler::CDN_ID, pem, tasks::spawn_blocking};
+use starling_base::{
+    handler::{CDN_ID, login},
+    pem,
+    tasks::spawn_blocking,
+};
 use starling_edge::{
     Service,
     types::{Request, RequestBody, Response, Scheme},
@@ -47,11 +51,17 @@ const LOOKUPS_MAX: usize = 32;
 type Client = legacy::Client<HttpsConnector<HttpConnector<Resolver>>, RequestBody>;
 
 pub struct Outbound {
-    guarded: Client,
+    guarded: Clients,
     /// For origins and the gateway, which the operator has named.
-    open: Client,
+    open: Clients,
     allowed: Arc<[IpNet]>,
     gateway: Option<Uri>,
+}
+
+struct Clients {
+    pooled: Client,
+    /// For credentials that may authenticate their connection, which no other request may then use.
+    unpooled: Client,
 }
 
 /// Drops the addresses that are not allowed, unless it has no list.
@@ -80,11 +90,11 @@ impl Outbound {
                 .enable_http1()
                 .wrap_connector(tcp);
             let mut builder = legacy::Client::builder(TokioExecutor::new());
-            builder
-                .pool_timer(TokioTimer::new())
-                .pool_idle_timeout(CONNECT_TIMEOUT)
-                .pool_max_idle_per_host(32)
-                .build(connector)
+            builder.pool_timer(TokioTimer::new()).pool_idle_timeout(CONNECT_TIMEOUT);
+            Clients {
+                pooled: builder.pool_max_idle_per_host(32).build(connector.clone()),
+                unpooled: builder.pool_max_idle_per_host(0).build(connector),
+            }
         };
         Ok(Self {
             guarded: client(Some(Arc::clone(&allowed))),
@@ -102,7 +112,7 @@ impl Outbound {
         permit: OwnedSemaphorePermit,
     ) -> Result<Response, String> {
         let (mut scheme, mut server) = (request.scheme.as_str(), request.authority.as_str());
-        let client = match self.gateway.as_ref().and_then(Uri::authority) {
+        let Clients { pooled, unpooled } = match self.gateway.as_ref().and_then(Uri::authority) {
             Some(gateway) => {
                 request.fields.set("x-forwarded-proto", scheme);
                 (scheme, server) = ("http", gateway.as_str());
@@ -118,6 +128,7 @@ impl Outbound {
             }
             None => &self.guarded,
         };
+        let client = if request.fields.all("authorization").any(login::may_bind) { unpooled } else { pooled };
         request.fields.set("host", &request.authority);
         request.fields.add("cdn-loop", CDN_ID);
         // The target stays as it is written, since it may be signed.

@@ -10,12 +10,12 @@ use super::{
     http1::Http1,
     http2::Shared,
     metrics::Counters,
+    owner::Owner,
     settings::PoolSettings,
     stream::Stream,
-    target::OriginUrl,
+    target::{OriginUrl, Outgoing},
     tls::{self, Tls},
 };
-use http::uri::Authority;
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
 use std::{
@@ -42,10 +42,15 @@ const AGE_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Connections are kept warm for this long after a response.
 const WARM_FOR: Duration = Duration::from_secs(600);
 
-/// A connection's SNI name; `None` without TLS.
-pub(super) type Name = Option<ServerName<'static>>;
+/// The requests that a connection serves.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Name {
+    /// `None` without TLS.
+    pub(super) sni: Option<ServerName<'static>>,
+    owner: Owner,
+}
 
-/// An origin's connections. Each serves only requests for its SNI name.
+/// An origin's connections. Each serves only requests for its [`Name`].
 pub(super) struct Connections {
     pub(super) place: OriginUrl,
     dialer: Dialer,
@@ -98,17 +103,18 @@ impl Connections {
         }
     }
 
-    /// Gets a connection for one request to `host`. `after` requires one opened after that time. `is_alone` requires
-    /// HTTP/1.1, for an upgrade.
+    /// Gets a connection for one request. `after` requires one opened after that time. `is_alone` requires
+    /// HTTP/1.1, for an upgrade or a login.
     pub(super) async fn take(
         &self,
-        host: &Authority,
+        request: &Outgoing,
         after: Option<Instant>,
         is_alone: bool,
     ) -> Result<Connection, ConnectError> {
-        let name = self.tls.as_ref().map(|tls| tls.name(host));
+        let sni = self.tls.as_ref().map(|tls| tls.name(&request.authority));
+        let name = Name { sni, owner: request.owner.clone() };
         if after.is_none() && !self.is_http1() {
-            *self.last_kept.lock() = Some((Instant::now(), name.clone(), self.keep_alive));
+            self.keep_warm(Instant::now(), &name, self.keep_alive);
         }
         if after.is_none()
             && let Some(connection) = self.take_idle(&name)
@@ -128,13 +134,13 @@ impl Connections {
 
     /// Returns a connection to the pool. One that was opened for an upgrade to an HTTP/2 origin is dropped.
     pub(super) fn put_back(&self, connection: Box<Http1>, idle_max: Duration) {
-        if !self.is_http1() {
+        if !self.is_http1() && connection.name.owner == Owner::Everybody {
             return;
         }
         let now = Instant::now();
         let until = (now + idle_max.min(self.age_max)).min(connection.made + self.age_max);
         let Some(connection) = connection.rest(until, now) else { return };
-        *self.last_kept.lock() = Some((now, connection.name.clone(), idle_max));
+        self.keep_warm(now, &connection.name, idle_max);
         let mut idle = self.idle.lock();
         idle.push_back(connection);
         if idle.len() > IDLE_MAX {
@@ -172,6 +178,18 @@ impl Connections {
     /// The number of idle HTTP/1.1 connections.
     pub(super) fn idle(&self) -> usize {
         self.idle.lock().len()
+    }
+
+    /// Whether a connection awaits this owner's next request.
+    pub(super) fn has_one_of(&self, owner: &Owner) -> bool {
+        let is_idle = self.idle.lock().iter().any(|connection| connection.name.owner == *owner);
+        is_idle || self.shared.lock().iter().any(|shared| shared.name.owner == *owner)
+    }
+
+    fn keep_warm(&self, now: Instant, name: &Name, idle_max: Duration) {
+        if !matches!(name.owner, Owner::Client(_)) {
+            *self.last_kept.lock() = Some((now, name.clone(), idle_max));
+        }
     }
 
     fn take_idle(&self, name: &Name) -> Option<Box<Http1>> {
@@ -227,7 +245,7 @@ impl Connections {
 
     async fn connect(&self, name: Name, is_alone: bool) -> Result<Connection, ConnectError> {
         let made = Instant::now();
-        let stream = match (&self.place.socket, &self.tls, &name) {
+        let stream = match (&self.place.socket, &self.tls, &name.sni) {
             (Some(socket), ..) => {
                 let connected = UnixStream::connect(socket).await;
                 Stream::plain(

@@ -60,7 +60,7 @@ pub(super) async fn check(
         let after = Some(Instant::now());
         let mut connection = member
             .connections
-            .take(&outgoing.authority, after, false)
+            .take(outgoing, after, false)
             .await
             .map_err(|(kind, source)| failed(kind, source))?;
         let body = TrackedBody::new(empty(), Some(0));

@@ -167,7 +167,7 @@ impl Drop for Http2 {
 
 impl Http2 {
     pub(super) fn is_tls(&self) -> bool {
-        self.shared.name.is_some()
+        self.shared.name.sni.is_some()
     }
 
     /// Sends a request and waits for the head of its answer. Interim responses go to `inform`.

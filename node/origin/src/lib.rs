@@ -37,9 +37,8 @@
 //! ## Edges
 //!
 //! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This crate sets `Host`, the
-//! framing fields, and `CDN-Loop` if both of the first two are missing.
-//! It returns response fields as received, except for the origin's own name (`relocate`). It knows
-//! nothing of caching.
+//! framing fields, and `CDN-Loop` if both of the first two are missing. It returns response fields as received, except for
+//! the origin's own name (`relocate`) and the privacy of an authenticated connection (`owner`).
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -58,6 +57,7 @@ mod http2;
 mod last_error;
 mod member;
 mod metrics;
+mod owner;
 mod pool;
 mod queue;
 mod redirects;

@@ -21,6 +21,7 @@ use super::{
 };
 use http::{StatusCode, header};
 use parking_lot::Mutex;
+use starling_base::handler::login;
 use std::{borrow::Cow, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
@@ -158,9 +159,12 @@ impl Member {
         let mut unsent = 0;
         // Once set, only a connection made after that will do.
         let mut after = None;
-        let is_alone = outgoing.upgrade.is_some();
+        let upgrades = outgoing.upgrade.is_some();
+        let credentials =
+            outgoing.headers.get(header::AUTHORIZATION).filter(|_| !self.connections.place.is_h2c);
+        let is_alone = upgrades || credentials.is_some_and(|value| login::needs_http1(value.as_bytes()));
         loop {
-            let mut connection = match self.connections.take(&outgoing.authority, after, is_alone).await {
+            let mut connection = match self.connections.take(&outgoing, after, is_alone).await {
                 Ok(connection) => connection,
                 Err((kind, source)) => {
                     let error = FetchError { kind, origin: self.url.clone(), source };
@@ -175,7 +179,7 @@ impl Member {
             };
             let started = Instant::now();
             let lost = match self.ask(&mut connection, &outgoing, attempt).await {
-                Ok(response) if is_alone && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                Ok(response) if upgrades && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     visit.answered(started.elapsed(), false);
                     return self.switch(response, connection, visit);
                 }
@@ -301,7 +305,11 @@ impl Member {
             body.frame(framing);
         }
         Names::of(&self.connections.place, outgoing).relocate(&mut head.headers);
-        let idle_max = framing::keep_alive(&head.headers, self.keep_alive);
+        outgoing.owner.restrict(&mut head.headers);
+        let idle_max = match outgoing.owner.must_close(&head.headers) {
+            true => Duration::ZERO,
+            false => framing::keep_alive(&head.headers, self.keep_alive),
+        };
         let open = Open { connection, idle_max, visit };
         Ok(Response {
             status: head.status,

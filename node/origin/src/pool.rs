@@ -10,6 +10,7 @@ use super::{
     last_error::LastError,
     member::{Attempt, Failed, Member, is_unavailable},
     metrics::Counters,
+    owner::Owner,
     queue::FairQueue,
     redirects::Redirects,
     request::{Request, empty, take_in},
@@ -140,8 +141,10 @@ impl Pool {
         if !request.headers.contains_key(header::VIA) {
             request.headers.entry("cdn-loop").or_insert(HeaderValue::from_static(CDN_ID));
         }
-        let outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
+        let mut outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
             .map_err(|kind| FetchError::new(kind, &nobody()))?;
+        outgoing.owner = Owner::take(&mut outgoing.headers, |owner| inner.logged_in_at(owner).is_some());
+        let mut logged_in_at = inner.logged_in_at(&outgoing.owner);
         let body = take_in(request.body, request.body_bytes).await.map_err(|source| {
             let kind = FetchErrorKind::RequestBody;
             FetchError { kind, origin: nobody(), source: Some(source) }
@@ -158,7 +161,7 @@ impl Pool {
         inner.budget.lock().earn();
         let mut tried = vec![false; inner.members.len()];
         let mut last: Option<Result<Response, Failed>> = None;
-        while let Some(chosen) = inner.choose(&tried) {
+        while let Some(chosen) = logged_in_at.take().or_else(|| inner.choose(&tried)) {
             if let Some(last) = &last {
                 if !may_go_on(last, &attempt) {
                     break;
@@ -240,12 +243,7 @@ impl Pool {
         let request = check_request("/", host.unwrap_or(member.connections.place.authority.as_str()));
         let request = request.ok_or_else(|| failed((FetchErrorKind::BadRequest, None)))?;
         let request = member.address(&request).map_err(|kind| failed((kind, None)))?;
-        member
-            .connections
-            .take(&request.authority, Some(Instant::now()), false)
-            .await
-            .map(drop)
-            .map_err(failed)
+        member.connections.take(&request, Some(Instant::now()), false).await.map(drop).map_err(failed)
     }
 
     /// Whether it has origins, and none on this machine.
@@ -296,6 +294,12 @@ impl Inner {
                 && matches!(member.breaker.lock().circuit(), Circuit::Closed { .. })
         };
         self.members.iter().enumerate().any(|(index, member)| index != chosen && is_well(member))
+    }
+
+    /// The origin at which a client's login goes on.
+    fn logged_in_at(&self, owner: &Owner) -> Option<usize> {
+        matches!(owner, Owner::Client(_)).then_some(())?;
+        self.members.iter().position(|member| member.connections.has_one_of(owner))
     }
 
     fn choose(&self, tried: &[bool]) -> Option<usize> {

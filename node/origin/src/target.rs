@@ -2,6 +2,7 @@
 
 use super::{
     error::{FetchErrorKind, PoolError},
+    owner::Owner,
     request::Request,
     settings::UNIX,
 };
@@ -92,6 +93,7 @@ pub(super) struct Outgoing {
     body_bytes: Option<u64>,
     /// The protocol to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
+    pub(super) owner: Owner,
 }
 
 impl Outgoing {
@@ -123,6 +125,7 @@ impl Outgoing {
             headers,
             body_bytes: request.body_bytes,
             upgrade: request.upgrade.take(),
+            owner: Owner::Everybody,
         })
     }
 

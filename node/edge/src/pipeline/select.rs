@@ -3,6 +3,7 @@
 use std::{borrow::Cow, cell::OnceCell, sync::Arc};
 
 use http::{HeaderMap, Method, header};
+use starling_base::handler::login;
 use starling_proto::{
     FieldList,
     cache::{
@@ -39,6 +40,11 @@ pub fn bypass(service: &Service, request: &Request, by_rule: bool) -> Bypass {
     } else if request.options.upgrade.is_some() || request.body_bytes != Some(0) {
         // The body is not part of the key, so the response cannot be shared.
         Some("request")
+    } else if request.fields.has(login::FIELD)
+        && service.settings.origin_edits.iter().all(|edit| *edit.name() != header::AUTHORIZATION)
+    {
+        // The origin knows this client by a connection that only this node has.
+        Some(FetchReason::Bypass.as_fwd())
     } else {
         let by_filter = || {
             let path = Readings::of(&request.target);

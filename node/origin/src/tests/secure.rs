@@ -47,7 +47,7 @@ pub(super) struct Shown {
 pub(super) type TlsStream = tokio_rustls::server::TlsStream<tokio::net::TcpStream>;
 
 impl Secure {
-    /// Negotiates `alpn`, and has `talk` serve each connection, which counts the requests.
+    /// Negotiates one of the comma-separated `alpn`, and has `talk` serve each connection, which counts the requests.
     pub(super) async fn start<T>(
         alpn: &'static [u8],
         talk: impl Fn(TlsStream, Arc<AtomicUsize>) -> T + Send + 'static,
@@ -89,7 +89,7 @@ impl Secure {
             .expect("versions")
             .with_client_cert_verifier(clients)
             .with_cert_resolver(Arc::new(chosen));
-        config.alpn_protocols = vec![shown.alpn.to_vec()];
+        config.alpn_protocols = shown.alpn.split(|byte| *byte == b',').map(<[u8]>::to_vec).collect();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let url = format!("https://localhost:{}", listener.local_addr().expect("bound").port());

@@ -149,3 +149,38 @@ async fn a_refused_stream_is_sent_again_once() {
     origin.trusted().fetch(get("/")).await.expect_err("refused again");
     assert_eq!(origin.requests.load(SeqCst), 2);
 }
+
+#[tokio::test]
+async fn a_login_shares_no_http2_connection_and_ntlm_uses_http1() {
+    let origin = Secure::start(b"h2,http/1.1", |stream, count| async move {
+        match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+            true => http2(stream, count, 0).await,
+            false => http1(stream, count).await,
+        }
+    })
+    .await;
+    let pool = origin.trusted();
+    for (client, credentials, is_http1, connects) in [
+        ("", "", false, 1),
+        ("ann", "NTLM 1", true, 2),
+        ("ann", "", true, 2),
+        ("bob", "Other 1", false, 3),
+        ("eve", "Other 1", false, 4),
+        ("bob", "Other 2", false, 4),
+        ("", "Bearer 1", false, 4),
+    ] {
+        let mut request = get("/");
+        for (name, value) in [(starling_base::handler::login::FIELD, client), ("authorization", credentials)]
+        {
+            if !value.is_empty() {
+                request.headers.insert(name, http::HeaderValue::from_static(value));
+            }
+        }
+        let body = text(pool.fetch(request).await.expect("answered")).await.expect("whole");
+        assert_eq!(
+            (body == "secure", pool.counters()[0].connects.get()),
+            (is_http1, connects),
+            "{client} {credentials}"
+        );
+    }
+}

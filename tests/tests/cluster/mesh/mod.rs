@@ -13,6 +13,7 @@ mod forming;
 mod forwarding;
 mod hot;
 mod large;
+mod logins;
 mod slow_clients;
 mod strangers;
 mod transparency;

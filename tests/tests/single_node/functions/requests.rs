@@ -283,3 +283,19 @@ async fn a_function_that_may_reach_the_admin_listener_needs_a_token() {
     set(&node, &format!("return fetch('{}/v1/status');", node.admin_url()), &[]).await;
     get(&node, "/").await.expect_status(401);
 }
+
+#[tokio::test]
+async fn a_connection_on_which_a_function_logged_in_serves_no_other_request() {
+    let origin = TestOrigin::start(echo).await;
+    let node = builder(&origin, "").start().await;
+    let script = format!(
+        "for (const authorization of ['Negotiate alice', 'Bearer bob', 'Bearer bob'])
+            await (await fetch('{}/', {{ method: 'POST', headers: {{ authorization }} }})).text();
+        return new Response();",
+        origin.url()
+    );
+    set(&node, &script, &[]).await;
+    get(&node, "/").await.expect_status(200);
+    let requests = origin.requests();
+    assert!(requests[1..].iter().all(|later| later.connection != requests[0].connection));
+}
