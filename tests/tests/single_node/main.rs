@@ -11,4 +11,3 @@ mod pages;
 mod plan;
 mod rules;
 mod structure;
-mod terms;

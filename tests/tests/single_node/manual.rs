@@ -10,7 +10,7 @@ use std::{
 use starling_tests::{TestCa, starling, workspace};
 use toml::{Table, Value};
 
-use crate::{rules::places::database, terms::files};
+use crate::rules::places::database;
 
 /// The languages of fences beside `toml`. They may hold configuration only in a form that [`embedded`] knows.
 const LANGUAGES: [&str; 9] = ["bash", "console", "diff", "ini", "json", "python", "sh", "text", "yaml"];
@@ -249,4 +249,21 @@ fn write(dir: &Path, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
     fs::write(&path, contents).expect("the file can be written");
     fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("the file is ours");
     path
+}
+
+fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).expect("the directory exists") {
+        let entry = entry.expect("the directory is readable");
+        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        if name.starts_with('.') || ["target", "node_modules"].contains(&name.as_str()) {
+            continue;
+        }
+        if path.is_dir() {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|found| found == extension) {
+            found.push(path);
+        }
+    }
+    found
 }

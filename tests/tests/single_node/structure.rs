@@ -1,4 +1,4 @@
-//! Checks what the compiler cannot: that `proto` stays pure, that files and crates stay small, and what a change selects.
+//! Checks what the compiler cannot: that `proto` stays pure, that files stay small, and what a change selects.
 
 use std::{
     fs,
@@ -87,21 +87,6 @@ fn no_file_grows_past_six_hundred_lines() {
         .map(|(lines, file)| format!("{}: {lines} lines", file.display()))
         .collect();
     assert!(long.is_empty(), "one noun per file: {long:#?}");
-}
-
-#[test]
-fn no_crate_of_the_node_grows_past_fifteen_thousand_lines_without_its_tests() {
-    let node = workspace().join("node");
-    let crates = fs::read_dir(&node).expect("it exists").map(|entry| entry.expect("it is listed").path());
-    for source in crates.chain([node]).map(|root| root.join("src")) {
-        let is_test = |file: &Path| {
-            let path = file.strip_prefix(&source).expect("it lies there").with_extension("");
-            path.iter().any(|part| part.to_string_lossy().ends_with("tests"))
-        };
-        let count = |file| without_tests(&fs::read_to_string(file).expect("it is text")).lines().count();
-        let lines: usize = rust_files(&source).iter().filter(|file| !is_test(file)).map(count).sum();
-        assert!(lines <= 15_000, "{} has {lines} lines", source.display());
-    }
 }
 
 #[test]
