@@ -90,15 +90,15 @@ fn no_file_grows_past_six_hundred_lines() {
 }
 
 #[test]
-fn a_change_of_sources_selects_dependent_crates_and_any_other_selects_all() {
+fn the_changes_since_a_commit_select_dependent_crates_and_modules_of_process_tests() {
     let dir = tempfile::tempdir().expect("a directory");
     for file in ["tests/changed", "node/Cargo.toml", "node/edge/Cargo.toml", "node/wasm/Cargo.toml"] {
         let copy = dir.path().join(file);
         fs::create_dir_all(copy.with_file_name("src")).expect("it is made");
         fs::copy(workspace().join(file), copy).expect("it is copied");
     }
-    let filter_after = |change: &str| {
-        let script = format!("{change} && bash tests/changed");
+    let filter_after = |change: &str, since: &str| {
+        let script = format!("{change} && bash tests/changed {since}");
         let path = std::env::var_os("PATH").expect("a path");
         let mut bash = Command::new("bash");
         bash.args(["-c", &script]).env_clear().env("PATH", path).current_dir(&dir);
@@ -107,13 +107,22 @@ fn a_change_of_sources_selects_dependent_crates_and_any_other_selects_all() {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     };
     let commit = "git add . && git -c user.name=test -c user.email=test@example.org commit -qm test";
-    let edge = "package(starling-tests) | rdeps(=starling-edge)";
-    assert_eq!(filter_after(&format!("git init -q && {commit}")), "all()");
-    assert_eq!(filter_after("touch node/edge/src/{a,b}.rs"), edge);
-    assert_eq!(filter_after("touch node/edge/src/page.html"), "all()");
-    let moved = filter_after(&format!("{commit} && git mv node/edge/src/a.rs node/src/"));
-    assert_eq!(moved, format!("{edge} | rdeps(=starling)"));
-    assert_eq!(filter_after("touch node/wasm/src/main.rs"), "all()", "nextest does not know this crate");
+    let has_all_units = |filter: &str| filter.split('|').any(|term| term == "kind(lib)");
+    assert!(has_all_units(&filter_after(&format!("git init -q && {commit}"), "")));
+    let edge = filter_after("touch node/edge/src/{a,b}.rs", "");
+    assert!(
+        edge.contains("rdeps(=starling-edge)") && edge.contains("(binary(=protocols) & test(/^pipeline/))")
+    );
+    assert!(!has_all_units(&edge) && !edge.contains("operations"), "{edge}");
+    assert_eq!(filter_after(commit, "HEAD~"), edge);
+    let page = filter_after("touch README.md", "");
+    assert!(page.contains("^manual") && !page.contains("kind(lib)"), "{page}");
+    let moved = filter_after("git mv node/edge/src/a.rs node/src/", "");
+    assert!(moved.contains("rdeps(=starling-edge)") && moved.contains("rdeps(=starling)"), "{moved}");
+    assert!(
+        has_all_units(&filter_after("touch node/wasm/src/main.rs", "")),
+        "nextest does not know this crate"
+    );
 }
 
 fn manifest(path: &str) -> toml::Table {
