@@ -32,6 +32,7 @@ suite-test id:
 chaos *options:
     testbed/chaos {{options}}
 
-# Licences, advisories and sources of dependencies (needs cargo-deny).
+# Licences, advisories and sources of dependencies.
 deny:
-    cargo deny check
+    tests/needs --install cargo_deny
+    PATH="$PATH:target/tools/bin" cargo-deny check
