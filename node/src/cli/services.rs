@@ -139,7 +139,13 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
                     ));
                     Ok(TIMED_OUT)
                 }
-                answer => changed(&name, answer, &client),
+                answer => changed(&name, answer, &client).inspect(|_| {
+                    let service = if name == starling_app::edge::ALL { "NAME" } else { &name };
+                    complain(format_args!(
+                        "starling: objects that were stored under the former definition stay, with their lifetimes; \
+                         `starling purge --all --service {service}` removes them"
+                    ));
+                }),
             }
         }
         ServicesCommand::Staged { name: None, client } => {

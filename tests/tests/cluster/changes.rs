@@ -180,7 +180,11 @@ async fn a_directory_is_applied_whole_and_every_change_has_its_author() {
     std::fs::remove_file(node.dir().join("services/wrong.toml")).expect("it exists");
     assert_eq!(root(&node, "apply DIR").await, "0 changed, 2 unchanged\n");
     assert_eq!(root(&node, "apply DIR --prune").await, "wrong: delete, version 2\n1 changed, 2 unchanged\n");
-    assert!(root(&node, "services rollback wrong").await.contains("version 3"));
+    let printed = root(&node, "services rollback wrong").await;
+    assert!(
+        printed.contains("version 3") && printed.contains("`starling purge --all --service wrong`"),
+        "{printed}"
+    );
     assert!(root(&node, "services diff wrong 2 3").await.contains("+hosts = [\"wrong.example\"]"));
 
     let history = command(&node, &format!("services history shop --json --token {ci}")).await;
