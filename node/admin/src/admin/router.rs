@@ -181,7 +181,9 @@ async fn record(
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    let named = ["/v1/services/", "/v1/buckets/"].iter().find_map(|start| path.strip_prefix(start));
+    let named = ["/v1/services/", "/v1/buckets/", "/v1/functions/", "/v1/kv/"]
+        .iter()
+        .find_map(|start| path.strip_prefix(start));
     let service = named.and_then(|rest| rest.split('/').next());
     let entry = AuditEntry {
         kind,

@@ -153,6 +153,11 @@ async fn values_have_metadata_pages_and_an_end_and_belong_to_their_service() {
     .await;
 
     succeed(&node, &["kv", "put", "data", "typed", "by hand"]).await;
+    until("the service's audit log has the write", async || {
+        let entries = node.admin_get("/v1/audit?service=site").await.text();
+        entries.contains("/v1/kv/site/data/typed").then_some(()).ok_or(entries)
+    })
+    .await;
     node.restart().await;
     assert_eq!(get(&node, "/typed").await.text(), r#"["by hand","hidden"]"#);
     assert_eq!(node.send(Request::get("/typed").host(OTHER)).await.text(), "[null,null]");
