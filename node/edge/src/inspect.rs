@@ -214,9 +214,18 @@ async fn describe_purge(shared: &Arc<Shared>, subject: Subject<'_>, stamp: &Vers
     })
 }
 
-/// A selector in words, such as `tag news`.
+/// A selector in words, such as `tag news`, without the values of long query parameters.
 pub fn describe_selector(selector: &Selector) -> String {
+    /// A longer value in a query may be a signature or a token.
+    const PARAMETER_BYTES_MAX: usize = 15;
+    let shorten = |parameter: &str| match parameter.split_once('=').unwrap_or(("", parameter)) {
+        (_, value) if value.len() <= PARAMETER_BYTES_MAX => parameter.to_owned(),
+        (name, _) => format!("{name}=..."),
+    };
     match selector {
+        Selector::Url(url) if let Some((path, query)) = url.split_once('?') => {
+            format!("url {path}?{}", Vec::from_iter(query.split('&').map(shorten)).join("&"))
+        }
         Selector::Url(url) => format!("url {url}"),
         Selector::Tag(tag) => format!("tag {tag}"),
         Selector::Host(host) => format!("host {host}"),

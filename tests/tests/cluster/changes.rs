@@ -192,6 +192,9 @@ async fn a_directory_is_applied_whole_and_every_change_has_its_author() {
     assert!(run(&node, &format!("services diff shop --token {ci}")).await.1.contains("the scope `admin`"));
     command(&node, &format!("purge http://new.example/a?page=2&signature=0123456789abcdef --token {ci}"))
         .await;
+    let recent = Request::get("/v1/mesh/purges").header("authorization", &format!("Bearer {ROOT}"));
+    let recent = starling_tests::send(node.admin(), recent).await.text();
+    assert!(recent.contains("/a?page=2&signature=..."), "{recent}");
     let purge =
         Request::new("PURGE", "/b").host("new.example").header("authorization", &format!("Bearer {ci}"));
     node.send(purge).await.expect_status(200);

@@ -33,8 +33,6 @@ const WRITE_PAUSE: Duration = Duration::from_millis(100);
 /// The time for a write or a query, with the wait for its turn.
 const DISK_TIMEOUT: Duration = Duration::from_secs(4);
 const TEXT_CHARS_MAX: usize = 500;
-/// A longer value in a query may be a signature or a token.
-const PARAMETER_BYTES_MAX: usize = 15;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
@@ -302,14 +300,7 @@ fn default_limit() -> usize {
 /// Lists the first selectors of a purge, without the values of long query parameters.
 pub(crate) fn describe_purge(selectors: &[Selector], mode: Mode) -> String {
     const LISTED: usize = 5;
-    let shorten = |parameter: &str| match parameter.split_once('=').unwrap_or(("", parameter)) {
-        (_, value) if value.len() <= PARAMETER_BYTES_MAX => parameter.to_owned(),
-        (name, _) => format!("{name}=..."),
-    };
     let describe = |selector: &Selector| match selector {
-        Selector::Url(url) if let Some((path, query)) = url.split_once('?') => {
-            format!("url {path}?{}", Vec::from_iter(query.split('&').map(shorten)).join("&"))
-        }
         Selector::Service => "all".to_owned(),
         other => describe_selector(other),
     };
