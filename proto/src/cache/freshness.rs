@@ -55,17 +55,17 @@ pub fn lifetime(
 /// Every reading of the path needs an override, and the shortest counts. A lifetime of 0 protects, so one reading is
 /// enough for it.
 pub fn overridden(status: StatusCode, path: &str, is_visitors: bool, policy: &Policy) -> Option<Lifetime> {
-    override_for(status, path, is_visitors, policy).map(|(lifetime, _)| lifetime)
+    chosen(status, path, is_visitors, &policy.ttl_override).map(|(lifetime, _)| lifetime)
 }
 
-/// [`overridden`], and whether the override of every reading ignores `no-cache`.
-pub(super) fn override_for(
+/// The lifetime that these lines give, and whether the line of every reading ignores `no-cache`.
+pub(super) fn chosen(
     status: StatusCode,
     path: &str,
     is_visitors: bool,
-    policy: &Policy,
+    lines: &[TtlOverride],
 ) -> Option<(Lifetime, bool)> {
-    let lines = policy.ttl_override.iter().filter(|line| {
+    let lines = lines.iter().filter(|line| {
         let has_status = match &line.statuses[..] {
             [] => line.ttl_ms == 0 || OVERRIDE_STATUSES.contains(&status.as_u16()),
             statuses => statuses.contains(&status.as_u16()),
@@ -123,9 +123,7 @@ fn implicit(
     if !is_heuristically_cacheable(status) && !directives.public {
         return None;
     }
-    let said_by_pragma =
-        source == Source::CacheControl && !headers.contains_key(CACHE_CONTROL) && pragma_no_cache(headers);
-    if said_by_pragma {
+    if is_forbidden_by_pragma(headers, source) {
         return None;
     }
     let date = fields::date(headers, &DATE, response_ms).unwrap_or(response_ms);
@@ -137,6 +135,10 @@ fn implicit(
     }
     (policy.default_ttl_ms > 0)
         .then_some(Lifetime { ms: policy.default_ttl_ms, source: LifetimeSource::Default })
+}
+
+pub(super) fn is_forbidden_by_pragma(headers: &HeaderMap, source: Source) -> bool {
+    source == Source::CacheControl && !headers.contains_key(CACHE_CONTROL) && pragma_no_cache(headers)
 }
 
 /// Whether the status lets a lifetime be assumed (RFC 9110 section 15.1; 206 is judged as the 200 it is part of).

@@ -153,3 +153,14 @@ fn a_shared_page_stays_shared_when_it_is_confirmed_to_a_visitor_with_a_cookie() 
     });
     assert!(new.lifetime.ms > 0 && !new.rules.no_cache);
 }
+
+#[test]
+fn a_default_for_some_statuses_gives_way_only_to_the_origin() {
+    let line = TtlOverride { ttl_ms: 50_000, statuses: vec![200, 302], ..TtlOverride::default() };
+    let policy = Policy { ttl_defaults: vec![line], ..Policy::default() };
+    let of = |status, answer: &[_]| {
+        stored_as(status, &[("cookie", "a=1")], answer, &policy).ok().map(|head| head.lifetime.ms)
+    };
+    assert_eq!([of(200, &[MODIFIED]), of(302, &[]), of(404, &[])], [Some(50_000), Some(50_000), None]);
+    assert_eq!([of(200, &[control("max-age=1")]), of(200, &[("pragma", "no-cache")])], [Some(1_000), None]);
+}

@@ -12,6 +12,9 @@ crate::settings! {
         /// not reused. An error gets at most 10 seconds.
         default_ttl_ms: u64 = millis(..).default(0),
         ttl_override: Vec<TtlOverride> = tables(),
+        /// The operator's lifetimes for responses that state none. They are chosen like overrides, and outrank the
+        /// heuristic and `default_ttl_ms`.
+        ttl_defaults: Vec<TtlOverride> = internal(Vec::new),
         /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). A
         /// [page](caching.md#cookies) that was requested with a `Cookie` has none, and an error at most 10 seconds.
         heuristic_percent: u64 = percent().default(10),

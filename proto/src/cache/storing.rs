@@ -234,12 +234,13 @@ pub(super) fn evaluate(
     let is_particular = sets_cookie && is_page == Some(true) && policy.store_set_cookie != SetCookie::Always;
     let is_visitors = is_page == Some(true) && has_cookie;
     let is_page = is_page.unwrap_or(true);
-    let overridden = match is_particular {
-        true => None,
-        false => freshness::override_for(status, fetched.path, is_visitors, policy),
-    };
-    let (mut lifetime, ignores_no_cache) = overridden.unwrap_or_else(|| {
-        (freshness::lifetime(status, &headers, (&directives, source), fetched.response_ms, policy), false)
+    let chosen =
+        |lines| freshness::chosen(status, fetched.path, is_visitors, lines).filter(|_| !is_particular);
+    let (mut lifetime, ignores_no_cache) = chosen(&policy.ttl_override).unwrap_or_else(|| {
+        let own = freshness::lifetime(status, &headers, (&directives, source), fetched.response_ms, policy);
+        let default = chosen(&policy.ttl_defaults)
+            .filter(|_| !own.source.is_of_origin() && !freshness::is_forbidden_by_pragma(&headers, source));
+        (default.map_or(own, |(default, _)| Lifetime { source: LifetimeSource::Default, ..default }), false)
     });
     // The operator's lifetimes count from now, and `Age` stays true.
     if lifetime.ms > 0 && matches!(lifetime.source, LifetimeSource::Override | LifetimeSource::Default) {
