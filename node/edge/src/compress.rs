@@ -31,7 +31,7 @@ use super::{
     request::RequestContext,
     service::Service,
     stream::{FillingReader, Refill},
-    types::BodyError,
+    types::{BodyError, ClientBody},
 };
 
 /// Codings offered, best first where the client likes them equally.
@@ -53,15 +53,36 @@ pub async fn choose(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) 
     Some(make(ctx, object, coding, is_stored).await)
 }
 
-/// The coding for a response that bypasses the cache, if any.
-pub fn for_pass(
+/// Compresses a response that is not served from a stored sibling, if the service and the client want that.
+pub fn encode(
     exchange: Exchange<'_>,
     status: StatusCode,
-    fields: &FieldList,
+    fields: &mut FieldList,
+    body: ClientBody,
+) -> ClientBody {
+    match negotiate(exchange, status, fields, body.bytes()) {
+        Coding::Identity => body,
+        coding => ClientBody::stream(encoded(chunks(body), coding), None),
+    }
+}
+
+/// The first half of [`encode`]: it chooses the coding, and makes the head say so.
+pub fn negotiate(
+    exchange: Exchange<'_>,
+    status: StatusCode,
+    fields: &mut FieldList,
     bytes: Option<u64>,
-) -> Option<Coding> {
-    let is_offered = is_compressible(exchange.service, status.as_u16(), fields, bytes);
-    is_offered.then(|| exchange.accepted().best(&OFFERED)).filter(|coding| *coding != Coding::Identity)
+) -> Coding {
+    if !is_compressible(exchange.service, status.as_u16(), fields, bytes) {
+        return Coding::Identity;
+    }
+    let coding = exchange.accepted().best(&OFFERED);
+    encoding::mark_encoded(fields, coding);
+    coding
+}
+
+pub fn chunks(body: ClientBody) -> Stream {
+    stream::unfold(body, |mut body| async move { Some((body.next().await?, body)) }).fuse().boxed()
 }
 
 /// Whether edge compression makes this response vary by `Accept-Encoding`.
@@ -108,7 +129,7 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding, is_sto
     }
     let source =
         FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(Vec::new());
-    ctx.shared.spawn(fill(encode(source, coding), writer));
+    ctx.shared.spawn(fill(encoded(source, coding), writer));
     sibling
 }
 
@@ -130,7 +151,7 @@ async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
 }
 
 /// Encodes a stream. Flushes whenever the source is pending, so that encoding does not delay a slow body.
-pub fn encode(source: Stream, coding: Coding) -> Stream {
+pub fn encoded(source: Stream, coding: Coding) -> Stream {
     match coding {
         Coding::Identity => source,
         Coding::Gzip => encode_with(source, GzipEncoder::with_quality(Vec::new(), Level::Precise(6))),

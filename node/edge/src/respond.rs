@@ -128,21 +128,21 @@ pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) 
         precondition::weaken_etag(&mut fields);
     }
     fields::remove_hop_by_hop(&mut fields);
-    let mut bytes = fill::content_length(&headers);
+    let bytes = fill::content_length(&headers);
     // A failed gRPC call has no length and no body, and its client expects the head to end the stream.
     let is_over = bytes.is_none() && body.is_over();
     let body = if let Some(tunnel) = body.take_tunnel() {
         ClientBody::tunnel(tunnel)
     } else if is_over || ctx.request.method == Method::HEAD || matches!(status.as_u16(), 204 | 304) {
+        if compress::is_compressible(&ctx.service, status.as_u16(), &fields, bytes) {
+            encoding::vary_by_coding(&mut fields);
+        }
         ClientBody::empty()
     } else {
         let (trailers, receiver) = ctx.request.options.trailers.then(oneshot::channel).unzip();
-        let mut stream = body_stream(body, trailers);
-        if let Some(coding) = compress::for_pass(ctx.exchange(), status, &fields, bytes) {
-            encoding::mark_encoded(&mut fields, coding);
-            (stream, bytes) = (compress::encode(stream, coding), None);
-        }
-        receiver.into_iter().fold(ClientBody::stream(stream, bytes), ClientBody::with_trailers)
+        let body = ClientBody::stream(body_stream(body, trailers), bytes);
+        let body = compress::encode(ctx.exchange(), status, &mut fields, body);
+        receiver.into_iter().fold(body, ClientBody::with_trailers)
     };
     let mut delivery = Delivery { status, fields, body, result, ttl_s: None };
     // The origin was asked for the whole original, and has not seen the client's conditions.

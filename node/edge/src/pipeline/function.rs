@@ -5,13 +5,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
-use futures_util::{StreamExt, future::BoxFuture, stream};
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use starling_proto::{
     Authority, FieldList,
     cache::{
-        encoding::{self, Coding},
         fields, path,
         reuse::{self, Reuse},
     },
@@ -157,15 +156,7 @@ impl Call {
             body = ClientBody::empty();
         } else if self.request.method != Method::HEAD || body.bytes() != Some(0) {
             fields.remove("content-length");
-            if compress::is_compressible(&self.service, status.as_u16(), &fields, body.bytes()) {
-                let coding = exchange.accepted().best(&compress::OFFERED);
-                encoding::mark_encoded(&mut fields, coding);
-                if coding != Coding::Identity {
-                    let chunks =
-                        stream::unfold(body, |mut body| async move { Some((body.next().await?, body)) });
-                    body = ClientBody::stream(compress::encode(chunks.boxed(), coding), None);
-                }
-            }
+            body = compress::encode(exchange, status, &mut fields, body);
             body.bytes().into_iter().for_each(|bytes| fields.set_number("content-length", bytes));
         }
         Delivery { status, fields, body, result, ttl_s }

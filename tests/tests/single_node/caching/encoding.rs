@@ -1,7 +1,7 @@
 //! Edge compression: negotiation, response fields and exemptions.
 
 use async_compression::tokio::write::{BrotliDecoder, GzipDecoder, ZstdDecoder};
-use starling_tests::{Reply, Response};
+use starling_tests::{Reply, Request, Response};
 use tokio::io::AsyncWriteExt;
 
 use super::{get, get_with, site};
@@ -116,6 +116,14 @@ async fn a_response_that_the_origin_compressed_is_stored_by_variant() {
         assert!(matches!(gzip.header("content-encoding"), Some("gzip")));
     }
     assert!(origin.count("/t") <= 2, "{}", origin.count("/t"));
+}
+
+#[tokio::test]
+async fn an_unstored_page_varies_by_coding_for_a_client_that_accepts_none() {
+    let (_origin, node) = site(|_| page().header("cache-control", "private")).await;
+    for method in ["GET", "HEAD"] {
+        assert!(names_accept_encoding(&node.send(Request::new(method, "/t")).await), "{method}");
+    }
 }
 
 fn names_accept_encoding(response: &Response) -> bool {

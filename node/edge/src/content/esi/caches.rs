@@ -64,7 +64,7 @@ impl Caches {
         }
         let plain = Bytes::from(pieces.concat());
         let chunks =
-            compress::encode(stream::iter([Ok(plain.clone())]).boxed(), coding).try_collect::<Vec<_>>();
+            compress::encoded(stream::iter([Ok(plain.clone())]).boxed(), coding).try_collect::<Vec<_>>();
         let encoded = Bytes::from(chunks.await.expect("encoding into memory does not fail").concat());
         if let Some(key) = key {
             self.encoded.insert(key, Arc::new(Encoded { plain, encoded: encoded.clone() }));

@@ -12,10 +12,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderName, Method, StatusCode};
 use starling_markup::esi::Lifetime;
-use starling_proto::cache::{
-    encoding::{self, Coding},
-    packed::Lines,
-};
+use starling_proto::cache::packed::Lines;
 use tokio::sync::mpsc;
 
 use self::fragments::Rendering;
@@ -105,17 +102,18 @@ pub(crate) async fn assemble(
 
     let bytes = is_whole.then(|| pieces.iter().map(Bytes::len).sum::<usize>());
     let length = bytes.map(|bytes| bytes as u64);
-    let mut coding = Coding::Identity;
-    if compress::is_compressible(&ctx.service, response.status.as_u16(), &response.fields, length) {
-        coding = ctx.exchange().accepted().best(&compress::OFFERED);
-        encoding::mark_encoded(&mut response.fields, coding);
-    }
     response.body = if bytes.is_some_and(|bytes| bytes <= JOINED_BYTES_MAX) {
+        let coding = compress::negotiate(ctx.exchange(), response.status, &mut response.fields, length);
         let is_shared = response.ttl_s.is_some() && !lifetime.is_personal;
         ClientBody::full(ctx.shared.esi.encoded(is_shared.then_some(ctx.key.key), &pieces, coding).await)
     } else {
         let page = stream::iter(pieces).map(Ok).chain(in_background(&ctx.shared, rendering)).boxed();
-        ClientBody::stream(compress::encode(page, coding), length.filter(|_| coding == Coding::Identity))
+        compress::encode(
+            ctx.exchange(),
+            response.status,
+            &mut response.fields,
+            ClientBody::stream(page, length),
+        )
     };
     response.body.bytes().into_iter().for_each(|bytes| response.fields.set_number("content-length", bytes));
     response
