@@ -75,7 +75,8 @@ impl Exchange<'_> {
         // A compressed sibling is served only beside its source.
         let is_selected = head.coding == Coding::Identity
             && head.key_text == self.key.text.as_bytes()
-            && self.selects(head.vary.iter().copied(), &fields);
+            && self.selects(head.vary.iter().copied())
+            && self.coding_to_undo(&fields).is_none();
         if !is_selected || !self.may_serve(&head.times, Purged::No, trust, now) {
             return Err(Declined::Other);
         }
@@ -109,7 +110,9 @@ impl Exchange<'_> {
     ) -> Result<Hit<'v>, Declined> {
         let store = &self.shared.store;
         let is_servable = |object: &&Arc<Object>| {
-            self.may_serve(&object.head, store.purged(object), trust, now) && object.body.is_whole()
+            self.may_serve(&object.head, store.purged(object), trust, now)
+                && object.body.is_whole()
+                && self.coding_to_undo(&object.head.headers).is_none()
         };
         let stored = self.choose(variants).filter(is_servable).ok_or(Declined::Other)?;
         let mut response = Delivery::stored(

@@ -138,7 +138,7 @@ fn plain_keys(service: &Service, (authority, target): (&str, &str)) -> [PrimaryK
 
 fn selects(exchange: Exchange<'_>, copy: &StoredCopy) -> bool {
     let vary = copy.head.vary.iter().map(|(name, value)| (&**name, value.as_deref()));
-    copy.coding == Coding::Identity && exchange.selects(vary, &copy.head.headers)
+    copy.coding == Coding::Identity && exchange.selects(vary)
 }
 
 fn describe(exchange: Exchange<'_>, copy: &StoredCopy, all: &[StoredCopy], now: UnixMs) -> CachedCopy {

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::{
     cache_result::CacheResult,
     compress,
-    content::recipe,
+    content::{decoded, recipe},
     fill, hit,
     pipeline::{
         Delivery,
@@ -46,7 +46,12 @@ pub async fn object(
     let (exchange, now) = (ctx.exchange(), ctx.shared.clock.now_ms());
     let mut response =
         Delivery::stored(&object.head, client_fields(object.head.headers.iter(), &ctx.request), result, now);
-    if let Some(coding) = exchange.negotiate(&mut response, object.body.total(), object.head.response_ms) {
+    if let Some(coding) = exchange.coding_to_undo(&response.fields).filter(|_| object.body.total() != Some(0))
+    {
+        Box::pin(decode(ctx, object, coding, &mut response)).await?;
+    } else if let Some(coding) =
+        exchange.negotiate(&mut response, object.body.total(), object.head.response_ms)
+    {
         let sibling = if coding == Coding::Identity {
             None
         } else {
@@ -70,6 +75,29 @@ pub async fn object(
     }
     ctx.personalise(&mut response.fields);
     Ok(response)
+}
+
+/// Gives the response the whole body without the origin's coding. Its length is unknown, so it has no ranges.
+async fn decode(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    coding: Coding,
+    response: &mut Delivery,
+) -> Result<(), Unreadable> {
+    let exchange = ctx.exchange();
+    encoding::mark_encoded(&mut response.fields, coding);
+    response.fields.remove("content-encoding");
+    deliver::describe(exchange, object, &mut response.fields);
+    if exchange.apply_preconditions(response, object.head.response_ms)
+        && ctx.request.method != Method::HEAD
+        && object.head.status != 204
+    {
+        let body = compress::chunks(read(ctx, object, 0..object.body.total().unwrap_or(u64::MAX)).await?);
+        let body = decoded(Some(coding.as_str().as_bytes()), body).expect("the coding is known");
+        response.body =
+            compress::encode(exchange, response.status, &mut response.fields, ClientBody::stream(body, None));
+    }
+    Ok(())
 }
 
 fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart) -> ClientBody {

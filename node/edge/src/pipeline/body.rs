@@ -11,6 +11,7 @@ use starling_proto::{
         StoredHead,
         encoding::{self, Coding},
         fields,
+        packed::Lines,
         precondition::{self, Precondition},
         range::{self, ByteRange, ContentRange, Multipart, RangeRequest, Selected},
     },
@@ -69,6 +70,13 @@ impl Delivery {
 }
 
 impl Exchange<'_> {
+    /// The origin's coding of a stored response, if the client needs the body without it.
+    #[inline]
+    pub fn coding_to_undo(&self, stored: &impl Lines) -> Option<Coding> {
+        encoding::encoded_as(stored)
+            .filter(|coding| !self.accepted().takes(*coding) && !encoding::is_no_transform(stored))
+    }
+
     /// Chooses the coding for a stored body of `total` bytes, whose response arrived at `response_ms`. Returns `None` if
     /// a precondition has turned the response into a 304 or a 412.
     pub fn negotiate(

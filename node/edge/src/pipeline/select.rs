@@ -7,10 +7,9 @@ use starling_base::handler::login;
 use starling_proto::{
     FieldList,
     cache::{
-        encoding::{self, Accepted, Coding},
+        encoding::{Accepted, Coding},
         fields,
         key::{self, PrimaryKey},
-        packed::Lines,
         path::Readings,
         reuse::FetchReason,
         vary,
@@ -153,11 +152,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// Whether the request selects a variant of its key, regardless of freshness (RFC 9111 section 4.1).
-    pub fn selects<'v>(
-        &self,
-        vary: impl IntoIterator<Item = (&'v str, Option<&'v str>)>,
-        stored: &impl Lines,
-    ) -> bool {
+    pub fn selects<'v>(&self, vary: impl IntoIterator<Item = (&'v str, Option<&'v str>)>) -> bool {
         let forwarded = OnceCell::new();
         let edits = &self.service.settings.origin_edits;
         let matches = |(name, value): (&str, Option<&str>)| {
@@ -170,13 +165,12 @@ impl<'a> Exchange<'a> {
             vary::has_value(fields, name, value)
         };
         vary.into_iter().all(matches)
-            && encoding::encoded_as(stored).is_none_or(|coding| self.accepted().takes(coding))
     }
 
     /// The same for an unpacked object.
     pub fn selects_object(&self, object: &Object) -> bool {
         let vary = object.head.vary.iter().map(|(name, value)| (&**name, value.as_deref()));
-        object.key_text == self.key.text && self.selects(vary, &object.head.headers)
+        object.key_text == self.key.text && self.selects(vary)
     }
 
     /// The newest variant that the request selects.

@@ -126,6 +126,24 @@ async fn an_unstored_page_varies_by_coding_for_a_client_that_accepts_none() {
     }
 }
 
+#[tokio::test]
+async fn the_origins_coding_is_undone_for_a_client_that_does_not_accept_it() {
+    let (origin, node) = site(|_| page()).await;
+    let gzip = get_with(&node, "/t", &[("accept-encoding", "gzip")]).await.body;
+    origin.answer(move |_| page().header("content-encoding", "gzip").body(gzip.clone()));
+    for _ in 0..3 {
+        let plain = get_with(&node, "/tile", &[("accept-encoding", "identity")]).await;
+        assert_eq!(plain.header("content-encoding"), None);
+        assert!(plain.text() == text() && names_accept_encoding(&plain));
+        let tag = plain.header("etag").expect("it has a tag");
+        get_with(&node, "/tile", &[("if-none-match", tag)]).await.expect_status(304);
+    }
+    for coding in ["gzip", "br"] {
+        assert_eq!(decoded(&get_with(&node, "/tile", &[("accept-encoding", coding)]).await).await, text());
+    }
+    assert_eq!(origin.count("/tile"), 1);
+}
+
 fn names_accept_encoding(response: &Response) -> bool {
     response.joined("vary").split(',').any(|name| name.trim().eq_ignore_ascii_case("accept-encoding"))
 }
