@@ -39,7 +39,7 @@ pub const CONDITIONS: [&str; 6] =
 #[derive(Clone)]
 pub struct Forward {
     pub method: Method,
-    /// The target: as the client spelled it, or in normal form where the answer may be stored.
+    /// The target as the client spelled it. Where the answer may be stored, it has only the keyed parameters.
     pub path_and_query: String,
     /// The host, in the form that the cache key saw.
     pub host: String,
@@ -67,7 +67,7 @@ impl Forward {
     pub fn storable(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
         Self {
             method: Method::GET,
-            path_and_query: key::keyed_target(origin_target(request), &service.settings.key),
+            path_and_query: spelled(&key::keyed_target(origin_target(request), &service.settings.key)),
             host: key::normalise_host(&request.authority),
             headers: storable_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),

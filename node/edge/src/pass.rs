@@ -191,7 +191,10 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
         &ctx.request.target,
         &reply.headers,
     );
-    for target in targets {
+    // Each spelling has its own key, and most clients use the normal one.
+    let normal =
+        |target: &String| Some(key::origin_target(target).into_owned()).filter(|normal| normal != target);
+    for target in targets.into_iter().flat_map(|target| [normal(&target), Some(target)]).flatten() {
         let key = select::key(&ctx.service, &ctx.request, &target);
         // Derived objects have other keys, which only a purge finds.
         if recipe::may_be_original(&ctx.service.settings, &target) {

@@ -2,11 +2,10 @@
 //!
 //! Two requests may share a key only when their origin cannot tell them apart by what it is sent, or when
 //! the operator said so by a rule. A key that is too fine costs a miss; one that is too coarse serves one
-//! client's answer to another. So only what RFC 3986 section 6.2.2 calls equivalent is made equal, and dot
-//! segments, doubled slashes, `+` and reserved characters stay as they came.
+//! client's answer to another. Origins do tell `%7E` from `~`, as when they check a signature, so each spelling has its own key.
 //!
-//! Cacheable requests go to the origin in the same form, [`origin_target`], so an origin that distinguishes `%61` from
-//! `a` sees only what was keyed.
+//! The URL for purges makes equal what RFC 3986 section 6.2.2 calls equivalent. Dot segments, doubled slashes, `+` and
+//! reserved characters stay as they came.
 
 use std::borrow::Cow;
 
@@ -87,6 +86,9 @@ impl PrimaryKey {
         text.clear();
         text.reserve(service.len() + host.len() + target.len() + 32);
         push_resource(text, [service, scheme, &host, &target]);
+        if let Cow::Owned(normal) = &target {
+            push_spelling(text, path_and_query, normal, rules);
+        }
         for name in &rules.headers {
             push_part(text, 'f', name.as_str().as_bytes());
             // An absent field gives no value part; it is not the same as an empty one.
@@ -119,6 +121,16 @@ fn push_resource(text: &mut String, parts: [&str; 4]) {
     }
 }
 
+/// Appends the keyed target, unless it is in normal form.
+fn push_spelling(text: &mut String, path_and_query: &str, normal: &str, rules: &KeyRules) {
+    if path_and_query != normal && !is_normal(path_and_query) {
+        let spelled = with_keyed_query(path_and_query.into(), rules);
+        if spelled != normal {
+            push_part(text, 'w', spelled.as_bytes());
+        }
+    }
+}
+
 /// Extracts the purge URL from a key's text. Returns `None` if there is none, or if escaping has changed it.
 pub fn url_of(text: &str) -> Option<String> {
     let (mut rest, mut url) = (text, String::new());
@@ -141,11 +153,10 @@ pub fn url_of(text: &str) -> Option<String> {
 
 /// The URL as purges name it: `host/path?query`, with the parameters that the rules leave out gone.
 pub fn normalise_url(host: &str, path_and_query: &str, rules: &KeyRules) -> String {
-    format!("{}{}", normalise_host(host), keyed_target(path_and_query, rules))
+    format!("{}{}", normalise_host(host), normal_target(path_and_query, rules))
 }
 
-/// The request target to send to the origin: every parameter is there, whatever the rules say, in the
-/// normal form of its percent-encoding.
+/// The target with all its parameters, in the normal form of its percent-encoding.
 pub fn origin_target(path_and_query: &str) -> Cow<'_, str> {
     if is_normal(path_and_query) {
         return Cow::Borrowed(path_and_query);
@@ -217,14 +228,18 @@ fn normal_host(host: &str) -> Cow<'_, str> {
     Cow::Owned(authority.name().to_ascii_lowercase() + authority.port_suffix())
 }
 
-/// [`origin_target`] with the query rules applied. Cacheable requests use this target, so unkeyed parameters cannot
+/// The target as spelled, with the query rules applied. Cacheable requests use this target, so unkeyed parameters cannot
 /// affect shared responses.
 pub fn keyed_target(path_and_query: &str, rules: &KeyRules) -> String {
-    normal_target(path_and_query, rules).into_owned()
+    with_keyed_query(path_and_query.into(), rules).into_owned()
 }
 
 fn normal_target<'a>(path_and_query: &'a str, rules: &KeyRules) -> Cow<'a, str> {
-    let target = origin_target(path_and_query);
+    with_keyed_query(origin_target(path_and_query), rules)
+}
+
+#[inline(always)]
+fn with_keyed_query<'a>(target: Cow<'a, str>, rules: &KeyRules) -> Cow<'a, str> {
     if target.starts_with('/') && rules.query == QueryRule::All && !rules.sort_query {
         return target;
     }
@@ -563,7 +578,7 @@ mod tests {
             prop_assert_eq!(&key.url, &normalise_url("h", &target, &rules));
             prop_assert_eq!(url_of(&key.text), Some(key.url.clone()));
             let again = primary_key("s", "http", "h", &key.url[1..], &HeaderMap::new(), &rules);
-            prop_assert_eq!(again, key);
+            prop_assert_eq!(again == key, keyed_target(&target, &rules) == key.url[1..]);
         }
 
         #[test]

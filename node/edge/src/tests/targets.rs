@@ -15,7 +15,7 @@ async fn a_link_reaches_the_origin_however_it_was_written() {
     for (sent, asked) in [
         ("/search?q=20%+tax", "/search?q=20%+tax"),
         ("/50%-off", "/50%-off"),
-        ("/?q=`ls`", "/?q=%60ls%60"),
+        ("/?q=`ls`", "/?q=`ls`"),
         ("/?filter={\"a\":1}", "/?filter=%7B%22a%22:1%7D"),
         ("/?q=100%\"", "/?q=100%%22"),
     ] {

@@ -2,7 +2,7 @@
 
 use starling_tests::{Received, Reply, Request};
 
-use super::{get, get_with, site, site_with};
+use super::{HOST, get, get_with, site, site_with};
 
 fn private(request: &Received) -> Reply {
     let status = if request.header("if-none-match") == Some("\"1\"") { 304 } else { 200 };
@@ -82,5 +82,17 @@ async fn the_origin_gets_back_its_own_entity_tags() {
         let same = get_with(&node, "/a", &[("if-none-match", tag)]).await.expect_status(304);
         assert_eq!(same.header("etag"), Some(tag));
         node.send(Request::new("PUT", "/a").header("if-match", tag).body("new")).await.expect_status(200);
+    }
+}
+
+#[tokio::test]
+async fn each_spelling_reaches_the_origin_and_one_purge_covers_all() {
+    let (origin, node) = site(|request| Reply::cacheable(request.target.clone())).await;
+    let spellings = ["/photos%2Fcat%7Emv2.jpg", "/photos%2Fcat~mv2.jpg", "/photos%2fcat~mv2.jpg"];
+    for round in 1..=2 {
+        for target in spellings.repeat(2) {
+            assert_eq!((&*get(&node, target).await.text(), origin.count(target)), (target, round));
+        }
+        node.purge(serde_json::json!({ "urls": [format!("http://{HOST}{}", spellings[0])] })).await;
     }
 }
