@@ -327,6 +327,7 @@ impl Fill {
                 (head, part, total)
             };
         match () {
+            () if reply.changes_key(&self.service, &self.request) => Err(NoStoreReason::SetCookie),
             () if reply.is_private() => Err(NoStoreReason::Private),
             () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
             () if !self.shared.store.fits(total) => Err(NoStoreReason::TooLarge),

@@ -86,6 +86,7 @@ pub async fn pass(
     if ctx.request.method == Method::POST
         && reply.headers.contains_key(header::CONTENT_LOCATION)
         && is_keyed_whole(ctx)
+        && !reply.changes_key(&ctx.service, &ctx.request)
         && let Ok(head) =
             storing::post_stores_for_get(&fetched(), &ctx.request.authority, &ctx.service.settings.policy)
     {

@@ -99,6 +99,11 @@ impl Service {
         Services::build(vec![settings]).map(drop)
     }
 
+    /// Whether the cache key may depend on this cookie.
+    pub(crate) fn keys_by_cookie(&self, name: &[u8]) -> bool {
+        self.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
+    }
+
     /// Creates the origin pools without connecting. Reuses matching pools from `known`.
     fn set_up(
         settings: Arc<ServiceSettings>,

@@ -7,7 +7,7 @@
 
 use http::{
     HeaderMap,
-    header::{AGE, CONTENT_TYPE},
+    header::{AGE, CONTENT_TYPE, COOKIE, SET_COOKIE},
 };
 
 use super::{
@@ -15,9 +15,11 @@ use super::{
     directives::Directives,
     fields,
     head::{Lifetime, LifetimeSource, StoredHead},
+    packed::Lines,
     policy::SetCookie,
     validate,
 };
+use crate::UnixMs;
 
 /// The scripts, fonts and playlists among the subtypes of `application`.
 const STATIC_APPLICATIONS: [&str; 11] = [
@@ -98,6 +100,45 @@ pub(super) fn cookie_forbids(
         SetCookie::Always => false,
         SetCookie::StoreIfExplicit => !is_for_shared_caches && (is_page || !lifetime.source.is_of_origin()),
     }
+}
+
+/// Whether the response gives a keyed cookie another value than the request had. It was then made for the new value, and
+/// must not be stored under the old one.
+pub fn changes_cookie(
+    request: &impl Lines,
+    response: &impl Lines,
+    now: UnixMs,
+    is_keyed: impl Fn(&[u8]) -> bool,
+) -> bool {
+    response.lines(&SET_COOKIE).any(|line| {
+        let Some((name, value)) = pairs(line).next().filter(|(name, _)| is_keyed(name)) else { return false };
+        let attribute = |wanted: &[u8]| {
+            pairs(line)
+                .skip(1)
+                .filter(|(name, _)| name.eq_ignore_ascii_case(wanted))
+                .last()
+                .map(|pair| pair.1)
+        };
+        // RFC 6265 section 5.3: `Max-Age` outranks `Expires`, whose date often has hyphens.
+        let is_deleted = match (attribute(b"max-age"), attribute(b"expires")) {
+            (Some(seconds), _) => seconds == b"0" || seconds.starts_with(b"-"),
+            (None, date) => date.is_some_and(|date| {
+                let date = String::from_utf8_lossy(date).replace('-', " ");
+                fields::parse_date(date.as_bytes(), now).is_some_and(|at| at <= now)
+            }),
+        };
+        let field = COOKIE;
+        let sent = request.lines(&field).flat_map(pairs).filter(|pair| pair.0 == name).map(|pair| pair.1);
+        sent.ne((!is_deleted).then_some(value))
+    })
+}
+
+/// The names and values in a line of `Cookie` or `Set-Cookie`.
+fn pairs(line: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    line.split(|byte| *byte == b';').map(|pair| {
+        let mut halves = pair.splitn(2, |byte| *byte == b'=').map(<[u8]>::trim_ascii);
+        (halves.next().unwrap_or_default(), halves.next().unwrap_or_default())
+    })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! its reuse rules precomputed.
 
 use http::{
-    HeaderMap, Method, StatusCode,
+    HeaderMap, HeaderName, Method, StatusCode,
     header::{
         AGE, AUTHORIZATION, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, COOKIE, ETAG, LAST_MODIFIED,
         SET_COOKIE,
@@ -225,6 +225,14 @@ pub(super) fn evaluate(
         return Err(NoStoreReason::Private);
     }
     let sets_cookie = headers.remove(SET_COOKIE).is_some() && !unvalidated().any(|name| name == SET_COOKIE);
+    let varies_by = |name: &HeaderName| vary.iter().any(|(known, _)| known == name.as_str());
+    if sets_cookie
+        && varies_by(&COOKIE)
+        && policy.store_set_cookie != SetCookie::Always
+        && personal::changes_cookie(fetched.request_headers, fetched.headers, fetched.response_ms, |_| true)
+    {
+        return Err(NoStoreReason::SetCookie);
+    }
     let initial_age_ms = fetched
         .initial_age_ms
         .unwrap_or_else(|| freshness::initial_age_ms(&headers, fetched.request_ms, fetched.response_ms));

@@ -13,7 +13,7 @@ use starling_origin::{Response, ResponseBody, Tunnel};
 use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     UnixMs,
-    cache::{freshness, storing::strong_etag},
+    cache::{freshness, personal, storing::strong_etag},
     purge::Stamp,
     ring::Hop,
     wire::HeadError,
@@ -21,7 +21,7 @@ use starling_proto::{
 use starling_store::Object;
 
 use super::{PeerAnswer, PeerBody, error_label};
-use crate::{content::Stream, pipeline::source::BUCKET};
+use crate::{content::Stream, pipeline::source::BUCKET, service::Service, types::Request};
 
 /// An answer of the origin, or of a peer.
 pub struct Reply {
@@ -194,6 +194,13 @@ impl Reply {
         if let ReplyBody::Origin(body) = &mut self.body {
             body.verify_digest(self.status, &self.headers);
         }
+    }
+
+    /// Whether it gives a cookie of the request's key another value.
+    pub fn changes_key(&self, service: &Service, request: &Request) -> bool {
+        personal::changes_cookie(&request.fields, &self.headers, self.response_ms, |name| {
+            service.keys_by_cookie(name)
+        })
     }
 
     pub fn is_of_peer(&self) -> bool {

@@ -1,6 +1,7 @@
 //! End-to-end tests of one node and one origin: storing, revalidation and purges.
 
 mod conditional;
+mod credentials;
 pub(crate) mod encoding;
 mod errors;
 mod fast_path;
