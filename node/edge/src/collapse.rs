@@ -8,7 +8,6 @@
 //! two nodes whose rings disagree cannot deadlock.
 //!
 //! A key whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
-//! One whose request had to be repeated is remembered longer, so that the next is sent only once.
 
 use std::{
     collections::HashMap,
@@ -31,12 +30,11 @@ use starling_proto::{
 use starling_store::Object;
 use tokio::sync::watch;
 
-use super::cache_result::UpstreamCacheStatus;
+use super::{cache_result::UpstreamCacheStatus, fill::Expected};
 
 const UNSHAREABLE_MS: u64 = 2_000;
-/// The first response that could be stored ends this time early.
-const PASSED_MS: u64 = 3_600_000;
 const UNSHAREABLE_KEYS_MAX: usize = 65_536;
+const EXPECTED_KEYS_MAX: usize = 262_144;
 
 /// Requests for one object can share a fetch if their collapse keys are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,9 +64,25 @@ pub enum FetchOutcome {
     /// A stale object, served because the origin failed or because the upstream node served it.
     Stale(Arc<Object>, StaleReason, UpstreamCacheStatus),
     /// The response is for the leader only. Each follower must fetch its own.
-    Unshareable(NoStoreReason),
+    Unshareable(Unstored),
     /// No origin responded.
     Failed(Arc<FetchError>),
+}
+
+/// Why a response is for one request only.
+#[derive(Clone, Copy, Default)]
+pub struct Unstored {
+    /// `None` if the response to a fetch for the cache would have been stored.
+    pub reason: Option<NoStoreReason>,
+    /// Whether the next fetch may well be stored.
+    pub may_store_next: bool,
+}
+
+impl Unstored {
+    /// Whether it says nothing about the responses to other requests.
+    pub fn is_of_request(self) -> bool {
+        self.may_store_next || self.reason.is_none_or(NoStoreReason::is_of_request)
+    }
 }
 
 impl FetchOutcome {
@@ -117,7 +131,8 @@ pub enum Joined {
 pub struct InFlightFetches {
     fetches: Mutex<HashMap<Key, Vec<Arc<InFlightFetch>>>>,
     unshareable: Cache<Key, UnixMs>,
-    passed: Cache<Key, (UnixMs, NoStoreReason)>,
+    /// What the origin's latest responses suggest about its next ones.
+    pub expected: Cache<Key, Expected>,
     /// The number of fetches started.
     begun: AtomicU64,
 }
@@ -127,7 +142,7 @@ impl Default for InFlightFetches {
         Self {
             fetches: Mutex::default(),
             unshareable: Cache::new(UNSHAREABLE_KEYS_MAX),
-            passed: Cache::new(UNSHAREABLE_KEYS_MAX),
+            expected: Cache::new(EXPECTED_KEYS_MAX),
             begun: AtomicU64::new(0),
         }
     }
@@ -206,18 +221,6 @@ impl InFlightFetches {
         self.unshareable.get(key).is_some_and(|until| now < until)
     }
 
-    /// Notes why the last response for `key` could not be stored, or that it could.
-    pub fn remember_pass(&self, key: Key, reason: Option<NoStoreReason>, now: UnixMs) {
-        match reason {
-            Some(reason) => self.passed.insert(key, (now + PASSED_MS, reason)),
-            None => drop(self.passed.remove(&key)),
-        }
-    }
-
-    pub fn passed(&self, key: &Key, now: UnixMs) -> Option<NoStoreReason> {
-        self.passed.get(key).filter(|(until, _)| now < *until).map(|(_, reason)| reason)
-    }
-
     /// The number of keys with an in-flight fetch.
     pub fn len(&self) -> usize {
         self.fetches.lock().len()
@@ -287,7 +290,7 @@ mod tests {
         assert!(matches!(join(&fills, key, &middle), Joined::Leader(_)), "another range is another fill");
         let variant = CollapseKey { selecting: Some(vec![("cookie".to_owned(), None)]), ..whole() };
         assert!(matches!(join(&fills, key, &variant), Joined::Leader(_)), "another variant is another fill");
-        fills.complete(key, &inflight, FetchOutcome::Unshareable(NoStoreReason::Partial));
+        fills.complete(key, &inflight, FetchOutcome::Unshareable(Unstored::default()));
         assert!(matches!(completed(follower).await, Some(FetchOutcome::Unshareable(_))));
         assert!(matches!(join(&fills, key, &whole()), Joined::Leader(_)));
     }

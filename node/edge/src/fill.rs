@@ -12,18 +12,21 @@
 //! against the purge table *after* that. So an object purged during the fetch has a stamp below that purge. A stored
 //! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
 
+mod admission;
+mod origin;
+
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_proto::{
     cache::{
-        NoStoreReason, StoredHead,
+        StoredHead,
         encoding::Coding,
         key::PrimaryKey,
         personal,
         reuse::{self, Decision, OriginFailure, Reuse, StaleReason, Trust},
-        storing::{self, Fetched},
+        storing::Fetched,
         validate,
     },
     purge::Purged,
@@ -32,15 +35,16 @@ use starling_proto::{
 use starling_store::{BodyWriter, NewObject, Object};
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::origin::Expected;
 use super::{
     Shared,
-    collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
+    collapse::{FetchOutcome, InFlightFetch, Part, Unstored, UpstreamStatus},
     content::recipe,
     fetch_history::FetchEnd,
-    forward::{self, Forward},
+    forward::Forward,
     service::Service,
     types::{Interim, Request},
-    upstream::{Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
+    upstream::{Asked, Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
 };
 
 /// A node that keeps no copy relays bodies up to this size through memory only.
@@ -67,7 +71,7 @@ pub enum FillResult {
     /// The outcome for all waiters, and the fields that only the leader may see.
     Shared(FetchOutcome, HeaderMap),
     /// A response for the leader only, and why it cannot be shared.
-    Uncacheable(Box<Reply>, NoStoreReason),
+    Uncacheable(Box<Reply>, Unstored),
 }
 
 /// The part of a response that followers must not see.
@@ -75,7 +79,7 @@ pub enum LeaderOnly {
     /// Fields to add to the shared response.
     Fields(HeaderMap),
     /// The whole response, and why it cannot be shared.
-    Reply(Box<Reply>, NoStoreReason),
+    Reply(Box<Reply>, Unstored),
 }
 
 /// Releases the followers even if the fetch's task is lost.
@@ -140,7 +144,7 @@ impl Fill {
     }
 
     /// Suspends collapsing for this key if the reason also applies to other requests.
-    fn remember(&self, reason: NoStoreReason) {
+    fn remember(&self, reason: Unstored) {
         // A derived object is withheld while a pool is full, and must still be made by one node afterwards.
         if self.part == Part::Whole && !reason.is_of_request() && !recipe::is_derived(&self.request) {
             self.shared.fills.remember_unshareable(self.key.key, self.shared.clock.now_ms());
@@ -176,14 +180,19 @@ impl Fill {
                 resumes: false,
                 interim: self.interim.clone(),
             };
-            let reply = match upstream.ask(&upstream_request).await {
+            let reply = match upstream.ask_peers(&upstream_request).await {
+                Some(reply) => reply,
+                None => self.ask_origin(&upstream, upstream_request, stored.as_ref()).await,
+            };
+            let reply = match reply {
                 Ok(reply) => reply,
                 Err(error) => return shared(self.failed(error, stored.as_ref())),
             };
-            if reply.status != StatusCode::NOT_MODIFIED {
+            let is_as_sent = reply.asked == Asked::AsSent;
+            if reply.status != StatusCode::NOT_MODIFIED || is_as_sent {
                 match self.receive(reply, stored.as_ref(), &upstream, inflight).await {
                     // A truncated range does not satisfy the client's request.
-                    FillResult::Uncacheable(..) if is_cut => {
+                    FillResult::Uncacheable(reply, _) if (is_cut && !is_as_sent) || reply.is_cut() => {
                         upstream.go_whole();
                         continue;
                     }
@@ -278,12 +287,14 @@ impl Fill {
         {
             return shared(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
         }
-        let admitted = self.admit(&reply, upstream);
+        let admitted = self.admit(&mut reply, upstream);
         if !reply.is_of_peer() {
-            self.note(match &admitted {
-                Ok(_) => FetchEnd::Stored(Arc::clone(&reply.stamp)),
-                Err(reason) => FetchEnd::NotStored(reply.status.as_u16(), *reason),
-            });
+            self.learn(&reply, admitted.as_ref().err(), stored.is_some());
+            match admitted.as_ref().map_err(|unstored| unstored.reason) {
+                Ok(_) => self.note(FetchEnd::Stored(Arc::clone(&reply.stamp))),
+                Err(Some(reason)) => self.note(FetchEnd::NotStored(reply.status.as_u16(), reason)),
+                Err(None) => {}
+            }
         }
         match admitted {
             Ok((head, part, total)) => {
@@ -301,37 +312,6 @@ impl Fill {
                 }
                 FillResult::Uncacheable(Box::new(reply), reason)
             }
-        }
-    }
-
-    /// Decides whether the response may be stored.
-    fn admit(&self, reply: &Reply, upstream: &Upstream) -> Result<Admitted, NoStoreReason> {
-        let fetched = self.fetched(reply);
-        let policy = &self.service.settings.policy;
-        let (head, part, total) =
-            if let (StatusCode::PARTIAL_CONTENT, Part::Range(range)) = (reply.status, &self.part) {
-                let mut asked = self.forward.headers.clone();
-                asked.insert(header::RANGE, range.clone());
-                let (head, content) =
-                    storing::admit_partial(&Fetched { request_headers: &asked, ..fetched }, policy)?;
-                (head, content.range, content.total)
-            } else {
-                let head = storing::admit(&fetched, policy)?;
-                let total = content_length(&reply.headers);
-                let part = match reply.shared() {
-                    Some(shared) => shared.range.clone(),
-                    // Later shards are fetched by their owners.
-                    None if is_cut_at(&head, total, upstream.shard_end()) => 0..upstream.shard_end(),
-                    None => 0..u64::MAX,
-                };
-                (head, part, total)
-            };
-        match () {
-            () if reply.changes_key(&self.service, &self.request) => Err(NoStoreReason::SetCookie),
-            () if reply.is_private() => Err(NoStoreReason::Private),
-            () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
-            () if !self.shared.store.fits(total) => Err(NoStoreReason::TooLarge),
-            () => Ok((head, part, total)),
         }
     }
 
@@ -495,9 +475,6 @@ impl Fill {
 fn shared(outcome: FetchOutcome) -> FillResult {
     FillResult::Shared(outcome, HeaderMap::new())
 }
-
-/// The head to store, the incoming byte range, and the total length.
-type Admitted = (StoredHead, Range<u64>, Option<u64>);
 
 /// Copies a body into the store with back-pressure. Bytes beyond the writer's range are left unread if `is_cut`, and
 /// are an error otherwise. Stops early if another fill takes over the rest.

@@ -75,6 +75,14 @@ impl Forward {
         }
     }
 
+    /// The client's target, if this one lacks or reorders its parameters.
+    pub fn other_target(&self, request: &Request) -> Option<String> {
+        let target = origin_target(request);
+        (target != self.path_and_query)
+            .then(|| spelled(target))
+            .filter(|target| *target != self.path_and_query)
+    }
+
     /// The request, without a body.
     pub fn request(&self, interim: Option<mpsc::Sender<Interim>>) -> origin::Request {
         let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();

@@ -44,7 +44,7 @@ use super::{
     respond::{self, Unreadable},
     stream::{FillingReader, Refill},
     types::{BodyError, Request, Scheme},
-    upstream::{Reply, Requester},
+    upstream::{Reply, Requester, Sent},
 };
 
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
@@ -177,6 +177,7 @@ async fn reply(
     let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
     let arrived_ms = shared.clock.now_ms();
     let mut request = request_of(request).ok_or(Refusal::NotServed)?;
+    let sent = Sent::take(&mut request.fields);
     let routed = select::for_peer(shared, &shared.services.load(), &mut request)
         .map(|(service, bypass)| (service.into_owned(), bypass));
     let routed = routed.ok_or(Refusal::NotServed)?;
@@ -200,7 +201,7 @@ async fn reply(
     let key = select::key(&routed.0, &request, &request.target);
     let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, key, requester);
     let mut step = ctx.first_step();
-    ctx.until = until;
+    (ctx.until, ctx.sent) = (until, sent.map(Arc::new));
     record.begin(&shared.recorder, &ctx.request, &ctx.requester, ctx.labels());
     if stored_only {
         let object = ctx.find_servable().await.ok_or(Refusal::NotStored)?;
@@ -358,7 +359,7 @@ fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> P
         stored: None,
         range,
         cache_status: cache_status(ctx, &result, None),
-        source: reply.source.to_string(),
+        source: [&*reply.source, reply.asked.mark()].concat(),
     });
     let body = if is_bodiless { stream::empty().boxed() } else { respond::body_stream(reply.body, None) };
     PeerReply { head, body }

@@ -5,7 +5,7 @@
 //!    │           ▲         │
 //!    │           │         ├────► Fetch ──► Deliver      equivalent requests share one fetch
 //!    │           └─ retry ─│────────┼─────► Uncacheable  the response is for this client only
-//!    │                     │        ├─────► AsSent ──► Uncacheable   the same, if the fetch changed the request
+//!    │                     │        ├─────► AsSent ──► Uncacheable   the same, if it cannot answer the client
 //!    │                     ▼        └─────► FetchAlone ──► Deliver | Uncacheable | AsSent
 //!    └──────────────────► Pass ──► Uncacheable           bypass the cache
 //! ```
@@ -58,7 +58,7 @@ use super::{
     stream::Refill,
     synthetic::Synthetic,
     types::{Interim, Request, RequestBody},
-    upstream::{Reply, Requester},
+    upstream::{Reply, Requester, Sent},
 };
 
 /// After this many lookups, a request fetches without collapsing.
@@ -118,6 +118,8 @@ pub struct RequestContext {
     pub requester: Requester,
     /// The offset at which a peer wants the body to end, if the rest can be fetched by range.
     pub until: Option<u64>,
+    /// What the client of a peer has asked for.
+    pub sent: Option<Arc<Sent>>,
     /// Fetched response fields that are for this client only, such as `Set-Cookie`.
     pub own: HeaderMap,
     /// The result of the rules of a client's request.
@@ -159,6 +161,7 @@ impl RequestContext {
             interim: None,
             requester,
             until: None,
+            sent: None,
             own: HeaderMap::new(),
             forwarded: OnceLock::new(),
             selecting: None,
@@ -448,11 +451,11 @@ impl RequestContext {
         if let Some(refusal) = self.only_if_cached() {
             return refusal;
         }
-        if let Some(no_store) = self.expected_no_store() {
-            return Step::AsSent(reason, no_store);
+        if self.is_signed() {
+            return Step::AsSent(reason, NoStoreReason::Authorization);
         }
         let is_unshareable = self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms());
-        // Otherwise a HEAD fetches the whole object, since a GET usually follows.
+        // Otherwise a HEAD fetches an object that is known to be storable, since a GET usually follows.
         if self.request.method == Method::HEAD && (is_unshareable || self.lookups > 0) {
             return Step::Pass(reason.as_fwd(), None);
         }

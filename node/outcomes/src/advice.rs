@@ -99,6 +99,10 @@ impl Advice {
                 "Leave tracking parameters out of the `key`, raise `store.disk_bytes_max`, or fill the cache with \
                  `starling warm`.",
             ),
+            "as-sent" => (
+                "The URL was new, and the request was a HEAD, or had conditions or parameters that the key omits.",
+                "The next fetch is stored. Remove parameters that the origin does not need with `drop_query` in a rule.",
+            ),
             "vary-miss" => (
                 "Only other variants were stored.",
                 "Have the origin name fewer headers in `Vary`. For `User-Agent`, set `device_classes = true`.",

@@ -47,6 +47,8 @@ pub(crate) struct PageRequest {
     https_host: Option<String>,
     /// The same request without its range.
     whole: Option<Box<Request>>,
+    /// Its range is that of all bytes.
+    wants_all: bool,
 }
 
 impl PageRequest {
@@ -69,17 +71,20 @@ impl PageRequest {
             is_head: request.method == Method::HEAD,
             has_weakened_etag,
             https_host: https_links.then(|| Authority::split(&request.host).name().to_owned()),
+            wants_all: request.headers.get(header::RANGE).is_some_and(|range| range == "bytes=0-"),
             whole: is_partial.then(|| Box::new(without_range(request))),
         }
     }
 
     /// The request to send instead, if the reply is a part of a page that changes here.
-    pub fn again(&mut self, service: &Service, reply: &Reply) -> Option<Request> {
+    pub fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Request> {
         let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
-        self.whole
-            .take()
-            .filter(|_| is_part && Work::of(service, &reply.headers).is_some())
-            .map(|whole| *whole)
+        let whole = self.whole.take().filter(|_| is_part && Work::of(service, &reply.headers).is_some())?;
+        if self.wants_all && reply.is_whole_range() {
+            reply.make_whole();
+            return None;
+        }
+        Some(*whole)
     }
 
     pub async fn finish(self, service: &Service, mut reply: Reply) -> Result<Reply, FetchError> {

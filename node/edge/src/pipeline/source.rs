@@ -38,10 +38,10 @@ impl Shared {
     ) -> Result<Reply, FetchError> {
         let mut page = PageRequest::note(service, &mut request);
         let reply = loop {
-            let reply = self
+            let mut reply = self
                 .ask_bucket_or_origin(requester, service, request, Arc::clone(&stamp), is_cacheable)
                 .await?;
-            match page.again(service, &reply) {
+            match page.again(service, &mut reply) {
                 Some(whole) => request = whole,
                 None => break reply,
             }

@@ -27,6 +27,9 @@ use super::{
     LOOKUPS_MAX, RequestContext, Step,
 };
 
+/// A follower waits for this many further fetches after one that was not stored.
+const RETRIES_MAX: u32 = 2;
+
 impl RequestContext {
     /// Fetches the object, collapsed with equivalent requests.
     pub(super) async fn fetch(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
@@ -68,10 +71,10 @@ impl RequestContext {
         }
         let (sender, receiver) = oneshot::channel();
         let waiting = inflight.outcome();
-        self.fill(stored, part.clone(), upstream).lead(inflight, sender);
+        self.fill(stored, part, upstream).lead(inflight, sender);
         let outcome = collapse::completed(waiting).await;
         match receiver.await {
-            Ok(LeaderOnly::Reply(reply, no_store)) => return self.not_stored(reply, &part, reason, no_store),
+            Ok(LeaderOnly::Reply(reply, no_store)) => return self.not_stored(reply, reason, no_store),
             Ok(LeaderOnly::Fields(fields)) => self.own = fields,
             Err(_) => return lost(),
         }
@@ -134,12 +137,12 @@ impl RequestContext {
                 }
                 self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
             }
+            Some(FetchOutcome::Unshareable(why)) if why.may_store_next && self.lookups <= RETRIES_MAX => {
+                Step::Lookup
+            }
             // Only the leader's request prevented sharing, so this one may lead a shared fetch.
             Some(FetchOutcome::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
                 self.missing(reason)
-            }
-            Some(FetchOutcome::Unshareable(why)) if self.is_changed_by_fetch(&self.part()) => {
-                Step::AsSent(reason, why)
             }
             Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
             Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
@@ -150,7 +153,7 @@ impl RequestContext {
     }
 
     /// Whether this request's own fields may make its response unshareable.
-    pub(super) fn is_particular(&self) -> bool {
+    fn is_particular(&self) -> bool {
         let headers = &self.forwarded().headers;
         [header::AUTHORIZATION, header::CACHE_CONTROL, header::COOKIE]
             .iter()
@@ -203,9 +206,9 @@ impl RequestContext {
             return Step::Pass(FetchReason::Partial.as_fwd(), None);
         };
         let upstream = self.upstream(self.offset_of(&part));
-        let outcome = match self.fill(stored, part.clone(), upstream).alone().await {
+        let outcome = match self.fill(stored, part, upstream).alone().await {
             FillResult::Uncacheable(reply, no_store) => {
-                return self.not_stored(reply, &part, reason, no_store);
+                return self.not_stored(reply, reason, no_store);
             }
             FillResult::Shared(outcome, fields) => {
                 self.own = fields;
@@ -246,7 +249,7 @@ impl RequestContext {
         let joined = self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop());
         if let Joined::Leader(inflight) = joined {
             let mut fill = self.fill(Some(Arc::clone(object)), Part::Whole, upstream);
-            fill.interim = None;
+            (fill.interim, fill.upstream.sent) = (None, None);
             // Background revalidation is on behalf of all clients.
             for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {
                 Arc::make_mut(&mut fill.request).fields.remove(&name);
@@ -262,6 +265,7 @@ impl RequestContext {
     pub fn upstream(&self, at: u64) -> Upstream {
         let wanted = Target { key: self.key.key, url: &self.key.url, at };
         let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
+        upstream.sent = self.sent();
         if self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms()) {
             upstream.go_to_origin();
         }

@@ -69,3 +69,18 @@ async fn an_underscore_is_no_way_around_the_removal_of_a_field() {
     assert_eq!((asked["x_api_key"].as_str(), asked["x-signed-by"].as_str()), ("kept", "edge"));
     world.close().await;
 }
+
+#[tokio::test]
+async fn unkeyed_parameters_reach_the_origin_once_and_are_never_stored() {
+    let mut setup = Setup::at([("eu", "lon"); 3]);
+    setup.service = |service| service.key.query = starling_proto::cache::key::QueryRule::None;
+    let world = TestMesh::of(setup).await;
+    world.origin.put("/a?utm", Page::new("poison"));
+    world.origin.put("/a", Page::new("page"));
+    assert_eq!(world.get(world.chain("/a")[1], "/a?utm").await.whole(), "poison");
+    for node in 0..3 {
+        assert_eq!(world.get(node, "/a?utm").await.whole(), "page");
+    }
+    assert_eq!((world.origin.count("/a?utm"), world.origin.count("/a")), (1, 1));
+    world.close().await;
+}

@@ -17,6 +17,7 @@
 mod peers;
 mod reply;
 mod request;
+mod sent;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -35,8 +36,9 @@ pub(super) use starling_outcomes::upstream_kind::UpstreamKind;
 
 pub use self::{
     peers::{Accepted, PeerAnswer, PeerBody, Peers},
-    reply::{Reply, ReplyBody},
+    reply::{Asked, Reply, ReplyBody},
     request::{Requester, UpstreamRequest, for_peers, range_cut},
+    sent::Sent,
 };
 use super::{
     Shared,
@@ -74,6 +76,8 @@ pub struct Upstream {
     failed: bool,
     /// The fetch copies from one node, and never reaches the origin.
     is_copy: bool,
+    /// Set if a client waits, and may have asked for something else than the fetch does.
+    pub sent: Option<Arc<Sent>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +126,7 @@ impl Upstream {
             shard_end: u64::MAX,
             failed: false,
             is_copy: false,
+            sent: None,
         };
         if let Some(mesh) = &shared.mesh {
             let view = mesh.view();
@@ -190,6 +195,17 @@ impl Upstream {
     /// Tries the candidates in order. The next call starts with the one that responded, unless it is
     /// [skipped](Self::skip).
     pub async fn ask(&mut self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+        match self.ask_peers(upstream_request).await {
+            Some(result) => result,
+            None => self.ask_origin(upstream_request).await,
+        }
+    }
+
+    /// The same without the origin. Returns `None` when it is the origin's turn.
+    pub async fn ask_peers(
+        &mut self,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Option<Result<Reply, FetchError>> {
         let shared = Arc::clone(&self.shared);
         if let Some(mesh) = &shared.mesh {
             let mut pauses = PURGE_SPREADS.into_iter();
@@ -199,7 +215,7 @@ impl Upstream {
                 self.count_failover(mesh);
                 // The box keeps the future of a request to the origin small.
                 match Box::pin(self.ask_peer(mesh, candidate, upstream_request)).await {
-                    Ok(reply) => return Ok(reply),
+                    Ok(reply) => return Some(Ok(reply)),
                     // Skipping this peer would cost an extra origin request.
                     Err(UpstreamError::Outdated) if hop_of(candidate) != Hop::Origin && pauses.len() > 0 => {
                         tokio::time::sleep(pauses.next().unwrap_or_default()).await;
@@ -223,15 +239,15 @@ impl Upstream {
             }
             if self.is_copy {
                 // This kind is not recorded as a failure of the origin.
-                return Err(FetchError {
+                return Some(Err(FetchError {
                     kind: FetchErrorKind::BadRequest,
                     origin: Arc::default(),
                     source: None,
-                });
+                }));
             }
             self.count_failover(mesh);
         }
-        self.ask_origin(upstream_request).await
+        None
     }
 
     fn count_failover(&mut self, mesh: &Mesh) {
@@ -240,7 +256,7 @@ impl Upstream {
         }
     }
 
-    async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+    pub async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
         let UpstreamRequest { request, forward, .. } = upstream_request;
         if let Some(recipe) = Recipe::of(request) {
             let Self { shared, service, requester, .. } = self;
@@ -391,6 +407,7 @@ impl Upstream {
     fn fetch(&self, upstream_request: &UpstreamRequest<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
         let mut request = upstream_request.wire(&self.shared, self.requester.span);
+        Sent::write(self.sent.as_deref(), &mut request);
         request.headers.retain(|(name, _)| name != wire::SERVICE_FIELD);
         request.headers.push((wire::SERVICE_FIELD.to_owned(), self.service.name_for_peers.clone().into()));
         wire::Fetch {
@@ -423,7 +440,8 @@ impl Upstream {
         if recipe::is_derived(upstream_request.request) && !reply.headers.contains_key(DERIVED) {
             return Err(UpstreamError::Underived);
         }
-        let is_bodiless = upstream_request.forward.method == http::Method::HEAD;
+        let is_bodiless = upstream_request.forward.method == http::Method::HEAD
+            || (reply.asked == Asked::AsSent && self.sent.as_ref().is_some_and(|sent| sent.is_head));
         // A body of unknown length may be a stream, whose first piece must not wait.
         if !is_bodiless && !reply.is_resumable() && reply.headers.contains_key(http::header::CONTENT_LENGTH) {
             mesh.counters.buffered.increment();

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use starling_base::clock::Clock;
 use starling_bucket::{ByteStream, SiteResponse};
@@ -13,7 +13,7 @@ use starling_origin::{Response, ResponseBody, Tunnel};
 use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     UnixMs,
-    cache::{freshness, personal, storing::strong_etag},
+    cache::{freshness, personal, range::ContentRange, storing::strong_etag},
     purge::Stamp,
     ring::Hop,
     wire::HeadError,
@@ -21,7 +21,9 @@ use starling_proto::{
 use starling_store::Object;
 
 use super::{PeerAnswer, PeerBody, error_label};
-use crate::{content::Stream, pipeline::source::BUCKET, service::Service, types::Request};
+use crate::{
+    content::Stream, fill::content_length, pipeline::source::BUCKET, service::Service, types::Request,
+};
 
 /// An answer of the origin, or of a peer.
 pub struct Reply {
@@ -42,7 +44,32 @@ pub struct Reply {
     pub response_ms: UnixMs,
     /// The hop that supplies the bytes.
     pub fed_by: Hop,
+    pub asked: Asked,
     given: ReplySource,
+}
+
+/// How the origin was asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Asked {
+    /// As the caller wanted.
+    Plainly,
+    /// With the client's method, target and conditions.
+    AsSent,
+}
+
+impl Asked {
+    /// A peer's answer has this at the end of its `source`, which earlier releases do not read. They would pass a field on
+    /// to clients.
+    pub fn mark(self) -> &'static str {
+        match self {
+            Self::Plainly => "",
+            Self::AsSent => " as-sent",
+        }
+    }
+
+    fn of_source(source: &str) -> Self {
+        [Self::AsSent].into_iter().find(|asked| source.ends_with(asked.mark())).unwrap_or(Self::Plainly)
+    }
 }
 
 enum ReplySource {
@@ -97,6 +124,7 @@ impl Reply {
             request_ms,
             response_ms: clock.now_ms(),
             fed_by: Hop::Origin,
+            asked: Asked::Plainly,
             given: ReplySource::Origin(clock.step_ms()),
         }
     }
@@ -106,7 +134,19 @@ impl Reply {
         let SiteResponse { status, headers, body } = response;
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
         let (fed_by, given) = (Hop::Origin, ReplySource::Origin(0));
-        Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
+        Self {
+            status,
+            headers,
+            body,
+            source,
+            upper: None,
+            stamp,
+            request_ms,
+            response_ms,
+            fed_by,
+            asked: Asked::Plainly,
+            given,
+        }
     }
 
     /// A response of this node for one request.
@@ -122,6 +162,7 @@ impl Reply {
             request_ms: now,
             response_ms: now,
             fed_by: Hop::Origin,
+            asked: Asked::Plainly,
             given: ReplySource::ThisNode(None),
         }
     }
@@ -140,7 +181,7 @@ impl Reply {
 
     /// Keeps the response out of the store, whatever the service's policy says.
     pub fn make_private(&mut self) {
-        self.given = ReplySource::ThisNode(None);
+        (self.given, self.asked) = (ReplySource::ThisNode(None), Asked::Plainly);
     }
 
     /// Converts the response of the peer `name`, given when the request was sent and answered.
@@ -185,6 +226,7 @@ impl Reply {
             request_ms: response_ms.saturating_sub(delay_ms),
             response_ms,
             fed_by,
+            asked: Asked::of_source(&head.source),
             given: ReplySource::Peer(shared),
         })
     }
@@ -201,6 +243,30 @@ impl Reply {
         personal::changes_cookie(&request.fields, &self.headers, self.response_ms, |name| {
             service.keys_by_cookie(name)
         })
+    }
+
+    /// Whether it is a 206 that claims to hold the whole body.
+    pub fn is_whole_range(&self) -> bool {
+        let part = self.headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
+        self.status == StatusCode::PARTIAL_CONTENT
+            && part.is_some_and(|part| {
+                part.range.start == 0
+                    && part.total == Some(part.range.end)
+                    && part.total == content_length(&self.headers)
+            })
+    }
+
+    /// Turns such a 206 into a 200.
+    pub fn make_whole(&mut self) {
+        self.status = StatusCode::OK;
+        self.headers.remove(header::CONTENT_RANGE);
+        self.headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    }
+
+    /// Whether a peer ends the body at a shard's boundary, although the head announces more.
+    pub fn is_cut(&self) -> bool {
+        let lengths = self.shared().zip(content_length(&self.headers));
+        lengths.is_some_and(|(shared, bytes)| shared.range.end - shared.range.start < bytes)
     }
 
     pub fn is_of_peer(&self) -> bool {

@@ -90,12 +90,14 @@ async fn an_unstored_response_equals_the_origins() {
         let request = generated(&mut StdRng::seed_from_u64(seed as u64));
         let direct = end_to_end(send(origin.address(), request.clone()).await);
         for node in [&alone, nodes[seed % nodes.len()]] {
+            let before = origin.total();
             assert_eq!(
                 end_to_end(node.send(request.clone()).await),
                 direct,
                 "seed {seed} at {}",
                 node.name()
             );
+            assert_eq!(origin.total(), before + 1, "seed {seed}: a link that works once would be spent");
         }
     }
 }

@@ -10,9 +10,9 @@ fn private(request: &Received) -> Reply {
 }
 
 #[tokio::test]
-async fn only_the_first_request_is_repeated_and_a_storable_response_ends_that() {
+async fn conditions_reach_the_origin_until_a_response_is_storable() {
     let (origin, node) = site(private).await;
-    for expected in [2, 3, 4] {
+    for expected in [1, 2, 3] {
         let response = get_with(&node, "/a", &[("if-none-match", "\"1\"")]).await.expect_status(304);
         assert!(response.cache_status().contains("detail=private"), "{}", response.cache_status());
         assert_eq!(origin.count("/a"), expected);
@@ -94,5 +94,19 @@ async fn each_spelling_reaches_the_origin_and_one_purge_covers_all() {
             assert_eq!((&*get(&node, target).await.text(), origin.count(target)), (target, round));
         }
         node.purge(serde_json::json!({ "urls": [format!("http://{HOST}{}", spellings[0])] })).await;
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_is_asked_for_by_its_exact_range_gets_stored() {
+    let (origin, node) = site(|request| Reply::file(request, "0123456789".into(), "\"1\"")).await;
+    for (target, range, fetches) in [("/exact", "bytes=0-9", 2), ("/open", "bytes=0-", 1)] {
+        for _ in 0..4 {
+            assert_eq!(
+                get_with(&node, target, &[("range", range)]).await.expect_status(206).text(),
+                "0123456789"
+            );
+        }
+        assert_eq!(origin.count(target), fetches, "{range}");
     }
 }

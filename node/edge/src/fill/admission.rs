@@ -1,0 +1,105 @@
+//! Whether a fill stores its response, and which bytes of it.
+
+use std::ops::Range;
+
+use http::{StatusCode, header};
+use starling_proto::cache::{
+    NoStoreReason, StoredHead,
+    range::ContentRange,
+    storing::{self, Fetched},
+};
+
+use super::{Fill, content_length, is_cut_at};
+use crate::{
+    collapse::{Part, Unstored},
+    forward,
+    upstream::{Asked, Reply, Upstream, range_cut},
+};
+
+/// The head to store, the incoming byte range, and the total length.
+type Admitted = (StoredHead, Range<u64>, Option<u64>);
+
+impl Fill {
+    pub(super) fn admit(&self, reply: &mut Reply, upstream: &Upstream) -> Result<Admitted, Unstored> {
+        let judged = self.judge(reply);
+        let sent = upstream.sent.as_ref().filter(|_| reply.asked == Asked::AsSent);
+        let range = sent.and_then(|sent| sent.conditions.get(header::RANGE));
+        // Only the bytes of the keyed target are stored. Any other status may be due to the client's conditions.
+        let is_keyed =
+            sent.is_none_or(|sent| !sent.is_head && self.forward.other_target(&self.request).is_none());
+        let wants_all = self.part == Part::Whole && range.is_some_and(|range| range == "bytes=0-");
+        // A peer's stored response has its true length.
+        if judged.is_ok() && is_keyed && reply.is_whole_range() && (wants_all || reply.shared().is_some()) {
+            reply.make_whole();
+            return self.admit(reply, upstream);
+        }
+        let is_usable = is_keyed
+            && match reply.status {
+                StatusCode::PARTIAL_CONTENT => matches!(judged, Ok((_, Some(_)))),
+                status => status == StatusCode::OK || sent.is_none(),
+            };
+        let (head, piece) = match judged {
+            Err(reason) => {
+                use NoStoreReason::{NoStore, Private, SetCookie};
+                let is_due_to_conditions = sent.is_some_and(|sent| !sent.conditions.is_empty())
+                    && matches!(reply.status.as_u16(), 304 | 400 | 412 | 416)
+                    && !matches!(reason, NoStore | Private | SetCookie);
+                return Err(Unstored { reason: Some(reason), may_store_next: is_due_to_conditions });
+            }
+            Ok((head, _)) if !is_usable => {
+                // Parameters that the key omits reach the origin as long as it decides on each request.
+                let is_reused = head.lifetime.ms > 0 && !head.rules.no_cache;
+                let reason = sent.is_none().then_some(NoStoreReason::PartialUnusable);
+                return Err(Unstored { reason, may_store_next: is_reused });
+            }
+            Ok(_) if reply.is_private() => {
+                return Err(Unstored { reason: Some(NoStoreReason::Private), may_store_next: false });
+            }
+            Ok(judged) => judged,
+        };
+        // Later shards are fetched by their owners.
+        let (total, end) = (total_of(reply), upstream.shard_end());
+        let is_cut =
+            head.strong_etag().is_some() && range.is_some_and(|range| range_cut(range, end).is_some());
+        let part = match (piece, reply.shared()) {
+            (Some(piece), _) if is_cut && piece.contains(&end) => piece.start..end,
+            (Some(piece), _) => piece,
+            (None, Some(shared)) => shared.range.clone(),
+            (None, None) if is_cut_at(&head, total, end) => 0..end,
+            (None, None) => 0..u64::MAX,
+        };
+        Ok((head, part, total))
+    }
+
+    /// The head of the whole response that the reply stands for, and the reply's range if that can be stored as a piece.
+    pub(super) fn judge(&self, reply: &Reply) -> Result<(StoredHead, Option<Range<u64>>), NoStoreReason> {
+        let (fetched, policy) = (self.fetched(reply), &self.service.settings.policy);
+        let whole = |status| storing::admit(&Fetched { status, ..fetched }, policy).map(|head| (head, None));
+        let (head, piece) = match (reply.status.as_u16(), &self.part) {
+            (206, Part::Range(range)) => {
+                let mut asked = fetched.request_headers.clone();
+                asked.insert(header::RANGE, range.clone());
+                match storing::admit_partial(&Fetched { request_headers: &asked, ..fetched }, policy) {
+                    Err(NoStoreReason::PartialUnusable) if reply.is_whole_range() => whole(StatusCode::OK),
+                    admitted => admitted.map(|(head, piece)| (head, Some(piece.range))),
+                }
+            }
+            (206 | 304, _) if reply.asked == Asked::AsSent => whole(StatusCode::OK),
+            _ => whole(reply.status),
+        }?;
+        match () {
+            () if reply.changes_key(&self.service, &self.request) => Err(NoStoreReason::SetCookie),
+            () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
+            () if !self.shared.store.fits(total_of(reply)) => Err(NoStoreReason::TooLarge),
+            () => Ok((head, piece)),
+        }
+    }
+}
+
+/// The length of the whole body.
+pub(super) fn total_of(reply: &Reply) -> Option<u64> {
+    match reply.status {
+        StatusCode::PARTIAL_CONTENT => ContentRange::parse(reply.headers.get(header::CONTENT_RANGE)?)?.total,
+        _ => content_length(&reply.headers),
+    }
+}
