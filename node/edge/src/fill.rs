@@ -13,6 +13,7 @@
 //! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
 
 mod admission;
+mod confirmation;
 mod origin;
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
@@ -165,6 +166,7 @@ impl Fill {
             let condition = stored.as_ref().filter(|object| {
                 self.part == Part::Whole
                     && is_complete(object)
+                    && self.may_validate(&object.head)
                     && validate::add_validators(&object.head, &mut forward.to_mut().headers)
             });
             let mut is_cut = false;
@@ -252,7 +254,10 @@ impl Fill {
         if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
             return None;
         }
-        let head = validate::freshen(&old.head, &self.fetched(reply), &self.service.settings.policy);
+        let policy = &self.service.settings.policy;
+        let head = self.with_credentials(reply, |fetched, names| {
+            validate::freshen_with(&old.head, fetched, policy, names)
+        });
         match head {
             Ok(head) => {
                 let object = self.shared.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;

@@ -7,19 +7,19 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header::COOKIE};
 use http_body_util::{BodyExt, Empty};
 pub use starling_origin::forwarding::{Vias, is_untrusted, overrides_method, reads_as, spelled};
 use starling_origin::{self as origin, forwarding::METHOD_OVERRIDES};
 use starling_proto::{
     FieldList,
-    cache::{StoredHead, encoding, fields, key, precondition},
+    cache::{StoredHead, credentials, encoding, fields, key, precondition},
 };
-use starling_rules::geo;
+use starling_rules::{facts::retain_cookies, geo};
 use tokio::sync::mpsc;
 
 use super::{
-    Shared,
+    HeaderEdit, Shared,
     content::recipe::RECIPE,
     pipeline::function::FROM_FUNCTION,
     request::prefetch::REFRESH,
@@ -73,6 +73,51 @@ impl Forward {
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
         }
+    }
+
+    /// The fields that may identify the visitor. Those of the key select the object, and the operator's are the same for all.
+    pub fn credentials(&self, service: &Service) -> Vec<HeaderName> {
+        let settings = &service.settings;
+        let is_operators = |name: &HeaderName, value: &HeaderValue| {
+            settings.origin_edits.iter().any(|edit| match &edit.edit {
+                HeaderEdit::Set(own, set) | HeaderEdit::Add(own, set) => {
+                    edit.expression.is_none() && own == name && set == value
+                }
+                HeaderEdit::Remove(_) => false,
+            })
+        };
+        let mut names = credentials::named_in(&self.headers);
+        names.retain(|name| {
+            let mut values = self.headers.get_all(name).iter();
+            let is_known = match *name == COOKIE {
+                true => values.map(HeaderValue::as_bytes).eq(self.keyed_cookies(service).all("cookie")),
+                false => values.all(|value| is_operators(name, value)),
+            };
+            // A bucket answers all visitors alike.
+            !(is_known || settings.key.headers.contains(name) || settings.pool.origins.is_empty())
+        });
+        names
+    }
+
+    /// The request without its [`credentials`](Self::credentials).
+    pub fn anonymous(&self, service: &Service) -> Self {
+        let mut anonymous = self.clone();
+        for name in self.credentials(service) {
+            anonymous.headers.remove(&name);
+            if name == COOKIE {
+                anonymous.headers.extend(self.keyed_cookies(service).to_map());
+            }
+        }
+        anonymous
+    }
+
+    fn keyed_cookies(&self, service: &Service) -> FieldList {
+        let mut fields: FieldList =
+            self.headers.get_all(COOKIE).iter().map(|line| ("cookie", line)).collect();
+        retain_cookies(&mut fields, |name| {
+            service.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
+        });
+        fields
     }
 
     /// The client's target, if this one lacks or reorders its parameters.

@@ -44,7 +44,7 @@ use super::{
     respond::{self, Unreadable},
     stream::{FillingReader, Refill},
     types::{BodyError, Request, Scheme},
-    upstream::{Reply, Requester, Sent},
+    upstream::{Asked, Reply, Requester, Sent},
 };
 
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
@@ -288,7 +288,8 @@ async fn stored(
         stored: Some(provenance(&object.head, &object.stamp, now, arrived_ms)),
         range: (range.start, range.end),
         cache_status: cache_status(ctx, &result, Some(object.head.ttl_ms(now).div_euclid(1_000))),
-        source: result.origin.as_deref().unwrap_or(&ctx.shared.node).to_owned(),
+        source: result.origin.as_deref().unwrap_or(&ctx.shared.node).to_owned()
+            + Asked::of_stored(&object.head).mark(),
     });
     Ok(PeerReply { head, body })
 }

@@ -48,7 +48,7 @@ impl Advice {
                 "If it is the same for all users, have the origin send `public` or `s-maxage`.",
             ),
             Cookie => (
-                "The request had a cookie, and the page has no lifetime, `public` or `ETag`, so it may be personal.",
+                "The request had a cookie or an unknown header, and the response has no lifetime, so it may be personal.",
                 "Have the origin send `public` and a lifetime, or remove the cookies with `drop_cookies` in a rule.",
             ),
             SetCookie => (

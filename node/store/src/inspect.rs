@@ -134,7 +134,7 @@ impl From<Record<'static>> for StoredCopy {
             key_text: record.key_text.into_owned(),
             service: record.service.into_owned(),
             url: record.url.into_owned(),
-            head: record.head.into_owned(),
+            head: starling_proto::cache::credentials::from_disk(record.head.into_owned()),
             stamp: record.stamp.into_owned(),
             coding: record.coding,
             total: record.total,

@@ -209,7 +209,7 @@ impl Tiers {
             key_text: record.key_text.into_owned(),
             service,
             url: record.url.into_owned(),
-            head: record.head.into_owned(),
+            head: starling_proto::cache::credentials::from_disk(record.head.into_owned()),
             stamp,
             total: record.total,
             from: 0,

@@ -12,6 +12,7 @@
 //!
 //! Every decision names its reason; the reason is what `Cache-Status`, logs and metrics say.
 
+pub mod credentials;
 mod dates;
 pub mod directives;
 pub mod encoding;

@@ -3,6 +3,7 @@ use http::Method;
 use super::*;
 use crate::cache::{
     NoStoreReason,
+    credentials::{from_disk, to_disk},
     policy::TtlOverride,
     testing::{answered, headers, stored, stored_as},
     validate::freshen,
@@ -111,16 +112,15 @@ fn only_static_types_are_shared_for_a_request_with_a_cookie() {
         ("application/x-mpegURL", true),
     ] {
         let kind = ("content-type", media_type);
-        for answer in [&[kind, MODIFIED][..], &[kind, control("max-age=60"), ("set-cookie", "a=1")]] {
-            let stored = stored_as(200, &[("cookie", "sid=alice")], answer, &Policy::default());
-            assert_eq!(stored.is_ok(), is_shared, "{answer:?}");
-        }
+        let answer = [kind, control("max-age=60"), ("set-cookie", "a=1")];
+        let stored = stored_as(200, &[("cookie", "sid=alice")], &answer, &Policy::default());
+        assert_eq!(stored.is_ok(), is_shared, "{answer:?}");
     }
 }
 
 /// Alice's page, which said nothing of caching, was a hit for the next visitor for a tenth of its age.
 #[test]
-fn a_page_that_was_asked_for_with_a_cookie_has_no_heuristic_lifetime() {
+fn a_response_to_credentials_has_no_heuristic_lifetime() {
     let asked = |fields: &[_], answer: &[_]| stored_as(200, fields, answer, &Policy::default());
     let cookie = ("cookie", "sid=alice");
     let etag = ("etag", "\"a\"");
@@ -128,14 +128,18 @@ fn a_page_that_was_asked_for_with_a_cookie_has_no_heuristic_lifetime() {
         // A date tells when the page changed, and not for whom it was made.
         assert_eq!(asked(&[cookie], &[MODIFIED, HTML, control]), Err(NoStoreReason::Cookie), "{control:?}");
     }
-    assert_eq!(asked(&[cookie], &[MODIFIED, HTML]), Err(NoStoreReason::Cookie));
-    for answer in [&[MODIFIED, HTML, etag][..], &[HTML, etag], &[HTML, etag, control("max-age=0")]] {
+    for (field, kind) in [(cookie, HTML), (cookie, CSS), (("x-api-key", "alice"), CSS)] {
+        assert_eq!(asked(&[field], &[MODIFIED, kind, etag]), Err(NoStoreReason::Cookie));
+    }
+    for answer in
+        [&[CSS, etag, control("stale-if-error=60")][..], &[HTML, etag], &[HTML, etag, control("max-age=0")]]
+    {
         let head = asked(&[cookie], answer).expect("it may be stored");
         assert_eq!((head.lifetime.ms, head.rules.no_cache), (0, true), "{answer:?}: others ask the origin");
     }
     for (fields, answer) in [
-        (&[cookie][..], &[MODIFIED, CSS][..]),
-        (&[], &[MODIFIED, HTML]),
+        (&[cookie][..], &[MODIFIED, CSS, ("vary", "cookie")][..]),
+        (&[("sec-fetch-dest", "document")], &[MODIFIED, HTML]),
         (&[cookie], &[HTML, control("max-age=60")]),
     ] {
         let head = asked(fields, answer).expect("it may be stored");
@@ -144,14 +148,22 @@ fn a_page_that_was_asked_for_with_a_cookie_has_no_heuristic_lifetime() {
 }
 
 #[test]
-fn a_shared_page_stays_shared_when_it_is_confirmed_to_a_visitor_with_a_cookie() {
+fn a_304_for_credentials_renews_no_heuristic_lifetime() {
     let old = stored(&[MODIFIED, HTML, ("etag", "\"a\"")]).expect("it may be stored");
     let request = headers(&[("cookie", "sid=alice")]);
     let answer = headers(&[("etag", "\"a\"")]);
-    let new = answered(&Method::GET, 304, &request, &answer, |fetched| {
-        freshen(&old, fetched, &Policy::default()).expect("it is stored as before")
-    });
-    assert!(new.lifetime.ms > 0 && !new.rules.no_cache);
+    let new =
+        answered(&Method::GET, 304, &request, &answer, |fetched| freshen(&old, fetched, &Policy::default()));
+    assert_eq!(new, Err(NoStoreReason::Cookie));
+}
+
+#[test]
+fn only_the_guesses_of_earlier_releases_need_a_confirmation() {
+    for (answer, is_guess) in [(MODIFIED, true), (control("max-age=60"), false)] {
+        let head = stored(&[answer]).expect("it may be stored");
+        assert_eq!(from_disk(to_disk(&head).into_owned()), head);
+        assert_eq!(from_disk(head).rules.no_cache, is_guess);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ crate::settings! {
         /// heuristic and `default_ttl_ms`.
         ttl_defaults: Vec<TtlOverride> = internal(Vec::new),
         /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). A
-        /// [page](caching.md#cookies) that was requested with a `Cookie` has none, and an error at most 10 seconds.
+        /// response to a request with [credentials](caching.md#credentials) has none, and an error at most 10 seconds.
         heuristic_percent: u64 = percent().default(10),
         /// No heuristic lifetime is longer.
         heuristic_max_ms: u64 = millis(..).default("1d"),

@@ -13,7 +13,7 @@ use http::{
 
 pub use super::head::{Lifetime, LifetimeSource, ReuseRules, StaleRule, StoredHead, strong_etag};
 use super::{
-    Policy,
+    Policy, credentials,
     directives::{Directives, RequestDirectives},
     fields, freshness, locations, personal,
     policy::SetCookie,
@@ -59,7 +59,7 @@ pub enum NoStoreReason {
     NotUnderstood,
     /// The request had `Authorization` and the response does not permit sharing.
     Authorization,
-    /// The request had a `Cookie`, and the response is a page that is not said to be for others and has no entity tag.
+    /// The request had a cookie or other [`credentials`], and nothing says that the response is for others.
     Cookie,
     /// The response sets a cookie and may be personalised: see [`personal`].
     SetCookie,
@@ -115,13 +115,22 @@ impl NoStoreReason {
 
 /// Whether the answer to a `GET` may be stored, and as what.
 pub fn admit(fetched: &Fetched<'_>, policy: &Policy) -> Result<StoredHead, NoStoreReason> {
+    admit_with(fetched, policy, &credentials::named_in(fetched.request_headers))
+}
+
+/// [`admit`] for a caller that knows which fields of the request may hold credentials.
+pub fn admit_with(
+    fetched: &Fetched<'_>,
+    policy: &Policy,
+    credentials: &[HeaderName],
+) -> Result<StoredHead, NoStoreReason> {
     if fetched.method != Method::GET {
         return Err(NoStoreReason::Method);
     }
     if fetched.status == StatusCode::PARTIAL_CONTENT {
         return Err(NoStoreReason::Partial);
     }
-    evaluate(fetched, end_to_end(fetched), None, policy)
+    evaluate(fetched, end_to_end(fetched), None, policy, credentials)
 }
 
 /// Whether a 206 may be stored as a piece of the 200 it is part of, and which piece it is.
@@ -132,6 +141,15 @@ pub fn admit(fetched: &Fetched<'_>, policy: &Policy) -> Result<StoredHead, NoSto
 pub fn admit_partial(
     fetched: &Fetched<'_>,
     policy: &Policy,
+) -> Result<(StoredHead, ContentRange), NoStoreReason> {
+    admit_partial_with(fetched, policy, &credentials::named_in(fetched.request_headers))
+}
+
+/// [`admit_partial`], like [`admit_with`].
+pub fn admit_partial_with(
+    fetched: &Fetched<'_>,
+    policy: &Policy,
+    credentials: &[HeaderName],
 ) -> Result<(StoredHead, ContentRange), NoStoreReason> {
     if fetched.method != Method::GET {
         return Err(NoStoreReason::Method);
@@ -154,7 +172,7 @@ pub fn admit_partial(
     let mut headers = end_to_end(fetched);
     headers.remove(CONTENT_RANGE);
     headers.remove(CONTENT_LENGTH);
-    let head = evaluate(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy)?;
+    let head = evaluate(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy, credentials)?;
     if !is_whole && head.strong_etag().is_none() {
         return Err(NoStoreReason::PartialUnusable);
     }
@@ -176,7 +194,13 @@ pub fn post_stores_for_get(
     if fetched.method != Method::POST || fetched.status != StatusCode::OK || !is_of_get {
         return Err(NoStoreReason::PostUnsaid);
     }
-    let head = evaluate(fetched, end_to_end(fetched), None, policy)?;
+    let head = evaluate(
+        fetched,
+        end_to_end(fetched),
+        None,
+        policy,
+        &credentials::named_in(fetched.request_headers),
+    )?;
     if head.lifetime.source.is_of_origin() { Ok(head) } else { Err(NoStoreReason::PostUnsaid) }
 }
 
@@ -195,6 +219,7 @@ pub(super) fn evaluate(
     mut headers: HeaderMap,
     validated: Option<&StoredHead>,
     policy: &Policy,
+    credentials: &[HeaderName],
 ) -> Result<StoredHead, NoStoreReason> {
     let status = fetched.status;
     if !may_be_stored(status) {
@@ -254,12 +279,6 @@ pub(super) fn evaluate(
     if lifetime.ms > 0 && matches!(lifetime.source, LifetimeSource::Override | LifetimeSource::Default) {
         lifetime.ms = lifetime.ms.saturating_add(initial_age_ms);
     }
-    // A shared page stays shared when a visitor with a cookie revalidates it.
-    let is_shared = validated.is_some_and(|head| !head.rules.no_cache);
-    let is_visitors = is_page && !is_shared && has_cookie;
-    if is_visitors && lifetime.source == LifetimeSource::Heuristic {
-        lifetime = Lifetime { ms: 0, source: LifetimeSource::Unsaid };
-    }
     if sets_cookie && personal::cookie_forbids(lifetime, &directives, is_page, policy) {
         return Err(NoStoreReason::SetCookie);
     }
@@ -272,8 +291,17 @@ pub(super) fn evaluate(
     rules.no_cache &= !ignores_no_cache;
     check_use(status, &headers, lifetime, &directives, &rules)?;
     let is_always_asked_for = rules.no_cache || (lifetime.ms == 0 && !grants_stale(&rules));
-    if is_visitors && is_always_asked_for && !directives.public {
-        // An entity tag identifies the personalised page, but a date is the same for all visitors.
+    // A variant reaches only requests with the same value. But a page changes within a session.
+    let has_credentials = credentials.iter().any(|name| !varies_by(name) || (name == COOKIE && is_page));
+    if has_credentials && lifetime.source == LifetimeSource::Heuristic && !rules.no_cache {
+        return Err(NoStoreReason::Cookie);
+    }
+    // A shared body stays shared when a visitor with credentials revalidates it.
+    let is_visitors = has_credentials && validated.is_none_or(|head| head.rules.no_cache);
+    if is_visitors
+        && (lifetime.source == LifetimeSource::Unsaid || (is_always_asked_for && !directives.public))
+    {
+        // An entity tag identifies the personalised body, but a date is the same for all visitors.
         if !headers.contains_key(ETAG) {
             return Err(NoStoreReason::Cookie);
         }

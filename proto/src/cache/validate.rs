@@ -9,7 +9,7 @@ use http::{
 };
 
 use super::{
-    Policy, fields,
+    Policy, credentials, fields,
     packed::Lines,
     storing::{self, Fetched, NoStoreReason, StoredHead},
 };
@@ -83,6 +83,16 @@ pub fn freshen(
     fetched_304: &Fetched<'_>,
     policy: &Policy,
 ) -> Result<StoredHead, NoStoreReason> {
+    freshen_with(stored, fetched_304, policy, &credentials::named_in(fetched_304.request_headers))
+}
+
+/// [`freshen`], like [`storing::admit_with`].
+pub fn freshen_with(
+    stored: &StoredHead,
+    fetched_304: &Fetched<'_>,
+    policy: &Policy,
+    credentials: &[HeaderName],
+) -> Result<StoredHead, NoStoreReason> {
     let mut update = storing::end_to_end(fetched_304);
     for name in OF_THE_BODY.into_iter().chain([SET_COOKIE]) {
         update.remove(name);
@@ -96,7 +106,7 @@ pub fn freshen(
         headers.append(name, value.clone());
     }
     let status = StatusCode::from_u16(stored.status).map_err(|_| NoStoreReason::Status)?;
-    storing::evaluate(&Fetched { status, ..*fetched_304 }, headers, Some(stored), policy)
+    storing::evaluate(&Fetched { status, ..*fetched_304 }, headers, Some(stored), policy, credentials)
 }
 
 /// Strips the `W/` prefix.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use http::{StatusCode, header};
+use http::{HeaderName, StatusCode, header};
 use starling_proto::cache::{
     NoStoreReason, StoredHead,
     range::ContentRange,
@@ -44,7 +44,10 @@ impl Fill {
                 let is_due_to_conditions = sent.is_some_and(|sent| !sent.conditions.is_empty())
                     && matches!(reply.status.as_u16(), 304 | 400 | 412 | 416)
                     && !matches!(reason, NoStore | Private | SetCookie);
-                return Err(Unstored { reason: Some(reason), may_store_next: is_due_to_conditions });
+                return Err(Unstored {
+                    reason: Some(reason),
+                    may_store_next: is_due_to_conditions || self.unconfirmed(reply, reason).is_some(),
+                });
             }
             Ok((head, _)) if !is_usable => {
                 // Parameters that the key omits reach the origin as long as it decides on each request.
@@ -73,13 +76,31 @@ impl Fill {
 
     /// The head of the whole response that the reply stands for, and the reply's range if that can be stored as a piece.
     pub(super) fn judge(&self, reply: &Reply) -> Result<(StoredHead, Option<Range<u64>>), NoStoreReason> {
-        let (fetched, policy) = (self.fetched(reply), &self.service.settings.policy);
-        let whole = |status| storing::admit(&Fetched { status, ..fetched }, policy).map(|head| (head, None));
+        let mut piece = None;
+        let head = self.with_credentials(reply, |fetched, credentials| {
+            let head;
+            (head, piece) = self.judge_with(reply, *fetched, credentials)?;
+            Ok(head)
+        })?;
+        Ok((head, piece))
+    }
+
+    pub(super) fn judge_with(
+        &self,
+        reply: &Reply,
+        fetched: Fetched<'_>,
+        credentials: &[HeaderName],
+    ) -> Result<(StoredHead, Option<Range<u64>>), NoStoreReason> {
+        let policy = &self.service.settings.policy;
+        let whole = |status| {
+            storing::admit_with(&Fetched { status, ..fetched }, policy, credentials).map(|head| (head, None))
+        };
         let (head, piece) = match (reply.status.as_u16(), &self.part) {
             (206, Part::Range(range)) => {
                 let mut asked = fetched.request_headers.clone();
                 asked.insert(header::RANGE, range.clone());
-                match storing::admit_partial(&Fetched { request_headers: &asked, ..fetched }, policy) {
+                let fetched = Fetched { request_headers: &asked, ..fetched };
+                match storing::admit_partial_with(&fetched, policy, credentials) {
                     Err(NoStoreReason::PartialUnusable) if reply.is_whole_range() => whole(StatusCode::OK),
                     admitted => admitted.map(|(head, piece)| (head, Some(piece.range))),
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{StatusCode, header};
 use starling_proto::{
     cache::{
-        Decision,
+        Decision, NoStoreReason,
         reuse::{self, FetchReason, StaleReason, Trust},
         vary,
     },
@@ -135,13 +135,18 @@ impl RequestContext {
                 if !self.exchange().selects_object(&object) {
                     return self.missing(reason);
                 }
+                if object.head.rules.no_cache {
+                    return Step::FetchAlone(Some(object), reason);
+                }
                 self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
             }
             Some(FetchOutcome::Unshareable(why)) if why.may_store_next && self.lookups <= RETRIES_MAX => {
                 Step::Lookup
             }
             // Only the leader's request prevented sharing, so this one may lead a shared fetch.
-            Some(FetchOutcome::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
+            Some(FetchOutcome::Unshareable(why))
+                if why.reason.is_some_and(NoStoreReason::is_of_request) && !self.is_particular() =>
+            {
                 self.missing(reason)
             }
             Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
@@ -154,10 +159,9 @@ impl RequestContext {
 
     /// Whether this request's own fields may make its response unshareable.
     fn is_particular(&self) -> bool {
-        let headers = &self.forwarded().headers;
-        [header::AUTHORIZATION, header::CACHE_CONTROL, header::COOKIE]
-            .iter()
-            .any(|name| headers.contains_key(name))
+        let forward = self.forwarded();
+        [header::AUTHORIZATION, header::CACHE_CONTROL].iter().any(|name| forward.headers.contains_key(name))
+            || !forward.credentials(&self.service).is_empty()
     }
 
     /// The selecting fields for this request's collapse key.

@@ -77,3 +77,28 @@ async fn a_collapsed_request_gets_the_response_without_the_cookie() {
     assert_eq!(world.origin.count("/page"), 1);
     world.close().await;
 }
+
+#[tokio::test]
+async fn a_crowd_with_cookies_shares_only_the_fetch_without_them() {
+    let world = TestMesh::new(3).await;
+    let file = |body| {
+        Page::new(body).with("cache-control", "").with("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT")
+    };
+    let latch = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
+    world.origin.put("/a", Page { before_head: Some(latch.clone()), ..file("alice") });
+    let opens = async {
+        world.until_asked("/a", 1).await;
+        while world.edges.iter().map(|edge| edge.0.fills.waiting()).sum::<usize>() < 9 {
+            tokio::task::yield_now().await;
+        }
+        world.origin.put("/a", file("guest"));
+        latch.add_permits(1);
+    };
+    let crowd = (0..9).map(|visitor| world.ask(visitor % 3, Method::GET, "/a", &[("cookie", "id=1")]));
+    let (got, ()) = soon(async { tokio::join!(futures_util::future::join_all(crowd), opens) }).await;
+    assert_eq!(got.iter().filter(|got| got.whole() == "alice").count(), 1);
+    let cookies: Vec<_> =
+        world.origin.asked("/a").iter().map(|asked| asked.fields.contains_key("cookie")).collect();
+    assert_eq!(cookies, [true, false]);
+    world.close().await;
+}

@@ -13,7 +13,7 @@ use starling_origin::{Response, ResponseBody, Tunnel};
 use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     UnixMs,
-    cache::{freshness, personal, range::ContentRange, storing::strong_etag},
+    cache::{StoredHead, credentials, freshness, personal, range::ContentRange, storing::strong_etag},
     purge::Stamp,
     ring::Hop,
     wire::HeadError,
@@ -55,20 +55,30 @@ pub enum Asked {
     Plainly,
     /// With the client's method, target and conditions.
     AsSent,
+    /// Without credentials, so that the response may be shared for a heuristic lifetime.
+    Anonymously,
 }
 
 impl Asked {
+    pub fn of_stored(head: &StoredHead) -> Self {
+        if credentials::is_confirmed(head) { Self::Anonymously } else { Self::Plainly }
+    }
+
     /// A peer's answer has this at the end of its `source`, which earlier releases do not read. They would pass a field on
     /// to clients.
     pub fn mark(self) -> &'static str {
         match self {
             Self::Plainly => "",
             Self::AsSent => " as-sent",
+            Self::Anonymously => " confirmed",
         }
     }
 
     fn of_source(source: &str) -> Self {
-        [Self::AsSent].into_iter().find(|asked| source.ends_with(asked.mark())).unwrap_or(Self::Plainly)
+        [Self::AsSent, Self::Anonymously]
+            .into_iter()
+            .find(|asked| source.ends_with(asked.mark()))
+            .unwrap_or(Self::Plainly)
     }
 }
 
@@ -176,7 +186,14 @@ impl Reply {
         headers.remove(header::SET_COOKIE);
         let given = ReplySource::ThisNode(Some(head.initial_age_ms));
         let (request_ms, response_ms) = (head.request_ms, head.response_ms);
-        Self { stamp, request_ms, response_ms, given, ..Self::of_node(node, status, headers, body) }
+        Self {
+            stamp,
+            request_ms,
+            response_ms,
+            asked: Asked::of_stored(head),
+            given,
+            ..Self::of_node(node, status, headers, body)
+        }
     }
 
     /// Keeps the response out of the store, whatever the service's policy says.
@@ -267,6 +284,11 @@ impl Reply {
     pub fn is_cut(&self) -> bool {
         let lengths = self.shared().zip(content_length(&self.headers));
         lengths.is_some_and(|(shared, bytes)| shared.range.end - shared.range.start < bytes)
+    }
+
+    /// Whether it comes from an object of this node or another.
+    pub fn is_of_cache(&self) -> bool {
+        matches!(self.given, ReplySource::Peer(Some(_)) | ReplySource::ThisNode(Some(_)))
     }
 
     pub fn is_of_peer(&self) -> bool {

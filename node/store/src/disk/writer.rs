@@ -242,7 +242,7 @@ impl DiskWriter {
             key_text: (&object.key_text).into(),
             service: (&*object.service).into(),
             url: (&object.url).into(),
-            head: std::borrow::Cow::Borrowed(&object.head),
+            head: starling_proto::cache::credentials::to_disk(&object.head),
             stamp: std::borrow::Cow::Borrowed(&object.stamp),
             coding: object.coding,
             total: object.body.total(),
