@@ -7,24 +7,25 @@
 //! Each fetch has a hop and waits only for higher hops. A request never joins a fetch at a lower hop than its own, so
 //! two nodes whose rings disagree cannot deadlock.
 //!
-//! A key whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
+//! A variant whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
 
 use std::{
     collections::HashMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
-use http::HeaderValue;
+use http::{HeaderMap, HeaderName, HeaderValue, header::VARY};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use starling_base::channels::seen;
 use starling_origin::FetchError;
 use starling_proto::{
     Key, UnixMs,
-    cache::{NoStoreReason, reuse::StaleReason},
+    cache::{NoStoreReason, reuse::StaleReason, vary},
     ring::Hop,
 };
 use starling_store::Object;
@@ -33,6 +34,8 @@ use tokio::sync::watch;
 use super::{cache_result::UpstreamCacheStatus, fill::Expected};
 
 const UNSHAREABLE_MS: u64 = 2_000;
+/// For this much longer, the `Vary` of an unshareable response keeps the fetches of its key apart.
+const VARY_MS: u64 = 60_000;
 const UNSHAREABLE_KEYS_MAX: usize = 65_536;
 const EXPECTED_KEYS_MAX: usize = 262_144;
 
@@ -128,9 +131,16 @@ pub enum Joined {
     Follower(watch::Receiver<FetchOutcome>, u64),
 }
 
+/// The fields in `Vary`, and a hash of one request's values, which may be long.
+#[derive(Clone)]
+struct Variant {
+    names: Arc<[HeaderName]>,
+    values: u64,
+}
+
 pub struct InFlightFetches {
     fetches: Mutex<HashMap<Key, Vec<Arc<InFlightFetch>>>>,
-    unshareable: Cache<Key, UnixMs>,
+    unshareable: Cache<Key, (UnixMs, Variant)>,
     /// What the origin's latest responses suggest about its next ones.
     pub expected: Cache<Key, Expected>,
     /// The number of fetches started.
@@ -212,13 +222,30 @@ impl InFlightFetches {
         }
     }
 
-    pub fn remember_unshareable(&self, key: Key, now: UnixMs) {
-        self.unshareable.insert(key, now + UNSHAREABLE_MS);
+    /// Notes that the response to `request` was unshareable, and has these fields in `Vary`.
+    pub fn remember_unshareable(&self, key: Key, vary: Selecting, request: &HeaderMap, now: UnixMs) {
+        let names: Arc<[HeaderName]> = vary.iter().filter_map(|(name, _)| name.parse().ok()).collect();
+        let values = hash_of(&names, request);
+        self.unshareable.insert(key, (now + UNSHAREABLE_MS, Variant { names, values }));
     }
 
-    /// Whether requests for `key` should skip collapsing.
-    pub fn is_unshareable(&self, key: &Key, now: UnixMs) -> bool {
-        self.unshareable.get(key).is_some_and(|until| now < until)
+    /// Whether the request should skip collapsing.
+    pub fn is_unshareable<'r>(
+        &self,
+        key: &Key,
+        request: impl FnOnce() -> &'r HeaderMap,
+        now: UnixMs,
+    ) -> bool {
+        let known = self.unshareable.get(key);
+        known.is_some_and(|(until, variant)| {
+            now < until && variant.values == hash_of(&variant.names, request())
+        })
+    }
+
+    /// The request's values of the fields that a recent unshareable response varied by.
+    pub fn selecting(&self, key: &Key, request: &HeaderMap, now: UnixMs) -> Option<Selecting> {
+        let (until, Variant { names, .. }) = self.unshareable.get(key)?;
+        (now < until + VARY_MS && !names.is_empty()).then(|| values_of(&names, request))
     }
 
     /// The number of keys with an in-flight fetch.
@@ -241,6 +268,16 @@ impl InFlightFetch {
     pub fn is_outdated(&self) -> bool {
         self.outdated.load(Ordering::Acquire)
     }
+}
+
+/// What the request would select if a response varied by these fields.
+pub fn values_of(names: &[HeaderName], request: &HeaderMap) -> Selecting {
+    let response: HeaderMap = names.iter().map(|name| (VARY, name.clone().into())).collect();
+    vary::selecting(&response, request).unwrap_or_default()
+}
+
+fn hash_of(names: &[HeaderName], request: &HeaderMap) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(values_of(names, request))
 }
 
 /// Waits for the outcome; `None` if the fetch's task was lost.
@@ -320,8 +357,9 @@ mod tests {
     fn an_unshareable_key_is_remembered_for_a_moment() {
         let fills = InFlightFetches::default();
         let key = Key::of("k");
-        fills.remember_unshareable(key, 1_000);
-        assert!(fills.is_unshareable(&key, 1_500));
-        assert!(!fills.is_unshareable(&key, 1_000 + UNSHAREABLE_MS));
+        let request = HeaderMap::new();
+        fills.remember_unshareable(key, Vec::new(), &request, 1_000);
+        assert!(fills.is_unshareable(&key, || &request, 1_500));
+        assert!(!fills.is_unshareable(&key, || &request, 1_000 + UNSHAREABLE_MS));
     }
 }

@@ -28,7 +28,7 @@ use starling_proto::{
         personal,
         reuse::{self, Decision, OriginFailure, Reuse, StaleReason, Trust},
         storing::Fetched,
-        validate,
+        validate, vary,
     },
     purge::Purged,
     ring::Hop,
@@ -123,7 +123,7 @@ impl Fill {
                     guard.complete(outcome);
                 }
                 FillResult::Uncacheable(reply, reason) => {
-                    self.remember(reason);
+                    self.remember(&reply, reason);
                     guard.complete(FetchOutcome::Unshareable(reason));
                     // If the leader is gone, the reply is dropped, which cancels the transfer.
                     let _ = leader.send(LeaderOnly::Reply(reply, reason));
@@ -138,17 +138,19 @@ impl Fill {
         let guard = FetchGuard::of(&self, &inflight);
         let filled = self.run(&inflight).await;
         drop(guard);
-        if let FillResult::Uncacheable(_, reason) = &filled {
-            self.remember(*reason);
+        if let FillResult::Uncacheable(reply, reason) = &filled {
+            self.remember(reply, *reason);
         }
         filled
     }
 
-    /// Suspends collapsing for this key if the reason also applies to other requests.
-    fn remember(&self, reason: Unstored) {
+    /// Suspends collapsing for this variant if the reason also applies to other requests.
+    fn remember(&self, reply: &Reply, reason: Unstored) {
         // A derived object is withheld while a pool is full, and must still be made by one node afterwards.
         if self.part == Part::Whole && !reason.is_of_request() && !recipe::is_derived(&self.request) {
-            self.shared.fills.remember_unshareable(self.key.key, self.shared.clock.now_ms());
+            let request = &self.forward.headers;
+            let vary = vary::selecting(&reply.headers, request).unwrap_or_default();
+            self.shared.fills.remember_unshareable(self.key.key, vary, request, self.shared.clock.now_ms());
         }
     }
 

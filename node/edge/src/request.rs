@@ -454,7 +454,7 @@ impl RequestContext {
         if self.is_signed() {
             return Step::AsSent(reason, NoStoreReason::Authorization);
         }
-        let is_unshareable = self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms());
+        let is_unshareable = self.is_unshareable();
         // Otherwise a HEAD fetches an object that is known to be storable, since a GET usually follows.
         if self.request.method == Method::HEAD && (is_unshareable || self.lookups > 0) {
             return Step::Pass(reason.as_fwd(), None);

@@ -1,6 +1,6 @@
 //! The steps of a request that go upstream.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use http::{StatusCode, header};
 use starling_proto::{
@@ -29,6 +29,10 @@ use super::{
 
 /// A follower waits for this many further fetches after one that was not stored.
 const RETRIES_MAX: u32 = 2;
+/// A request with `Authorization` waits this long for a fetch whose response may be for another visitor.
+const AUTHORIZED_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for other credentials. Most are harmless cookies, and a slow origin needs the collapsing.
+const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl RequestContext {
     /// Fetches the object, collapsed with equivalent requests.
@@ -44,7 +48,15 @@ impl RequestContext {
         }
         let inflight = match self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop()) {
             Joined::Follower(inflight, number) => {
-                let outcome = collapse::completed(inflight).await;
+                let is_new = matches!(reason, FetchReason::UriMiss | FetchReason::VaryMiss);
+                let outcome = tokio::select! {
+                    biased;
+                    outcome = collapse::completed(inflight) => outcome,
+                    Some(own) = self.credentials_after_timeout(&want), if is_new => {
+                        self.selecting = Some(own);
+                        return Step::Fetch(stored, reason);
+                    }
+                };
                 return self.follow(outcome, number, stored, reason);
             }
             Joined::Leader(inflight) => inflight,
@@ -86,6 +98,35 @@ impl RequestContext {
             Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
             Some(FetchOutcome::Unshareable(_) | FetchOutcome::Pending) | None => lost(),
         }
+    }
+
+    /// Ends the wait for what may be another visitor's long poll. The request then shares a fetch only with those that
+    /// have the same credentials. `None` if it does so already, or has none.
+    async fn credentials_after_timeout(&self, want: &CollapseKey) -> Option<Selecting> {
+        let names = self.forwarded().credentials(&self.service);
+        let known = want.selecting.as_deref().unwrap_or_default();
+        let mut own = collapse::values_of(&names, &self.forwarded().headers);
+        own.retain(|field| !known.contains(field));
+        if own.is_empty() {
+            return None;
+        }
+        let is_authorized = names.contains(&header::AUTHORIZATION);
+        tokio::time::sleep(if is_authorized { AUTHORIZED_TIMEOUT } else { CREDENTIALS_TIMEOUT }).await;
+        Some([known, &own].concat())
+    }
+
+    pub(super) fn is_unshareable(&self) -> bool {
+        self.shared.fills.is_unshareable(
+            &self.key.key,
+            || &self.forwarded().headers,
+            self.shared.clock.now_ms(),
+        )
+    }
+
+    /// The request's variant, if it is another one than that of a recent unshareable response.
+    fn other_variant(&self) -> Option<Selecting> {
+        let (fills, now) = (&self.shared.fills, self.shared.clock.now_ms());
+        fills.selecting(&self.key.key, &self.forwarded().headers, now).filter(|_| !self.is_unshareable())
     }
 
     /// A fetch has no `If-Range`, which is evaluated on the stored piece. If the piece is not stored, only the client's node
@@ -140,7 +181,10 @@ impl RequestContext {
                 }
                 self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
             }
-            Some(FetchOutcome::Unshareable(why)) if why.may_store_next && self.lookups <= RETRIES_MAX => {
+            Some(FetchOutcome::Unshareable(why))
+                if (why.may_store_next || (self.lookups == 1 && self.other_variant().is_some()))
+                    && self.lookups <= RETRIES_MAX =>
+            {
                 Step::Lookup
             }
             // Only the leader's request prevented sharing, so this one may lead a shared fetch.
@@ -167,7 +211,7 @@ impl RequestContext {
     /// The selecting fields for this request's collapse key.
     fn selecting_for(&self, stored: Option<&Arc<Object>>) -> Option<Selecting> {
         let known = stored.map(|object| object.head.vary.clone()).filter(|vary| !vary.is_empty());
-        known.or_else(|| self.selecting.clone())
+        known.or_else(|| self.selecting.clone()).or_else(|| self.other_variant())
     }
 
     /// Handles the result of this request's own fetch.
@@ -270,7 +314,7 @@ impl RequestContext {
         let wanted = Target { key: self.key.key, url: &self.key.url, at };
         let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
         upstream.sent = self.sent();
-        if self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms()) {
+        if self.is_unshareable() {
             upstream.go_to_origin();
         }
         upstream

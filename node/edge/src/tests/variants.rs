@@ -1,10 +1,14 @@
 //! Clients that the origin cannot distinguish share a variant.
 
+use std::sync::Arc;
+
+use futures_util::future::join_all;
 use http::{HeaderName, Method};
+use tokio::sync::Semaphore;
 
 use super::{
     super::HeaderEdit,
-    fixture::{Setup, TestMesh},
+    fixture::{Setup, TestMesh, soon},
     origin::Page,
 };
 
@@ -53,4 +57,39 @@ async fn a_field_that_the_origin_never_sees_selects_nothing() {
         assert_eq!(world.origin.count(&path), 1, "{name}");
         world.close().await;
     }
+}
+
+#[tokio::test]
+async fn a_private_variant_does_not_end_the_collapsing_of_another() {
+    let world = TestMesh::new(1).await;
+    let (page, latch) = (Page::new("post").with("vary", "Accept"), Arc::new(Semaphore::new(0)));
+    world.origin.put("/a", page.clone().with("cache-control", "private"));
+    world.ask(0, Method::GET, "/a", &[("accept", "text/html")]).await;
+    world.origin.put("/a", Page { before_head: Some(latch.clone()), ..page });
+    let crowd = join_all((0..9).map(|_| world.ask(0, Method::GET, "/a", &[("accept", "application/json")])));
+    let opens = async {
+        while world.edges[0].0.fills.waiting() < 9 {
+            tokio::task::yield_now().await;
+        }
+        latch.add_permits(9);
+    };
+    soon(async { tokio::join!(crowd, opens) }).await;
+    assert_eq!(world.origin.count("/a"), 2);
+    world.close().await;
+}
+
+#[tokio::test]
+async fn the_long_polls_of_several_users_run_at_once() {
+    let (world, latch) = (TestMesh::new(2).await, Arc::new(Semaphore::new(0)));
+    let page = Page::new("news").with("cache-control", "no-store");
+    world.origin.put("/poll", Page { before_head: Some(latch.clone()), ..page });
+    let users = ["a", "b", "c", "d"].map(|user| [("authorization", user)]);
+    let polls =
+        join_all(users.iter().enumerate().map(|(at, user)| world.ask(at % 2, Method::GET, "/poll", user)));
+    let opens = async {
+        world.until_asked("/poll", 4).await;
+        latch.add_permits(4);
+    };
+    soon(async { tokio::join!(polls, opens) }).await;
+    world.close().await;
 }
