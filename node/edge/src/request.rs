@@ -288,7 +288,10 @@ impl RequestContext {
     }
 
     fn choose(&self, variants: &Variants) -> Option<Arc<Object>> {
-        self.exchange().choose(variants).cloned()
+        self.exchange()
+            .choose(variants)
+            .filter(|object| self.exchange().can_read(&object.head.headers))
+            .cloned()
     }
 
     /// Finds a fresh object that has all requested bytes, without fetching or waiting for a fill.

@@ -46,7 +46,9 @@ pub async fn object(
     let (exchange, now) = (ctx.exchange(), ctx.shared.clock.now_ms());
     let mut response =
         Delivery::stored(&object.head, client_fields(object.head.headers.iter(), &ctx.request), result, now);
-    if let Some(coding) = exchange.coding_to_undo(&response.fields).filter(|_| object.body.total() != Some(0))
+    if let Some(coding) = exchange
+        .coding_to_undo(&response.fields)
+        .filter(|_| object.body.total() != Some(0) && exchange.can_read(&response.fields))
     {
         Box::pin(decode(ctx, object, coding, &mut response)).await?;
     } else if let Some(coding) =

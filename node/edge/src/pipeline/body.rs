@@ -73,8 +73,12 @@ impl Exchange<'_> {
     /// The origin's coding of a stored response, if the client needs the body without it.
     #[inline]
     pub fn coding_to_undo(&self, stored: &impl Lines) -> Option<Coding> {
-        encoding::encoded_as(stored)
-            .filter(|coding| !self.accepted().takes(*coding) && !encoding::is_no_transform(stored))
+        encoding::encoded_as(stored).filter(|coding| !self.accepted().takes(*coding))
+    }
+
+    /// Whether the client accepts the origin's coding, or the node may undo it.
+    pub fn can_read(&self, stored: &impl Lines) -> bool {
+        self.coding_to_undo(stored).is_none() || !encoding::is_no_transform(stored)
     }
 
     /// Chooses the coding for a stored body of `total` bytes, whose response arrived at `response_ms`. Returns `None` if

@@ -160,7 +160,8 @@ impl RequestContext {
                 }
             }
             Some(FetchOutcome::Object(object, answered)) => {
-                if !self.exchange().selects_object(&object) {
+                if !self.exchange().selects_object(&object) || !self.exchange().can_read(&object.head.headers)
+                {
                     self.selecting = vary::selecting(&object.head.headers, &self.forwarded().headers).ok();
                     return self.missing(FetchReason::VaryMiss);
                 }

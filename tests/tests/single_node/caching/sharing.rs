@@ -136,9 +136,9 @@ async fn a_follower_gets_no_coding_that_it_did_not_accept() {
     let closed = latch.clone();
     let (origin, node) = site(move |request| {
         let reply = match request.header("accept-encoding") {
-            Some(accepted) if accepted.contains("gzip") => {
-                Reply::cacheable("gzipped").header("content-encoding", "gzip")
-            }
+            Some(accepted) if accepted.contains("gzip") => Reply::cacheable("gzipped")
+                .header("content-encoding", "gzip")
+                .header("cache-control", "no-transform"),
             _ => Reply::cacheable("plain"),
         };
         reply.head_waits_at(&closed)
