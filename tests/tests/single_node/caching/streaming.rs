@@ -136,12 +136,15 @@ async fn a_seek_in_a_changed_video_harms_no_other_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_brings_the_page() {
+async fn a_head_brings_a_page_that_is_known_to_be_storable() {
     let (origin, node) = site(|_| Reply::cacheable("hello")).await;
-    let head = node.send(Request::new("HEAD", "/a").host(HOST)).await.expect_status(200);
-    assert_eq!((head.header("content-length"), head.body.len()), (Some("5"), 0));
+    for method in ["HEAD", "GET"] {
+        let head = node.send(Request::new("HEAD", "/a").host(HOST)).await.expect_status(200);
+        assert_eq!((head.header("content-length"), head.body.len()), (Some("5"), 0));
+        assert_eq!(origin.last("/a").expect("it was asked").method, method);
+    }
     let page = get(&node, "/a").await;
-    assert_eq!((page.text().as_str(), page.is_hit(), origin.count("/a")), ("hello", true, 1));
+    assert_eq!((page.text().as_str(), page.is_hit(), origin.count("/a")), ("hello", true, 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
