@@ -13,7 +13,7 @@ use starling_markup::{
 use starling_origin::{FetchError, FetchErrorKind, Request};
 use starling_proto::{
     Authority, FieldList,
-    cache::{encoding, fields, precondition},
+    cache::{directives::Directives, encoding, fields, precondition},
 };
 
 use super::{Feature, HtmlSettings, Stream, decoded, esi, remove_fields_of_bytes};
@@ -79,12 +79,16 @@ impl PageRequest {
     /// The request to send instead, if the reply is a part of a page that changes here.
     pub fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Request> {
         let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
-        let whole = self.whole.take().filter(|_| is_part && Work::of(service, &reply.headers).is_some())?;
+        let whole = self.whole.take().filter(|_| is_part)?;
+        let work = Work::of(service, &reply.headers)?;
         if self.wants_all && reply.is_whole_range() {
             reply.make_whole();
             return None;
         }
-        Some(*whole)
+        // The request may have had an effect, so a part that no node stores is sent unchanged. A template must stay hidden.
+        let (said, _) = Directives::governing(&reply.headers, service.settings.policy.read_surrogate_control);
+        let is_unstored = (said.no_store && !said.must_understand) || said.private.is_whole();
+        (work.is_esi || !is_unstored).then_some(*whole)
     }
 
     pub async fn finish(self, service: &Service, mut reply: Reply) -> Result<Reply, FetchError> {

@@ -110,3 +110,17 @@ async fn a_file_that_is_asked_for_by_its_exact_range_gets_stored() {
         assert_eq!(origin.count(target), fetches, "{range}");
     }
 }
+
+#[tokio::test]
+async fn a_range_of_an_unstored_page_is_not_fetched_again_to_be_rewritten() {
+    let (origin, node) = site_with("html.lazy_images = true", |request| {
+        Reply::file(request, "<p>done</p>".into(), "\"1\"")
+            .header("content-type", "text/html")
+            .header("cache-control", "no-store")
+    })
+    .await;
+    for (range, text, total) in [("bytes=3-6", "done", 1), ("bytes=0-", "<p>done</p>", 2)] {
+        let response = get_with(&node, "/once", &[("range", range)]).await;
+        assert_eq!((&*response.text(), origin.total()), (text, total));
+    }
+}
