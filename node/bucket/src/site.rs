@@ -111,6 +111,18 @@ impl Bucket {
         let resolved = site.resolve(&address, &path, request.has_origin).await?;
         let is_stand_in =
             matches!(&resolved, Resolved::File(_, (key, _)) if key.ends_with(".html") && is_asset(&path));
+        // The edge knows the usual names of a page. Its guards need any other that the file has.
+        let is_usual = |key: &str| match key.strip_prefix(path.strip_prefix('/').unwrap_or(&path)) {
+            Some(".html") => !path.rsplit('/').next().is_some_and(|name| name.contains('.')),
+            rest => rest
+                .is_some_and(|rest| rest.is_empty() || (path.ends_with('/') && rest == self.settings.index)),
+        };
+        let other_name = match &resolved {
+            Resolved::File(StatusCode::OK, (key, _)) if !is_usual(key) => {
+                Some(rules::encode_path(&format!("/{key}")))
+            }
+            _ => None,
+        };
         let mut response = match resolved {
             Resolved::Origin => return Ok(Lookup::Absent(site.tags())),
             Resolved::File(StatusCode::OK, (key, file)) => {
@@ -131,6 +143,7 @@ impl Bucket {
         };
         let (status, headers) = (response.status, &mut response.headers);
         site.rules(rules::HEADERS).await?.edit(&address, &path, headers);
+        other_name.into_iter().for_each(|name| set(headers, header::CONTENT_LOCATION, name));
         if status.is_client_error() || is_stand_in {
             // A lifetime for `/assets/*` is meant for the files, and a browser must not keep their absence.
             headers.remove(header::CACHE_CONTROL);

@@ -38,13 +38,14 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use self::origin::Expected;
 use super::{
-    Shared,
+    RoutedRequest, Shared,
     collapse::{FetchOutcome, InFlightFetch, Part, Unstored, UpstreamStatus},
     content::recipe,
     fetch_history::FetchEnd,
     forward::Forward,
+    pipeline::Exchange,
     service::Service,
-    types::{Interim, Request},
+    types::Interim,
     upstream::{Asked, Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
 };
 
@@ -56,7 +57,7 @@ pub struct Fill {
     pub service: Arc<Service>,
     pub key: Arc<PrimaryKey>,
     pub upstream: Upstream,
-    pub request: Arc<Request>,
+    pub request: Arc<RoutedRequest>,
     /// The request as the origin sees it, unconditional and whole.
     pub forward: Arc<Forward>,
     /// The client's cache directives.
@@ -154,6 +155,10 @@ impl Fill {
         }
     }
 
+    fn exchange(&self) -> Exchange<'_> {
+        Exchange::new(&self.shared, &self.service, &self.request, &self.key)
+    }
+
     fn note(&self, end: FetchEnd) {
         self.shared.fetches.note(self.key.key, self.shared.clock.now_ms(), end);
     }
@@ -163,7 +168,7 @@ impl Fill {
         let mut stored = self.stored.clone();
         let mut upstream = self.upstream.clone();
         loop {
-            stored = stored.filter(|object| self.shared.store.purged(object) != Purged::Hard);
+            stored = stored.filter(|object| self.exchange().purged(object) != Purged::Hard);
             let mut forward = Cow::Borrowed(&*self.forward);
             let condition = stored.as_ref().filter(|object| {
                 self.part == Part::Whole
@@ -252,7 +257,7 @@ impl Fill {
             return None;
         }
         // A hard purge leaves nothing to validate, even if it arrived during the fetch.
-        let is_purged = self.shared.store.purged(old) == Purged::Hard;
+        let is_purged = self.exchange().purged(old) == Purged::Hard;
         if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
             return None;
         }
@@ -358,7 +363,7 @@ impl Fill {
             writer.pace_by_first_reader();
         }
         // An object purged during its fetch must not replace one that was fetched since.
-        answered.stored &= self.shared.store.purged(&object) == Purged::No;
+        answered.stored &= self.exchange().purged(&object) == Purged::No;
         if answered.stored {
             self.shared.store.commit(&object).await;
             answered.stored = !self.forget_if_outdated(&object, inflight).await;
@@ -422,7 +427,7 @@ impl Fill {
                 && object.body.total() == total
                 && object.head.strong_etag().is_some()
                 && object.head.strong_etag() == head.strong_etag()
-                && self.shared.store.purged(object) == Purged::No
+                && self.exchange().purged(object) == Purged::No
                 && self.shared.may_join(object, &reply.stamp)
         };
         variants.objects.iter().find(is_same).cloned()
@@ -465,7 +470,7 @@ impl Fill {
     }
 
     fn reuse<'a>(&'a self, object: &'a Object) -> Reuse<'a> {
-        let (trust, purged) = self.shared.validity(&self.service, object);
+        let (trust, purged) = self.exchange().validity(object);
         Reuse {
             method: &Method::GET,
             request_headers: &self.directives,

@@ -19,13 +19,9 @@ use starling_rules::{facts::retain_cookies, geo};
 use tokio::sync::mpsc;
 
 use super::{
-    HeaderEdit, Shared,
-    content::recipe::RECIPE,
-    pipeline::function::FROM_FUNCTION,
-    request::prefetch::REFRESH,
-    rules::{KEY, TARGET, VALUE, origin_target},
+    HeaderEdit, RoutedRequest, Shared,
     service::Service,
-    types::{Interim, Request, RequestBody},
+    types::{Interim, RequestBody},
 };
 
 /// Fields that this node sets per client. A response that varies by one of them is not shared.
@@ -52,10 +48,10 @@ pub struct Forward {
 
 impl Forward {
     /// The client's request, as it goes to the origin of `service`.
-    pub fn of(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
+    pub fn of(shared: &Shared, service: &Service, request: &RoutedRequest, is_bypassed: bool) -> Self {
         Self {
             method: request.method.clone(),
-            path_and_query: spelled(origin_target(request)),
+            path_and_query: spelled(request.origin_target()),
             host: key::normalise_host(&request.authority),
             headers: origin_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
@@ -64,10 +60,10 @@ impl Forward {
     }
 
     /// An unconditional GET for exactly the keyed target, so that the response may be stored.
-    pub fn storable(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
+    pub fn storable(shared: &Shared, service: &Service, request: &RoutedRequest, is_bypassed: bool) -> Self {
         Self {
             method: Method::GET,
-            path_and_query: spelled(&key::keyed_target(origin_target(request), &service.settings.key)),
+            path_and_query: spelled(&request.storable_target(service)),
             host: key::normalise_host(&request.authority),
             headers: storable_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
@@ -121,8 +117,8 @@ impl Forward {
     }
 
     /// The client's target, if this one lacks or reorders its parameters.
-    pub fn other_target(&self, request: &Request) -> Option<String> {
-        let target = origin_target(request);
+    pub fn other_target(&self, request: &RoutedRequest) -> Option<String> {
+        let target = request.origin_target();
         (target != self.path_and_query)
             .then(|| spelled(target))
             .filter(|target| *target != self.path_and_query)
@@ -154,16 +150,15 @@ impl Forward {
     }
 }
 
-fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> FieldList {
+fn origin_fields(
+    shared: &Shared,
+    service: &Service,
+    request: &RoutedRequest,
+    is_bypassed: bool,
+) -> FieldList {
     let (policy, is_safe) = (&service.settings.policy, request.method.is_safe());
     let is_dropped = |name: &[u8]| match name {
         b"expect" => true,
-        _ if [TARGET, KEY, VALUE, RECIPE, REFRESH, FROM_FUNCTION]
-            .iter()
-            .any(|known| known.as_bytes() == name) =>
-        {
-            true
-        }
         b"accept-encoding" => !is_bypassed,
         _ if name == starling_base::handler::login::FIELD.as_bytes() => !is_bypassed,
         // The client's cache directives are forwarded only if they are honoured here.
@@ -178,6 +173,9 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
         .filter(|(name, _)| !is_dropped(name))
         .for_each(|(name, value)| fields.add(name, value));
     precondition::restore_etags(&mut fields);
+    if let Some(referer) = unsigned_referer(service, request) {
+        fields.set("referer", referer);
+    }
     fields.add("x-forwarded-for", request.peer.ip().to_string());
     fields.add("x-forwarded-host", key::normalise_host(&request.authority));
     fields.add("x-forwarded-proto", request.scheme.as_str());
@@ -195,7 +193,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     } else if request.options.trailers {
         fields.set("te", "trailers");
     }
-    service.pipeline.edit_origin_request(request, &mut fields, is_bypassed);
+    service.edit_origin_request(request, &mut fields, is_bypassed);
     fields
 }
 
@@ -203,12 +201,18 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
 pub fn storable_fields(
     shared: &Shared,
     service: &Service,
-    request: &Request,
+    request: &RoutedRequest,
     is_bypassed: bool,
 ) -> FieldList {
     let mut fields = origin_fields(shared, service, request, is_bypassed);
     CONDITIONS.into_iter().chain(["content-length"]).for_each(|name| fields.remove(name));
     fields
+}
+
+/// The request's `Referer` without the signature of the page that it names, if it has one.
+pub fn unsigned_referer(service: &Service, request: &RoutedRequest) -> Option<String> {
+    service.rules.has_signatures().then_some(())?;
+    service.rules.unsigned(&String::from_utf8_lossy(request.fields.get("referer")?))
 }
 
 /// Adds `Via` and `CDN-Loop` (RFC 9110 section 7.6.3, RFC 8586 section 2).

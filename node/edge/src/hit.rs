@@ -77,7 +77,8 @@ impl Exchange<'_> {
             && head.key_text == self.key.text.as_bytes()
             && self.selects(head.vary.iter().copied())
             && self.coding_to_undo(&fields).is_none();
-        if !is_selected || !self.may_serve(&head.times, Purged::No, trust, now) {
+        let purged = self.invalidated(|| packed.stamp_and_tags().0, head.times.request_ms);
+        if !is_selected || !self.may_serve(&head.times, purged, trust, now) {
             return Err(Declined::Other);
         }
         let (mut response, body) =
@@ -110,7 +111,8 @@ impl Exchange<'_> {
     ) -> Result<Hit<'v>, Declined> {
         let store = &self.shared.store;
         let is_servable = |object: &&Arc<Object>| {
-            self.may_serve(&object.head, store.purged(object), trust, now)
+            let purged = store.purged(object).max(self.invalidated(|| &object.stamp, object.head.request_ms));
+            self.may_serve(&object.head, purged, trust, now)
                 && object.body.is_whole()
                 && self.coding_to_undo(&object.head.headers).is_none()
         };

@@ -10,18 +10,18 @@ use starling_proto::{
     cache::{
         Decision,
         encoding::Coding,
-        key::{PrimaryKey, primary_key},
         reuse::{self, Reuse},
         storing::LifetimeSource,
     },
     purge::{Purged, Selector, Subject, Versions},
 };
+use starling_service::{Action, Caller, Routed};
 use starling_store::{InspectError, StoredCopy, Survey};
 
 use crate::{
-    Advice, Edge, Service, Shared,
+    Advice, Edge, Scheme, Shared,
     fetch_history::FetchEnd,
-    pipeline::{Exchange, select, trial},
+    pipeline::{Exchange, select, trial::Trial},
     types::Request,
 };
 
@@ -84,14 +84,26 @@ pub struct CachedCopy {
 impl Edge {
     /// The result is `None` if no service has the request's host.
     #[starling_base::boxed]
-    pub async fn inspect(&self, mut request: Request) -> Result<Option<Inspection>, InspectError> {
+    pub async fn inspect(&self, request: Request) -> Result<Option<Inspection>, InspectError> {
         let shared = &self.0;
-        let Some(service) = self.services().for_authority(&request.authority).cloned() else {
+        let Some(mut trial) = Trial::run(shared, request.clone(), Caller::Trial).await else {
             return Ok(None);
         };
-        let (service, obstacle) = trial::run(shared, &service, &mut request);
-        let key = select::key(&service, &request, &request.target);
+        let obstacle = trial.obstacle();
+        // This finds the object of a URL that needs a signature.
+        if matches!(trial.routed.action, Action::Answer(_)) {
+            trial = Trial::run(shared, request, Caller::Admitted).await.unwrap_or(trial);
+        }
+        let Trial { request, routed: Routed { service, mut key, .. }, .. } = trial;
         let mut stored = shared.store.inspect(key.key).await?;
+        if let Some(former) = starling_service::key::former(&service, &request).filter(|_| stored.is_empty())
+        {
+            stored = shared.store.inspect(former.key).await?;
+            stored.retain(|copy| {
+                starling_service::key::is_valid_under_former(&copy.head, shared.clock.now_ms())
+            });
+            key = if stored.is_empty() { key } else { former };
+        }
         stored.retain(|copy| copy.key_text == key.text);
         stored.sort_by_key(|copy| std::cmp::Reverse(copy.head.response_ms));
 
@@ -114,12 +126,22 @@ impl Edge {
     /// Counts the objects at this node that a purge would remove.
     #[starling_base::boxed]
     pub async fn survey(&self, service: &str, selectors: &[Selector]) -> Result<Survey, InspectError> {
-        let known = self.services().by_name(service).cloned();
         let urls = selectors.iter().filter_map(|selector| match selector {
-            Selector::Url(url) => Some((known.as_ref()?, url.split_at(url.find('/')?))),
+            Selector::Url(url) => Some(url.split_at(url.find('/')?)),
             _ => None,
         });
-        let keys = urls.flat_map(|(service, url)| plain_keys(service, url)).map(|key| key.key).collect();
+        let requests = urls.flat_map(|(authority, target)| {
+            [Scheme::Http, Scheme::Https].map(|scheme| {
+                Request::get(
+                    scheme,
+                    authority.to_owned(),
+                    target.to_owned(),
+                    FieldList::default(),
+                    ([203, 0, 113, 1], 0).into(),
+                )
+            })
+        });
+        let keys = requests.filter_map(|request| Some(self.key_of(request)?.key)).collect();
         self.0.store.survey(service, selectors, keys).await
     }
 }
@@ -128,12 +150,6 @@ impl Finding {
     pub fn new(reason: &str, summary: impl Into<String>, remedy: Option<&str>) -> Self {
         Self { reason: reason.to_owned(), summary: summary.into(), remedy: remedy.map(str::to_owned) }
     }
-}
-
-/// The keys of a URL for requests without headers.
-fn plain_keys(service: &Service, (authority, target): (&str, &str)) -> [PrimaryKey; 2] {
-    let (fields, rules) = (FieldList::default(), &service.settings.key);
-    ["http", "https"].map(|scheme| primary_key(&service.name, scheme, authority, target, &fields, rules))
 }
 
 fn selects(exchange: Exchange<'_>, copy: &StoredCopy) -> bool {
@@ -148,7 +164,10 @@ fn describe(exchange: Exchange<'_>, copy: &StoredCopy, all: &[StoredCopy], now: 
         request_headers: &select::directives(service, request),
         stored: head,
         trust: shared.trust(service),
-        purged: shared.store.purged_subject(copy.subject(), &copy.stamp),
+        purged: shared
+            .store
+            .purged_subject(copy.subject(), &copy.stamp)
+            .max(exchange.invalidated(|| &copy.stamp, head.request_ms)),
         policy: &service.settings.policy,
         now,
     });
@@ -196,7 +215,7 @@ fn lifetime_from(source: LifetimeSource) -> &'static str {
         LifetimeSource::MaxAge => "the origin's `max-age`",
         LifetimeSource::Expires => "the origin's `Expires`",
         LifetimeSource::Heuristic => "`Last-Modified` and `policy.heuristic_percent`",
-        LifetimeSource::Default => "`policy.default_ttl_ms`",
+        LifetimeSource::Default => "`policy.default_ttl_ms`, or that of a rule",
         LifetimeSource::Unsaid => "no header or setting, so it is 0",
     }
 }

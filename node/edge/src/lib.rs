@@ -5,16 +5,14 @@
 //! | file | what it holds |
 //! | --- | --- |
 //! | `types` | the interface to the front |
-//! | `settings`, `service` | service settings, and service lookup by host |
-//! | `rules`, `routes` | the engine for rules, and the keys of routes |
-//! | `staging` | a definition that only one PoP serves |
+//! | `rules` | the checks that rules ask for, and their edits of responses |
 //! | `overload` | shedding, and the signs of pressure at an origin |
-//! | `pipeline` | the stages of every request, and the filters of a service |
+//! | `pipeline` | the stages of every request |
 //! | `hit` | hits from memory |
 //! | `lookup` | hits through the owner, in batches |
 //! | `request`, `respond` | the state machine of a request that has to wait, and its responses |
 //! | `collapse`, `fill` | request collapsing, and fetching into the store |
-//! | `pass` | requests that bypass the cache, and invalidation by unsafe methods |
+//! | `pass`, `changes` | requests that bypass the cache, and invalidation by unsafe methods |
 //! | `forward` | the request as the origin sees it |
 //! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
 //! | `peer` | requests from other nodes |
@@ -31,6 +29,7 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod changes;
 mod collapse;
 mod compress;
 pub mod content;
@@ -47,17 +46,11 @@ mod peer;
 mod pipeline;
 mod protection;
 mod recorder;
-mod released;
 mod request;
 mod request_log;
 mod respond;
-mod routes;
 mod rules;
-mod service;
-mod settings;
-mod staging;
 mod stream;
-mod synthetic;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -79,6 +72,7 @@ use starling_cluster::purges::Purges;
 use starling_link as link;
 use starling_outcomes::{advice, cache_result, fetch_history, sampling, service_counters};
 use starling_proto::{Key, NodeId, wire};
+use starling_service::{Caller, RoutedRequest, error_page, routes, service, settings, staging, synthetic};
 use starling_store::Store;
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -90,7 +84,6 @@ use self::{
     pipeline::receive,
     recorder::Recorder,
     request_log::RequestLog,
-    rules::Mode,
     types::{Begun, ClientRequest, ClientResponse, Handler, Request},
 };
 pub use starling_base::handler as types;
@@ -99,12 +92,12 @@ pub use starling_outcomes::latency;
 pub use self::{
     advice::Advice,
     cache_result::Outcome,
+    error_page::ErrorPage,
     inspect::{CachedCopy, Finding, Inspection, describe_selector},
     mesh::{MeshParts, MeshSettings},
     metrics::Counters,
     overload::OverloadSettings,
     peer::PeerReply,
-    pipeline::error_page::ErrorPage,
     pipeline::function,
     pipeline::{ChallengeAnswers, PurgeGuard, PurgeObserver},
     request::prefetch::Wanted,
@@ -158,7 +151,8 @@ struct Shared {
     store: Store,
     /// Reading it writes to nothing that cores share.
     services: ArcSwap<Services>,
-    protection: ArcSwap<Protection>,
+    protection: ArcSwap<protection::Current>,
+    changes: changes::Changes,
     limiter: rules::limiter::Limiter,
     hashing: rules::authenticate::Hashing,
     overload: overload::Overload,
@@ -217,6 +211,7 @@ impl Edge {
             store: parts.store,
             services: ArcSwap::from_pointee(parts.services),
             protection: ArcSwap::default(),
+            changes: Default::default(),
             limiter: Default::default(),
             hashing: Default::default(),
             overload: Default::default(),
@@ -295,15 +290,15 @@ impl Edge {
     /// Answers a request of the operator. Rules shape it like a client's, but none refuses it.
     #[starling_base::boxed]
     pub async fn prefill(&self, request: ClientRequest) -> ClientResponse {
-        self.handle_as(request, Mode::Trusted).await
+        self.handle_as(request, Caller::Operator).await
     }
 
     async fn handle_as(
         &self,
         ClientRequest { head, body, arrived }: ClientRequest,
-        mode: Mode,
+        caller: Caller,
     ) -> ClientResponse {
-        match receive::begin(&self.0, Request::from(&head), arrived, false, mode) {
+        match receive::begin(&self.0, Request::from(&head), arrived, false, caller) {
             Begun::Answered(response) => response.into(),
             Begun::Waits(resume) => resume(body, head.interim).await.into(),
         }
@@ -321,6 +316,11 @@ impl Edge {
     #[starling_base::boxed]
     pub async fn serve_peer(&self, from: NodeId, fetch: wire::Fetch) -> Result<PeerReply, wire::Refusal> {
         peer::serve(&self.0, from, fetch).await
+    }
+
+    /// Refuses the lookups of `starling-link/4`, whose sender then fetches.
+    pub fn look_up(&self, _: &wire::Lookups) -> wire::Reply {
+        wire::Reply::Refused(wire::Refusal::NotServed)
     }
 
     /// Answers a peer's lookups from memory.
@@ -354,10 +354,10 @@ impl Edge {
 impl Handler for Edge {
     /// Takes no shortcut, so tests can compare [`begin`](Self::begin) with it.
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
-        self.handle_as(request, Mode::Client).await
+        self.handle_as(request, Caller::Client).await
     }
 
     fn begin(&self, request: Request) -> Begun {
-        receive::begin(&self.0, request, Instant::now(), true, Mode::Client)
+        receive::begin(&self.0, request, Instant::now(), true, Caller::Client)
     }
 }

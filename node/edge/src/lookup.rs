@@ -18,6 +18,7 @@ use starling_proto::{
     ring::{Candidate, Hop, shard_key},
     wire::{self, Found, FullLookup, FullLookups, LOOKUP_TAGS_MAX, Refusal, Reply},
 };
+use starling_service::route::route_for_peer;
 use starling_store::{CachedHead, Object};
 
 pub(super) use self::batch::Batches;
@@ -25,10 +26,9 @@ use super::{
     Shared,
     cache_result::{CacheResult, Outcome},
     compress,
-    content::recipe,
     forward::CONDITIONS,
     hit::Declined,
-    pipeline::{Delivery, Exchange, select},
+    pipeline::{Delivery, Exchange},
     request::RequestContext,
     service::Services,
     types::{ClientBody, Request, Scheme},
@@ -60,13 +60,13 @@ pub(super) async fn from_owner(ctx: &RequestContext, reason: FetchReason) -> Opt
     let (view, sent_ms) = (mesh.view(), shared.clock.now_ms());
     let plan = mesh.plan(&view, service, shard_key(key.key, 0), Hop::Client);
     let Candidate::Owner(owner) = *plan.candidates.first()? else { return None };
-    let mut sent = request.fields.clone();
+    let mut sent = request.fields_for_peers(service);
     CONDITIONS.into_iter().for_each(|name| sent.remove(name));
-    sent.set(wire::SERVICE_FIELD, &service.name_for_peers);
+
     let lookup = FullLookup {
         is_https: request.scheme == Scheme::Https,
         authority: request.authority.clone(),
-        target: recipe::target_for_peers(request).into_owned(),
+        target: request.target_for_peers(),
         fields: Some(wire::write_lines(&sent)).filter(|lines| lines.len() <= FIELDS_BYTES_MAX)?,
     };
     let (owner, found) = mesh.lookups.push(shared, &view, owner, (key.key, lookup))?;
@@ -78,7 +78,7 @@ pub(super) async fn from_owner(ctx: &RequestContext, reason: FetchReason) -> Opt
     if is_ahead {
         return None;
     }
-    if shared.is_outdated(&key.key, subject, &found.stamp, asked_ms) {
+    if shared.is_outdated((service, request), subject, &found.stamp, asked_ms) {
         mesh.counters.stale_responses.increment();
         return None;
     }
@@ -141,17 +141,16 @@ fn find(shared: &Arc<Shared>, services: &Services, lookup: FullLookup) -> Option
     }
     // No stored response depends on the client's address.
     let (scheme, peer) = (if is_https { Scheme::Https } else { Scheme::Http }, SocketAddr::from(([0; 4], 0)));
-    let mut request = Request::get(scheme, authority, target, wire::read_lines(&fields)?, peer);
-    let (service, None) = select::for_peer(shared, services, &mut request)? else { return None };
-    let (service, key) = (&*service, select::key(&service, &request, &request.target));
+    let request = Request::get(scheme, authority, target, wire::read_lines(&fields)?, peer);
+    let (request, routed) = route_for_peer(services, &shared.protection.load(), request)?;
+    let (service, key, None) = (&*routed.service, &routed.key, routed.action.bypass()) else { return None };
     let (trust, now) = (shared.trust(service), shared.clock.now_ms());
     let held = shared.store.held(&key.key)?;
-    let mut hit = match Exchange::new(shared, service, &request, &key).hit(&held, trust, now) {
+    let mut hit = match Exchange::new(shared, service, &request, key).hit(&held, trust, now) {
         Ok(hit) if hit.response.status == StatusCode::OK => hit,
         Err(Declined::Uncompressed) => {
             let requester = Requester { hop: Hop::Owner, ..Requester::client(0, None) };
-            let ctx =
-                RequestContext::new(Arc::clone(shared), (Arc::clone(service), None), request, key, requester);
+            let ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
             shared.spawn(compress_for_peers(ctx));
             return None;
         }
@@ -179,7 +178,7 @@ fn find(shared: &Arc<Shared>, services: &Services, lookup: FullLookup) -> Option
 }
 
 /// Stores the body in the coding that a lookup lacked, so that the PoP compresses it once and the next lookup finds it.
-async fn compress_for_peers(ctx: RequestContext) {
+async fn compress_for_peers(mut ctx: RequestContext) {
     let is_short = |object: &Arc<Object>| object.body.total().is_some_and(|total| total <= SOURCE_BYTES_MAX);
     if let Some(object) = ctx.find_servable().await.filter(is_short) {
         compress::choose(&ctx, &object, ctx.exchange().accepted().best(&compress::OFFERED)).await;

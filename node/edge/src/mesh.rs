@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use quick_cache::sync::Cache;
 use starling_proto::{
     Key, NodeId, UnixMs,
     members::View,
@@ -22,8 +21,6 @@ use starling_proto::{
 use tokio::sync::watch;
 
 use super::{lookup::Batches, metrics::UpstreamCounters, sampling, service::Service, upstream::Peers};
-
-const CHANGED_KEYS_MAX: usize = 65_536;
 
 /// How many shards of an object are checked for ownership. A longer object has shards on most nodes.
 const SHARDS_LOOKED_AT: u64 = 64;
@@ -77,14 +74,12 @@ pub struct Mesh {
     aged_ms: AtomicU64,
     pub counters: UpstreamCounters,
     pub lookups: Batches,
-    /// When an unsafe request through this node last changed each key. Older copies at peers are unusable.
-    changed: Cache<Key, UnixMs>,
 }
 
 impl Mesh {
     pub fn new(parts: MeshParts) -> Self {
         let MeshParts { view, shields, peers, settings } = parts;
-        let changed = Cache::new(CHANGED_KEYS_MAX);
+
         Self {
             view,
             shields,
@@ -94,7 +89,6 @@ impl Mesh {
             aged_ms: AtomicU64::new(0),
             counters: UpstreamCounters::default(),
             lookups: Batches::default(),
-            changed,
         }
     }
 
@@ -166,15 +160,6 @@ impl Mesh {
         let shards = total.div_ceil(shard_bytes).min(SHARDS_LOOKED_AT);
         (0..shards)
             .any(|shard| self.plan(&view, service, shard_key(key, shard), Hop::Client).hop >= Hop::Owner)
-    }
-
-    pub fn note_change(&self, key: Key, now: UnixMs) {
-        self.changed.insert(key, now);
-    }
-
-    /// Whether an origin request sent at `asked_ms` predates a change made through this node.
-    pub fn is_outdated(&self, key: &Key, asked_ms: UnixMs) -> bool {
-        self.changed.get(key).is_some_and(|changed_ms| asked_ms <= changed_ms)
     }
 
     /// Formats a candidate for `Starling-Debug`.

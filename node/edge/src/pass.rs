@@ -27,10 +27,10 @@ use super::{
     },
     fill,
     forward::{self, Forward},
-    pipeline::select,
+    pipeline::trial,
     request::RequestContext,
     synthetic::Synthetic,
-    types::RequestBody,
+    types::{Request, RequestBody},
     upstream::{Reply, UpstreamRequest},
 };
 
@@ -56,7 +56,7 @@ pub async fn pass(
     let mut forward = Forward::of(&ctx.shared, &ctx.service, &ctx.request, ctx.bypass.is_some());
     if stored.is_some() {
         // The response updates the stored object, so request its keyed target.
-        forward.path_and_query = key::keyed_target(&forward.path_and_query, &ctx.service.settings.key);
+        forward.path_and_query = ctx.forwarded().path_and_query.clone();
     }
     let reply = match ask(ctx, body, forward).await {
         Ok(reply) => reply,
@@ -86,6 +86,12 @@ pub async fn pass(
     if ctx.request.method == Method::POST
         && reply.headers.contains_key(header::CONTENT_LOCATION)
         && is_keyed_whole(ctx)
+        && !ctx.service.forbids_storing(
+            &ctx.shared.protection.load(),
+            &ctx.request,
+            reply.status.as_u16(),
+            &reply.headers,
+        )
         && !reply.changes_key(&ctx.service, &ctx.request)
         && let Ok(head) =
             storing::post_stores_for_get(&fetched(), &ctx.request.authority, &ctx.service.settings.policy)
@@ -142,7 +148,8 @@ async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) 
 fn is_keyed_whole(ctx: &RequestContext) -> bool {
     let target = &ctx.request.target;
     key::keyed_target(target, &ctx.service.settings.key) == *target
-        && !ctx.request.fields.has(crate::rules::TARGET)
+        && ctx.request.notes.target.is_none()
+        && ctx.decision.bypassed_by.is_none()
         && !forward::overrides_method(&ctx.request.fields)
 }
 
@@ -156,7 +163,7 @@ async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fe
         return;
     }
     // A HEAD cannot validate a body that was purged, or that an unapplied purge might match.
-    if !ctx.shared.has_applied(&stamp) || ctx.shared.store.purged(object) != Purged::No {
+    if !ctx.shared.has_applied(&stamp) || ctx.exchange().purged(object) != Purged::No {
         return;
     }
     match validate::freshen(&object.head, fetched, &ctx.service.settings.policy) {
@@ -185,7 +192,7 @@ async fn purge(ctx: &RequestContext, selectors: Vec<Selector>) {
 
 /// RFC 9111 section 4.4. In-flight fetches of these targets are invalidated too.
 async fn invalidate(ctx: &RequestContext, reply: &Reply) {
-    let targets = invalidate::targets(
+    let mut targets = invalidate::targets(
         &ctx.request.method,
         reply.status,
         &ctx.request.authority,
@@ -195,16 +202,47 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
     // Each spelling has its own key, and most clients use the normal one.
     let normal =
         |target: &String| Some(key::origin_target(target).into_owned()).filter(|normal| normal != target);
+    if !targets.is_empty() {
+        // Rules may leave other visitors other parameters of the URL.
+        let asked = ctx.decision.asked_target(&ctx.request);
+        let mut forms =
+            vec![Selector::Url(key::normalise_url(&ctx.request.authority, asked, &ctx.service.settings.key))];
+        forms.extend(ctx.request.notes.urls.iter().cloned().map(Selector::Url));
+        ctx.service.complete_purge(&mut forms);
+        targets.extend(forms.iter().filter_map(|form| match form {
+            Selector::Url(url) => Some(url[url.find('/')?..].to_owned()),
+            _ => None,
+        }));
+        targets.extend(ctx.request.notes.target.clone());
+        targets.sort_unstable();
+        targets.dedup();
+    }
+    let mut keys = Vec::new();
     for target in targets.into_iter().flat_map(|target| [normal(&target), Some(target)]).flatten() {
-        let key = select::key(&ctx.service, &ctx.request, &target);
-        // Derived objects have other keys, which only a purge finds.
-        if recipe::may_be_original(&ctx.service.settings, &target) {
-            purge(ctx, vec![Selector::Url(key.url.clone())]).await;
+        // Other nodes find derived objects only by a purge. Any visitor can send a POST, so that is not worth one.
+        if ctx.request.method != Method::POST && recipe::may_be_original(&ctx.service.settings, &target) {
+            purge(
+                ctx,
+                vec![Selector::Url(key::normalise_url(
+                    &ctx.request.authority,
+                    &target,
+                    &ctx.service.settings.key,
+                ))],
+            )
+            .await;
         }
+        // These are the keys of the writer's next GET, and the plain one. `changes` covers all others.
+        let Request { scheme, authority, fields, peer, .. } = &ctx.request.head;
+        let reader = Request::get(*scheme, authority.clone(), target, fields.clone(), *peer);
+        keys.extend(trial::key_of(&ctx.shared, reader.clone()));
+        let plain = reader.into();
+        keys.extend(starling_service::key::former(&ctx.service, &plain));
+        keys.push(starling_service::key::of(&ctx.service, &plain));
+    }
+    keys.dedup();
+    for key in keys {
         ctx.shared.fills.invalidate(&key.key);
-        if let Some(mesh) = &ctx.shared.mesh {
-            mesh.note_change(key.key, ctx.shared.clock.now_ms());
-        }
+        ctx.shared.changes.note(&key.url, ctx.shared.clock.now_ms());
         if let Some(variants) = ctx.shared.store.lookup(&key.key).await {
             for object in &variants.objects {
                 ctx.shared.store.remove(object).await;

@@ -30,6 +30,7 @@ use starling_proto::{
     ring::Hop,
     wire::{self, AnswerParts, Fetch, HttpRequest, Provenance, Refusal, RequestParts},
 };
+use starling_service::route::route_for_peer;
 use starling_store::Object;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -38,7 +39,7 @@ use super::{
     cache_result::{CacheResult, Outcome},
     content::esi,
     fill,
-    pipeline::{body, is_loop, select},
+    pipeline::{body, is_loop},
     recorder::PeerRecord,
     request::{End, RequestContext},
     respond::{self, Unreadable},
@@ -178,15 +179,16 @@ async fn reply(
     let arrived_ms = shared.clock.now_ms();
     let mut request = request_of(request).ok_or(Refusal::NotServed)?;
     let sent = Sent::take(&mut request.fields);
-    let routed = select::for_peer(shared, &shared.services.load(), &mut request)
-        .map(|(service, bypass)| (service.into_owned(), bypass));
-    let routed = routed.ok_or(Refusal::NotServed)?;
+    let services = shared.services.load_full();
+    let (request, routed) =
+        route_for_peer(&services, &shared.protection.load(), request).ok_or(Refusal::NotServed)?;
     if hop == Hop::Client {
         // Fetches may only come from a lower hop.
         return Err(Refusal::NotServed);
     }
     // An earlier release in another PoP forwards the name that its client sent, which may be that of a staged definition.
-    if routed.0.staged().is_some() && !shared.mesh.as_ref().is_some_and(|mesh| mesh.view().is_in_ring(&from))
+    if routed.service.staged().is_some()
+        && !shared.mesh.as_ref().is_some_and(|mesh| mesh.view().is_in_ring(&from))
     {
         return Err(Refusal::NotServed);
     }
@@ -198,8 +200,7 @@ async fn reply(
         .trace_context(&request)
         .and_then(|headers| shared.recorder.tracer.follow(request_id, &headers));
     let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
-    let key = select::key(&routed.0, &request, &request.target);
-    let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, key, requester);
+    let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
     let mut step = ctx.first_step();
     (ctx.until, ctx.sent) = (until, sent.map(Arc::new));
     record.begin(&shared.recorder, &ctx.request, &ctx.requester, ctx.labels());

@@ -7,13 +7,26 @@ use starling_proto::{NodeId, wire};
 use starling_rules::{challenge::Passes, geo::Geo, list::Lists};
 
 use crate::{
-    Edge, Explanation, OverloadSettings, Protection, Service, Shared,
-    rules::{
-        Context, Mode,
-        limiter::{self, Bans},
-    },
+    Edge, Explanation, OverloadSettings, Protection, Services, Simulator,
+    function::Functions,
+    rules::limiter::{self, Bans},
     types::Request,
 };
+
+/// The state of rules, with the functions that its triggers stand for.
+#[derive(Clone, Default)]
+pub(crate) struct Current {
+    pub protection: Arc<Protection>,
+    pub functions: Arc<Functions>,
+}
+
+impl std::ops::Deref for Current {
+    type Target = Protection;
+
+    fn deref(&self) -> &Protection {
+        &self.protection
+    }
+}
 
 impl Edge {
     /// Sets the secret behind passes and the keys of limits, which all nodes must share.
@@ -24,7 +37,7 @@ impl Edge {
     }
 
     pub fn protection(&self) -> Arc<Protection> {
-        self.0.protection.load_full()
+        Arc::clone(&self.0.protection.load().protection)
     }
 
     pub fn set_lists(&self, lists: &Lists) {
@@ -52,27 +65,15 @@ impl Edge {
 
     /// What the rules would do with a request; `None` if no service has its host.
     pub fn explain(&self, request: Request) -> Option<Explanation> {
-        self.services().explain(request, &self.protection(), unix_ms())
+        Simulator::new(Services::clone(&self.services()), Protection::clone(&self.protection()))
+            .explain(request, unix_ms())
     }
 
-    pub(crate) fn change_protection(&self, change: impl Fn(&mut Protection)) {
+    fn change_protection(&self, change: impl Fn(&mut Protection)) {
         self.0.protection.rcu(|known| {
-            let mut changed = Protection::clone(known);
-            change(&mut changed);
+            let mut changed = Current::clone(known);
+            change(Arc::make_mut(&mut changed.protection));
             changed
         });
-    }
-}
-
-impl Shared {
-    #[inline]
-    pub(crate) fn context<'a>(
-        &self,
-        protection: &'a Protection,
-        service: &'a Service,
-        mode: Mode,
-    ) -> Context<'a> {
-        let now = if service.rules.reads_time { unix_ms() } else { 0 };
-        Context { protection, hosts: &service.settings.hosts, now, mode }
     }
 }

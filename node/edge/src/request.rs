@@ -38,11 +38,12 @@ use starling_proto::{
     },
     purge::Purged,
 };
+use starling_service::Routed;
 use starling_store::{Object, Variants};
 use tokio::sync::mpsc;
 
 use super::{
-    Shared,
+    RoutedRequest, Shared,
     cache_result::{CacheResult, Outcome},
     collapse::{Part, Selecting},
     fill,
@@ -57,7 +58,7 @@ use super::{
     service::Service,
     stream::Refill,
     synthetic::Synthetic,
-    types::{Interim, Request, RequestBody},
+    types::{Interim, RequestBody},
     upstream::{Reply, Requester, Sent},
 };
 
@@ -111,7 +112,7 @@ pub struct RequestContext {
     pub shared: Arc<Shared>,
     pub service: Arc<Service>,
     pub key: Arc<PrimaryKey>,
-    pub request: Arc<Request>,
+    pub request: Arc<RoutedRequest>,
     pub bypass: Bypass,
     /// Where 1xx responses of the origin go. Peers get none.
     pub interim: Option<mpsc::Sender<Interim>>,
@@ -124,6 +125,8 @@ pub struct RequestContext {
     pub own: HeaderMap,
     /// The result of the rules of a client's request.
     pub decision: rules::Decision,
+    /// It is made to fill the cache, so the origin need not get it as it was sent.
+    pub is_prefill: bool,
     /// The request need not pass [`Self::admit`] any more. A peer's has passed it at the client's node.
     is_admitted: bool,
     /// The same for the firewall.
@@ -140,12 +143,11 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// Takes the results of `select`.
+    /// Takes a routed request.
     pub fn new(
         shared: Arc<Shared>,
-        (service, bypass): (Arc<Service>, Bypass),
-        request: Request,
-        key: PrimaryKey,
+        Routed { service, action, key }: Routed<'_>,
+        request: RoutedRequest,
         requester: Requester,
     ) -> Self {
         Self {
@@ -154,10 +156,10 @@ impl RequestContext {
             is_inspected: requester.hop != starling_proto::ring::Hop::Client,
             decision: rules::Decision::default(),
             shared,
-            service,
+            service: service.into_owned(),
             key: Arc::new(key),
             request: Arc::new(request),
-            bypass,
+            bypass: action.bypass(),
             interim: None,
             requester,
             until: None,
@@ -166,6 +168,7 @@ impl RequestContext {
             forwarded: OnceLock::new(),
             selecting: None,
             since: None,
+            is_prefill: false,
             lookups: 0,
         }
     }
@@ -205,6 +208,10 @@ impl RequestContext {
             }
             step = match step {
                 Step::Lookup => self.lookup().await,
+                Step::Evaluate(object) if self.invalidated(&object) == Purged::Hard => {
+                    Box::pin(self.shared.store.remove(&object)).await;
+                    self.missing(FetchReason::UriMiss)
+                }
                 Step::Evaluate(object) | Step::Inspect(object) => self.evaluate(object),
                 Step::Fetch(stored, reason) => self.fetch(stored, reason).await,
                 Step::FetchAlone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
@@ -270,12 +277,12 @@ impl RequestContext {
     }
 
     fn decide(&self, object: &Object) -> Decision {
-        let (trust, purged) = self.shared.validity(&self.service, object);
+        let (trust, purged) = self.exchange().validity(object);
         reuse::decide(&self.reuse(object, purged, trust))
     }
 
     pub async fn lookup(&mut self) -> Step {
-        let Some(variants) = self.shared.store.lookup(&self.key.key).await else {
+        let Some(variants) = self.variants().await else {
             return self.missing(FetchReason::UriMiss);
         };
         match self.choose(&variants) {
@@ -287,6 +294,26 @@ impl RequestContext {
         }
     }
 
+    /// What is stored for the request. A fresh file under its former key stays in use there until it expires.
+    async fn variants(&mut self) -> Option<Arc<Variants>> {
+        if let Some(variants) = self.shared.store.lookup(&self.key.key).await {
+            return Some(variants);
+        }
+        let former = starling_service::key::former(&self.service, &self.request)?;
+        let variants = Box::pin(self.shared.store.lookup(&former.key)).await?;
+        let object = Exchange { key: &former, ..self.exchange() }.choose(&variants)?;
+        let is_usable =
+            starling_service::key::is_valid_under_former(&object.head, self.shared.clock.now_ms())
+                && self.decide(object) == Decision::Serve;
+        (is_usable && self.invalidated(object) == Purged::No).then_some(())?;
+        self.key = Arc::new(former);
+        Some(variants)
+    }
+
+    fn invalidated(&self, object: &Object) -> Purged {
+        self.exchange().invalidated(|| &object.stamp, object.head.request_ms)
+    }
+
     fn choose(&self, variants: &Variants) -> Option<Arc<Object>> {
         self.exchange()
             .choose(variants)
@@ -295,10 +322,10 @@ impl RequestContext {
     }
 
     /// Finds a fresh object that has all requested bytes, without fetching or waiting for a fill.
-    pub async fn find_servable(&self) -> Option<Arc<Object>> {
-        let variants = self.shared.store.lookup(&self.key.key).await?;
+    pub async fn find_servable(&mut self) -> Option<Arc<Object>> {
+        let variants = self.variants().await?;
         let object = self.choose(&variants)?;
-        if self.decide(&object) != Decision::Serve {
+        if self.decide(&object) != Decision::Serve || self.invalidated(&object) != Purged::No {
             return None;
         }
         let is_here = self.request.method == Method::HEAD || object.body.has(self.wanted(&object));

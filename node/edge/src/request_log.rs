@@ -90,9 +90,12 @@ impl LogEntry {
         self.0.as_ref().map(|opened| opened.arrived.elapsed()).unwrap_or_default()
     }
 
-    /// Replaces the target, which had a signature.
-    pub fn note_target(&mut self, target: &str) {
-        self.record().into_iter().for_each(|record| record.path.set(Some(target)));
+    /// Keeps signatures out of the log, also those that are refused or not checked.
+    pub fn hide_signatures(&mut self, service: &Service, request: &crate::RoutedRequest) {
+        let Some(record) = self.record() else { return };
+        service.rules.unsigned(&request.target).inspect(|target| record.path.set(Some(target)));
+        crate::forward::unsigned_referer(service, request)
+            .inspect(|referer| record.referer.set(Some(referer)));
     }
 
     #[inline]
@@ -102,7 +105,7 @@ impl LogEntry {
 
     /// Records the cache result. The front closes the entry when the response ends.
     pub fn decided(
-        mut self,
+        &mut self,
         status: StatusCode,
         result: &CacheResult,
         labels: Labels<'_>,

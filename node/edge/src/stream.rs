@@ -15,11 +15,11 @@ use starling_store::{BodyReader, Object, ReadError};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 
 use super::{
-    Shared, fill,
+    RoutedRequest, Shared, fill,
     forward::Forward,
     request::RequestContext,
     service::Service,
-    types::{BodyError, Request},
+    types::BodyError,
     upstream::{Reply, Requester, Target, Upstream, UpstreamRequest},
 };
 
@@ -50,7 +50,7 @@ pub struct Refill {
     shared: Arc<Shared>,
     service: Arc<Service>,
     requester: Requester,
-    request: Arc<Request>,
+    request: Arc<RoutedRequest>,
     is_bypassed: bool,
     /// A hit has not passed the firewall, and may yet turn out to have a gap.
     uninspected: Option<Box<(Outgoing, Inspection)>>,

@@ -18,15 +18,16 @@
 //! - a strict service returns an error if no upstream is reachable.
 
 use starling_proto::{
-    Key, UnixMs,
+    UnixMs,
     cache::reuse::Trust,
     purge::{Purged, Subject, Versions},
 };
 use starling_store::Object;
 
 use super::{
-    Shared,
+    RoutedRequest, Shared,
     cache_result::{CacheResult, Outcome},
+    pipeline::Exchange,
     service::Service,
     settings::Freshness,
 };
@@ -45,16 +46,6 @@ impl Shared {
         CacheResult { detail: (!self.is_fenced()).then_some("unfenced"), ..CacheResult::new(Outcome::Hit) }
     }
 
-    /// Reads trust first and purges second, so that a purge completed before trust was granted is seen. A strict
-    /// service treats a possibly purged object as purged.
-    pub(super) fn validity(&self, service: &Service, object: &Object) -> (Trust, Purged) {
-        let trust = self.trust(service);
-        match self.store.purged(object) {
-            Purged::Unknown if service.settings.freshness == Freshness::Strict => (trust, Purged::Hard),
-            purged => (trust, purged),
-        }
-    }
-
     /// Whether bytes of the same representation with this stamp may be added to the object. No known purge of it may
     /// lie between the two stamps, and this node must have applied all that the object's stamp covers.
     pub(super) fn may_join(&self, object: &Object, stamp: &Versions) -> bool {
@@ -65,13 +56,31 @@ impl Shared {
     /// for it at `asked_ms`.
     pub(super) fn is_outdated(
         &self,
-        key: &Key,
+        (service, request): (&Service, &RoutedRequest),
         subject: Subject<'_>,
         stamp: &Versions,
         asked_ms: UnixMs,
     ) -> bool {
         self.store.purged_subject(subject, stamp) != Purged::No
-            || self.mesh.as_ref().is_some_and(|mesh| mesh.is_outdated(key, asked_ms))
+            || self.purged_by_other_name(service, request, stamp, asked_ms) != Purged::No
+            || self.changes.outdate(subject.url, asked_ms)
+    }
+
+    /// An object has one URL, but a purge of any name of a request covers what that request would get. So does a change
+    /// since `asked_ms`.
+    #[inline]
+    pub(super) fn purged_by_other_name(
+        &self,
+        service: &Service,
+        request: &RoutedRequest,
+        stamp: &Versions,
+        asked_ms: UnixMs,
+    ) -> Purged {
+        let purged = |url: &str| match self.changes.outdate(url, asked_ms) {
+            true => Purged::Hard,
+            false => self.store.purged_subject(Subject { service: &service.name, url, tags: &[] }, stamp),
+        };
+        request.other_urls(service).map(|url| purged(&url)).max().unwrap_or(Purged::No)
     }
 
     /// Whether this node can prove that it knows every purge. A node without a mesh need not.
@@ -93,6 +102,40 @@ impl Shared {
             (true, true) => "fenced",
             (true, false) => "unfenced",
             (false, _) => "not-caught-up",
+        }
+    }
+}
+
+impl Exchange<'_> {
+    /// Reads trust first and purges second, so that a purge completed before trust was granted is seen. A strict
+    /// service treats a possibly purged object as purged.
+    pub(super) fn validity(&self, object: &Object) -> (Trust, Purged) {
+        let trust = self.shared.trust(self.service);
+        match self.purged(object) {
+            Purged::Unknown if self.service.settings.freshness == Freshness::Strict => (trust, Purged::Hard),
+            purged => (trust, purged),
+        }
+    }
+
+    /// Changes do not count here, or a stream of writes would outdate every fetch.
+    pub(super) fn purged(&self, object: &Object) -> Purged {
+        let by_other_name =
+            self.shared.purged_by_other_name(self.service, self.request, &object.stamp, UnixMs::MAX);
+        self.shared.store.purged(object).max(by_other_name)
+    }
+
+    /// What the store cannot know of an object: a purge of another name, or a change by an unsafe request with another key.
+    #[inline(always)]
+    pub(super) fn invalidated<'v>(&self, stamp: impl FnOnce() -> &'v Versions, asked_ms: UnixMs) -> Purged {
+        let Self { shared, service, request, key } = *self;
+        if !request.is_particular(service) {
+            Purged::No
+        } else if shared.changes.outdate(&key.url, asked_ms) {
+            Purged::Hard
+        } else if request.notes.target.is_none() && request.notes.urls.is_empty() {
+            Purged::No
+        } else {
+            shared.purged_by_other_name(service, request, stamp(), asked_ms)
         }
     }
 }

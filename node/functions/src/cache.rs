@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
-use starling_edge::types::Request;
+use starling_edge::{function::CacheSlot, types::Request};
 use starling_proto::{
     FieldList,
     cache::{
@@ -32,27 +32,44 @@ pub struct Cache<'a> {
     store: &'a Store,
     key: PrimaryKey,
     request: Request,
+    /// What the service says about it. Fetches from other hosts have none.
+    slot: Option<CacheSlot>,
 }
 
 impl<'a> Cache<'a> {
-    /// The key has the URL that purges name, and also the parts of the query that the service ignores.
-    pub fn new(running: &'a Running, name: &str, request: Request) -> Self {
-        let (service, Request { scheme, authority, target, fields, .. }) = (&running.call.service, &request);
-        let mut key =
-            primary_key(&service.name, scheme.as_str(), authority, target, fields, &service.settings.key);
-        key.extend([('f', name.as_bytes()), ('t', target.as_bytes())]);
-        Self { running, store: &running.program.parts.host.parts.store, key, request }
+    pub fn new(running: &'a Running, name: &str, mut request: Request) -> Self {
+        let slot = running.call.cache_slot(name, &request);
+        // `Vary` also selects by the visitor's fields if the script names only a URL.
+        let selects = |name: &[u8]| {
+            !(name.starts_with(b"if-")
+                || matches!(name, b"range" | b"accept-encoding" | b"authorization" | b"cache-control")
+                || request.fields.has(name))
+        };
+        let missing: Vec<_> = running.call.request.fields.iter().filter(|(name, _)| selects(name)).collect();
+        missing.into_iter().for_each(|(name, value)| request.fields.add(name, value));
+        Self {
+            running,
+            store: &running.program.parts.host.parts.store,
+            key: slot.key.clone(),
+            request,
+            slot: Some(slot),
+        }
     }
 
     /// The cache of fetches. A script cannot open it, because the names of its caches begin with a colon.
     pub fn of_fetch(running: &'a Running, caching: &Caching, request: Request) -> Self {
-        let mut cache = Self::new(running, &request.authority.clone(), request);
+        let (service, Request { scheme, authority, target, fields, .. }) = (&running.call.service, &request);
+        let key_of = |name: &str, target: &str| {
+            let mut key =
+                primary_key(&service.name, scheme.as_str(), authority, target, fields, &service.settings.key);
+            key.extend([('f', name.as_bytes()), ('t', target.as_bytes())]);
+            key
+        };
+        let mut key = key_of(authority, target);
         if !caching.key.is_empty() {
-            let request = Request { target: "/".to_owned(), ..cache.request.clone() };
-            let shared = Self::new(running, &format!("{} {}", request.authority, caching.key), request).key;
-            cache.key = PrimaryKey { url: cache.key.url, ..shared };
+            key = PrimaryKey { url: key.url, ..key_of(&format!("{authority} {}", caching.key), "/") };
         }
-        cache
+        Self { running, store: &running.program.parts.host.parts.store, key, request, slot: None }
     }
 
     pub async fn get(&self) -> Option<Reply> {
@@ -60,8 +77,17 @@ impl<'a> Cache<'a> {
             vary::matches(&object.head, &self.request.fields)
                 && object.body.is_whole()
                 && self.running.call.may_serve(object)
+                && self.slot.as_ref().is_none_or(|slot| self.running.call.may_read(slot, object))
         };
         let object = self.objects().await.into_iter().find(is_usable)?;
+        let reply = self.read(&object).await?;
+        if self.slot.is_some() {
+            self.running.call.note_hit(StatusCode::from_u16(reply.0).ok()?, &object);
+        }
+        Some(reply)
+    }
+
+    async fn read(&self, object: &Object) -> Option<Reply> {
         let (asked, total, mut status) = (&self.request.fields, object.body.total()?, object.head.status);
         let mut fields: FieldList = object.head.headers.iter().collect();
         fields.set_number("age", object.head.age_ms(self.now_ms()) / 1_000);
@@ -107,7 +133,18 @@ impl<'a> Cache<'a> {
             let joined = lines.join(&b',');
             head.set("cache-control", joined);
         }
-        let head = self.admit(status, head, &self.running.call.service.settings.policy);
+        let (call, headers) = (&self.running.call, head.to_map());
+        let Some(slot) = self.slot.as_ref().filter(|slot| call.may_write(slot, status, &headers)) else {
+            return Ok(());
+        };
+        let head = self.admit(status, head, &call.service.settings.policy).and_then(|mut head| {
+            // The tags of rules are in this field, whichever fields the service names.
+            let fetched = tags::tags(&headers, &[fields::SURROGATE_KEY]).ok()?;
+            head.tags.extend(fetched.into_iter().chain(slot.service.settings.tags.iter().cloned()));
+            head.tags.sort_unstable();
+            head.tags.dedup();
+            Some(head)
+        });
         let Some((object, mut writer)) = head.and_then(|head| self.begin(head, content.length())) else {
             return Ok(());
         };

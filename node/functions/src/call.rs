@@ -86,6 +86,10 @@ impl Function for Program {
         &self.parts.name
     }
 
+    fn skips_guards(&self) -> bool {
+        self.parts.options.skips_guards()
+    }
+
     fn call<'a>(
         self: Arc<Self>,
         call: Arc<Call>,

@@ -290,6 +290,12 @@ impl Deployment {
         set(&mut options.subrequests, self.subrequests, "subrequests", 0..=1_000)?;
         set(&mut options.timeout_ms, self.timeout_ms, "timeout_ms", 100..=900_000)?;
         options.on_failure = self.on_failure.unwrap_or(options.on_failure);
+        // Only the code that an earlier release has stored goes without it.
+        if code.is_some()
+            || known.options().is_some_and(|known| known.variables.contains_key(Options::SKIP_GUARDS))
+        {
+            options.variables.entry(Options::SKIP_GUARDS.to_owned()).or_insert_with(|| "false".to_owned());
+        }
         known.current = known.versions.last().map_or(1, |last| last.number + 1);
         known.versions.push(Version { number: known.current, created_at: timestamp(unix_ms()), options });
         Ok(known)

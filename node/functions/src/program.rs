@@ -124,7 +124,8 @@ impl ProgramParts {
             Code::Unusable(why) => return Err(why.clone()),
         };
         *code = Code::Given(bytes.clone());
-        let Options { file, variables, kv, cpu_ms, memory_bytes, .. } = self.options.clone();
+        let Options { file, mut variables, kv, cpu_ms, memory_bytes, .. } = self.options.clone();
+        variables.remove(Options::SKIP_GUARDS);
         let (variables, stores) =
             (variables.into_iter().chain(self.secrets.clone()).collect(), kv.into_keys().collect());
         let worker = last.insert(self.slot.worker(&self.host).await?);

@@ -86,6 +86,22 @@ impl Default for Options {
     }
 }
 
+impl Options {
+    /// This variable is `false` in a version to whose requests guards apply. As a variable it survives when an earlier release edits the
+    /// record.
+    #[doc(hidden)]
+    pub const SKIP_GUARDS: &str = "STARLING_SKIP_GUARDS";
+
+    pub(crate) fn skips_guards(&self) -> bool {
+        self.variables.get(Self::SKIP_GUARDS).is_none_or(|value| value == "true")
+    }
+
+    /// Leaves the variables that its user has set.
+    pub(crate) fn hide_default(&mut self) {
+        self.variables.retain(|name, value| name != Self::SKIP_GUARDS || value == "true");
+    }
+}
+
 impl Definition {
     /// There is nothing for a function that does not exist, and an error for one that this release cannot read.
     pub fn of(catalog: &Catalog, key: &str) -> Option<Result<Self, String>> {

@@ -191,7 +191,13 @@ impl Functions {
                 service,
                 name,
                 version: current,
-                versions,
+                versions: versions
+                    .into_iter()
+                    .map(|mut version| {
+                        version.options.hide_default();
+                        version
+                    })
+                    .collect(),
                 secrets,
                 usage: Usage::default(),
                 nodes: BTreeMap::new(),

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, net::IpAddr};
 
-use http::{HeaderMap, HeaderName, Method, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use parking_lot::Mutex;
 use starling_proto::{Authority, cache::directives::Directives};
 
@@ -66,12 +66,24 @@ impl Redirects {
             drop(response);
             response = pool.ask(request).await?.0;
             inherit(&redirect, &mut response.headers);
+            response.headers.extend(self.own_path(&redirect).map(|path| (header::CONTENT_LOCATION, path)));
         }
         Ok(response)
     }
 
     pub(super) fn pools(&self) -> Vec<Pool> {
         self.pools.lock().iter().map(|(_, pool)| pool.clone()).collect()
+    }
+
+    /// The path of a redirect that leads back to one of the origins. The service's guards apply to it.
+    fn own_path(&self, redirect: &HeaderMap) -> Option<HeaderValue> {
+        let url = redirect.get(header::LOCATION)?.to_str().ok()?.split('?').next()?;
+        let mut paths = self
+            .settings
+            .origins
+            .iter()
+            .filter_map(|origin| url.strip_prefix(origin.url.trim_end_matches('/')));
+        paths.find(|path| path.starts_with('/'))?.parse().ok()
     }
 
     /// The pool, host and target of a redirect that is to be followed.

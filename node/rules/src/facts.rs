@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, net::IpAddr};
 
-use memchr::memrchr;
+use memchr::{memchr, memrchr};
 use starling_base::handler::{Request, Scheme};
 use starling_proto::{
     Authority, FieldList, UnixMs,
@@ -52,8 +52,10 @@ pub enum Fact {
     IsCrawler,
     CrawlerCategory,
     HasPass,
+    ForwardsAuthorization,
     Seconds,
     Status,
+    CacheStatus,
     MediaType,
     /// A property of client certificates, which the node does not ask for.
     False,
@@ -116,8 +118,10 @@ pub const FACTS: &[(&str, Fact, Shape)] = &[
     ("cf.client.bot cf.bot_management.verified_bot", Fact::IsCrawler, BOOL),
     ("cf.verified_bot_category", Fact::CrawlerCategory, TEXT),
     ("client.passed_challenge", Fact::HasPass, BOOL),
+    ("http.request.forwards_authorization", Fact::ForwardsAuthorization, BOOL),
     ("http.request.timestamp.sec", Fact::Seconds, NUMBER),
     ("http.response.code", Fact::Status, NUMBER),
+    ("http.response.cache_status", Fact::CacheStatus, TEXT),
     ("http.response.content_type.media_type", Fact::MediaType, TEXT),
     (
         "cf.tls_client_auth.cert_presented cf.tls_client_auth.cert_verified cf.tls_client_auth.cert_revoked \
@@ -150,6 +154,10 @@ pub struct Facts<'a> {
     /// The query after rewrites.
     pub query: Option<&'a str>,
     pub has_pass: bool,
+    /// An earlier rule keeps the client's `Authorization` from the origin.
+    pub hides_authorization: bool,
+    /// The outcome, once there is a response.
+    pub cache_status: &'static str,
     pub response: Option<(u16, &'a FieldList)>,
     /// The hosts of the service.
     pub hosts: &'a [String],
@@ -166,12 +174,33 @@ pub struct Environment {
 
 impl Fact {
     pub fn is_of_response(self) -> bool {
-        matches!(self, Self::Status | Self::MediaType | Self::Pairs(Pairs::ResponseHeaders, _))
+        matches!(
+            self,
+            Self::Status | Self::CacheStatus | Self::MediaType | Self::Pairs(Pairs::ResponseHeaders, _)
+        )
     }
 
     /// Whether origins may disagree on its value.
     pub fn is_of_path(self) -> bool {
         matches!(self, Self::Path | Self::DecodedPath | Self::Extension | Self::Uri | Self::FullUri)
+    }
+
+    /// Whether it holds the whole query.
+    pub fn has_query(self) -> bool {
+        use Fact::*;
+        matches!(self, Query | Uri | FullUri | RawQuery | RawUri | RawFullUri)
+    }
+
+    /// Whether it is a part of the path or the query.
+    pub fn is_of_target(self) -> bool {
+        self.is_of_path()
+            || self.has_query()
+            || matches!(self, Self::RawPath | Self::Pairs(Pairs::Arguments | Pairs::RawArguments, _))
+    }
+
+    /// Whether two requests with the same method and URL may differ in it.
+    pub fn is_of_visitor(self) -> bool {
+        !(self.is_keyed() || self.is_of_target() || self.is_of_response() || self == Self::Method)
     }
 
     /// Whether requests with the same cache key agree in it.
@@ -292,6 +321,10 @@ impl Subject<Fact> for Facts<'_> {
             Fact::IsCrawler => Value::Bool(self.is_crawler()),
             Fact::CrawlerCategory => Value::of(if self.is_crawler() { "Search Engine Crawler" } else { "" }),
             Fact::HasPass => Value::Bool(self.has_pass),
+            Fact::ForwardsAuthorization => {
+                Value::Bool(!self.hides_authorization && request.fields.has("authorization"))
+            }
+            Fact::CacheStatus => Value::of(self.cache_status),
             Fact::Seconds => Value::Number((self.now / 1_000) as f64),
             Fact::Status => self.response.map_or(Value::Missing, |(status, _)| Value::Number(status.into())),
             Fact::MediaType => {
@@ -320,6 +353,13 @@ impl Subject<Fact> for Facts<'_> {
         match pairs {
             Pairs::Headers => match key {
                 Some(b"host") => visit((b"host", self.request.authority.as_bytes())),
+                // These are the only hop-by-hop fields that an origin may get.
+                Some(b"upgrade") if let Some(protocol) = &self.request.options.upgrade => {
+                    visit((b"upgrade", protocol.as_bytes()))
+                }
+                Some(b"connection") if self.request.options.upgrade.is_some() => {
+                    visit((b"connection", b"Upgrade"))
+                }
                 Some(key) if !fields.has(key) => false,
                 _ => fields.iter().any(visit),
             },
@@ -388,7 +428,14 @@ pub fn retain_arguments(target: &str, is_wanted: impl Fn(&[u8]) -> bool) -> Opti
 }
 
 fn pairs(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
-    text.split(move |byte| *byte == separator).filter(|piece| !piece.trim_ascii().is_empty()).map(pair)
+    let mut rest = Some(text);
+    let pieces = std::iter::from_fn(move || {
+        let text = rest?;
+        let end = memchr(separator, text).unwrap_or(text.len());
+        rest = text.get(end + 1..);
+        Some(&text[..end])
+    });
+    pieces.filter(|piece| !piece.trim_ascii().is_empty()).map(pair)
 }
 
 fn pair(text: &[u8]) -> (&[u8], &[u8]) {

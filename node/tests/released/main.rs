@@ -13,6 +13,15 @@ macro_rules! literal {
     };
 }
 
+/// The same for a table of the configuration that has gained keys since.
+macro_rules! settings {
+    ($name:ident: $($field:ident)*) => {
+        const _: fn() = || {
+            let _ = $name { $($field: crate::any(),)* ..Default::default() };
+        };
+    };
+}
+
 /// A match without a wildcard.
 macro_rules! variants {
     ($name:ident: $($variant:ident)*) => {

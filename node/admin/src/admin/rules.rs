@@ -147,7 +147,7 @@ pub(super) async fn explain(
     State(api): State<Api>,
     JsonBody(trial): JsonBody<TrialRequest>,
 ) -> Answer<Json<Explanation>> {
-    let explanation = api.state.lists()?.edge().explain(trial.build()?);
+    let explanation = api.state.lists()?.edge().try_request(trial.build()?).await;
     explanation.map(Json).ok_or_else(|| ApiError::field("url", "no service has its host"))
 }
 

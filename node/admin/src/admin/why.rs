@@ -74,6 +74,12 @@ pub(super) async fn why(
     };
     report.key = Some(first.key.clone());
     report.finding = first.obstacle.clone().unwrap_or_else(|| conclude(&nodes));
+    if report.finding.reason == "function"
+        && nodes.iter().any(|(_, inspection)| !inspection.copies.is_empty())
+    {
+        report.finding.summary +=
+            &format!(" If it passes the request on, this holds: {}", conclude(&nodes).summary);
+    }
     report.cached = report.finding.reason == "cached";
     report.copies = nodes.into_iter().flat_map(|(_, inspection)| inspection.copies).collect();
     report.copies.sort_by(|one, other| one.node.cmp(&other.node));

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
-use starling_proto::{Key, cache::key::primary_key};
+use starling_proto::Key;
 
 use super::{
     control::NodeControl,
@@ -18,7 +17,7 @@ use crate::{
     certificates::CertificateManager,
     config::Config,
     doctor::Examiner,
-    edge::Edge,
+    edge::{Edge, Scheme, types::Request},
     forward::Forwarder,
     link::LinkMetrics,
     mesh::MeshSettings,
@@ -176,9 +175,13 @@ impl Deps<'_> {
 
 /// The key under which a GET without any fields is stored.
 fn key_of(edge: &Edge, url: &TargetUrl) -> Option<Key> {
-    let services = edge.services();
-    let service = services.for_authority(&url.authority)?;
-    let rules = &service.settings.key;
-    let (scheme, target) = (&url.scheme, &url.path_and_query);
-    Some(primary_key(&service.name, scheme, &url.authority, target, &HeaderMap::new(), rules).key)
+    let scheme = if url.scheme == "https" { Scheme::Https } else { Scheme::Http };
+    let request = Request::get(
+        scheme,
+        url.authority.clone(),
+        url.path_and_query.clone(),
+        Default::default(),
+        ([203, 0, 113, 1], 0).into(),
+    );
+    Some(edge.key_of(request)?.key)
 }

@@ -94,7 +94,9 @@ impl Examiner {
         });
         findings.extend(of_ports.into_iter().chain(of_origins));
         findings.extend(problems::findings(&self.reporter, &status, service, self.has_https));
+        findings.extend(self.of_guards(service));
         findings.sort();
+        findings.dedup();
         if findings.len() > FINDINGS_MAX {
             findings.truncate(FINDINGS_MAX);
             findings.push(Finding::warning(
@@ -134,6 +136,30 @@ impl Examiner {
                 || UdpSocket::bind((*address, 0)).is_ok()
         });
         (findings, addresses, self.needs.limits())
+    }
+
+    /// The rewrites and functions that lead around a guard.
+    fn of_guards(&self, wanted: Option<&str>) -> Vec<Finding> {
+        let (services, protection) = (self.reporter.edge.services(), self.reporter.edge.protection());
+        let mut findings = Vec::new();
+        for service in services.iter().filter(|service| wanted.is_none_or(|name| name == &*service.name)) {
+            findings.extend(service.settings.warnings(&[]).iter().map(|note| of_note(note)));
+            let functions = protection.functions.get(&*service.name).map_or(&[][..], Vec::as_slice);
+            let has_guards =
+                service.rules.judges_names || functions.iter().any(|function| function.when.is_some());
+            for function in functions.iter().filter(|function| has_guards && function.skips_guards) {
+                let problem = format!(
+                    "the function {} of {} skips guards, so another name of a protected URL may pass",
+                    function.name, service.name
+                );
+                let remedy = format!(
+                    "unless it must, run `starling functions set {} --service {} --skip-guards=false`",
+                    function.name, service.name
+                );
+                findings.push(Finding::warning("configuration", problem, remedy));
+            }
+        }
+        findings
     }
 
     fn of_configuration(&self, config: &Config) -> Vec<Finding> {

@@ -4,7 +4,7 @@
 //! stamp, times and fields, so it expires and is purged with the original at every hop. A subrequest has no recipe and
 //! never waits for a derived object, so it may start again at the client's hop.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -16,33 +16,26 @@ use starling_proto::{
     cache::{encoding, fields},
     ring::Hop,
 };
+use starling_service::{Action, Caller, Context, Routed, RoutedRequest, key, request::Notes, route};
 
 use super::{
     Chunks, Collected, Stream, collect, decoded,
     dictionaries::{self, Dictionary},
     pool::Reservation,
-    recipe::{Occasion, RECIPE, Recipe},
+    recipe::{DERIVED, Occasion, Recipe, SAVED},
     remove_fields_of_bytes, subrequest,
 };
 use crate::{
     Service, Shared,
     fill::content_length,
     forward::Forward,
-    pipeline::{
-        allow_second_pass,
-        select::{self, Bypass},
-    },
+    pipeline::{allow_second_pass, select::Bypass},
     request::RequestContext,
     respond::body_stream,
-    rules::{self, Decision, Mode},
-    types::Request,
+    rules::Decision,
     upstream::{Reply, ReplyBody, Requester},
 };
 
-/// Marks every answer to a recipe. A peer's answer without it comes from a release that knows none.
-pub const DERIVED: &str = "starling-derived";
-/// How many bytes shorter the body is than what the client would have got otherwise.
-pub const SAVED: &str = "starling-saved";
 /// So many answers to dictionaries that the node cannot find are stored for one file.
 const FALLBACKS_MAX: usize = 64;
 
@@ -51,7 +44,7 @@ pub struct Derivation<'a> {
     pub shared: &'a Arc<Shared>,
     pub service: &'a Arc<Service>,
     pub requester: &'a Requester,
-    pub request: &'a Request,
+    pub request: &'a RoutedRequest,
     /// It has the conditions of a revalidation.
     pub forward: &'a Forward,
     pub bypass: Bypass,
@@ -84,12 +77,18 @@ struct Original {
 
 impl Derivation<'_> {
     pub async fn answer(&self, recipe: Recipe) -> Result<Reply, FetchError> {
-        let mut request = subrequest(self.request, self.request.target.clone());
+        // The request was routed as one for its original.
+        let notes = Notes { recipe: None, ..self.request.notes.clone() };
+        let mut request =
+            RoutedRequest { head: subrequest(self.request, self.request.target.clone()), notes };
         if matches!(recipe, Recipe::Image(..)) {
             // An origin that negotiates could choose a format that the node cannot read.
             request.fields.set("accept", "*/*");
         }
-        let mut original = self.fetch(self.service, self.bypass, request).await;
+        let (action, key) =
+            (self.bypass.map_or(Action::Cache, Action::Pass), key::of(self.service, &request));
+        let mut original =
+            self.fetch(Routed { service: Cow::Borrowed(self.service), action, key }, request).await;
         if original.reply.status == StatusCode::OK {
             let made = match recipe {
                 Recipe::Image(occasion, options) => self.image(&mut original, occasion, options).await?,
@@ -103,17 +102,10 @@ impl Derivation<'_> {
         Ok(original.reply)
     }
 
-    async fn fetch(&self, service: &Arc<Service>, bypass: Bypass, mut request: Request) -> Original {
+    async fn fetch(&self, routed: Routed<'_>, mut request: RoutedRequest) -> Original {
         allow_second_pass(&mut request.fields);
-        let key = select::key(service, &request, &request.target);
         let requester = Requester { hop: Hop::Client, node: None, ..self.requester.clone() };
-        let ctx = RequestContext::new(
-            Arc::clone(self.shared),
-            (Arc::clone(service), bypass),
-            request,
-            key,
-            requester,
-        );
+        let ctx = RequestContext::new(Arc::clone(self.shared), routed, request, requester);
         let reply = ctx.into_source().await;
         Original { fields: FieldList::from(&reply.headers), reply }
     }
@@ -204,26 +196,28 @@ impl Derivation<'_> {
         Ok(self.shared.pool.run(reservation, job).await.unwrap_or(Made::Busy))
     }
 
-    /// The file that a dictionary names, under the rules for its own path.
+    /// The file that a dictionary names, under the rules for its own path. All visitors share a delta, so that
+    /// file must have no guard.
     async fn earlier_version(
         &self,
         dictionary: &Dictionary,
         reservation: &mut Reservation,
         held: usize,
     ) -> Option<Chunks> {
-        let mut request = subrequest(self.request, dictionary.target.clone());
-        rules::remove_results(&mut request.fields);
+        let mut request = RoutedRequest::from(subrequest(self.request, dictionary.target.clone()));
+        request.fields.remove("available-dictionary");
         let (services, protection) = (self.shared.services.load_full(), self.shared.protection.load_full());
         let (service, mut decision) = (services.for_authority(&request.authority)?, Decision::default());
-        let context = self.shared.context(&protection, service, Mode::Trial);
-        let results = service.rules.decide(&mut request, &context, &mut decision, None);
-        results.iter().for_each(|(name, value)| request.fields.add(name, value));
+        let routed =
+            route(service, &Context::new(&protection, Caller::Dictionary), &mut request, &mut decision);
+        let (old, new) = (&request.notes, &self.request.notes);
         // Other parts of the key may stand for a visitor whom only the new version's rules have identified.
-        let has_same_key = request.fields.all(rules::KEY).eq(self.request.fields.all(rules::KEY));
-        if decision.answer.is_some() || decision.bypass || !has_same_key {
+        let has_same_key = (&old.bare_parts, &old.named_parts) == (&new.bare_parts, &new.named_parts);
+        let is_guarded = decision.dependence.rules.iter().any(|position| service.rules.get(*position).guards);
+        if !matches!(routed.action, Action::Cache) || is_guarded || !has_same_key || old.recipe.is_some() {
             return None;
         }
-        let mut old = self.fetch(&service.with_parts(&decision.parts), None, request).await;
+        let mut old = self.fetch(routed, request).await;
         match old.read(reservation, held, dictionaries::BYTES_MAX).await {
             Ok(Read::Whole(bytes)) => Some(bytes),
             _ => None,
@@ -266,7 +260,7 @@ impl Derivation<'_> {
     }
 
     fn recipe(&self) -> &[u8] {
-        self.request.fields.get(RECIPE).unwrap_or_default()
+        self.request.notes.recipe.as_deref().unwrap_or_default().as_bytes()
     }
 
     fn count(&self, made: &Made) {

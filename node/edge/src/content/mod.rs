@@ -2,20 +2,22 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `settings` | the keys |
-//! | `recipe` | which derived object a request asks for |
 //! | `derive`, `pool` | the source of derived objects, and the threads that make them |
-//! | `dictionaries` | differences between two versions of a file |
 //! | `pages` | what the source does to a page: rewritten HTML, and the mark of a template |
 //! | `esi` | pages from templates and fragments |
 
 mod derive;
-pub mod dictionaries;
+pub mod dictionaries {
+    pub use starling_service::content::dictionaries::VersionedPath;
+    pub(crate) use starling_service::content::dictionaries::{BYTES_MAX, Dictionary};
+}
 pub(crate) mod esi;
 pub(crate) mod pages;
 pub(crate) mod pool;
-pub mod recipe;
-mod settings;
+pub mod recipe {
+    pub(crate) use starling_service::content::recipe::*;
+    pub use starling_service::content::recipe::{RECIPE, original_target};
+}
 
 use async_compression::tokio::bufread::{BrotliDecoder, GzipDecoder, ZstdDecoder};
 use bytes::Bytes;
@@ -25,22 +27,19 @@ use starling_proto::{FieldList, cache::encoding::DIGESTS};
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
 
-pub use self::settings::{HtmlSettings, ImageSettings};
-pub(crate) use self::{
-    derive::{DERIVED, Derivation},
-    pool::Pool,
-};
+pub(crate) use self::{derive::Derivation, pool::Pool, recipe::DERIVED};
 use crate::{
     forward::CONDITIONS,
     types::{BodyError, Request},
 };
+pub use starling_service::content::settings::{HtmlSettings, ImageSettings};
 
 pub type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
 /// A GET for all of `target`, with the other fields of `parent`.
 pub(crate) fn subrequest(parent: &Request, target: String) -> Request {
     let mut fields = parent.fields.clone();
-    let of_parent = [recipe::RECIPE, "content-length", "content-type", "expect"];
+    let of_parent = ["content-length", "content-type", "expect"];
     CONDITIONS.into_iter().chain(of_parent).for_each(|name| fields.remove(name));
     let request = Request::get(parent.scheme, parent.authority.clone(), target, fields, parent.peer);
     Request { version: parent.version, ..request }

@@ -16,7 +16,7 @@ use starling_proto::{
     cache::{directives::Directives, encoding, fields, precondition},
 };
 
-use super::{Feature, HtmlSettings, Stream, decoded, esi, remove_fields_of_bytes};
+use super::{Collected, Feature, HtmlSettings, Stream, collect, decoded, esi, remove_fields_of_bytes};
 use crate::{
     Service,
     pipeline::Delivery,
@@ -77,7 +77,7 @@ impl PageRequest {
     }
 
     /// The request to send instead, if the reply is a part of a page that changes here.
-    pub fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Request> {
+    pub async fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Request> {
         let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
         let whole = self.whole.take().filter(|_| is_part)?;
         let work = Work::of(service, &reply.headers)?;
@@ -88,7 +88,8 @@ impl PageRequest {
         // The request may have had an effect, so a part that no node stores is sent unchanged. A template must stay hidden.
         let (said, _) = Directives::governing(&reply.headers, service.settings.policy.read_surrogate_control);
         let is_unstored = (said.no_store && !said.must_understand) || said.private.is_whole();
-        (work.is_esi || !is_unstored).then_some(*whole)
+        let is_sent = is_unstored && (!work.is_esi || Box::pin(is_plain_beginning(reply)).await);
+        (!is_sent).then_some(*whole)
     }
 
     pub async fn finish(self, service: &Service, mut reply: Reply) -> Result<Reply, FetchError> {
@@ -193,6 +194,24 @@ fn announces_esi(headers: &HeaderMap) -> bool {
         let (directive, target) = directive.split_once(';').unwrap_or((&directive, "starling"));
         directive.starts_with("content=") && directive.contains("esi/1.0") && target.trim() == "starling"
     })
+}
+
+/// Whether a part shows nothing that the assembled page would hide. If not, its body may be lost.
+async fn is_plain_beginning(reply: &mut Reply) -> bool {
+    let is_first = reply
+        .headers
+        .get(header::CONTENT_RANGE)
+        .is_some_and(|range| range.as_bytes().starts_with(b"bytes 0-"));
+    if !is_first || announces_esi(&reply.headers) || reply.headers.contains_key(header::CONTENT_ENCODING) {
+        return false;
+    }
+    let body =
+        body_stream(std::mem::replace(&mut reply.body, ReplyBody::made(stream::empty().boxed())), None);
+    let read =
+        tokio::time::timeout(TEMPLATE_TIMEOUT, collect(body, |bytes| bytes <= esi::TEMPLATE_BYTES_MAX));
+    let Ok(Ok(Collected::Whole(part))) = read.await else { return false };
+    reply.body = ReplyBody::made(part.clone().into_stream());
+    !has_markup(&part.join())
 }
 
 fn without_range(request: &Request) -> Request {

@@ -109,6 +109,15 @@ impl Fill {
             _ => whole(reply.status),
         }?;
         match () {
+            () if self.service.forbids_storing(
+                &self.shared.protection.load(),
+                &self.request,
+                head.status,
+                &reply.headers,
+            ) =>
+            {
+                Err(NoStoreReason::Private)
+            }
             () if reply.changes_key(&self.service, &self.request) => Err(NoStoreReason::SetCookie),
             () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
             () if !self.shared.store.fits(total_of(reply)) => Err(NoStoreReason::TooLarge),

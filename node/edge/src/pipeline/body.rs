@@ -18,13 +18,8 @@ use starling_proto::{
 };
 use starling_store::Body;
 
-use super::{Delivery, Exchange, function::FROM_FUNCTION};
-use crate::{
-    cache_result::CacheResult,
-    compress,
-    content::esi,
-    types::{ClientBody, Request},
-};
+use super::{Delivery, Exchange};
+use crate::{RoutedRequest, cache_result::CacheResult, compress, content::esi, types::ClientBody};
 
 /// The bytes that follow a head.
 pub enum Content {
@@ -35,7 +30,10 @@ pub enum Content {
 }
 
 /// The fields of a stored response that a client may get, without its length. Older releases stored cookies.
-pub fn client_fields<'a>(stored: impl Iterator<Item = (&'a [u8], &'a [u8])>, request: &Request) -> FieldList {
+pub fn client_fields<'a>(
+    stored: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    request: &RoutedRequest,
+) -> FieldList {
     stored
         .filter(|(name, _)| !matches!(*name, b"content-length" | b"set-cookie") && is_shown(name, request))
         .collect()
@@ -43,8 +41,8 @@ pub fn client_fields<'a>(stored: impl Iterator<Item = (&'a [u8], &'a [u8])>, req
 
 /// Only a function sees the fields that are meant for this cache.
 #[inline]
-pub fn is_shown(name: &[u8], request: &Request) -> bool {
-    !fields::is_for_this_cache(name) || request.fields.has(FROM_FUNCTION)
+pub fn is_shown(name: &[u8], request: &RoutedRequest) -> bool {
+    !fields::is_for_this_cache(name) || request.notes.is_for_function
 }
 
 impl Delivery {
@@ -63,7 +61,7 @@ impl Delivery {
     }
 
     /// Replaces the stored fields by those of a compressed sibling.
-    pub fn use_sibling(&mut self, sibling: &StoredHead, request: &Request, now: UnixMs) {
+    pub fn use_sibling(&mut self, sibling: &StoredHead, request: &RoutedRequest, now: UnixMs) {
         self.fields = client_fields(sibling.headers.iter(), request);
         self.fields.set_number("age", sibling.age_ms(now) / 1_000);
     }

@@ -1,20 +1,31 @@
-//! The one exit of all responses to clients, whether stored, fetched or made here.
+//! The one exit of all responses, to clients, pages and functions, whether stored, fetched or made here.
 
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
-use starling_proto::{FieldList, cache::key::PrimaryKey, field_list::is_value, purge::Versions, ring::Hop};
+use starling_proto::{
+    FieldList,
+    cache::key::{PrimaryKey, split_query},
+    field_list::is_value,
+    purge::Versions,
+    ring::Hop,
+};
 use starling_store::Object;
 
-use super::{Exchange, function::FUNCTION};
+use super::{
+    Exchange,
+    function::FUNCTION,
+    receive::{Recipient, Sender},
+};
 use crate::{
-    Outcome, Service, Shared,
+    Caller, Outcome, RoutedRequest, Service, Shared,
     cache_result::{CacheResult, Path},
     content::recipe,
     mesh::Mesh,
     request_log::{Labels, LogEntry},
-    rules::Decision,
-    types::{ClientBody, Request, Response},
+    rules::{Decision, has_directive, response::ResponseRules},
+    synthetic::Synthetic,
+    types::{ClientBody, Request, Response, Scheme},
     upstream::Requester,
 };
 
@@ -37,45 +48,97 @@ impl Delivery {
     }
 }
 
+impl From<Synthetic> for Delivery {
+    fn from(Synthetic { status, headers, text, body, mut result }: Synthetic) -> Self {
+        let mut fields = FieldList::from(&headers);
+        result.has_own_body = body.is_some();
+        let mut text = body.unwrap_or_else(|| {
+            fields.add("content-type", "text/plain; charset=utf-8");
+            format!("{} {text}\n", status.as_u16()).into()
+        });
+        if !(status.is_success() && fields.has("cache-control")) {
+            fields.set("cache-control", "no-store");
+        }
+        match status {
+            StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => text.clear(),
+            _ => fields.set_number("content-length", text.len() as u64),
+        }
+        Self { status, fields, body: ClientBody::full(text), result, ttl_s: None }
+    }
+}
+
 /// What is known of a request when its response leaves.
 pub struct Exit<'a> {
     pub shared: &'a Arc<Shared>,
     pub service: Option<&'a Service>,
-    pub request: &'a Request,
+    pub request: &'a RoutedRequest,
     pub requester: &'a Requester,
     pub key: Option<&'a PrimaryKey>,
 }
 
 impl Exit<'_> {
-    /// Applies the service's filters, adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.
-    pub fn deliver(self, mut delivery: Delivery, decision: &mut Decision, mut entry: LogEntry) -> Response {
-        let Self { shared, service, request, requester, key } = self;
+    /// Applies what the service does to every response, and hands it to its recipient.
+    pub(super) fn finish(
+        self,
+        mut delivery: Delivery,
+        decision: &mut Decision,
+        sender: &mut Sender,
+    ) -> Response {
+        let Self { shared, service, request, .. } = self;
         if let Some(service) = service.filter(|service| service.settings.derives()) {
             recipe::finish(service, request, delivery.status, &mut delivery.fields);
+            // An original may stand in for its variant.
+            decision.dependence.is_transient |= delivery.ttl_s.is_none()
+                && recipe::is_derived(request)
+                && has_directive(&delivery.fields, "no-store");
         }
-        let ruled = service.filter(|service| !service.rules.is_empty());
-        let waf_rule = decision.inspected.take().and_then(|inspected| inspected.close(delivery.status));
-        if let Some(service) = ruled {
-            decision.review(shared, service, request, &mut delivery);
+        if let Some(inspected) = decision.inspected.take() {
+            decision.waf_rule = inspected.close(delivery.status).or(decision.waf_rule.take());
         }
-        if delivery.status.as_u16() >= 400 {
-            self.apply_error_page(&mut delivery);
+        if delivery.status.is_redirection() && delivery.result.outcome != Outcome::Answered {
+            relocate(request, decision, &mut delivery.fields);
         }
-        if let Some(service) = ruled {
-            decision.edit_response(shared, service, request, &mut delivery);
-            entry.note_rule(|| decision.logged.map(|position| service.rules.name(position)));
+        // The edits apply once, to the function's own response.
+        if let Some(service) = service.filter(|_| sender.caller.is_function()) {
+            decision.on_response.retain(|rule| {
+                sender.caller == Caller::Function && service.rules.get(*rule).guards_response()
+            });
         }
-        if waf_rule.is_some() {
-            entry.note_rule(|| waf_rule);
+        let rules = service.filter(|service| !service.rules.is_empty()).map(|service| ResponseRules {
+            shared,
+            service,
+            request,
+        });
+        rules.inspect(|rules| rules.review(decision, &mut delivery));
+        let is_own = delivery.result.outcome == Outcome::Answered && delivery.result.detail != Some(FUNCTION);
+        let is_replaced = delivery.status.as_u16() >= 400 && self.apply_error_page(&mut delivery);
+        rules.inspect(|rules| rules.edit(decision, &mut delivery));
+        if is_replaced || (is_own && !may_have_lifetime(&delivery, decision)) {
+            delivery.fields.set("cache-control", "no-store");
+            decision.dependence.is_transient = true;
         }
+        match &mut sender.recipient {
+            Recipient::Client(entry) => self.send(delivery, decision, entry),
+            Recipient::Parent(parent) => parent.receive(delivery, decision, is_own || is_replaced),
+        }
+    }
+
+    /// Adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.
+    #[inline(always)]
+    pub fn send(self, delivery: Delivery, decision: &mut Decision, entry: &mut LogEntry) -> Response {
+        let Self { shared, service, request, requester, key } = self;
         let Delivery { status, mut fields, mut body, result, ttl_s } = delivery;
-        for filter in service.iter().flat_map(|service| &service.pipeline.0) {
-            filter.response(request, status, &mut fields);
-        }
-        // A route's lifetime for browsers is meant for its content, and not for an outage.
-        let is_content = status.is_redirection() || (status.is_success() && result.has_own_body);
-        if result.outcome == Outcome::Answered && !is_content && result.detail != Some(FUNCTION) {
-            fields.set("cache-control", "no-store");
+        if let Some(service) = service {
+            if decision.waf_rule.is_some() || decision.logged.is_some() {
+                entry.note_rule(|| {
+                    decision.waf_rule.take().or_else(|| Some(service.rules.name(decision.logged?)))
+                });
+            }
+            decision.dependence.limit(service, &mut fields);
+            // It is never sent over cleartext (RFC 6797 section 7.2).
+            if let (Some(hsts), Scheme::Https) = (&service.settings.hsts, request.scheme) {
+                fields.set("strict-transport-security", hsts);
+            }
         }
         if let Some(upper) = result.upper.as_deref().filter(|upper| is_value(upper.as_bytes())) {
             fields.add("cache-status", upper);
@@ -99,6 +162,45 @@ impl Exit<'_> {
         let labels = Labels { service, key: key.map(|key| &key.key), url: key.map_or("", |key| &key.url) };
         Response { status, fields, body: body.with_on_end(entry.decided(status, &result, labels)) }
     }
+}
+
+/// Whether a response of the node itself is the same for all visitors, now and later.
+fn may_have_lifetime(Delivery { status, result, .. }: &Delivery, decision: &Decision) -> bool {
+    let is_content = match result.detail {
+        Some("redirect") => true,
+        Some("rule") => status.as_u16() < 400,
+        Some("acme-challenge") => false,
+        _ => status.is_success() && result.has_own_body,
+    };
+    is_content && decision.dependence.is_none()
+}
+
+/// A source that adds or removes the last slash of a path knows only the target that rules have left. The client goes on
+/// with its own path and query, which may hold its signature.
+#[inline(never)]
+fn relocate(request: &RoutedRequest, decision: &Decision, fields: &mut FieldList) -> Option<()> {
+    let location = str::from_utf8(fields.get("location")?).ok()?;
+    let asked = decision.asked_target(request);
+    let [to, sent, path] = [location, request.origin_target(), asked].map(|target| split_query(target).0);
+    // Browsers would take the path for a host.
+    if (request.notes.target.is_none() && decision.signed.is_empty())
+        || path.starts_with("//")
+        || path.contains('\\')
+    {
+        return None;
+    }
+    let site = format!("{}://{}", request.scheme.as_str(), request.authority);
+    let (site, to) = to.strip_prefix(&site).map_or(("", to), |to| (&*site, to));
+    let new = match path.strip_suffix('/') {
+        None if to.strip_suffix('/') == Some(sent) => [path, "/"].concat(),
+        Some(bare) if !bare.is_empty() && sent.strip_suffix('/') == Some(to) => bare.to_owned(),
+        _ => return None,
+    };
+    let own_query =
+        split_query(location).1.filter(|query| Some(*query) != split_query(request.origin_target()).1);
+    let query = own_query.map_or_else(|| asked[path.len()..].to_owned(), |query| format!("?{query}"));
+    fields.set("location", [site, &new, &query].concat());
+    Some(())
 }
 
 /// Whether the client asks for `Starling-Debug`, and may.

@@ -2,17 +2,12 @@
 //!
 //! A page holds only the status, the node's own label and the request id, so no text of a visitor can reach it.
 
-use std::path::PathBuf;
-
 use bytes::Bytes;
 use memchr::memmem;
-use starling_base::text;
-use starling_proto::settings::Section;
+use starling_service::answers::MAINTENANCE;
 
-use super::{Delivery, deliver::Exit, filters::maintenance::MAINTENANCE};
+use super::{Delivery, deliver::Exit};
 use crate::{Outcome, types::ClientBody};
-
-const BYTES_MAX: usize = 256 << 10;
 
 const PLAIN: &str = r#"<!doctype html>
 <html lang="en">
@@ -26,58 +21,13 @@ const PLAIN: &str = r#"<!doctype html>
 <p><small>Error {status} ({reason}). Request id: {request_id}</small></p>
 "#;
 
-starling_proto::settings! {
-    /// An error page replaces the text of the node's own errors. The first one with the status applies. The node fills
-    /// in `{status}`, `{title}` (such as "Bad Gateway"), `{reason}` (the `detail` of `Cache-Status`) and `{request_id}`.
-    #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct ErrorPage {
-        /// The page is for these statuses.
-        statuses: Vec<u16> = number(400..=599).list().shown("500, 502, 503, 504"),
-        /// This is the page, of at most 256 KiB.
-        html: String = text().computed("none", String::new),
-        /// The page is read from this file instead, at each start and reload.
-        file: Option<PathBuf> = file().optional(),
-        /// The page also replaces the origin's responses with these statuses.
-        replace_origin: bool = boolean().default(false),
-    }
-    then Self::check;
-}
-
-impl ErrorPage {
-    fn check(&mut self, section: &Section<'_>) {
-        let has_one = section.is_set("html") != section.is_set("file");
-        section.ensure(has_one, "html", "a page has exactly one of `html` and `file`");
-        match &self.file {
-            Some(_) if !section.allows_files() => {
-                section
-                    .problem("file", "a service of the whole mesh names no files: put the page into `html`");
-            }
-            Some(file) => match text::read_configured(file) {
-                Ok(html) => self.html = html,
-                Err(why) => section.problem("file", why),
-            },
-            None => {}
-        }
-        let key = if self.file.is_some() { "file" } else { "html" };
-        section.ensure(self.html.len() <= BYTES_MAX, key, "the page is larger than 256 KiB");
-    }
-
-    fn is_for(&self, status: u16) -> bool {
-        if self.statuses.is_empty() {
-            matches!(status, 500 | 502..=504)
-        } else {
-            self.statuses.contains(&status)
-        }
-    }
-}
-
 impl Exit<'_> {
-    /// Replaces the body of an error, if there is a page for it.
-    pub(super) fn apply_error_page(&self, delivery: &mut Delivery) {
+    /// Replaces the body of an error, if there is a page for it. Returns whether there is.
+    pub(super) fn apply_error_page(&self, delivery: &mut Delivery) -> bool {
         let Delivery { status, fields, body, result, .. } = delivery;
         // Scripts read the results of their purges.
         if matches!(self.request.method.as_str(), "PURGE" | "BAN") || result.has_own_body {
-            return;
+            return false;
         }
         let is_own = result.outcome == Outcome::Answered;
         let mut pages = self.service.iter().flat_map(|service| &service.settings.error_pages);
@@ -87,7 +37,7 @@ impl Exit<'_> {
             match pages.find(|page| page.is_for(status.as_u16()) && (is_own || page.replace_origin)) {
                 Some(page) => &page.html,
                 None if is_own && wants_html() => PLAIN,
-                None => return,
+                None => return false,
             };
         let reason = result.detail.filter(|_| is_own).unwrap_or("origin");
         let advice = match reason {
@@ -110,5 +60,6 @@ impl Exit<'_> {
         fields.set("content-type", "text/html; charset=utf-8");
         fields.set_number("content-length", page.len() as u64);
         *body = ClientBody::full(Bytes::from(page));
+        true
     }
 }

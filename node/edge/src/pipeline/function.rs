@@ -1,32 +1,38 @@
 //! Where a function takes over a request that has passed its checks, and how its own requests re-enter.
 //!
-//! A function sees the request as it came. Each of its requests is shaped by the rules anew, and keeps the checks of the
-//! client's, so a limit on misses or the firewall still guards the origin.
+//! A function sees the request as it came, with the proven identity. Its own requests are [subrequests](super::subrequest).
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
-use parking_lot::Mutex;
+
 use starling_proto::{
     Authority, FieldList,
     cache::{
-        fields, path,
+        fields,
+        key::PrimaryKey,
         reuse::{self, Reuse},
     },
 };
 use starling_rules::Condition;
+use starling_service::{Caller, route::Trigger};
 use starling_store::Object;
 use tokio::sync::mpsc;
 
-use super::{Delivery, Exchange, deliver::Exit, receive, select};
+pub use super::function_cache::CacheSlot;
+use super::{
+    Delivery, Exchange,
+    function_cache::VisitorsKey,
+    receive::{self, Received, Recipient, Site},
+    subrequest::Parent,
+};
 use crate::{
-    Edge, Outcome, Service, Shared,
+    Edge, Outcome, Protection, Service,
     cache_result::CacheResult,
     compress,
-    content::recipe,
-    request_log::{Labels, LogEntry},
-    rules::{self, Context, Decision, checks::Check, readings},
+    protection::Current,
+    request_log::Labels,
     synthetic::Synthetic,
     types::{Begun, ClientBody, Request, RequestBody, Response},
     upstream::Requester,
@@ -34,14 +40,18 @@ use crate::{
 
 /// The reason of a function's own response in `Cache-Status`.
 pub(crate) const FUNCTION: &str = "function";
-/// The request field that keeps the tags in a response, so that a copy which the function stores has them. No origin gets it.
-pub(crate) const FROM_FUNCTION: &str = "starling-function";
 
 /// The functions of each service. The first whose condition holds gets a request.
 pub type Functions = HashMap<String, Vec<(Option<Condition>, Arc<dyn Function>)>>;
 
 pub trait Function: Send + Sync {
     fn name(&self) -> &str;
+
+    /// Whether the guards and bypasses of other names do not apply to its requests, nor its condition to other names. The
+    /// default keeps the behaviour of 0.3.0.
+    fn skips_guards(&self) -> bool {
+        true
+    }
 
     /// It appends what the function prints to `console`. A call whose future is dropped ends within seconds.
     fn call<'a>(
@@ -62,83 +72,77 @@ pub struct Call {
     pub request: Request,
     pub service: Arc<Service>,
     function: Arc<dyn Function>,
-    /// The client's target, if that asks for a variant of an image. Like rules, the function sees the original's.
-    with_options: Option<String>,
-    pub(super) shared: Arc<Shared>,
-    pub(super) requester: Requester,
-    pub(super) checks: Vec<Check>,
-    pub(super) waf: starling_firewall::Mode,
-    /// How the cache answered its latest request.
-    pub(super) last: Mutex<Option<(StatusCode, CacheResult, Option<i64>)>>,
+    pub(super) parent: Arc<Parent>,
+    pub(super) key: VisitorsKey,
 }
 
 impl Edge {
     pub fn set_functions(&self, functions: Functions) {
+        let trigger = |(when, function): &(Option<Condition>, Arc<dyn Function>)| Trigger {
+            name: function.name().to_owned(),
+            when: when.clone(),
+            skips_guards: function.skips_guards(),
+        };
+        let triggers = Arc::new(
+            functions
+                .iter()
+                .map(|(service, all)| (service.clone(), all.iter().map(trigger).collect()))
+                .collect(),
+        );
         let functions = Arc::new(functions);
-        self.change_protection(|protection| protection.functions = Arc::clone(&functions));
+        self.0.protection.rcu(|known| Current {
+            protection: Arc::new(Protection { functions: Arc::clone(&triggers), ..Protection::clone(known) }),
+            functions: Arc::clone(&functions),
+        });
     }
 }
 
-impl Call {
-    /// A function may protect, so it needs a match in only one reading of the path.
-    #[inline(never)]
-    pub(super) fn select(
-        shared: &Arc<Shared>,
-        service: &Arc<Service>,
-        (request, requester, with_options): (&Request, &Requester, &Option<String>),
-        context: Context<'_>,
-    ) -> Option<Box<Self>> {
-        let functions = context.protection.functions.get(&*service.name)?;
-        let holds = |when: &Condition| {
-            readings::matches_in(when, request, &Context { now: starling_base::clock::unix_ms(), ..context })
-                != 0
-        };
-        let (_, function) = functions.iter().find(|(when, _)| when.as_ref().is_none_or(holds))?;
-        let mut request = request.clone();
-        fields::remove_hop_by_hop(&mut request.fields);
-        request.fields.remove(recipe::RECIPE);
-        context.protection.add_place(&mut request);
-        Some(Box::new(Self {
-            request,
-            with_options: with_options.clone(),
-            service: Arc::clone(service),
-            function: Arc::clone(function),
-            shared: Arc::clone(shared),
-            requester: requester.clone(),
-            checks: Vec::new(),
-            waf: Default::default(),
-            last: Mutex::default(),
-        }))
-    }
-
-    pub(super) async fn run(
-        mut self: Box<Self>,
-        mut decision: Decision,
-        (ruled, mut entry): (Request, LogEntry),
-        body: RequestBody,
-    ) -> Response {
-        (self.checks, self.waf) = (decision.checks.to_vec(), decision.waf);
-        rules::remove_results(&mut self.request.fields);
-        let (call, mut console) = (Arc::<Self>::from(self), String::new());
+/// Gives a request to the function with this index.
+pub(super) fn begin(
+    received: Received,
+    Site { shared, current, service }: Site<'_>,
+    key: PrimaryKey,
+    index: usize,
+) -> Begun {
+    let Received { request, requester, mut decision, mut sender, .. } = received;
+    let function = Arc::clone(&current.functions[&*service.name][index].1);
+    let caller = if function.skips_guards() { Caller::TrustedFunction } else { Caller::Function };
+    let exchange = Exchange::new(shared, service, &request, &key);
+    let mut parent = Parent::new(exchange, Arc::clone(service), &requester, &decision, &sender, caller);
+    parent.visitor.functions.push(function.name().to_owned());
+    let call = Arc::new(Call {
+        request: parent.visitor.request.clone(),
+        service: Arc::clone(service),
+        function,
+        parent: Arc::new(parent),
+        key: VisitorsKey::new(request.notes.clone(), &decision),
+    });
+    Begun::later(move |body, _| async move {
+        let mut console = String::new();
         let called = Arc::clone(&call.function).call(Arc::clone(&call), body, &mut console).await;
-        entry.note_function(call.function.name(), &console);
-        let key = select::key(&call.service, &ruled, &ruled.target);
-        let exchange = Exchange::new(&call.shared, &call.service, &ruled, &key);
+        match &mut sender.recipient {
+            Recipient::Client(entry) => entry.note_function(call.function.name(), &console),
+            Recipient::Parent(outer) => outer.gathered.lock().is_unshared = true,
+        }
+        call.parent.report_to(&mut decision);
+        let exchange = Exchange::new(&call.parent.shared, &call.service, &request, &key);
         let delivery = match called {
             Ok(response) => call.delivery(exchange, response),
             Err(Refusal { reason }) => {
                 Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, reason, "the function has failed").into()
             }
         };
-        exchange.exit(&call.requester).deliver(delivery, &mut decision, entry)
-    }
+        exchange.exit(&requester).finish(delivery, &mut decision, &mut sender)
+    })
+}
 
+impl Call {
     fn delivery(
         &self,
         exchange: Exchange<'_>,
         Response { status, mut fields, mut body }: Response,
     ) -> Delivery {
-        let last = self.last.lock().take().filter(|last| last.0 == status);
+        let last = self.parent.gathered.lock().last.take().filter(|last| last.0 == status);
         let (result, ttl_s) = last.map_or_else(
             || {
                 let result = CacheResult::new(Outcome::Answered);
@@ -165,7 +169,7 @@ impl Call {
     /// Whether requests for this host stay inside the service. A service for all hosts owns only the client's.
     pub fn owns(&self, authority: &str) -> bool {
         let (wanted, client) = (Authority::split(authority), Authority::split(&self.request.authority));
-        let (host, services) = (wanted.name(), self.shared.services.load());
+        let (host, services) = (wanted.name(), self.parent.shared.services.load());
         let is_listed = |listed: &String| match listed.strip_prefix('*') {
             Some(suffix) => !suffix.is_empty() && host.ends_with(suffix),
             None => listed == host,
@@ -175,57 +179,22 @@ impl Call {
             && services.for_authority(authority).is_some_and(|found| found.name == self.service.name)
     }
 
-    /// Gets a response of the service, through cache, shield and origin. No function runs for it.
+    /// Gets a response of the service, through cache, shield and origin.
     pub fn fetch(self: &Arc<Self>, request: Request, body: RequestBody) -> BoxFuture<'static, Response> {
-        match receive::begin_subrequest(self, request) {
-            Begun::Answered(response) => Box::pin(std::future::ready(response)),
-            Begun::Waits(resume) => resume(body, mpsc::channel(1).0),
-        }
-    }
-
-    /// Notes which image variant such a request asks for. A function could not read a difference to a dictionary.
-    pub(super) fn apply_recipe(&self, request: &mut Request) -> Result<(), Box<Synthetic>> {
-        request.fields.retain(|name| name != b"available-dictionary" && name != recipe::RECIPE.as_bytes());
-        match &self.with_options {
-            Some(target) if request.target == self.request.target => request.target.clone_from(target),
-            // The function has judged this path, and not the original behind it.
-            _ if self.service.settings.derives()
-                && path::resolved(&self.request.target).contains(recipe::IMAGE_PATH) =>
-            {
-                return Ok(());
-            }
-            _ => {}
-        }
-        recipe::apply(&self.service, request).map(drop)
+        receive::complete(self.parent.fetch(request, |_| {}), body, mpsc::channel(1).0)
     }
 
     /// The function's response has a body of its own, which no error page replaces.
     pub fn note_own_body(&self) {
-        let mut last = self.last.lock();
+        let last = &mut self.parent.gathered.lock().last;
         last.take_if(|last| last.1.outcome == Outcome::Answered);
         last.iter_mut().for_each(|last| last.1.has_own_body = true);
     }
 
-    /// Takes the place of [`Exit::deliver`] for those requests.
-    pub(super) fn receive(
-        &self,
-        exit: &Exit<'_>,
-        mut delivery: Delivery,
-        decision: &mut Decision,
-    ) -> Response {
-        if self.service.settings.derives() {
-            recipe::finish(&self.service, exit.request, delivery.status, &mut delivery.fields);
-        }
-        decision.inspected.take().map(|inspected| inspected.close(delivery.status));
-        let Delivery { status, fields, body, result, ttl_s } = delivery;
-        *self.last.lock() = Some((status, result, ttl_s));
-        Response { status, fields, body }
-    }
-
     /// Whether an object that a function stored is fresh, and no purge covers it.
     pub fn may_serve(&self, object: &Object) -> bool {
-        let (trust, policy) = (self.shared.trust(&self.service), &self.service.settings.policy);
-        let (purged, now) = (self.shared.store.purged(object), self.shared.clock.now_ms());
+        let (trust, policy) = (self.parent.shared.trust(&self.service), &self.service.settings.policy);
+        let (purged, now) = (self.parent.shared.store.purged(object), self.parent.shared.clock.now_ms());
         let (method, request_headers) = (&Method::GET, &HeaderMap::new());
         let reuse = Reuse { method, request_headers, stored: &object.head, purged, trust, policy, now };
         reuse::decide(&reuse) == reuse::Decision::Serve
@@ -233,8 +202,8 @@ impl Call {
 
     /// Logs what the function printed after its response, in a line of its own.
     pub fn log_late(&self, status: u16, console: &str) {
-        let (recorder, started) = (&self.shared.recorder, Instant::now());
-        let requester = Requester::client(self.requester.request_id, None);
+        let (recorder, started) = (&self.parent.shared.recorder, Instant::now());
+        let requester = Requester::client(self.parent.requester.request_id, None);
         let request = Request { fields: FieldList::default(), ..self.request.clone() };
         let Some(mut record) = recorder.begin(&request, &requester) else { return };
         let result = CacheResult { detail: Some("after-response"), ..CacheResult::new(Outcome::Answered) };

@@ -1,7 +1,7 @@
 //! A client's request, from its head to its response.
 //!
 //! ```text
-//! filters ─► rules ──► memory ┊─► disk ─► owner's memory ─► state machine
+//! route ──► checks ──► memory ┊─► disk ─► owner's memory ─► state machine
 //!    │                   │    ┊     │          │                 │
 //!    ▼                   ▼    ┊     ▼          ▼                 ▼
 //!    └───────────────────┴────┊─ deliver ──────┴─────────────────┘
@@ -13,309 +13,328 @@
 
 use std::{sync::Arc, time::Instant};
 
-use futures_util::FutureExt;
-use http::StatusCode;
-use starling_proto::cache::{fields, reuse::FetchReason};
+use futures_util::{FutureExt, future::BoxFuture};
+use http_body_util::{BodyExt, Empty};
+use starling_proto::cache::reuse::FetchReason;
+use starling_service::{Action, Caller, Context, Routed, RoutedRequest, answers, route};
 use tokio::sync::mpsc;
 
 use super::{
-    Answer, Delivery, Exchange,
+    Delivery, Exchange,
     deliver::{self, Exit},
-    filters::challenges,
-    function::{Call, FROM_FUNCTION},
-    select,
+    function,
+    purge::purge,
+    subrequest::Parent,
 };
 use crate::{
-    Service, Shared,
+    Outcome, Service, Shared,
     cache_result::Path,
-    content::{
-        esi::{self, Inherited, Page},
-        recipe,
-    },
+    content::esi,
     lookup,
-    request::{
-        End, RequestContext, Step,
-        prefetch::{REFRESH, Wanted},
-    },
+    protection::Current,
+    request::{End, RequestContext, Step, prefetch::Wanted},
     request_log::LogEntry,
     respond,
     rules::{
-        Decision, Mode, Protection,
+        Decision,
         checks::{Checks, Progress},
     },
-    synthetic::Synthetic,
     types::{Begun, Interim, Request, RequestBody, Response},
     upstream::Requester,
 };
 
-/// A client's request before it has a key.
-struct Received {
-    request: Request,
-    requester: Requester,
-    decision: Decision,
-    recipient: Recipient,
-    has_shortcuts: bool,
-    /// The function that gets the request once it has passed its checks.
-    call: Option<Box<Call>>,
+/// A request of a client, a page or a function.
+pub(super) struct Received {
+    pub request: RoutedRequest,
+    pub requester: Requester,
+    pub decision: Decision,
+    pub sender: Sender,
+    /// The response, if the request is routed again for a name that the source has revealed.
+    pub held: Option<Box<Delivery>>,
 }
 
-/// Who gets the response.
-enum Recipient {
-    Client(LogEntry, Inherited),
-    Page(Arc<Page>),
-    Function(Arc<Call>),
+pub(super) struct Sender {
+    pub caller: Caller,
+    pub recipient: Recipient,
+    /// Without them, the state machine does all the work.
+    pub has_shortcuts: bool,
 }
 
-impl Recipient {
-    #[inline(always)]
-    fn deliver(self, exit: Exit<'_>, delivery: Delivery, decision: &mut Decision) -> Response {
-        match self {
-            Self::Client(entry, _) => exit.deliver(delivery, decision, entry),
-            Self::Page(page) => page.receive(&exit, delivery, decision),
-            Self::Function(call) => call.receive(&exit, delivery, decision),
-        }
-    }
-
-    /// Delivers a response that may be a template.
-    async fn finish(self, ctx: &mut RequestContext, mut delivery: Delivery) -> Response {
-        let inherited = match &self {
-            Self::Client(_, inherited) => Some(inherited),
-            Self::Function(_) => Some(&Inherited { mode: Mode::Client, has_shortcuts: true }),
-            Self::Page(_) => None,
-        };
-        if let Some(inherited) = inherited.filter(|_| esi::is_template(&delivery.fields)) {
-            delivery = Box::pin(esi::assemble(ctx, inherited, delivery)).await;
-        }
-        let mut decision = std::mem::take(&mut ctx.decision);
-        self.deliver(ctx.exchange().exit(&ctx.requester), delivery, &mut decision)
-    }
+pub(super) enum Recipient {
+    Client(LogEntry),
+    Parent(Arc<Parent>),
 }
 
-/// Takes a request as far as it gets without waiting. Without `has_shortcuts`, the state machine does all the work.
+/// The state of the node and the definition of the service with which a request is routed.
+#[derive(Clone, Copy)]
+pub(super) struct Site<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub current: &'a Arc<Current>,
+    pub service: &'a Arc<Service>,
+}
+
+/// Takes a request as far as it gets without waiting.
 pub fn begin(
     shared: &Arc<Shared>,
-    mut request: Request,
+    request: Request,
     arrived: Instant,
     has_shortcuts: bool,
-    mode: Mode,
+    caller: Caller,
 ) -> Begun {
-    let protection = shared.protection.load();
-    protection.prepare(&mut request);
-    request.fields.remove(esi::DEPTH);
-    request.fields.remove(FROM_FUNCTION);
+    let (current, services) = (shared.protection.load(), shared.services.load());
+    let request = RoutedRequest::clean(request, &current);
     let requester = shared.recorder.identify(&request);
-    let entry = shared.request_log.open(&request, &requester, arrived);
-    let recipient = Recipient::Client(entry, Inherited { mode, has_shortcuts });
-    let received = Received::new(request, requester, recipient, has_shortcuts);
-    route(shared, &protection, received, mode)
-}
-
-/// The same for a fragment of a page.
-pub fn begin_fragment(shared: &Arc<Shared>, mut request: Request, page: &Arc<Page>) -> Begun {
-    let protection = shared.protection.load();
-    protection.prepare(&mut request);
-    let (requester, has_shortcuts) = (page.requester.clone(), page.has_shortcuts);
-    let recipient = Recipient::Page(Arc::clone(page));
-    let received = Received::new(request, requester, recipient, has_shortcuts);
-    route(shared, &protection, received, page.mode)
-}
-
-/// The same for a request of a function. Rules shape it, but the checks are those of the client's request.
-pub fn begin_subrequest(call: &Arc<Call>, request: Request) -> Begun {
-    let (shared, service, protection) = (&call.shared, &call.service, call.shared.protection.load());
-    let mut received =
-        Received::new(request, call.requester.clone(), Recipient::Function(Arc::clone(call)), true);
-    let Received { request, decision, .. } = &mut received;
-    fields::remove_hop_by_hop(&mut request.fields);
-    protection.prepare(request);
-    request.fields.remove(esi::DEPTH);
-    request.fields.set(FROM_FUNCTION, "1");
-    if let Err(refusal) = call.apply_recipe(request) {
-        return Begun::Answered(received.answer(shared, Some(service), (*refusal).into()));
-    }
-    let context = shared.context(&protection, service, Mode::Trusted);
-    for (name, value) in service.rules.decide(request, &context, decision, None) {
-        request.fields.add(name, value);
-    }
-    (decision.checks, decision.waf) = (call.checks.iter().cloned().collect(), call.waf);
-    let is_vouched =
-        |name: &[u8]| decision.vouched(&service.rules).any(|known| known.as_str().as_bytes() == name);
-    let vouched = request.fields.iter().filter(|(name, _)| is_vouched(name)).collect();
-    let service = &*service.with_parts(&decision.parts);
-    Checks { shared, service, decision, is_miss: false }.adopt(request, &vouched);
-    received.proceed(shared, service)
-}
-
-#[inline(always)]
-fn route(shared: &Arc<Shared>, protection: &Protection, mut received: Received, mode: Mode) -> Begun {
-    let services = shared.services.load();
-    let Received { request, requester, decision, recipient, call, .. } = &mut received;
-    let Some(service) = services.for_authority(&request.authority) else {
-        let delivery = challenges::answer(shared, request).unwrap_or_else(|| unknown_host(request));
-        return Begun::Answered(received.answer(shared, None, delivery.by(Path::Fast)));
-    };
-    if let Recipient::Client(..) = recipient {
+    let mut entry = shared.request_log.open(&request, &requester, arrived);
+    let service = services.for_authority(&request.authority);
+    if let Some(service) = service {
         shared.request_log.sampler().observe_place(&service.name, &request.fields);
+        if service.rules.has_signatures() {
+            entry.hide_signatures(service, &request);
+        }
     }
-    let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
-    let (answer, with_options) = match answer.is_none().then(|| recipe::apply(service, request)) {
-        None => (answer, None),
-        Some(Ok(with_options)) => (None, with_options),
-        Some(Err(refusal)) => (Some(Answer::now(*refusal)), None),
+    let sender = Sender { caller, recipient: Recipient::Client(entry), has_shortcuts };
+    let mut received = Received { request, requester, decision: Decision::default(), sender, held: None };
+    let Some(service) = service else {
+        let answer = Delivery::from(answers::without_service(&**shared, &received.request));
+        return Begun::Answered(received.answer(shared, None, answer.by(Path::Fast)));
     };
-    if !protection.functions.is_empty() && mode == Mode::Client && matches!(recipient, Recipient::Client(..))
-    {
-        let context = shared.context(protection, service, mode);
-        *call = Call::select(shared, service, (request, requester, &with_options), context);
+    // This is `Received::begin`, which would copy the request for a hit.
+    let site = Site { shared, current: &current, service };
+    let routed = received.route(site);
+    match received.start(site, &routed) {
+        Ok(response) => Begun::Answered(response),
+        Err(progress) => received.go_on(site, routed, progress),
     }
-    if mode == Mode::Trusted {
-        decision.waf = starling_firewall::Mode::Off;
+}
+
+/// Waits for the rest of a request.
+pub(super) fn complete(
+    begun: Begun,
+    body: RequestBody,
+    interim: mpsc::Sender<Interim>,
+) -> BoxFuture<'static, Response> {
+    match begun {
+        Begun::Answered(response) => Box::pin(std::future::ready(response)),
+        Begun::Waits(resume) => resume(body, interim),
     }
-    let mut results = Vec::new();
-    if !service.rules.is_empty() {
-        let mode = if answer.is_some() { Mode::Answered } else { mode };
-        results = service.rules.decide(request, &shared.context(protection, service, mode), decision, None);
-        if let (Some(with_options), Some(answer)) = (&with_options, &mut decision.answer) {
-            recipe::restore_options(&mut answer.1, &request.target, with_options);
-        }
-        // Also a request that is refused before its signature is checked must not leave that in the log.
-        if let Recipient::Client(entry, _) = recipient {
-            service.rules.unsigned(&request.target, decision).inspect(|target| entry.note_target(target));
-        }
+}
+
+impl Sender {
+    #[inline]
+    pub fn parent(&self) -> Option<&Parent> {
+        if let Recipient::Parent(parent) = &self.recipient { Some(parent) } else { None }
     }
-    match answer {
-        None => {}
-        Some(Answer::Now(delivery)) => {
-            return Begun::Answered(received.answer(shared, Some(service), delivery.by(Path::Fast)));
-        }
-        Some(Answer::Later(delivery)) => {
-            let (shared, service) = (Arc::clone(shared), Arc::clone(service));
-            return Begun::later(move |_, _| async move {
-                received.answer(&shared, Some(&service), delivery.await)
-            });
-        }
+
+    /// The request whose credentials count. A function may have made its own from nothing.
+    #[inline]
+    fn visitors<'a>(&'a self, request: &'a Request) -> &'a Request {
+        self.parent().filter(|_| self.caller.is_function()).map_or(request, |parent| &parent.visitor.request)
     }
-    let has_options = request.fields.has("connection");
-    fields::remove_hop_by_hop(&mut request.fields);
-    if has_options {
-        protection.add_place(request);
+
+    /// Delivers a response that may be a template, or have a name that no guard has judged.
+    async fn finish(
+        mut self,
+        service: Arc<Service>,
+        ctx: &mut RequestContext,
+        mut delivery: Delivery,
+    ) -> Response {
+        if ctx.request.method.is_safe()
+            && ctx.decision.finds_new_name(&service, &ctx.shared.protection.load(), &delivery.fields)
+        {
+            return self.route_again(&service, ctx, delivery).await;
+        }
+        // A page assembles the templates among its fragments itself.
+        if esi::is_template(&delivery.fields) && (self.parent().is_none() || self.caller.is_function()) {
+            let caller = if self.caller == Caller::Operator { self.caller } else { Caller::Fragment };
+            let parent = Parent::new(ctx.exchange(), service, &ctx.requester, &ctx.decision, &self, caller);
+            delivery = Box::pin(esi::assemble(ctx, Arc::new(parent), delivery)).await;
+        }
+        let RequestContext { shared, service, request, key, requester, decision, .. } = ctx;
+        Exchange::new(shared, service, request, key).exit(requester).finish(delivery, decision, &mut self)
     }
-    results.iter().for_each(|(name, value)| request.fields.add(name, value));
-    let service = &*service.with_parts(&decision.parts);
-    match (Checks { shared, service, decision, is_miss: false }).start(request, 0) {
-        Progress::Passed => received.proceed(shared, service),
-        Progress::Refused(refusal) => {
-            Begun::Answered(received.answer(shared, Some(service), Delivery::from(*refusal).by(Path::Fast)))
-        }
-        waiting => {
-            let (shared, service) = (Arc::clone(shared), Arc::clone(service));
-            Begun::later(move |body, interim| received.check(shared, service, waiting, body, interim))
-        }
+
+    fn route_again(
+        self,
+        service: &Arc<Service>,
+        ctx: &mut RequestContext,
+        delivery: Delivery,
+    ) -> BoxFuture<'static, Response> {
+        let (mut request, mut decision) =
+            (RoutedRequest::clone(&ctx.request), std::mem::take(&mut ctx.decision));
+        decision.restart(&mut request);
+        decision.learn_name(&delivery.fields);
+        // The source has had the body.
+        request.body_bytes = Some(0);
+        request.fields.remove("content-length");
+        let received = Received {
+            request,
+            requester: ctx.requester.clone(),
+            decision,
+            sender: self,
+            held: Some(Box::new(delivery)),
+        };
+        let begun =
+            received.begin(Site { shared: &ctx.shared, current: &ctx.shared.protection.load(), service });
+        complete(begun, Empty::new().map_err(|never| match never {}).boxed_unsync(), mpsc::channel(1).0)
     }
 }
 
 impl Received {
+    pub fn begin(mut self, site: Site<'_>) -> Begun {
+        let routed = self.route(site);
+        self.start(site, &routed).map_or_else(|progress| self.go_on(site, routed, progress), Begun::Answered)
+    }
+
     #[inline(always)]
-    fn new(request: Request, requester: Requester, recipient: Recipient, has_shortcuts: bool) -> Self {
-        Self { request, requester, decision: Decision::default(), recipient, has_shortcuts, call: None }
+    fn route<'a>(&mut self, site: Site<'a>) -> Routed<'a> {
+        let visitor = self.sender.parent().map(|parent| &parent.visitor);
+        let cx = Context { node: &**site.shared, visitor, ..Context::new(site.current, self.sender.caller) };
+        route(site.service, &cx, &mut self.request, &mut self.decision)
+    }
+
+    /// Runs the checks that need no waiting, and serves a hit from memory.
+    #[inline(always)]
+    fn start(&mut self, site: Site<'_>, routed: &Routed<'_>) -> Result<Response, Progress> {
+        let mut checks = Checks {
+            shared: site.shared,
+            service: &routed.service,
+            decision: &mut self.decision,
+            is_miss: false,
+        };
+        match checks.start(self.sender.visitors(&self.request), 0) {
+            Progress::Passed => self.hit(site, routed).ok_or(Progress::Passed),
+            progress => Err(progress),
+        }
+    }
+
+    #[inline(never)]
+    fn go_on(self, site: Site<'_>, routed: Routed<'_>, progress: Progress) -> Begun {
+        match progress {
+            Progress::Passed => self.proceed(site, routed),
+            Progress::Refused(refusal) => Begun::Answered(self.refuse(
+                site.shared,
+                &routed.service,
+                Delivery::from(*refusal).by(Path::Fast),
+            )),
+            waiting => self.wait_for_checks(site, routed.into_owned(), waiting),
+        }
+    }
+
+    fn wait_for_checks(mut self, site: Site<'_>, routed: Routed<'static>, waiting: Progress) -> Begun {
+        let (shared, current, service) =
+            (Arc::clone(site.shared), Arc::clone(site.current), Arc::clone(site.service));
+        Begun::later(move |body, interim| async move {
+            let mut checks = Checks {
+                shared: &shared,
+                service: &routed.service,
+                decision: &mut self.decision,
+                is_miss: false,
+            };
+            if let Err(refusal) = checks.finish(self.sender.visitors(&self.request), waiting).await {
+                return self.refuse(&shared, &routed.service, (*refusal).into());
+            }
+            let site = Site { shared: &shared, current: &current, service: &service };
+            let begun = self.hit(site, &routed).map_or_else(|| self.proceed(site, routed), Begun::Answered);
+            complete(begun, body, interim).await
+        })
+    }
+
+    fn refuse(mut self, shared: &Arc<Shared>, service: &Service, refusal: Delivery) -> Response {
+        self.decision.answered_by = None;
+        self.answer(shared, Some(service), refusal)
     }
 
     fn answer(mut self, shared: &Arc<Shared>, service: Option<&Service>, delivery: Delivery) -> Response {
         let exit = Exit { shared, service, request: &self.request, requester: &self.requester, key: None };
-        self.recipient.deliver(exit, delivery, &mut self.decision)
+        exit.finish(delivery, &mut self.decision, &mut self.sender)
     }
 
-    async fn check(
-        mut self,
-        shared: Arc<Shared>,
-        service: Arc<Service>,
-        waiting: Progress,
-        body: RequestBody,
-        interim: mpsc::Sender<Interim>,
-    ) -> Response {
-        let mut checks =
-            Checks { shared: &shared, service: &service, decision: &mut self.decision, is_miss: false };
-        match checks.finish(&self.request, waiting).await {
-            Ok(added) => {
-                checks.adopt(&mut self.request, &added);
-                self.call.iter_mut().for_each(|call| checks.adopt(&mut call.request, &added));
-            }
-            Err(refusal) => return self.answer(&shared, Some(&service), (*refusal).into()),
-        }
-        match self.proceed(&shared, &service) {
-            Begun::Answered(response) => response,
-            Begun::Waits(resume) => resume(body, interim).await,
-        }
-    }
-
-    /// Goes on with a request that has passed its checks.
+    /// Counts a request that has passed its checks, and serves it if that needs no further step.
     #[inline(always)]
-    fn proceed(mut self, shared: &Arc<Shared>, service: &Arc<Service>) -> Begun {
-        if let Some(answer) = self.decision.answer.take() {
-            self.decision.logged = Some(answer.0);
-            return Begun::Answered(self.answer(
-                shared,
-                Some(service),
-                Delivery::from(answer.1).by(Path::Fast),
-            ));
-        }
-        let Self { mut request, requester, mut decision, recipient, has_shortcuts, call } = self;
-        let recipient = match (call, recipient) {
-            (Some(call), Recipient::Client(entry, _)) => {
-                return Begun::later(move |body, _| call.run(decision, (request, entry), body));
-            }
-            (_, recipient) => recipient,
-        };
-        let (bypass, key) = (
-            select::bypass(service, &request, decision.bypass),
-            select::key(service, &request, &request.target),
-        );
-        if let Some(mesh) = &shared.mesh {
+    fn hit(&mut self, site: Site<'_>, routed: &Routed<'_>) -> Option<Response> {
+        let (shared, Routed { service, action, key }) = (site.shared, routed);
+        if let (Some(mesh), Action::Cache | Action::Pass(_)) = (&shared.mesh, action) {
             mesh.count_request(&key.key, shared.clock.now_ms());
         }
-        if bypass.is_none() {
-            shared.demand.observe(&key.key, || Wanted::of(service, &request, &key, &decision));
+        if matches!(action, Action::Cache) {
+            shared.demand.observe(&key.key, || Wanted::of(service, &self.request, key, &self.decision));
         }
-        let has_shortcuts =
-            has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);
-        let mut template = None;
-        if has_shortcuts {
-            let exchange = Exchange::new(shared, service, &request, &key);
-            if let Some(hit) = exchange.serve(|| shared.store.held(&key.key)) {
-                if !esi::is_template(&hit.fields) {
-                    let exit = exchange.exit(&requester);
-                    return Begun::Answered(recipient.deliver(exit, hit.by(Path::Fast), &mut decision));
-                }
-                template = Some(Box::new(hit.by(Path::Fast)));
+        if !self.has_shortcuts(routed) || self.held.is_some() {
+            return None;
+        }
+        let exchange = Exchange::new(shared, service, &self.request, key);
+        let mut hit = exchange.serve(|| shared.store.held(&key.key))?;
+        hit.result.path = Path::Fast;
+        if esi::is_template(&hit.fields)
+            || self.decision.finds_new_name(site.service, site.current, &hit.fields)
+        {
+            self.held = Some(Box::new(hit));
+            return None;
+        }
+        Some(exchange.exit(&self.requester).finish(hit, &mut self.decision, &mut self.sender))
+    }
+
+    #[inline(always)]
+    fn has_shortcuts(&self, Routed { service, action, .. }: &Routed<'_>) -> bool {
+        self.sender.has_shortcuts
+            && matches!(action, Action::Cache)
+            && !deliver::is_debugged(Some(service), &self.request)
+    }
+
+    fn proceed(mut self, site: Site<'_>, routed: Routed<'_>) -> Begun {
+        match routed.action {
+            Action::Answer(answer) => {
+                self.decision.logged = self.decision.answered_by.or(self.decision.logged);
+                Begun::Answered(self.answer(
+                    site.shared,
+                    Some(&routed.service),
+                    Delivery::from(*answer).by(Path::Fast),
+                ))
             }
+            Action::Function(index) => function::begin(self, site, routed.key, index),
+            Action::Identify => {
+                self.decision.restart(&mut self.request);
+                self.begin(site)
+            }
+            Action::Purge => {
+                let (shared, service) = (Arc::clone(site.shared), Arc::clone(site.service));
+                Begun::later(move |_, _| async move {
+                    let answer = purge(&shared, &service.settings, &self.request).await;
+                    self.answer(&shared, Some(&service), answer.into())
+                })
+            }
+            Action::Cache | Action::Pass(_) => self.fetch(site, routed),
         }
-        request.fields.remove(REFRESH);
-        let mut ctx = Box::new(RequestContext::new(
-            Arc::clone(shared),
-            (Arc::clone(service), bypass),
-            request,
-            key,
-            requester,
-        ));
-        ctx.decision = decision;
-        if let Some(template) = template {
-            let mut page = async move { recipient.finish(&mut ctx, *template).await }.boxed();
-            return (&mut page)
+    }
+
+    fn fetch(self, site: Site<'_>, routed: Routed<'_>) -> Begun {
+        let has_shortcuts = self.has_shortcuts(&routed);
+        let (Self { request, requester, decision, sender, held }, service) = (self, Arc::clone(site.service));
+        let mut ctx = Box::new(RequestContext::new(Arc::clone(site.shared), routed, request, requester));
+        (ctx.decision, ctx.is_prefill) = (decision, sender.caller == Caller::Operator);
+        let is_own = |held: &Delivery| matches!(held.result.outcome, Outcome::Pass | Outcome::Uncacheable);
+        if let Some(held) = held.filter(|held| ctx.bypass.is_none() || is_own(held)) {
+            let mut rest = async move { sender.finish(service, &mut ctx, *held).await }.boxed();
+            return (&mut rest)
                 .now_or_never()
-                .map_or_else(|| Begun::Waits(Box::new(|_, _| page)), Begun::Answered);
+                .map_or_else(|| Begun::Waits(Box::new(|_, _| rest)), Begun::Answered);
         }
         Begun::later(move |body, interim| async move {
             ctx.interim = Some(interim);
-            let delivery = match ctx.service.staged().filter(|_| bypass.is_none()).cloned() {
+            let delivery = match ctx.service.staged().filter(|_| ctx.bypass.is_none()).cloned() {
                 Some(change) => Box::pin(change.timed(wait(&mut ctx, body, has_shortcuts))).await,
                 None => wait(&mut ctx, body, has_shortcuts).await,
             };
-            recipient.finish(&mut ctx, delivery).await
+            sender.finish(service, &mut ctx, delivery).await
         })
     }
 }
 
 async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) -> Delivery {
+    if ctx.bypass.is_none() {
+        let urls = ctx.request.other_urls(&ctx.service).chain([ctx.key.url.as_str().into()]);
+        ctx.shared.changes.settle(urls, ctx.shared.clock).await;
+    }
     let mut step = ctx.first_step();
     if has_shortcuts {
         step = match from_disk(ctx).await {
@@ -361,8 +380,8 @@ async fn from_disk(ctx: &mut RequestContext) -> Result<Delivery, Step> {
                     return Ok(hit);
                 }
             }
-            // A fill may have begun during the wait.
-            None if store.is_in_memory(key) => {}
+            // A fill may have begun during the wait, or the object may have a former key.
+            None if store.is_in_memory(key) || ctx.service.settings.html.is_some() => {}
             None => {
                 store.count_miss();
                 return Err(ctx.missing(FetchReason::UriMiss));
@@ -370,9 +389,4 @@ async fn from_disk(ctx: &mut RequestContext) -> Result<Delivery, Step> {
         }
     }
     Err(ctx.lookup().await)
-}
-
-fn unknown_host(request: &Request) -> Delivery {
-    let text = format!("no service answers for `{}`", request.authority);
-    Synthetic::new(StatusCode::MISDIRECTED_REQUEST, "unknown-host", text).into()
 }

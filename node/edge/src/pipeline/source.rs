@@ -8,19 +8,20 @@ use starling_base::channels::seen;
 use starling_bucket::{Bucket, BucketError, Lookup, SiteRequest, SiteResponse};
 use starling_origin::{FetchError, FetchErrorKind, Request};
 use starling_proto::{
+    FieldList,
     cache::{fields::SURROGATE_KEY, tags::tags},
     purge::{Purged, Stamp, Subject},
 };
 
 use crate::{
-    Freshness, Shared,
+    Freshness, RoutedRequest, Shared,
     content::pages::PageRequest,
+    forward::Forward,
     service::Service,
+    synthetic::BUCKET,
     upstream::{Reply, Requester},
 };
 
-/// Names a bucket where logs and errors name an origin.
-pub(crate) const BUCKET: &str = "bucket";
 /// An entry that a peer has applied arrives within this time, unless this node has a problem.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A lookup that a commit overtook is repeated up to this often.
@@ -41,7 +42,7 @@ impl Shared {
             let mut reply = self
                 .ask_bucket_or_origin(requester, service, request, Arc::clone(&stamp), is_cacheable)
                 .await?;
-            match page.again(service, &mut reply) {
+            match page.again(service, &mut reply).await {
                 Some(whole) => request = whole,
                 None => break reply,
             }
@@ -94,7 +95,7 @@ impl Shared {
                 return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
             }
         }
-        service.pipeline.0.iter().for_each(|filter| filter.credentials(&mut request.headers));
+        service.add_credentials(&mut request.headers);
         let is_head = request.method == Method::HEAD;
         let mut response =
             self.recorder.fetch_origin(requester, service, request, self.mesh.as_ref(), is_cacheable).await?;
@@ -106,6 +107,27 @@ impl Shared {
             }
         }
         Ok(Reply::of_origin(response, stamp, request_ms, &self.clock))
+    }
+
+    /// The head of the bucket's response to a request, if it has one. Unlike an origin, it can be asked without effects.
+    pub(super) async fn head_in_bucket(
+        &self,
+        service: &Service,
+        request: &RoutedRequest,
+    ) -> Option<FieldList> {
+        let bucket = self.buckets.as_ref()?.with(&service.name, service.settings.bucket.clone()?);
+        let Forward { path_and_query, headers, .. } = &Forward::storable(self, service, request, false);
+        let asked = SiteRequest {
+            method: &Method::HEAD,
+            target: path_and_query,
+            headers,
+            has_origin: true,
+            is_strict: false,
+        };
+        let Lookup::Found(response) = self.ask_bucket(service, &bucket, asked).await.1.ok()? else {
+            return None;
+        };
+        Some(FieldList::from(&response.headers))
     }
 
     /// Whether this node has applied all that a peer's response is stamped with, after a short wait. Until it has, the

@@ -1,91 +1,144 @@
-//! The stage `receive` for a request that is not sent.
+//! A request that is routed like a client's, and not sent.
 
 use std::sync::Arc;
 
-use http::Method;
-use starling_proto::cache::fields;
+use starling_proto::cache::key::PrimaryKey;
+use starling_service::{Action, Caller, Context, Routed, RoutedRequest, route};
 
-use super::{Answer, select};
 use crate::{
-    Advice, Finding, RuleTrace, Service, Shared,
-    content::recipe,
-    rules::{Decision, Mode},
+    Advice, Edge, Explanation, Finding, Shared,
+    rules::{self, Decision, checks::Checks},
     types::Request,
 };
 
-/// Edits the request as the rules would. Returns its service, and what keeps it from the cache.
-pub fn run(
-    shared: &Arc<Shared>,
-    service: &Arc<Service>,
-    request: &mut Request,
-) -> (Arc<Service>, Option<Finding>) {
-    let protection = shared.protection.load();
-    protection.prepare(request);
-    let by_filter = by_filter(shared, service, request);
-    let by_options = recipe::apply(service, request).err().map(|refusal| {
-        let summary = format!("The node refuses the options of this image with {}.", refusal.status.as_u16());
-        Finding::new("answered", summary, Some("Request the URL: the response names the option."))
-    });
-    let decide = |request: &mut Request, mode| {
-        let (context, mut decision, mut trace) =
-            (shared.context(&protection, service, mode), Decision::default(), Vec::new());
-        let results = service.rules.decide(request, &context, &mut decision, Some(&mut trace));
-        (results, decision, trace)
-    };
-    let by_rule = decide(&mut request.clone(), Mode::Trial).1.answer.map(|answer| {
-        let (rule, status) = (service.rules.name(answer.0), answer.1.status.as_u16());
-        let summary =
-            format!("The rule `{rule}` answers this request with {status}, before the cache is read.");
-        let remedy = "Change that rule or route. `starling rules explain URL` shows why it matches.";
-        Finding::new("answered", summary, Some(remedy))
-    });
-    let answered = by_filter.or(by_options).or(by_rule);
-
-    // No rule refuses this pass, so it finds the object of a URL that needs a signature.
-    let (results, decision, trace) = decide(request, Mode::Trusted);
-    fields::remove_hop_by_hop(&mut request.fields);
-    results.iter().for_each(|(name, value)| request.fields.add(name, value));
-    let derived = service.with_parts(&decision.parts).into_owned();
-    let bypassed = select::bypass(&derived, request, decision.bypass).map(|label| {
-        let advice = Advice::of_label(label);
-        let (meaning, remedy) = advice.map(|advice| (advice.meaning, advice.remedy)).unzip();
-        match (label, trace.iter().position(bypasses)) {
-            ("bypass", Some(position)) => {
-                let rule = service.rules.name(position as u32);
-                Finding::new(label, format!("The rule `{rule}` keeps this request from the cache."), remedy)
-            }
-            ("bypass", None) => {
-                Finding::new(label, "The path may be an ACME challenge, which is never cached.", None)
-            }
-            _ => Finding::new(label, meaning.unwrap_or(label), remedy),
-        }
-    });
-    (derived, answered.or(bypassed))
+pub struct Trial {
+    pub request: RoutedRequest,
+    pub routed: Routed<'static>,
+    decision: Decision,
+    explanation: Explanation,
 }
 
-fn by_filter(shared: &Arc<Shared>, service: &Service, request: &Request) -> Option<Finding> {
-    // The filter for `PURGE` has effects.
-    if !matches!(request.method, Method::GET | Method::HEAD) {
-        return None;
+#[doc(hidden)]
+impl Edge {
+    /// Like [`Self::explain`], but it checks passwords and asks authenticating servers.
+    #[starling_base::boxed]
+    pub async fn try_request(&self, request: Request) -> Option<Explanation> {
+        Some(Trial::run(&self.0, request, Caller::Trial).await?.explanation)
     }
-    let Answer::Now(answer) = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request))?
-    else {
-        return None;
-    };
-    let (status, detail) = (answer.status.as_u16(), answer.result.detail.unwrap_or_default());
-    let remedy = match detail {
+
+    /// The key that a request has once it is admitted.
+    pub fn key_of(&self, request: Request) -> Option<PrimaryKey> {
+        key_of(&self.0, request)
+    }
+}
+
+pub fn key_of(shared: &Shared, request: Request) -> Option<PrimaryKey> {
+    let (current, services) = (shared.protection.load(), shared.services.load());
+    let service = services.for_authority(&request.authority)?;
+    let mut request = RoutedRequest::clean(request, &current);
+    Some(
+        route(service, &Context::new(&current, Caller::Admitted), &mut request, &mut Decision::default()).key,
+    )
+}
+
+impl Trial {
+    /// `None` if no service has the request's host. Limits do not count the request.
+    pub async fn run(shared: &Arc<Shared>, request: Request, caller: Caller) -> Option<Self> {
+        let (current, services) = (shared.protection.load_full(), shared.services.load_full());
+        let service = services.for_authority(&request.authority)?;
+        let cx = Context { node: &**shared, ..Context::new(&current, caller) };
+        let (mut request, mut decision) = (RoutedRequest::clean(request, &current), Decision::default());
+        decision.trace = Some(Vec::new());
+        loop {
+            let mut routed = route(service, &cx, &mut request, &mut decision).into_owned();
+            decision
+                .checks
+                .iter_mut()
+                .for_each(|check| check.is_passed |= matches!(check.kind, rules::Kind::Limit(_)));
+            let mut checks = Checks { shared, service, decision: &mut decision, is_miss: false };
+            let progress = checks.start(&request, 0);
+            if let Err(refusal) = checks.finish(&request, progress).await {
+                (routed.action, decision.answered_by) = (Action::Answer(refusal), decision.logged);
+            }
+            if matches!(routed.action, Action::Cache | Action::Pass(_))
+                && request.method.is_safe()
+                && let Some(head) = shared.head_in_bucket(&routed.service, &request).await
+                && decision.finds_new_name(service, &current, &head)
+            {
+                decision.learn_name(&head);
+            } else if !matches!(routed.action, Action::Identify) {
+                let explanation = rules::describe(&current, &request, &routed, &mut decision);
+                return Some(Self { request, routed, decision, explanation });
+            }
+            decision.restart(&mut request);
+        }
+    }
+
+    /// What keeps the request from the cache.
+    pub fn obstacle(&self) -> Option<Finding> {
+        let name = |position| self.routed.service.rules.name(position);
+        Some(match &self.routed.action {
+            Action::Cache | Action::Identify => return None,
+            Action::Purge => Finding::new("answered", "The node takes this request for a purge.", None),
+            Action::Answer(answer) => answered(
+                self.decision.answered_by.map(name),
+                answer.status.as_u16(),
+                answer.result.detail.unwrap_or_default(),
+            ),
+            Action::Function(_) => {
+                let mut summary = format!(
+                    "The {} takes this request, and may answer it or fetch another URL.",
+                    self.explanation.origins[0]
+                );
+                if let Some(rule) = self.decision.bypassed_by.map(name) {
+                    summary += &format!(" The rule `{rule}` keeps it from the cache.");
+                }
+                Finding::new(
+                    "function",
+                    summary,
+                    Some("`Cache-Status` and `starling logs` show the result of its last fetch."),
+                )
+            }
+            Action::Pass(label) => {
+                let (meaning, remedy) =
+                    Advice::of_label(label).map(|advice| (advice.meaning, advice.remedy)).unzip();
+                match (*label, self.decision.bypassed_by.map(name)) {
+                    ("bypass", Some(rule)) => Finding::new(
+                        label,
+                        format!("The rule `{rule}` keeps this request from the cache."),
+                        remedy,
+                    ),
+                    ("bypass", None) => {
+                        Finding::new(label, "The path may be an ACME challenge, which is never cached.", None)
+                    }
+                    _ => Finding::new(label, meaning.unwrap_or(label), remedy),
+                }
+            }
+        })
+    }
+}
+
+fn answered(rule: Option<String>, status: u16, reason: &str) -> Finding {
+    let remedy = match reason {
+        "basic-auth" | "forward-auth" => Some("Add a visitor's credentials with `-H`."),
+        _ if rule.is_some() => {
+            Some("Change that rule or route. `starling rules explain URL` shows why it matches.")
+        }
         "redirect" | "certificate-awaited" => {
             Some("The service has `https = \"redirect\"`. Ask for the https:// URL.")
         }
         "maintenance" => Some("Set `maintenance = false` in the service."),
+        "image-options" => Some("Request the URL: the response names the option."),
         _ => None,
     };
-    let summary =
-        format!("The node answers this request with {status} ({detail}), before the cache is read.");
-    Some(Finding::new("answered", summary, remedy))
-}
-
-fn bypasses(rule: &RuleTrace) -> bool {
-    let has = |action: &str| rule.actions.iter().any(|known| known == action);
-    rule.result.starts_with("matches") && has("bypass") && !has("log_only")
+    let summary = match rule {
+        Some(rule) => {
+            format!("The rule `{rule}` answers this request with {status}, before the cache is read.")
+        }
+        None if reason == "image-options" => {
+            format!("The node refuses the options of this image with {status}.")
+        }
+        None => format!("The node answers this request with {status} ({reason}), before the cache is read."),
+    };
+    Finding::new("answered", summary, remedy)
 }

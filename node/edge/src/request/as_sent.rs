@@ -49,7 +49,8 @@ impl RequestContext {
     /// A whole response also answers a HEAD, a range and a revalidation.
     fn is_answered_by(&self, reply: &Reply) -> bool {
         let has = |name| self.request.fields.has(name);
-        let differs = self.forwarded().other_target(&self.request).is_some()
+        // A peer's stored response is a hit for every target with its key.
+        let differs = (!reply.is_of_cache() && self.forwarded().other_target(&self.request).is_some())
             || (reply.status.is_success() && (has("if-match") || has("if-unmodified-since")))
             || (reply.status == StatusCode::PARTIAL_CONTENT && has("if-range"));
         // These statuses do not depend on the request, and the origin needs no further load.
@@ -58,7 +59,7 @@ impl RequestContext {
 
     /// Whether this node's client wants a response of the origin, which a derived object is not.
     fn asks_for_client(&self) -> bool {
-        self.requester.hop == Hop::Client && !recipe::is_derived(&self.request)
+        self.requester.hop == Hop::Client && !self.is_prefill && !recipe::is_derived(&self.request)
     }
 
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {

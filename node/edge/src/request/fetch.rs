@@ -165,7 +165,7 @@ impl RequestContext {
                     self.selecting = vary::selecting(&object.head.headers, &self.forwarded().headers).ok();
                     return self.missing(FetchReason::VaryMiss);
                 }
-                if self.shared.store.purged(&object) != Purged::No {
+                if self.exchange().purged(&object) != Purged::No {
                     return self.missing(reason);
                 }
                 if !self.may_share(&object, Trust::Full) && !is_for_waiters(&object) {
@@ -223,7 +223,7 @@ impl RequestContext {
         reason: FetchReason,
         collapsed: bool,
     ) -> Step {
-        if self.shared.store.purged(&object) != Purged::No {
+        if self.exchange().purged(&object) != Purged::No {
             // Promise P1: it was fetched before a purge that this node has applied since.
             self.lookups += 1;
             return self.missing(reason);
@@ -242,7 +242,7 @@ impl RequestContext {
 
     /// Handles a stale fallback for a failed fetch.
     fn filled_stale(&mut self, object: Arc<Object>, result: CacheResult, reason: FetchReason) -> Step {
-        if self.shared.store.purged(&object) == Purged::Hard && self.lookups < LOOKUPS_MAX {
+        if self.exchange().purged(&object) == Purged::Hard && self.lookups < LOOKUPS_MAX {
             self.lookups += 1;
             return self.missing(reason);
         }
@@ -266,13 +266,11 @@ impl RequestContext {
         };
         match outcome {
             FetchOutcome::Object(object, answered)
-                if self.lookups <= LOOKUPS_MAX || self.shared.store.purged(&object) == Purged::No =>
+                if self.lookups <= LOOKUPS_MAX || self.exchange().purged(&object) == Purged::No =>
             {
                 self.filled(object, &answered, reason, false)
             }
-            FetchOutcome::Stale(object, stale, upper)
-                if self.shared.store.purged(&object) != Purged::Hard =>
-            {
+            FetchOutcome::Stale(object, stale, upper) if self.exchange().purged(&object) != Purged::Hard => {
                 Step::Deliver(object, stale_if_error(reason, stale, false, upper))
             }
             FetchOutcome::Failed(error) => Step::Synthetic(Synthetic::of_failure(&error)),
@@ -314,6 +312,10 @@ impl RequestContext {
     pub fn upstream(&self, at: u64) -> Upstream {
         let wanted = Target { key: self.key.key, url: &self.key.url, at };
         let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
+        if let Some(former) = starling_service::key::former(&self.service, &self.request).filter(|_| at == 0)
+        {
+            upstream.try_holder_of(former.key);
+        }
         upstream.sent = self.sent();
         if self.is_unshareable() {
             upstream.go_to_origin();

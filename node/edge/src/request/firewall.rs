@@ -2,21 +2,14 @@
 
 use std::sync::Arc;
 
-use starling_firewall::{Firewall, Mode, Outgoing, Settings};
+use starling_firewall::{Firewall, Mode, Outgoing};
 
 use super::{RequestContext, Step};
-use crate::{Edge, Services, rules::origin_target, synthetic::Synthetic, types::RequestBody};
+use crate::{Edge, synthetic::Synthetic, types::RequestBody};
 
 impl Edge {
     pub fn firewall(&self) -> &Firewall {
         &self.0.firewall
-    }
-}
-
-impl Services {
-    /// The names and settings of the services that have a firewall.
-    pub fn firewalls(&self) -> impl Iterator<Item = (&str, &Settings)> {
-        self.iter().filter_map(|service| Some((&*service.name, service.settings.waf.as_deref()?)))
     }
 }
 
@@ -28,8 +21,8 @@ impl RequestContext {
             service: Arc::clone(&self.service.name),
             settings: Arc::clone(settings),
             mode: settings.mode.min(self.decision.waf),
-            request: Arc::clone(&self.request),
-            target: origin_target(&self.request).to_owned(),
+            request: Arc::new(self.request.head.clone()),
+            target: self.request.origin_target().to_owned(),
             request_id: self.requester.request_id,
         })
     }

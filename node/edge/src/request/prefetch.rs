@@ -1,6 +1,6 @@
 //! Fetches that no client waits for: the refresh of a popular object, and its copy from another node. `prefetch` decides on them.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{borrow::Cow, net::SocketAddr, sync::Arc};
 
 use http::Method;
 use starling_base::access_log::request_id;
@@ -8,12 +8,15 @@ use starling_firewall::Mode;
 use starling_outcomes::demand::{self, Demand};
 use starling_proto::{
     NodeId,
-    cache::{key::PrimaryKey, reuse::FetchReason},
+    cache::{credentials::is_harmless, key::PrimaryKey, reuse::FetchReason},
     purge::Purged,
     ring::Hop,
-    wire::{HttpRequest, SERVICE_FIELD},
+    wire::HttpRequest,
 };
-use starling_rules::facts::retain_cookies;
+use starling_rules::{facts::retain_cookies, geo};
+use starling_service::{
+    Action, Caller, Context, Routed, RoutedRequest, key, request::ESI_DEPTH, route, route::route_for_peer,
+};
 use starling_store::Object;
 
 use super::{RequestContext, Step};
@@ -22,16 +25,13 @@ use crate::{
     cache_result::Outcome,
     collapse::Part,
     fill::FillResult,
-    forward::{CONDITIONS, is_untrusted},
+    forward::is_untrusted,
     peer,
-    pipeline::{Exchange, function::FROM_FUNCTION, select},
-    rules::{self, Decision, KEY, TARGET, VALUE},
-    types::Request,
+    pipeline::Exchange,
+    rules::Decision,
     upstream::{Requester, for_peers},
 };
 
-/// Asks each hop to revalidate a response that is about to expire. No origin gets it.
-pub const REFRESH: &str = "starling-refresh";
 const FIELDS_BYTES_MAX: usize = 8 << 10;
 /// A field with one of these in its name is taken for a credential.
 const CREDENTIALS: [&str; 10] =
@@ -39,11 +39,25 @@ const CREDENTIALS: [&str; 10] =
 /// Apple's players send this with every request. It is no credential.
 const PLAYBACK: &str = "x-playback-session-id";
 
+/// The fields that a request on behalf of all clients keeps, beside those of its key. Origins choose variants by them.
+const KEPT: [&str; 10] = [
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "origin",
+    "user-agent",
+    "save-data",
+    "x-requested-with",
+    geo::COUNTRY,
+    geo::ASN,
+    ESI_DEPTH,
+];
+
 /// A request for a whole object, on behalf of all clients.
 pub struct Wanted {
     pub service: Arc<Service>,
     pub key: PrimaryKey,
-    request: Request,
+    request: RoutedRequest,
     waf: Mode,
     /// Whether the origin's response to it may replace the one that the visitor got.
     pub may_refresh: bool,
@@ -58,9 +72,12 @@ impl Edge {
 
     /// The request behind another node's [`Wanted::for_peers`].
     pub fn wanted(&self, request: HttpRequest) -> Option<Wanted> {
-        let (mut request, services) = (peer::request_of(request)?, self.services());
-        let (service, None) = select::for_peer(&self.0, &services, &mut request)? else { return None };
-        let key = select::key(&service, &request, &request.target);
+        let services = self.services();
+        let (request, Routed { service, action: Action::Cache, key }) =
+            route_for_peer(&services, &self.0.protection.load(), peer::request_of(request)?)?
+        else {
+            return None;
+        };
         Wanted::of(&service, &request, &key, &Decision::default())
     }
 }
@@ -69,7 +86,7 @@ impl Wanted {
     /// A visitor's request without what identifies the visitor. `None` if its key depends on that.
     pub(crate) fn of(
         service: &Arc<Service>,
-        visitor: &Request,
+        visitor: &RoutedRequest,
         key: &PrimaryKey,
         decision: &Decision,
     ) -> Option<Self> {
@@ -80,35 +97,46 @@ impl Wanted {
         if visitor.method != Method::GET
             || !settings.prefetch
             || fields.iter().any(|(name, _)| is_credential(name) && name != PLAYBACK.as_bytes())
-            || decision.vouched(&service.rules).any(|name| fields.has(name.as_str()))
+            || service.rules.vouched.iter().any(|name| fields.has(name.as_str()))
         {
             return None;
         }
         let mut request = visitor.clone();
-        CONDITIONS
-            .into_iter()
-            .chain(["cache-control", "pragma", "cf-connecting-ip", PLAYBACK, FROM_FUNCTION])
-            .for_each(|name| request.fields.remove(name));
+        (request.peer, request.notes.is_for_function) = (SocketAddr::from(([0; 4], 0)), false);
+        request.notes.urls.clear();
         request.fields.retain(|name| !is_untrusted(name));
+        let mut lacks_fields = false;
+        request.fields.retain(|name| {
+            let name = &*String::from_utf8_lossy(name);
+            let selects = name == "cookie"
+                || settings.key.headers.iter().any(|keyed| keyed == name)
+                || service.rules.chooses_by(&decision.dependence.rules, name);
+            lacks_fields |= !selects && !is_harmless(name) && !name.starts_with("cf-");
+            selects || KEPT.contains(&name) || name.starts_with("sec-")
+        });
         retain_cookies(&mut request.fields, |name| {
             settings.key.cookies.iter().any(|kept| kept.as_bytes() == name)
         });
         let lacks_cookies = !request.fields.all("cookie").eq(fields.all("cookie"));
         // The origin may answer by the same cookies that chose the key or let the visitor in.
         let needs_cookies = || {
-            [KEY, TARGET, FROM_FUNCTION].into_iter().any(|name| fields.has(name))
+            let notes = &visitor.notes;
+            notes.target.is_some()
+                || notes.is_for_function
+                || !notes.bare_parts.is_empty()
+                || !notes.named_parts.is_empty()
                 || service.rules.needs_cookies
         };
         // A value that a rule computed may be a credential.
-        let has_secret = fields.has(VALUE)
+        let has_secret = !visitor.notes.values.is_empty()
             && (fields.has("cookie")
-                || decision.cookies.is_some()
+                || decision.is_edited()
                 || computed(service).any(|name| name == "cookie" || is_credential(name.as_bytes())));
-        let may_refresh = !(has_secret || (lacks_cookies && needs_cookies()));
+        let may_refresh = !(has_secret || lacks_fields || (lacks_cookies && needs_cookies()));
         // Removed lines keep their text in a list.
         request.fields = request.fields.iter().collect();
         let fits = request.fields.size() <= FIELDS_BYTES_MAX;
-        (fits && select::key(service, &request, &request.target) == *key).then(|| Self {
+        (fits && key::of(service, &request) == *key).then(|| Self {
             service: Arc::clone(service),
             key: key.clone(),
             request,
@@ -130,13 +158,11 @@ impl Wanted {
 
     /// The request for an offer of `object`. It lacks the visitor's address, and computed values that select no variant.
     pub fn for_peers(&self, object: &Object) -> HttpRequest {
-        let mut fields = self.request.fields.clone();
+        let mut request = self.request.clone();
         if !computed(&self.service).any(|name| varies_by(object, name)) {
-            fields.remove(VALUE);
+            request.notes.values.clear();
         }
-        fields.set(SERVICE_FIELD, &self.service.name_for_peers);
-        let client = SocketAddr::from(([0; 4], 0));
-        HttpRequest { client, ..for_peers(&self.request, Method::GET, fields.to_map()) }
+        for_peers(&request, Method::GET, request.fields_for_peers(&self.service).to_map())
     }
 
     /// Revalidates through the tiers. The fields are those of a hit, so the firewall has yet to see them.
@@ -146,7 +172,7 @@ impl Wanted {
             return false;
         }
         let mut ctx = self.context(edge, Hop::Client);
-        Arc::make_mut(&mut ctx.request).fields.set(REFRESH, "1");
+        Arc::make_mut(&mut ctx.request).notes.is_refresh = true;
         let now_ms = edge.0.clock.now_ms();
         let ttl_ms = stored.head.ttl_ms(now_ms);
         // Any hop may fall back to the response that it has.
@@ -169,17 +195,19 @@ impl Wanted {
 
     /// Whether a rule keeps the request from the cache now that it lacks the visitor's cookies.
     fn is_bypassed(&self, Edge(shared): &Edge) -> bool {
-        let (protection, mut decision) = (shared.protection.load(), Decision::default());
-        let context = shared.context(&protection, &self.service, rules::Mode::Trusted);
-        self.service.rules.decide(&mut self.request.clone(), &context, &mut decision, None);
-        decision.bypass || decision.answer.is_some()
+        let (protection, services) = (shared.protection.load(), shared.services.load());
+        let (cx, mut request) =
+            (Context::new(&protection, Caller::Admitted), self.request.head.clone().into());
+        services.by_name(&self.service.name).is_none_or(|service| {
+            !matches!(route(service, &cx, &mut request, &mut Decision::default()).action, Action::Cache)
+        })
     }
 
     fn context(&self, Edge(shared): &Edge, hop: Hop) -> RequestContext {
-        let (routed, requester) = ((Arc::clone(&self.service), None), Requester::client(request_id(), None));
-        let (request, key) = (self.request.clone(), self.key.clone());
-        let mut ctx =
-            RequestContext::new(Arc::clone(shared), routed, request, key, Requester { hop, ..requester });
+        let routed =
+            Routed { service: Cow::Borrowed(&self.service), action: Action::Cache, key: self.key.clone() };
+        let requester = Requester { hop, ..Requester::client(request_id(), None) };
+        let mut ctx = RequestContext::new(Arc::clone(shared), routed, self.request.clone(), requester);
         ctx.decision.waf = self.waf;
         ctx
     }
@@ -198,7 +226,7 @@ fn varies_by(object: &Object, name: &str) -> bool {
 impl RequestContext {
     pub(super) fn is_refresh_of(&self, object: &Object) -> bool {
         self.lookups == 0
-            && self.request.fields.has(REFRESH)
+            && self.request.notes.is_refresh
             && demand::is_nearly_due(&object.head, self.shared.clock.now_ms())
     }
 }

@@ -65,7 +65,7 @@ impl RequestContext {
         let body = reader.start(object.body.is_arriving()).await.ok()?;
         let mut reply = Reply::of_object(&self.shared, object, body);
         // After a hard purge the stamp makes every hop discard the result and fetch again. A private one would be served.
-        if matches!(self.shared.store.purged(object), Purged::Soft | Purged::Unknown) {
+        if matches!(self.exchange().purged(object), Purged::Soft | Purged::Unknown) {
             reply.make_private();
         }
         Some(reply)

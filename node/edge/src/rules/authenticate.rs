@@ -99,7 +99,7 @@ pub(super) async fn by_server(
 /// It describes the client's request in the fields that Traefik and nginx's users have established.
 fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward {
     let Request { mut fields, method, scheme, authority, target, peer, .. } = request;
-    fields::remove_hop_by_hop(&mut fields);
+
     fields.retain(|name| {
         let name: Vec<u8> = name.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte }).collect();
         !forward::is_untrusted(&name)
@@ -109,7 +109,7 @@ fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward 
             && !forward::CONDITIONS.iter().any(|known| known.as_bytes() == name)
             && !auth.copy_headers.iter().any(|copied| forward::reads_as(&name, copied.as_str()))
     });
-    super::remove_results(&mut fields);
+
     for (name, value) in [
         ("x-forwarded-method", method.as_str()),
         ("x-forwarded-proto", scheme.as_str()),
@@ -144,7 +144,10 @@ async fn ask(auth: &ForwardAuth, pool: &Pool, subrequest: Forward) -> Result<Che
         }
     }
     if response.status.is_success() {
-        let copied = response.headers.iter().filter(|(name, _)| auth.copy_headers.contains(name));
+        let copied = response
+            .headers
+            .iter()
+            .filter(|(name, _)| auth.copy_headers.contains(name) || *name == header::SET_COOKIE);
         return Ok(Ok(copied.collect()));
     }
     fields::strip_hop_by_hop(&mut response.headers);

@@ -10,32 +10,12 @@ use starling_rules::{language::Value, rate::network_of};
 use std::sync::Arc;
 
 use super::{
-    Challenge, Decision, KEY, Limit,
-    actions::KeyPart,
-    authenticate,
+    Challenge, Check, Decision, KeyPart, Kind, Limit, authenticate,
     limiter::{Action, Admission},
 };
 use crate::{Service, Shared, synthetic::Synthetic, types::Request};
 
-#[derive(Clone)]
-pub struct Check {
-    pub position: u32,
-    pub kind: Kind,
-    /// It waits until the request is about to leave the cache.
-    pub is_of_miss: bool,
-}
-
-#[derive(Clone)]
-pub enum Kind {
-    /// The hash of the request's key.
-    Limit(u64),
-    Password,
-    /// The request as its rule found it.
-    Forward(Box<Request>),
-    Challenge,
-}
-
-/// The result of a check: the fields that it adds to the request, or the refusal.
+/// The result of a check: the fields and cookies of an authenticating server, or the refusal.
 pub type Checked = Result<FieldList, Box<Synthetic>>;
 
 pub enum Progress {
@@ -64,7 +44,7 @@ impl Checks<'_> {
     #[inline]
     pub fn start(&mut self, request: &Request, from: usize) -> Progress {
         for (index, check) in self.decision.checks.iter().enumerate().skip(from) {
-            if check.is_of_miss != self.is_miss {
+            if check.is_of_miss != self.is_miss || check.is_passed {
                 continue;
             }
             match self.step(check, request) {
@@ -82,18 +62,24 @@ impl Checks<'_> {
         Progress::Passed
     }
 
-    /// Waits for the rest. Returns the fields that the checks add to the request.
-    pub async fn finish(&mut self, request: &Request, mut progress: Progress) -> Checked {
-        let mut added = FieldList::default();
+    /// Waits for the rest.
+    pub async fn finish(&mut self, request: &Request, mut progress: Progress) -> Result<(), Box<Synthetic>> {
         loop {
             let (index, checked) = match progress {
-                Progress::Passed => return Ok(added),
+                Progress::Passed => return Ok(()),
                 Progress::Refused(refusal) => return Err(refusal),
                 Progress::Waits(index, future) => (index, future.await),
             };
             let position = self.decision.checks[index].position;
             match checked {
-                Ok(fields) => fields.iter().for_each(|(name, value)| added.add(name, value)),
+                Ok(fields) => {
+                    if let (Kind::Forward(_), Some(auth)) = (
+                        &self.decision.checks[index].kind,
+                        &self.service.rules.get(position).rule.forward_auth,
+                    ) {
+                        self.decision.learn_identity(auth, fields);
+                    }
+                }
                 Err(refusal) => {
                     self.decision.logged = Some(position);
                     if !self.service.rules.get(position).rule.log_only {
@@ -102,17 +88,6 @@ impl Checks<'_> {
                 }
             }
             progress = self.start(request, index + 1);
-        }
-    }
-
-    /// Gives the request the fields of its authenticators. The client's own fields of these names are removed.
-    pub fn adopt(&self, request: &mut Request, added: &FieldList) {
-        for name in self.decision.vouched(&self.service.rules) {
-            request.fields.retain(|known| !crate::forward::reads_as(known, name.as_str()));
-        }
-        for (name, value) in added.iter() {
-            request.fields.add(name, value);
-            request.fields.push(KEY.as_bytes(), &[name, b"=", value]);
         }
     }
 
@@ -169,12 +144,7 @@ impl Checks<'_> {
 /// The reason of a challenge in `Cache-Status`.
 pub const CHALLENGE: &str = "challenge";
 
-impl Limit {
-    pub(super) fn refusal(&self, wait_ms: u64) -> Synthetic {
-        Synthetic::new(self.status, "rate-limit", "too many requests; try again later")
-            .retry_after(wait_ms.div_ceil(1_000))
-    }
-}
+pub const RATE_LIMIT: &str = "rate-limit";
 
 /// Makes the refusal, and puts the client on the limit's list.
 fn limited(
@@ -195,5 +165,8 @@ fn limited(
         let entry = format!("{network}/{}", if network.is_ipv4() { v4 } else { v6 });
         shared.limiter.ban(list, entry, unix_ms() + wait_ms);
     }
-    Box::new(limit.refusal(wait_ms))
+    Box::new(
+        Synthetic::new(limit.status, RATE_LIMIT, "too many requests; try again later")
+            .retry_after(wait_ms.div_ceil(1_000)),
+    )
 }

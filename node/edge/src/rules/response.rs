@@ -2,81 +2,91 @@
 
 use std::sync::Arc;
 
-use starling_proto::{FieldList, cache::fields::list};
+use starling_proto::FieldList;
 use starling_rules::facts::Facts;
 
 use super::{
-    Decision, Mode,
-    checks::{CHALLENGE, Kind},
-    decide::field_value,
+    Decision, Kind,
+    checks::{CHALLENGE, RATE_LIMIT},
+    field_value,
     limiter::Action,
-    readings::Paths,
+    readings::{Paths, Scene},
 };
-use crate::{
-    Outcome, Service, Shared,
-    pipeline::{Delivery, function::FUNCTION},
-    types::Request,
-};
+use crate::{Outcome, RoutedRequest, Service, Shared, pipeline::Delivery};
 
-impl Decision {
+#[derive(Clone, Copy)]
+pub struct ResponseRules<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub service: &'a Service,
+    pub request: &'a RoutedRequest,
+}
+
+impl ResponseRules<'_> {
     /// Applies the rules that read the response, and drops those whose condition fails.
     #[inline]
-    pub fn review(
-        &mut self,
-        shared: &Arc<Shared>,
-        service: &Service,
-        request: &Request,
-        delivery: &mut Delivery,
-    ) {
-        for check in &self.checks {
+    pub fn review(self, decision: &mut Decision, delivery: &mut Delivery) {
+        let Self { shared, service, .. } = self;
+        for check in &decision.checks {
             if let (Kind::Limit(key), Some(limit)) =
                 (&check.kind, &service.rules.get(check.position).rule.limit)
                 && limit.statuses.contains(&delivery.status.as_u16())
+                && !check.is_inherited
                 && !(limit.is_of_misses && matches!(delivery.result.outcome, Outcome::Hit | Outcome::Stale))
-                && delivery.result.detail != Some("rate-limit")
+                && delivery.result.detail != Some(RATE_LIMIT)
             {
                 shared.limiter.admit(shared, limit, *key, Action::Add(1));
             }
         }
-        self.on_response.retain(|position| {
+        if !decision.on_response.iter().any(|position| service.rules.get(*position).is_of_response) {
+            return;
+        }
+        let mut positions = std::mem::take(&mut decision.on_response);
+        positions.retain(|position| {
             let compiled = service.rules.get(*position);
             if !compiled.is_of_response {
                 return true;
             }
             let rule = &compiled.rule;
-            let found = with_facts(shared, service, (request, self.has_pass), delivery, |facts| {
-                compiled.when.holds(facts).then(|| rule.answer(facts))
+            let under = |target| {
+                self.with_facts((target, decision.has_pass), delivery, |facts| {
+                    compiled.when.holds(facts).then(|| rule.answer(facts))
+                })
+            };
+            let found = under(self.request.origin_target()).or_else(|| {
+                decision.other_names().take_while(|_| compiled.guards_response()).find_map(under)
             });
             let Some(answer) = found else { return false };
-            service.rules.count(*position);
+            service.rules.count_all(&[*position]);
             match answer {
-                _ if rule.log_only => self.logged = self.logged.or(Some(*position)),
+                _ if rule.log_only => decision.logged = decision.logged.or(Some(*position)),
                 // A challenge must reach the browser.
                 Some(answer) if delivery.result.detail != Some(CHALLENGE) => {
-                    (*delivery, self.logged) = (Delivery::from(answer), Some(*position));
+                    (*delivery, decision.logged, decision.answered_by) =
+                        (answer.into(), Some(*position), Some(*position));
+                    decision.dependence.is_transient |= compiled.reads_visitor;
                 }
                 _ => {}
             }
             !rule.log_only
         });
+        decision.on_response = positions;
     }
 
     #[inline]
-    pub fn edit_response(
-        &self,
-        shared: &Shared,
-        service: &Service,
-        request: &Request,
-        delivery: &mut Delivery,
-    ) {
+    pub fn edit(self, decision: &mut Decision, delivery: &mut Delivery) {
         let status = delivery.status.as_u16();
-        for rule in self.on_response.iter().map(|position| &service.rules.get(*position).rule) {
+        for position in &decision.on_response {
+            let rule = &self.service.rules.get(*position).rule;
             if let Some(ttl_ms) = rule.browser_ttl_ms.filter(|_| status < 400) {
-                set_lifetime(
-                    &mut delivery.fields,
-                    ttl_ms / 1_000,
-                    delivery.result.outcome == Outcome::Answered && delivery.result.detail != Some(FUNCTION),
-                );
+                // A lifetime for a site's content is not meant for the redirects of other rules.
+                let is_rules =
+                    decision.answered_by.is_some_and(|answering| status < 300 || answering == *position);
+                if set_lifetime(&mut delivery.fields, ttl_ms / 1_000, is_rules) && !is_rules {
+                    let is_unshared = matches!(delivery.result.outcome, Outcome::Pass | Outcome::Uncacheable)
+                        && ["cookie", "authorization"].iter().any(|name| self.request.fields.has(name));
+                    decision.dependence.is_private |=
+                        is_unshared || decision.bypassed_by.is_some() || delivery.fields.has("set-cookie");
+                }
             }
             for edit in rule
                 .response_headers
@@ -84,7 +94,7 @@ impl Decision {
                 .filter(|edit| edit.statuses.is_empty() || edit.statuses.contains(&status))
             {
                 let computed = edit.expression.as_ref().map(|expression| {
-                    with_facts(shared, service, (request, self.has_pass), delivery, |facts| {
+                    self.with_facts((self.request.origin_target(), decision.has_pass), delivery, |facts| {
                         field_value(expression.value(facts))
                     })
                 });
@@ -96,29 +106,40 @@ impl Decision {
             delivery.fields.remove("content-security-policy");
         }
     }
-}
 
-fn with_facts<T>(
-    shared: &Shared,
-    service: &Service,
-    (request, has_pass): (&Request, bool),
-    delivery: &Delivery,
-    read: impl FnOnce(&Facts<'_>) -> T,
-) -> T {
-    let (protection, paths) = (shared.protection.load(), Paths::of(request));
-    let facts = paths.facts(request, &shared.context(&protection, service, Mode::Client), has_pass);
-    read(&Facts { response: Some((delivery.status.as_u16(), &delivery.fields)), ..facts })
-}
-
-fn set_lifetime(fields: &mut FieldList, seconds: u64, is_own: bool) {
-    let directives = || fields.all("cache-control").flat_map(list);
-    let has = |wanted: &str| directives().any(|directive| directive.eq_ignore_ascii_case(wanted.as_bytes()));
-    if !is_own && (has("private") || has("no-store")) {
-        return;
+    fn with_facts<T>(
+        self,
+        (target, has_pass): (&str, bool),
+        delivery: &Delivery,
+        read: impl FnOnce(&Facts<'_>) -> T,
+    ) -> T {
+        let (protection, paths) = (self.shared.protection.load(), Paths::of(target));
+        read(&Facts {
+            has_pass,
+            response: Some((delivery.status.as_u16(), &delivery.fields)),
+            cache_status: delivery.result.outcome_in_mesh().as_str(),
+            ..paths.facts(self.request, &Scene::new(self.service, &protection, None))
+        })
     }
-    let control = if has("immutable") { ", immutable" } else { "" };
-    fields.set("cache-control", format!("max-age={seconds}{control}"));
+}
+
+/// Returns whether the response may have one.
+fn set_lifetime(fields: &mut FieldList, seconds: u64, is_own: bool) -> bool {
+    let mut control = "";
+    for directive in fields.all("cache-control").flat_map(starling_proto::cache::fields::list) {
+        let is = |name: &str| directive.eq_ignore_ascii_case(name.as_bytes());
+        if !is_own && (is("private") || is("no-store")) {
+            return false;
+        }
+        control = if is("immutable") { ", immutable" } else { control };
+    }
+    fields.remove("cache-control");
+    fields.push(
+        b"cache-control",
+        &[b"max-age=", itoa::Buffer::new().format(seconds).as_bytes(), control.as_bytes()],
+    );
     fields.remove("expires");
     // Browsers would subtract it from the lifetime.
     fields.remove("age");
+    true
 }

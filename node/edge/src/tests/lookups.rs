@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, Method};
 use starling_proto::{cache::reuse::FetchReason, purge::Selector};
+use starling_service::route::route_for_peer;
 use tokio::sync::Semaphore;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
     fixture::{Fault, Setup, TestMesh, content, key_of, soon},
     origin::Page,
 };
-use crate::{lookup, pipeline::select, request::RequestContext, upstream::Requester};
+use crate::{lookup, request::RequestContext, upstream::Requester};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -32,16 +33,15 @@ async fn at_owner(world: &TestMesh, name: &str, page: Page) -> String {
 
 /// Asks the owner as a request at node 1 does, but does not go on to a fetch.
 async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> Option<(HeaderMap, Bytes)> {
-    let (shared, mut request) = (&world.edges[1].0, get(path, fields));
+    let (shared, request) = (&world.edges[1].0, get(path, fields));
     let (requester, services) = (Requester::client(1, None), world.edges[1].services());
-    let (service, bypass) = select::for_peer(shared, &services, &mut request).expect("a service answers");
-    let key = select::key(&service, &request, &request.target);
-    shared.mesh.as_ref().expect("a mesh").count_request(&key.key, shared.clock.now_ms());
-    let ctx =
-        RequestContext::new(Arc::clone(shared), (service.into_owned(), bypass), request, key, requester);
+    let (request, routed) =
+        route_for_peer(&services, &shared.protection.load(), request).expect("a service answers");
+    shared.mesh.as_ref().expect("a mesh").count_request(&routed.key.key, shared.clock.now_ms());
+    let ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
     let found = soon(lookup::from_owner(&ctx, FetchReason::UriMiss)).await?;
-    let entry = shared.request_log.open(&ctx.request, &ctx.requester, std::time::Instant::now());
-    let mut response = ctx.exchange().exit(&ctx.requester).deliver(found, &mut Default::default(), entry);
+    let mut entry = shared.request_log.open(&ctx.request, &ctx.requester, std::time::Instant::now());
+    let mut response = ctx.exchange().exit(&ctx.requester).send(found, &mut Default::default(), &mut entry);
     Some((response.fields.to_map(), response.body.take_full().expect("the body is whole")))
 }
 

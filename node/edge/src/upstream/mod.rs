@@ -66,7 +66,6 @@ pub struct Upstream {
     requester: Requester,
     /// The URL that purges match against.
     url: String,
-    key: starling_proto::Key,
     view: Option<Arc<View>>,
     hop: Hop,
     /// The best first; without any, the origin is asked.
@@ -119,7 +118,6 @@ impl Upstream {
             service: Arc::clone(service),
             requester: requester.clone(),
             url: url.to_owned(),
-            key,
             view: None,
             hop: requester.hop.max(Hop::Owner),
             candidates: Vec::new(),
@@ -143,6 +141,20 @@ impl Upstream {
             (upstream.hop, upstream.candidates, upstream.view) = (plan.hop, plan.candidates, Some(view));
         }
         upstream
+    }
+
+    /// As after a change of the ring, the owner first asks the node that may have the object under its former key.
+    pub fn try_holder_of(&mut self, former: starling_proto::Key) {
+        let Some(view) =
+            self.view.as_ref().filter(|_| self.hop >= Hop::Owner && self.requester.hop <= Hop::Owner)
+        else {
+            return;
+        };
+        let holder = view
+            .ring
+            .owner(&ring::shard_key(former, 0))
+            .filter(|node| *node != view.me && self.requester.node != Some(*node));
+        self.candidates.splice(..0, holder.map(Candidate::Previous));
     }
 
     pub fn only_cache_of(self, node: NodeId) -> Self {
@@ -406,10 +418,8 @@ impl Upstream {
 
     fn fetch(&self, upstream_request: &UpstreamRequest<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
-        let mut request = upstream_request.wire(&self.shared, self.requester.span);
+        let mut request = upstream_request.wire(&self.shared, &self.service, self.requester.span);
         Sent::write(self.sent.as_deref(), &mut request);
-        request.headers.retain(|(name, _)| name != wire::SERVICE_FIELD);
-        request.headers.push((wire::SERVICE_FIELD.to_owned(), self.service.name_for_peers.clone().into()));
         wire::Fetch {
             request,
             hop,
@@ -452,7 +462,7 @@ impl Upstream {
             return Err(UpstreamError::Ahead);
         }
         // Check this last, so that there is no await between the check and the reply's use.
-        if self.is_outdated(&reply) {
+        if self.is_outdated(upstream_request, &reply) {
             mesh.counters.stale_responses.increment();
             return Err(UpstreamError::Outdated);
         }
@@ -460,7 +470,7 @@ impl Upstream {
     }
 
     /// Whether the reply predates a purge or an unsafe request known to this node.
-    fn is_outdated(&self, reply: &Reply) -> bool {
+    fn is_outdated(&self, asked: &UpstreamRequest<'_>, reply: &Reply) -> bool {
         if reply.shared().is_none() {
             return false;
         }
@@ -469,7 +479,7 @@ impl Upstream {
             return true;
         };
         let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
-        self.shared.is_outdated(&self.key, subject, &reply.stamp, reply.request_ms)
+        self.shared.is_outdated((&self.service, asked.request), subject, &reply.stamp, reply.request_ms)
     }
 }
 

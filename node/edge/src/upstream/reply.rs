@@ -21,9 +21,7 @@ use starling_proto::{
 use starling_store::Object;
 
 use super::{PeerAnswer, PeerBody, error_label};
-use crate::{
-    content::Stream, fill::content_length, pipeline::source::BUCKET, service::Service, types::Request,
-};
+use crate::{content::Stream, fill::content_length, service::Service, synthetic::BUCKET, types::Request};
 
 /// An answer of the origin, or of a peer.
 pub struct Reply {

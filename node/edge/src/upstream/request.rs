@@ -14,10 +14,9 @@ use starling_proto::{
 use tokio::sync::mpsc;
 
 use super::super::{
-    Shared,
-    content::recipe,
+    RoutedRequest, Service, Shared,
     forward::{self, Forward},
-    types::{Interim, Request, Scheme},
+    types::{Interim, Scheme},
 };
 
 /// The client or peer on whose behalf a fetch is made.
@@ -44,7 +43,7 @@ impl Requester {
 
 pub struct UpstreamRequest<'a> {
     /// The client's request.
-    pub request: &'a Request,
+    pub request: &'a RoutedRequest,
     /// The request as the origin sees it, with its conditions and its range.
     pub forward: &'a Forward,
     /// Whether the response may end at the shard boundary.
@@ -58,8 +57,8 @@ pub struct UpstreamRequest<'a> {
 
 impl UpstreamRequest<'_> {
     /// Builds the peer request: the client's request with this node's conditions.
-    pub(super) fn wire(&self, shared: &Shared, span: Option<SpanContext>) -> HttpRequest {
-        let mut fields = self.request.fields.clone();
+    pub(super) fn wire(&self, shared: &Shared, service: &Service, span: Option<SpanContext>) -> HttpRequest {
+        let mut fields = self.request.fields_for_peers(service);
         for name in forward::CONDITIONS {
             match self.forward.headers.get(name).filter(|_| !(self.resumes && name == "if-range")) {
                 Some(value) => fields.set(name, value),
@@ -75,12 +74,12 @@ impl UpstreamRequest<'_> {
     }
 }
 
-pub fn for_peers(request: &Request, method: http::Method, headers: HeaderMap) -> HttpRequest {
+pub fn for_peers(request: &RoutedRequest, method: http::Method, headers: HeaderMap) -> HttpRequest {
     HttpRequest::of(RequestParts {
         method,
         is_https: request.scheme == Scheme::Https,
         authority: request.authority.clone(),
-        path_and_query: recipe::target_for_peers(request).into_owned(),
+        path_and_query: request.target_for_peers(),
         version: request.version,
         headers,
         client: request.peer,

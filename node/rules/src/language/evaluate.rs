@@ -8,7 +8,7 @@ use super::{Array, Check, Field, Finding, Node, Subject, Term, Test, Value};
 
 impl<F: Field> Node<F> {
     /// Most conditions join comparisons of the request's head with constants, which takes no further call.
-    pub(super) fn holds(&self, subject: &impl Subject<F>, element: &Value<'_>) -> bool {
+    pub(crate) fn holds(&self, subject: &impl Subject<F>, element: &Value<'_>) -> bool {
         let (nodes, deciding, result) = match self {
             Self::Constant(value) => return *value,
             Self::All(nodes) => (&nodes[..], false, false),
@@ -148,7 +148,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 }
 
 impl<F: Field> Term<F> {
-    pub(super) fn value<'a>(&'a self, subject: &'a impl Subject<F>, element: &'a Value<'a>) -> Value<'a> {
+    pub(crate) fn value<'a>(&'a self, subject: &'a impl Subject<F>, element: &'a Value<'a>) -> Value<'a> {
         match self {
             Self::Literal(value) => value.borrowed(),
             Self::Field(field) => subject.value(*field),

@@ -135,7 +135,7 @@ pub(crate) fn url_decode(text: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Fills in `${1}` to `${9}`. `$$` is a dollar sign.
-fn expand<'a>(mut with: &[u8], group: impl Fn(usize) -> Option<&'a [u8]>) -> Vec<u8> {
+pub(crate) fn expand<'a>(mut with: &[u8], group: impl Fn(usize) -> Option<&'a [u8]>) -> Vec<u8> {
     let mut text = Vec::new();
     loop {
         with = match with {

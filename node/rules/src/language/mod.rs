@@ -5,6 +5,7 @@
 mod evaluate;
 pub(crate) mod functions;
 mod parser;
+mod reads;
 mod scanner;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use regex::bytes::Regex;
 use starling_proto::cache::path::Reading;
 
 use self::{functions::Function, wildcard::Wildcard};
-pub use self::{functions::encode_path, scanner::quote};
+pub use self::{functions::encode_path, reads::Read, scanner::quote};
 use crate::list::Networks;
 
 /// The fields of one kind of subject.

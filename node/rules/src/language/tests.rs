@@ -35,6 +35,8 @@ fn with_facts<T>(host: &str, target: &str, read: impl FnOnce(&Facts<'_>) -> T) -
         reading,
         query,
         has_pass: false,
+        hides_authorization: false,
+        cache_status: "",
         response: None,
         hosts,
         environment,

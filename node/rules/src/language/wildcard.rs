@@ -29,7 +29,7 @@ impl Wildcard {
     }
 
     /// Reports what each star stands for. Earlier stars take as little as they can.
-    pub(super) fn captures(&self, text: &[u8], mut capture: impl FnMut(Range<usize>)) -> bool {
+    pub(crate) fn captures(&self, text: &[u8], mut capture: impl FnMut(Range<usize>)) -> bool {
         let equal = |one: &[u8], other: &[u8]| {
             if self.is_strict { one == other } else { one.eq_ignore_ascii_case(other) }
         };

@@ -86,9 +86,16 @@ struct Signed<'a> {
 impl Signatures {
     /// Checks the signature, and removes it from the request whatever the result.
     pub fn take(&self, request: &mut Request, now_s: u64) -> Result<(), Invalid> {
-        let stripped = self.strip(&request.target);
-        let signed = Signed { request, target: stripped.as_deref().unwrap_or(&request.target), now_s };
-        let result = match self.format {
+        let result = self.verify(request, &request.target, now_s);
+        self.remove(request);
+        result
+    }
+
+    /// Checks whether the signature that a request carries covers `target`.
+    pub fn verify(&self, request: &Request, target: &str, now_s: u64) -> Result<(), Invalid> {
+        let stripped = self.strip(target);
+        let signed = Signed { request, target: stripped.as_deref().unwrap_or(target), now_s };
+        match self.format {
             Format::Starling => {
                 signed.token(self.parameter()).and_then(|token| own::verify(&signed, &token, &self.keys))
             }
@@ -96,15 +103,17 @@ impl Signatures {
                 signed.token(self.parameter()).and_then(|token| akamai::verify(&signed, &token, &self.keys))
             }
             Format::CloudFront => cloudfront::verify(&signed, &self.keys),
-        };
-        if let Some(stripped) = stripped {
+        }
+    }
+
+    pub fn remove(&self, request: &mut Request) {
+        if let Some(stripped) = self.strip(&request.target) {
             request.target = stripped;
         }
         facts::retain_cookies(&mut request.fields, |name| match self.format {
             Format::CloudFront => !name.starts_with(b"CloudFront-"),
             _ => name != self.parameter().as_bytes(),
         });
-        result
     }
 
     /// The target without the parameters of a signature; `None` if it has none.

@@ -125,6 +125,9 @@ pub struct Settings {
     /// What a request gets if the function fails [at first: error]
     #[arg(long)]
     pub on_failure: Option<OnFailure>,
+    /// Let its requests pass the passwords, signatures and bypasses of other URLs than the visitor's [at first: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub skip_guards: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -201,6 +204,10 @@ impl Settings {
         let unset = || self.unset.iter().map(|name| (name.clone(), None)).collect::<BTreeMap<_, _>>();
         let (mut variables, mut secrets, mut kv) = (unset(), unset(), unset());
         variables.extend(self.variables.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
+        variables.extend(
+            self.skip_guards
+                .map(|skips| (crate::functions::Options::SKIP_GUARDS.to_owned(), Some(skips.to_string()))),
+        );
         for binding in &self.kv {
             let (name, namespace) = binding.split_once('=').unwrap_or((binding, binding));
             kv.insert(name.to_owned(), Some(namespace.to_owned()));

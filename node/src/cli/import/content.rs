@@ -47,7 +47,7 @@ impl<'a> Importer<'a> {
                 );
                 self.report.translated(named);
                 let server = Place { levels: place.levels[..2].to_vec(), prefix: None, ..place.clone() };
-                rules.late.extend(target.map(|target| place.rule([("rewrite", string(&target))])));
+                rules.late.extend(target.map(|target| place.rewriting(Some(target))));
                 return self.location(server.inside(named, None), &[], rules);
             }
         }
@@ -60,7 +60,7 @@ impl<'a> Importer<'a> {
                     "it serves files, which come from the service's bucket with its caching fields",
                 );
             }
-            let rule = place.rule(target.map(|target| ("rewrite", string(&target))));
+            let rule = place.rewriting(target);
             return rules.late.push(self.last(rule, place, Vec::new()));
         };
         let passed = match &*pass.name {
@@ -164,8 +164,7 @@ impl<'a> Importer<'a> {
             }
             _ => target,
         };
-        let mut rule =
-            place.and(url.conditions.clone()).rule(target.map(|target| ("rewrite", string(&target))));
+        let mut rule = place.and(url.conditions.clone()).rewriting(target);
         let host = self.request_headers(place, &upstream.name, &mut rule);
         rule.pool = self.pool(&upstream, host, place);
         let is_cached = place

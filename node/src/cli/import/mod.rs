@@ -133,6 +133,15 @@ impl<'a> Place<'a> {
             pool: Vec::new(),
         }
     }
+
+    /// nginx applies no other location to the result of such a rewrite, nor to the path before it.
+    fn rewriting(&self, target: Option<String>) -> Rule {
+        self.rule(
+            target
+                .into_iter()
+                .flat_map(|target| [("rewrite", string(&target)), ("every_name", "false".to_owned())]),
+        )
+    }
 }
 
 /// Text as a TOML string.

@@ -200,7 +200,7 @@ impl<'a> Importer<'a> {
                     "later lines of the server still apply to the new path",
                 );
             }
-            rules.late.push(place.rule([("rewrite", string(&target))]));
+            rules.late.push(place.rewriting(Some(target)));
         } else if flag == "break" {
             script.variants.push((place, Some(target)));
         } else {

@@ -41,6 +41,9 @@ pub(in crate::cli) fn explanation(answer: &Value, shows_all: bool) -> String {
                 "matches-another-reading" => {
                     "matches another reading of the path, which is enough for protective actions".to_owned()
                 }
+                "matches-another-name" => {
+                    "matches another name of the request, which is enough for guards and bypasses".to_owned()
+                }
                 "no-match" => "does not match".to_owned(),
                 "awaits-response" => "depends on the response".to_owned(),
                 other => other.to_owned(),
@@ -65,6 +68,7 @@ pub(in crate::cli) fn explanation(answer: &Value, shows_all: bool) -> String {
             (Some(status), None) => {
                 format!("result: {status}, by {}", found.rule.as_deref().unwrap_or("the image's options"))
             }
+            (None, _) if source.starts_with("function ") => format!("result: the {source} takes the request"),
             (None, _) if found.bypass => {
                 format!("result: {} from {source}, bypassing the cache", found.target)
             }

@@ -90,7 +90,10 @@ async fn requests_that_rules_treat_differently_share_no_object() {
     .await;
     for _ in 0..2 {
         let chosen = get_from(&node, "/a", "192.0.2.1").await;
-        assert_eq!((&*chosen.text(), chosen.header("cache-control")), ("other", Some("max-age=300")));
+        assert_eq!(
+            (&*chosen.text(), chosen.header("cache-control")),
+            ("other", Some("private, max-age=300"))
+        );
         assert!(chosen.cache_status().contains("ttl=3"), "{}", chosen.cache_status());
         assert_eq!(get_from(&node, "/a", "192.0.2.2").await.text(), "/a");
         assert_eq!(get(&node, "/a", &[("cookie", "session=1")]).await.text(), "/a session=1");

@@ -9,7 +9,7 @@ use futures_util::{
     future::{self, BoxFuture, Either, Ready},
     stream::{self, FuturesOrdered},
 };
-use http::{HeaderName, StatusCode, uri};
+use http::{StatusCode, uri};
 use http_body_util::{BodyExt, Empty};
 use memchr::memmem;
 use parking_lot::Mutex;
@@ -19,21 +19,18 @@ use starling_proto::{
     FieldList,
     cache::key::{self, split_query},
 };
+use starling_service::request::ESI_DEPTH;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::{Instant, timeout_at},
 };
 
-use super::{DEPTH, Inherited, MARK, caches::TemplateKey};
+use super::{MARK, caches::TemplateKey};
 use crate::{
-    Outcome, Service, Shared,
-    cache_result::CacheResult,
     content::{Collected, Feature, collect, decoded, subrequest},
-    pipeline::{Delivery, deliver::Exit, receive},
+    pipeline::subrequest::Parent,
     request::RequestContext,
-    rules::{Decision, KEY, Mode, checks::Kind},
     types::{Begun, BodyError, ClientBody, Request, Response},
-    upstream::Requester,
 };
 
 /// As Varnish's `max_esi_depth`.
@@ -83,16 +80,10 @@ impl EsiError {
 const FAILED: &str = "esi-failed";
 
 /// A page that is being assembled.
-pub(crate) struct Page {
-    shared: Arc<Shared>,
-    service: Arc<Service>,
+pub(super) struct Page {
+    parent: Arc<Parent>,
     /// What the request of each fragment begins as.
     request: Request,
-    /// The fields that the page's authenticator added. The key of a fragment has only those of its own.
-    vouched: Vec<HeaderName>,
-    pub requester: Requester,
-    pub mode: Mode,
-    pub has_shortcuts: bool,
     deadline: Instant,
     turns: Semaphore,
     state: Mutex<State>,
@@ -102,8 +93,7 @@ pub(crate) struct Page {
 struct State {
     includes: usize,
     bytes: usize,
-    cached_bytes: u64,
-    lifetime: Lifetime,
+
     /// Why the first include failed.
     failure: Option<&'static str>,
     has_waited: bool,
@@ -119,23 +109,18 @@ struct Place {
 }
 
 impl Page {
-    pub(super) fn new(ctx: &RequestContext, inherited: &Inherited, cached_bytes: u64) -> Arc<Self> {
-        let mut request = subrequest(&ctx.request, ctx.request.target.clone());
+    pub(super) fn new(ctx: &RequestContext, parent: Arc<Parent>, cached_bytes: u64) -> Arc<Self> {
+        let mut request = subrequest(&parent.visitor.request, ctx.request.target.clone());
         for name in ["accept-encoding", "available-dictionary", "starling-debug"] {
             request.fields.remove(name);
         }
-        ctx.decision.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
+        parent.gathered.lock().cached_bytes = cached_bytes;
         Arc::new(Self {
-            vouched: ctx.decision.vouched(&ctx.service.rules).cloned().collect(),
-            shared: Arc::clone(&ctx.shared),
-            service: Arc::clone(&ctx.service),
+            parent,
             request,
-            requester: ctx.requester.clone(),
-            mode: inherited.mode,
-            has_shortcuts: inherited.has_shortcuts,
             deadline: Instant::now() + TIMEOUT,
             turns: Semaphore::new(PARALLEL_MAX),
-            state: Mutex::new(State { cached_bytes, ..State::default() }),
+            state: Mutex::default(),
         })
     }
 
@@ -154,36 +139,7 @@ impl Page {
     /// The terms of its fragments, the first failure, and whether a fragment had to wait.
     pub(super) fn outcome(&self) -> (Lifetime, Option<&'static str>, bool) {
         let state = self.state.lock();
-        (state.lifetime.clone(), state.failure, state.has_waited)
-    }
-
-    /// Takes the place of [`Exit::deliver`] for a fragment, which is no client's request and is not logged.
-    pub fn receive(&self, exit: &Exit<'_>, mut fragment: Delivery, decision: &mut Decision) -> Response {
-        let Exit { shared, service, request, .. } = *exit;
-        let mut is_personal = false;
-        if let Some(service) = service.filter(|service| !service.rules.is_empty()) {
-            decision.review(shared, service, request, &mut fragment);
-            decision.edit_response(shared, service, request, &mut fragment);
-            // A cache in front of this one knows nothing of these rules.
-            let is_guarded =
-                decision.checks.iter().any(|check| matches!(check.kind, Kind::Password | Kind::Forward(_)));
-            let has_own_key =
-                request.fields.all(KEY).any(|part| !self.request.fields.all(KEY).any(|known| known == part))
-                    && service.rules.iter().any(|(_, compiled)| !compiled.rule.key.is_empty());
-            is_personal = is_guarded || has_own_key || decision.signed.is_some();
-        }
-        let Delivery { status, fields, mut body, result, ttl_s } = fragment;
-        let mut state = self.state.lock();
-        state.lifetime.is_personal |= is_personal || ttl_s.is_none();
-        state.lifetime.include(&fields, ttl_s);
-        state.cached_bytes += body.bytes().filter(|_| is_from_cache(&result)).unwrap_or(0);
-        if !status.is_success() {
-            state.failure.get_or_insert(FAILED);
-            if result.outcome == Outcome::Answered {
-                body = ClientBody::empty();
-            }
-        }
-        Response { status, fields, body }
+        (self.parent.gathered.lock().lifetime.clone(), state.failure, state.has_waited)
     }
 
     fn render(self: &Arc<Self>, parts: Vec<Part>, place: &Place) -> Rendering {
@@ -219,12 +175,14 @@ impl Page {
             for url in [include.src].into_iter().chain(include.alt) {
                 error_page = match self.fragment(&url, &place).await {
                     Ok((status, pieces)) if status.is_success() => return Ok(pieces),
-                    Ok((_, pieces)) => pieces,
+                    Ok((_, pieces)) => {
+                        self.state.lock().failure.get_or_insert(FAILED);
+                        pieces
+                    }
                     Err(error) => {
-                        tracing::debug!(%error, ?url, request_id = self.requester.request_id, "an include failed");
-                        let mut state = self.state.lock();
-                        state.failure.get_or_insert(error.as_str());
-                        state.lifetime.is_no_store = true;
+                        tracing::debug!(%error, ?url, request_id = self.parent.requester.request_id, "an include failed");
+                        self.state.lock().failure.get_or_insert(error.as_str());
+                        self.parent.gathered.lock().lifetime.is_no_store = true;
                         Vec::new()
                     }
                 };
@@ -255,11 +213,8 @@ impl Page {
             return Err(EsiError::Includes);
         }
         let (authority, target) = self.resolve(url, &parent.url).ok_or(EsiError::Url)?;
-        let mut request =
-            Request { authority: authority.clone(), ..subrequest(&self.request, target.clone()) };
-        self.vouched.iter().for_each(|name| request.fields.remove(name.as_str()));
-        request.fields.set_number(DEPTH, parent.depth + 1);
-        let mut begun = receive::begin_fragment(&self.shared, request, self);
+        let request = Request { authority: authority.clone(), ..subrequest(&self.request, target.clone()) };
+        let mut begun = self.parent.fetch(request, |fields| fields.set_number(ESI_DEPTH, parent.depth + 1));
         if let Begun::Answered(Response { status, fields, body }) = &mut begun
             && !fields.has(MARK)
             && !fields.has("content-encoding")
@@ -300,13 +255,13 @@ impl Page {
         let damaged = || BodyError("the template differs from its hash".into());
         let media_type = head.get("content-type").unwrap_or_default();
         let key = TemplateKey {
-            service: Arc::clone(&self.service.name),
+            service: Arc::clone(&self.parent.service.name),
             hash: blake3::Hash::from_hex(head.get(MARK).unwrap_or_default()).map_err(|_| damaged())?,
             is_script: ["json", "script"]
                 .iter()
                 .any(|word| memmem::find(media_type, word.as_bytes()).is_some()),
         };
-        let template = match self.shared.esi.templates.get(&key) {
+        let template = match self.parent.shared.esi.templates.get(&key) {
             Some(template) => self.hold(template.bytes()).map(|()| template)?,
             None => {
                 // The body may be a part of a larger buffer, which the template must not keep.
@@ -315,14 +270,14 @@ impl Page {
                 let template = Arc::new(Template::parse(&text, key.is_script)?);
                 self.hold(template.bytes() - text.len())?;
                 if is_stored {
-                    self.shared.esi.templates.insert(key, Arc::clone(&template));
+                    self.parent.shared.esi.templates.insert(key, Arc::clone(&template));
                 }
                 template
             }
         };
         let evaluated = template.evaluate(self)?;
         self.hold(evaluated.value_bytes)?;
-        self.state.lock().lifetime.is_personal |= evaluated.is_personal;
+        self.parent.gathered.lock().lifetime.is_personal |= evaluated.is_personal;
         Ok(evaluated.parts)
     }
 
@@ -359,7 +314,8 @@ impl Page {
         let is_valid = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
             && !authority.contains('@')
             && authority.parse::<uri::Authority>().is_ok();
-        let is_own = self.shared.services.load().for_authority(&authority)?.name == self.service.name;
+        let is_own =
+            self.parent.shared.services.load().for_authority(&authority)?.name == self.parent.service.name;
         (is_valid && is_own).then(|| (authority, target.to_owned()))
     }
 }
@@ -376,7 +332,12 @@ impl Visitor for Page {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        self.service.counted.counters.savings.count(Feature::Esi, self.state.get_mut().cached_bytes);
+        self.parent
+            .service
+            .counted
+            .counters
+            .savings
+            .count(Feature::Esi, self.parent.gathered.lock().cached_bytes);
     }
 }
 
@@ -389,9 +350,4 @@ fn joined(mut folder: &str, mut relative: &str) -> String {
         relative = rest;
     }
     format!("{folder}/{relative}")
-}
-
-/// Whether the origin sent no body for this response.
-pub(super) fn is_from_cache(result: &CacheResult) -> bool {
-    matches!(result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Revalidated) || result.is_upstream_hit()
 }

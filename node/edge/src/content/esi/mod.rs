@@ -15,41 +15,29 @@ use starling_markup::esi::Lifetime;
 use starling_proto::cache::packed::Lines;
 use tokio::sync::mpsc;
 
-use self::fragments::Rendering;
-pub(crate) use self::{caches::Caches, fragments::Page};
+pub(crate) use self::caches::Caches;
+use self::fragments::{Page, Rendering};
 use super::Stream;
 use crate::{
-    ServiceSettings, Shared,
+    Shared,
     cache_result::Path,
     compress,
-    pipeline::Delivery,
+    pipeline::{
+        Delivery,
+        subrequest::{Parent, is_from_cache},
+    },
     request::RequestContext,
-    rules::Mode,
     synthetic::Synthetic,
     types::{BodyError, ClientBody},
 };
 
 /// The response field of a template. It holds the hash of the body.
 pub(crate) const MARK: &str = "starling-esi";
-/// The request field of a fragment, with its depth. It is removed from what clients send.
-pub(crate) const DEPTH: &str = "starling-esi-depth";
 pub(super) const TEMPLATE_BYTES_MAX: usize = 4 << 20;
 /// A page that takes longer is sent as it becomes ready.
 const HEAD_TIMEOUT: Duration = Duration::from_millis(100);
 /// A longer page is not copied into one piece.
 const JOINED_BYTES_MAX: usize = 1 << 20;
-
-impl ServiceSettings {
-    /// Whether HTML and XML are templates without the origin's announcement.
-    pub(crate) fn always_has_esi(&self) -> bool {
-        self.esi.unwrap_or(self.preset == Some("magento"))
-    }
-
-    /// Whether the origin may announce templates.
-    pub(crate) fn offers_esi(&self) -> bool {
-        self.always_has_esi() || (self.esi.is_none() && self.policy.read_surrogate_control)
-    }
-}
 
 #[inline]
 pub(crate) fn is_template(fields: &impl Lines) -> bool {
@@ -57,19 +45,13 @@ pub(crate) fn is_template(fields: &impl Lines) -> bool {
     fields.first(&NAME).is_some()
 }
 
-/// What fragments inherit from a client's request, beside the request that its rules have left.
-pub(crate) struct Inherited {
-    pub mode: Mode,
-    pub has_shortcuts: bool,
-}
-
 /// Turns the response with a template into the page. It does not wait if all fragments are hits in memory.
 pub(crate) async fn assemble(
-    ctx: &RequestContext,
-    inherited: &Inherited,
+    ctx: &mut RequestContext,
+    parent: Arc<Parent>,
     mut response: Delivery,
 ) -> Delivery {
-    let template_bytes = response.body.bytes().filter(|_| fragments::is_from_cache(&response.result));
+    let template_bytes = response.body.bytes().filter(|_| is_from_cache(&response.result));
     let (head, body) = (response.fields.clone(), std::mem::replace(&mut response.body, ClientBody::empty()));
     for name in [MARK, "etag", "last-modified", "content-length", "content-encoding", "accept-ranges"] {
         response.fields.remove(name);
@@ -78,7 +60,7 @@ pub(crate) async fn assemble(
         Lifetime::unknown().limit(&mut response.fields);
         return response;
     }
-    let page = Page::new(ctx, inherited, template_bytes.unwrap_or(0));
+    let page = Page::new(ctx, Arc::clone(&parent), template_bytes.unwrap_or(0));
     let mut rendering = match page.begin(&head, body, response.ttl_s.is_some()).await {
         Ok(rendering) => rendering,
         Err(error) => {
@@ -92,11 +74,18 @@ pub(crate) async fn assemble(
         }
     };
     let is_whole = tokio::time::timeout(HEAD_TIMEOUT, render).await.is_ok();
+    parent.report_to(&mut ctx.decision);
+    if let Some(refusal) = parent.gathered.lock().limited.take() {
+        return *refusal;
+    }
     let (lifetime, failure, has_waited) = page.outcome();
     if has_waited && response.result.path == Path::Fast {
         response.result.path = Path::General;
     }
     let lifetime = if is_whole { lifetime } else { Lifetime::unknown() };
+    // No edit of a rule may give such a page a lifetime for others.
+    ctx.decision.dependence.is_private |= lifetime.is_personal || lifetime.is_private;
+    ctx.decision.dependence.is_transient |= lifetime.is_no_store;
     lifetime.limit(&mut response.fields);
     response.result.detail = failure.or(response.result.detail);
 

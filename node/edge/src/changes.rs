@@ -1,0 +1,54 @@
+//! The URLs that unsafe requests through this node have changed (RFC 9111 section 4.4).
+//!
+//! A URL may have many keys, and copies at peers. Its writer knows none of them, so readers compare their age with this table.
+
+use std::{
+    borrow::Cow,
+    sync::atomic::{
+        AtomicU64,
+        Ordering::{Acquire, Release},
+    },
+    time::Duration,
+};
+
+use quick_cache::sync::Cache;
+use starling_base::clock::Clock;
+use starling_proto::UnixMs;
+use starling_rules::rate::mix;
+
+const URLS_MAX: usize = 65_536;
+
+pub struct Changes {
+    /// By a hash, whose collisions only cause misses.
+    urls: Cache<u64, UnixMs>,
+    /// What was fetched after this needs no lookup.
+    latest_ms: AtomicU64,
+}
+
+impl Default for Changes {
+    fn default() -> Self {
+        Self { urls: Cache::new(URLS_MAX), latest_ms: AtomicU64::new(0) }
+    }
+}
+
+impl Changes {
+    pub fn note(&self, url: &str, now: UnixMs) {
+        self.urls.insert(mix(0, url.as_bytes()), now);
+        self.latest_ms.fetch_max(now, Release);
+    }
+
+    /// Whether a request to the origin at `asked_ms` may have preceded a change.
+    #[inline]
+    pub fn outdate(&self, url: &str, asked_ms: UnixMs) -> bool {
+        asked_ms <= self.latest_ms.load(Acquire)
+            && self.urls.get(&mix(0, url.as_bytes())).is_some_and(|changed_ms| asked_ms <= changed_ms)
+    }
+
+    /// Waits out the millisecond of a change, in which a fetch would count as preceding it.
+    pub async fn settle<'a>(&self, mut urls: impl Iterator<Item = Cow<'a, str>>, clock: Clock) {
+        let now = clock.now_ms();
+        if now <= self.latest_ms.load(Acquire) && urls.any(|url| self.outdate(&url, now)) {
+            Box::pin(tokio::time::sleep(Duration::from_millis(1))).await;
+        }
+    }
+}

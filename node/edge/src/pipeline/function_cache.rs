@@ -1,0 +1,120 @@
+//! What a service's keys, guards, tags and purges mean for the responses that a function stores by itself.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, StatusCode};
+use starling_proto::{cache::key::PrimaryKey, purge::Purged};
+use starling_service::{Action, Context, RoutedRequest, key, request::Notes, route};
+use starling_store::Object;
+
+use super::{Exchange, function::Call};
+use crate::{Service, rules::Decision, types::Request};
+
+/// What sets the visitor of a call apart from others with the same URL.
+pub(super) struct VisitorsKey {
+    notes: Notes,
+    is_bypassed: bool,
+}
+
+/// The place of one URL in one of a function's caches, for the visitor of its call.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct CacheSlot {
+    pub key: PrimaryKey,
+    /// It has the tags of the URL's rules.
+    pub service: Arc<Service>,
+    request: RoutedRequest,
+    is_open: bool,
+    /// The rules that the key and the guards of this place account for.
+    rules: Vec<u32>,
+}
+
+impl VisitorsKey {
+    pub fn new(
+        Notes { target, bare_parts, mut named_parts, recipe, .. }: Notes,
+        decision: &Decision,
+    ) -> Self {
+        named_parts.extend(target.map(|target| format!("target={target}").into()));
+        let notes = Notes { is_for_function: true, bare_parts, named_parts, recipe, ..Notes::default() };
+        Self { notes, is_bypassed: decision.bypassed_by.is_some() }
+    }
+}
+
+#[doc(hidden)]
+impl Call {
+    pub fn cache_slot(&self, cache: &str, asked: &Request) -> CacheSlot {
+        let (parent, rules) = (&self.parent, &self.service.rules);
+        let current = parent.shared.protection.load();
+        // Scripts often name only a URL, and store under it what they have fetched with the visitor's fields.
+        let mut head = asked.clone();
+        self.request
+            .fields
+            .iter()
+            .filter(|(name, _)| !asked.fields.has(name))
+            .for_each(|(name, value)| head.fields.add(name, value));
+        let mut request = RoutedRequest::clean(head, &current);
+        let mut slot = if self.owns(&asked.authority) {
+            let cx = Context { visitor: Some(&parent.visitor), ..Context::new(&current, parent.caller) };
+            let mut decision = Decision::default();
+            let routed = route(&self.service, &cx, &mut request, &mut decision);
+            let is_open = matches!(routed.action, Action::Cache)
+                && decision.checks.iter().all(|check| check.is_passed || !check.authenticates());
+            CacheSlot {
+                key: routed.key,
+                service: routed.service.into_owned(),
+                request,
+                is_open,
+                rules: decision.dependence.rules.to_vec(),
+            }
+        } else {
+            // No rule knows this URL, so it is shared only by visitors who have passed the same rules alike.
+            let passed = parent.visitor.depends_on.clone();
+            request.notes = Notes { urls: parent.visitor.urls.clone(), ..self.key.notes.clone() };
+            request
+                .notes
+                .named_parts
+                .extend(passed.iter().map(|rule| format!("passed={}", rules.name(*rule)).into()));
+            CacheSlot {
+                key: key::of(&self.service, &request),
+                service: Arc::clone(&self.service),
+                request,
+                is_open: true,
+                rules: passed,
+            }
+        };
+        slot.is_open &= !self.key.is_bypassed;
+        // The script may read the parts of the query that the service ignores.
+        let target = rules.unsigned(&asked.target);
+        slot.key
+            .extend([('f', cache.as_bytes()), ('t', target.as_ref().unwrap_or(&asked.target).as_bytes())]);
+        // 0.3.0 stored the responses of all visitors and variants under the plain key.
+        if rules.has_written || rules.judges_names || self.service.settings.derives() {
+            slot.key.extend([('n', &b"routed"[..])]);
+        }
+        slot
+    }
+
+    /// Whether the visitor may get an object of this slot.
+    pub fn may_read(&self, slot: &CacheSlot, object: &Object) -> bool {
+        let exchange = Exchange::new(&self.parent.shared, &slot.service, &slot.request, &slot.key);
+        slot.is_open && exchange.invalidated(|| &object.stamp, object.head.request_ms) == Purged::No
+    }
+
+    /// Whether all that the call has seen may reach the other visitors of this slot.
+    pub fn may_write(&self, slot: &CacheSlot, status: StatusCode, headers: &HeaderMap) -> bool {
+        let (gathered, current) = (self.parent.gathered.lock(), self.parent.shared.protection.load());
+        let mut seen = gathered.dependence.rules.iter().chain(&self.parent.visitor.depends_on);
+        slot.is_open
+            && !gathered.is_unshared
+            && !gathered.dependence.is_transient
+            && seen.all(|rule| slot.rules.contains(rule))
+            && !slot.service.forbids_storing(&current, &slot.request, status.as_u16(), headers)
+    }
+
+    /// Logs the call as a hit, if its response has this status.
+    pub fn note_hit(&self, status: StatusCode, object: &Object) {
+        let shared = &self.parent.shared;
+        let ttl_s = object.head.ttl_ms(shared.clock.now_ms()) / 1_000;
+        self.parent.gathered.lock().last = Some((status, shared.hit(), Some(ttl_s)));
+    }
+}

@@ -1,0 +1,111 @@
+//! What a parsed expression depends on.
+
+use super::{Array, Check, Condition, Expression, Field, Node, Term};
+
+/// A field that is read, with the key if it is one entry of a map.
+pub type Read<'a, F> = (F, Option<&'a [u8]>);
+
+impl<F: Field> Condition<F> {
+    pub fn reads(&self) -> Vec<Read<'_, F>> {
+        let mut reads = Vec::new();
+        self.root().visit(&mut |read| reads.push(read));
+        reads
+    }
+
+    /// A condition without the `is_unknown` fields, which holds wherever some values of them could make this one hold.
+    pub fn relaxed(&self, is_unknown: fn(F) -> bool) -> Self {
+        // Its parentheses may take it beyond the parser's limits.
+        let relaxed = self.root().relaxed(is_unknown, true).and_then(|text| text.parse().ok());
+        relaxed.unwrap_or_else(|| "true".parse().expect("a constant is a condition"))
+    }
+}
+
+impl<F: Field> Expression<F> {
+    pub fn reads(&self) -> Vec<Read<'_, F>> {
+        let mut reads = Vec::new();
+        self.root().visit(&mut |read| reads.push(read));
+        reads
+    }
+
+    pub(crate) fn root(&self) -> &Term<F> {
+        &self.0.root
+    }
+}
+
+impl<F: Field> Node<F> {
+    fn visit<'a>(&'a self, visit: &mut dyn FnMut(Read<'a, F>)) {
+        match self {
+            Self::Constant(_) | Self::Leaf(Check::PathIs(_) | Check::PathStartsWith(_), _) => {}
+            Self::Not(node) => node.visit(visit),
+            Self::All(nodes) | Self::Any(nodes) | Self::Odd(nodes) => {
+                nodes.iter().for_each(|node| node.visit(visit))
+            }
+            Self::Leaf(Check::Compare(term, _), _) => term.visit(visit),
+            Self::Leaf(Check::Each { array, node, .. }, _) => {
+                visit(array.read());
+                node.visit(visit);
+            }
+        }
+    }
+
+    /// What must hold for the node to have the `wanted` result; `None` if it can always have it.
+    fn relaxed(&self, is_unknown: fn(F) -> bool, wanted: bool) -> Option<String> {
+        match self {
+            Self::Constant(value) => (*value != wanted).then(|| "false".to_owned()),
+            Self::Odd(_) => None,
+            Self::Not(node) => node.relaxed(is_unknown, !wanted),
+            Self::Leaf(_, text) => {
+                let mut is_known = true;
+                self.visit(&mut |(field, _)| is_known &= !is_unknown(field));
+                is_known.then(|| format!("{}{text}", if wanted { "" } else { "not " }))
+            }
+            Self::All(nodes) | Self::Any(nodes) => {
+                let parts = nodes.iter().map(|node| node.relaxed(is_unknown, wanted));
+                let text = match matches!(self, Self::All(_)) == wanted {
+                    true => parts.flatten().collect::<Vec<_>>().join(" and "),
+                    false => parts.collect::<Option<Vec<_>>>()?.join(" or "),
+                };
+                (!text.is_empty()).then(|| format!("({text})"))
+            }
+        }
+    }
+}
+
+impl<F: Field> Term<F> {
+    fn visit<'a>(&'a self, visit: &mut dyn FnMut(Read<'a, F>)) {
+        match self {
+            Self::Literal(_) | Self::Element => {}
+            Self::Field(field) => visit((*field, None)),
+            Self::Nth(array, _) | Self::Count(array) => visit(array.read()),
+            Self::Call(_, terms) => terms.iter().for_each(|term| term.visit(visit)),
+            Self::If(parts) => {
+                parts.0.visit(visit);
+                parts.1.visit(visit);
+                parts.2.visit(visit);
+            }
+        }
+    }
+}
+
+impl<F: Field> Array<F> {
+    pub(crate) fn read(&self) -> Read<'_, F> {
+        (self.field, self.key.as_deref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Condition, facts::Fact};
+
+    #[test]
+    fn a_relaxed_condition_keeps_what_it_needs_of_the_url() {
+        for (condition, relaxed) in [
+            (r#"path_is("/a") and not ip.src eq 192.0.2.1"#, r#"(path_is("/a"))"#),
+            (r#"path_is("/a") or ip.src eq 192.0.2.1"#, "true"),
+            (r#"not (path_is("/a") or http.cookie contains "b")"#, r#"(not path_is("/a"))"#),
+            (r#"not (path_is("/a") and http.cookie contains "b")"#, "true"),
+        ] {
+            assert_eq!(condition.parse::<Condition>().unwrap().relaxed(Fact::is_of_visitor).text(), relaxed);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod answers;
+pub mod content {
+    //! Which derived object a request asks for. The edge makes it.
+
+    pub mod dictionaries;
+    pub mod recipe;
+    pub mod settings;
+}
+mod devices;
+pub mod error_page;
+pub mod key;
+mod origin_request;
+mod purge;
+mod released;
+pub mod request;
+pub mod route;
+pub mod routes;
+pub mod rules;
+pub mod service;
+pub mod settings;
+pub mod staging;
+pub mod synthetic;
+pub mod visitor;
+
+use starling_base::handler as types;
+use starling_outcomes::{cache_result, service_counters};
+
+pub use self::{
+    request::RoutedRequest,
+    route::{Action, Caller, Context, Routed, route},
+    visitor::Visitor,
+};
+use self::{
+    routes::{Matcher, Redirect, Route},
+    rules::{Rule, Scope},
+    service::{Service, Services},
+    settings::{BypassRule, HeaderEdit, ServiceSettings},
+    types::Scheme,
+};

@@ -1,0 +1,42 @@
+//! A service's edits of the request to the origin.
+
+use http::{HeaderMap, header};
+use starling_proto::FieldList;
+
+use crate::{HeaderEdit, RoutedRequest, Service, devices, rules::Edit};
+
+#[doc(hidden)]
+impl Service {
+    /// `Vary` selects by the result.
+    pub fn edit_origin_request(&self, request: &RoutedRequest, fields: &mut FieldList, is_bypassed: bool) {
+        if self.settings.device_classes && !is_bypassed {
+            fields.set("user-agent", devices::class_of(fields.get("user-agent").unwrap_or_default()));
+        }
+        let mut values = request.notes.values.iter().map(Vec::as_slice);
+        for edit in &self.settings.origin_edits {
+            match &edit.edit {
+                _ if !is_credential(edit) => {
+                    edit.apply(fields, edit.expression.as_ref().map(|_| values.next().unwrap_or_default()))
+                }
+                HeaderEdit::Set(name, _) | HeaderEdit::Remove(name) => fields.remove(name.as_str()),
+                HeaderEdit::Add(..) => {}
+            }
+        }
+    }
+
+    /// Adds the operator's credentials. The cache never sees them, so it cannot take them for a visitor's.
+    pub fn add_credentials(&self, headers: &mut HeaderMap) {
+        for edit in self.settings.origin_edits.iter().filter(|edit| is_credential(edit)) {
+            match &edit.edit {
+                HeaderEdit::Set(name, value) => drop(headers.insert(name, value.clone())),
+                HeaderEdit::Add(name, value) => _ = headers.append(name, value.clone()),
+                HeaderEdit::Remove(name) => drop(headers.remove(name)),
+            }
+        }
+    }
+}
+
+/// A computed value may come from the visitor, so it is never the operator's credential.
+fn is_credential(edit: &Edit) -> bool {
+    edit.expression.is_none() && [header::AUTHORIZATION, header::COOKIE].contains(edit.name())
+}

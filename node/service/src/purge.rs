@@ -1,0 +1,91 @@
+//! The stored URLs that a purged URL stands for.
+
+use std::collections::BTreeSet;
+
+use starling_proto::{
+    cache::key::split_query,
+    purge::{Purge, Selector},
+};
+
+use crate::{
+    Rule, Scheme, Service,
+    content::recipe,
+    rules::readings::{self, Paths},
+    types::Request,
+};
+
+/// If a URL may be stored in more forms, or in more than its share of one purge, its path is purged as a prefix.
+const FORMS_MAX: usize = 64;
+
+impl Service {
+    /// Adds the URLs under which these are stored once rules have dropped parameters of them. The URL of an image's variant
+    /// stands for the original.
+    pub fn complete_purge(&self, selectors: &mut Vec<Selector>) {
+        let original = |url: &str| {
+            let (host, target) = url.split_at(url.find('/')?);
+            Some(format!("{host}{}", recipe::original_target(&self.settings, host, target)?))
+        };
+        let originals = selectors.iter().filter_map(|selector| match selector {
+            Selector::Url(url) => original(url).map(Selector::Url),
+            Selector::Prefix(prefix) => original(prefix).map(Selector::Prefix),
+            _ => None,
+        });
+        selectors.extend(originals.collect::<Vec<_>>());
+        let (mut urls, mut prefixes) = (BTreeSet::new(), BTreeSet::new());
+        let forms_max = (Purge::SELECTORS_MAX / selectors.len().max(1)).saturating_sub(1).clamp(1, FORMS_MAX);
+        for selector in &*selectors {
+            let Selector::Url(url) = selector else { continue };
+            let Some((host, target)) = url.find('/').filter(|_| url.contains('?')).map(|at| url.split_at(at))
+            else {
+                continue;
+            };
+            match self.forms(host, target, forms_max) {
+                Some(forms) => {
+                    urls.extend(forms.iter().filter(|form| *form != target).map(|form| [host, form].concat()))
+                }
+                None => _ = prefixes.insert(split_query(url).0.to_owned()),
+            }
+        }
+        selectors
+            .extend(urls.into_iter().map(Selector::Url).chain(prefixes.into_iter().map(Selector::Prefix)));
+    }
+
+    /// What the rules may leave of a target, for any visitor.
+    fn forms(&self, host: &str, target: &str, forms_max: usize) -> Option<BTreeSet<String>> {
+        let (mut forms, mut may_be_skipped) = (BTreeSet::from([target.to_owned()]), false);
+        let has_other_names =
+            self.has_aliases || self.rules.iter().any(|(_, compiled)| compiled.rule.rewrite.is_some());
+        for rule in self.rules.iter().map(|(_, compiled)| &*compiled.rule).filter(|rule| !rule.log_only) {
+            if rule.edits_query() {
+                let edited: BTreeSet<_> = forms.iter().map(|form| rule.without_parameters(form)).collect();
+                match self
+                    .matches_for_all(rule, host, target)
+                    .filter(|_| !has_other_names || rule.when.text() == "true")
+                {
+                    Some(false) => {}
+                    Some(true) if !may_be_skipped => forms = edited,
+                    _ => forms.extend(edited),
+                }
+            }
+            may_be_skipped |= rule.last;
+            (forms.len() <= forms_max).then_some(())?;
+        }
+        Some(forms)
+    }
+
+    /// Whether a rule matches, if all requests for the URL agree in that.
+    fn matches_for_all(&self, rule: &Rule, host: &str, target: &str) -> Option<bool> {
+        rule.when.uses().fields.iter().all(|fact| fact.is_keyed()).then_some(())?;
+        let masks = [Scheme::Http, Scheme::Https].map(|scheme| {
+            let request = Request::get(
+                scheme,
+                host.to_owned(),
+                target.to_owned(),
+                Default::default(),
+                ([0; 4], 0).into(),
+            );
+            readings::matches(&rule.when, &request, &self.settings.hosts)
+        });
+        if masks == [0; 2] { Some(false) } else { (masks == [Paths::of(target).all(); 2]).then_some(true) }
+    }
+}

@@ -1,0 +1,316 @@
+//! The one way from a request to its action and its key. It does no I/O.
+
+use std::{borrow::Cow, sync::Arc};
+
+use http::Method;
+use starling_base::clock::unix_ms;
+use starling_origin::forwarding::reads_as;
+use starling_proto::{
+    UnixMs,
+    cache::{
+        key::{PrimaryKey, split_query},
+        path::{self, Readings},
+        reuse::FetchReason,
+    },
+};
+use starling_rules::Condition;
+
+use crate::{
+    RoutedRequest, Service, Services, Visitor,
+    answers::{self, Node},
+    content::recipe,
+    key,
+    rules::{Decision, Protection, readings},
+    synthetic::Synthetic,
+    types::{CHALLENGES, Request, login},
+};
+
+/// Who makes a request. Rules shape the requests of all callers alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    Client,
+    /// An include of a page.
+    Fragment,
+    /// A function, for its visitor.
+    Function,
+    /// A function that has opted out of guards.
+    TrustedFunction,
+    /// The earlier version of a file, which a client has named.
+    Dictionary,
+    /// `starling warm`.
+    Operator,
+    /// A client's request that is not sent.
+    Trial,
+    /// The same where no authenticating server can be asked, so the request's own fields stand for its answer.
+    Draft,
+    /// A request from a log, which has no signatures.
+    Replay,
+    /// Whoever needs only the key or the bypass that an admitted request has.
+    Admitted,
+    /// A peer has admitted the request, and has chosen its recipe.
+    Peer,
+}
+
+/// The table of the steps that apply to each caller.
+impl Caller {
+    #[inline]
+    pub fn is_function(self) -> bool {
+        matches!(self, Self::Function | Self::TrustedFunction)
+    }
+
+    #[inline]
+    fn gets_node_answers(self) -> bool {
+        matches!(self, Self::Client | Self::Fragment | Self::Operator | Self::Trial | Self::Draft)
+    }
+
+    /// Whether it may set the fields that an authenticating server vouches for.
+    fn may_vouch(self) -> bool {
+        self.is_function() || matches!(self, Self::Draft | Self::Admitted | Self::Peer)
+    }
+
+    /// Whether guards and functions apply.
+    #[inline]
+    pub(crate) fn is_guarded(self) -> bool {
+        !matches!(self, Self::TrustedFunction | Self::Operator | Self::Admitted | Self::Peer)
+    }
+
+    pub(crate) fn can_identify(self) -> bool {
+        !matches!(self, Self::Draft | Self::Replay)
+    }
+
+    #[inline]
+    pub(crate) fn counts_matches(self) -> bool {
+        matches!(self, Self::Client | Self::Fragment | Self::Replay)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    pub protection: &'a Protection,
+    pub node: &'a dyn Node,
+    pub caller: Caller,
+    /// For a fragment or a function.
+    pub visitor: Option<&'a Visitor>,
+    /// Without it, the clock is read where a rule needs it.
+    pub now: Option<UnixMs>,
+}
+
+impl<'a> Context<'a> {
+    #[inline]
+    pub fn new(protection: &'a Protection, caller: Caller) -> Self {
+        Self { protection, node: &(), caller, visitor: None, now: None }
+    }
+}
+
+/// The requests that a function takes.
+pub struct Trigger {
+    pub name: String,
+    pub when: Option<Condition>,
+    /// Its condition judges only the visitor's own URL.
+    pub skips_guards: bool,
+}
+
+pub struct Routed<'a> {
+    /// The service with the overrides of the request's rules.
+    pub service: Cow<'a, Arc<Service>>,
+    /// What follows once the request has passed the checks of its [`Decision`].
+    pub action: Action,
+    pub key: PrimaryKey,
+}
+
+pub enum Action {
+    /// The last check asks an authenticating server. The caller then [restarts](Decision::restart), and routes again.
+    Identify,
+    Answer(Box<Synthetic>),
+    Purge,
+    /// The service's function with this index takes the request.
+    Function(usize),
+    /// The request bypasses the cache, for the reason of this RFC 9211 `fwd` token.
+    Pass(&'static str),
+    Cache,
+}
+
+impl Routed<'_> {
+    pub fn into_owned(self) -> Routed<'static> {
+        Routed { service: Cow::Owned(self.service.into_owned()), action: self.action, key: self.key }
+    }
+}
+
+impl Action {
+    #[inline]
+    pub fn bypass(&self) -> Option<&'static str> {
+        if let Self::Pass(reason) = self { Some(reason) } else { None }
+    }
+}
+
+/// Turns a [clean](RoutedRequest::clean) request into the one that cache and source get.
+#[inline]
+pub fn route<'a>(
+    service: &'a Arc<Service>,
+    cx: &Context<'_>,
+    request: &mut RoutedRequest,
+    decision: &mut Decision,
+) -> Routed<'a> {
+    if !service.rules.vouched.is_empty() {
+        identify(service, cx, request, decision);
+    }
+    let mut action = if cx.caller.gets_node_answers() { answers::answer(service, cx, request) } else { None };
+    if service.settings.derives() && action.is_none() && cx.caller != Caller::Peer {
+        action = note_recipe(service, cx, request, decision).err().map(Action::Answer);
+    }
+    if !service.rules.is_empty() || (service.has_aliases && !cx.protection.functions.is_empty()) {
+        action = decision.decide(service, cx, request, action);
+    }
+    if action.is_none() && !cx.protection.functions.is_empty() && cx.caller.is_guarded() {
+        action = function(service, cx, request, decision).map(Action::Function);
+    }
+    let mut routed =
+        conclude(service.with_parts(&decision.parts), request, action, decision.bypassed_by.is_some());
+    match (cx.caller, cx.visitor, &mut routed.action) {
+        (Caller::Operator, ..) => decision.waf = starling_firewall::Mode::Off,
+        (Caller::Function | Caller::TrustedFunction, Some(visitor), _) => {
+            (decision.waf, request.notes.is_for_function) = (visitor.waf, true);
+            request.notes.urls = visitor.urls.iter().filter(|url| **url != routed.key.url).cloned().collect();
+        }
+        (.., Action::Answer(answer)) if let Some(with_options) = &decision.with_options => {
+            recipe::restore_options(answer, &request.target, with_options);
+        }
+        _ => {}
+    }
+    routed
+}
+
+/// Routes a peer's request, unless the peer means another service. That may be while the nodes' files differ.
+///
+/// An earlier release names no service and forwards what its client sent. So this node evaluates by itself the rules that
+/// such a release has too.
+pub fn route_for_peer<'a>(
+    services: &'a Services,
+    protection: &Protection,
+    head: Request,
+) -> Option<(RoutedRequest, Routed<'a>)> {
+    let service = services.for_authority(&head.authority)?;
+    let (mut request, named) = RoutedRequest::from_peer(head);
+    let is_staged = named.as_ref().is_some_and(|name| name.starts_with(service.name_for_peers.as_bytes()));
+    let service = service.unstaged.as_ref().filter(|_| !is_staged).unwrap_or(service);
+    recipe::can_make(&service.settings, &request).then_some(())?;
+    let routed = if service.rules.has_written {
+        conclude(service.named_by(&named?)?, &request, None, false)
+    } else {
+        named.is_none_or(|name| name == service.name_for_peers.as_bytes()).then_some(())?;
+        request.notes.forget_rules();
+        route(service, &Context::new(protection, Caller::Peer), &mut request, &mut Decision::default())
+    };
+    matches!(routed.action, Action::Cache | Action::Pass(_)).then_some((request, routed))
+}
+
+#[inline(always)]
+fn conclude<'a>(
+    service: Cow<'a, Arc<Service>>,
+    request: &RoutedRequest,
+    action: Option<Action>,
+    is_bypassed: bool,
+) -> Routed<'a> {
+    let action = action.unwrap_or_else(|| {
+        if service.has_origin_prefix && leaves_root(request.origin_target()) {
+            Action::Answer(Box::new(Synthetic::of_dot_segments()))
+        } else if !matches!(request.method, Method::GET | Method::HEAD) {
+            Action::Pass(FetchReason::Method.as_fwd())
+        } else if request.options.upgrade.is_some() || request.body_bytes != Some(0) {
+            // The body is not part of the key, so the response cannot be shared.
+            Action::Pass("request")
+        } else if is_bypassed || is_logged_in(&service, request) || may_be_challenge(&request.target) {
+            Action::Pass(FetchReason::Bypass.as_fwd())
+        } else {
+            Action::Cache
+        }
+    });
+    Routed { key: key::of(&service, request), service, action }
+}
+
+/// Replaces the claims of a request by what its authenticating servers have vouched for.
+#[inline(never)]
+fn identify(service: &Service, cx: &Context<'_>, request: &mut RoutedRequest, decision: &Decision) {
+    if !cx.caller.may_vouch() {
+        request
+            .fields
+            .retain(|name| !service.rules.vouched.iter().any(|vouched| reads_as(name, vouched.as_str())));
+    }
+    decision.add_identity(&mut request.fields);
+}
+
+#[inline(never)]
+fn note_recipe(
+    service: &Service,
+    cx: &Context<'_>,
+    request: &mut RoutedRequest,
+    decision: &mut Decision,
+) -> Result<(), Box<Synthetic>> {
+    if let Some(visitor) = cx.visitor.filter(|_| cx.caller.is_function()) {
+        // A function could not read a difference to a dictionary.
+        request.fields.remove("available-dictionary");
+        let [own, visitors] =
+            [&request.target, &visitor.request.target].map(|target| split_query(target).0.rsplit('/').next());
+        let inherited = visitor.recipe.clone().filter(|_| own == visitors && request.method.is_safe());
+        // The function has judged this path, and not the original behind it.
+        if !path::resolved(&visitor.request.target).contains(recipe::IMAGE_PATH) {
+            decision.with_options = recipe::apply(service, request)?;
+        }
+        if inherited.is_some() && decision.with_options.is_none() {
+            (request.notes.recipe, decision.with_options) = (inherited, Some(request.target.clone()));
+        }
+        return Ok(());
+    }
+    recipe::apply(service, request).map(|target| decision.with_options = target)
+}
+
+/// A function may protect, so its condition needs to hold in only one reading of one name.
+#[inline(never)]
+fn function(
+    service: &Service,
+    cx: &Context<'_>,
+    request: &RoutedRequest,
+    decision: &Decision,
+) -> Option<usize> {
+    let triggers = cx.protection.functions.get(&*service.name)?;
+    let scene = readings::Scene::new(service, cx.protection, Some(cx.now.unwrap_or_else(unix_ms)));
+    let arrived = if decision.is_edited() { &decision.arrived(request) } else { &request.head };
+    let holds = |when: &Condition, target: &str| scene.matches(when, arrived, target) != 0;
+    let takes_client = |trigger: &Trigger| {
+        cx.visitor.is_none() && trigger.when.as_ref().is_none_or(|when| holds(when, &arrived.target))
+    };
+    let takes_other_name = |Trigger { name, when, skips_guards }: &Trigger| {
+        let has_run = cx.visitor.is_some_and(|visitor| visitor.functions.contains(name));
+        let Some(when) = when.as_ref().filter(|_| !skips_guards && !has_run) else { return false };
+        (cx.visitor.is_some() && holds(when, &arrived.target))
+            || decision.names.iter().any(|name| {
+                holds(when, &name.target) && !(name.keeps_exceptions && holds(when, readings::ANY_PATH))
+            })
+    };
+    triggers.iter().position(takes_client).or_else(|| triggers.iter().position(takes_other_name))
+}
+
+/// Whether the origin knows this client by a connection that only this node has.
+#[inline]
+fn is_logged_in(service: &Service, request: &Request) -> bool {
+    request.fields.has(login::FIELD)
+        && service.settings.origin_edits.iter().all(|edit| edit.name() != "authorization")
+}
+
+/// The origin's own ACME responses change with each order.
+#[inline]
+fn may_be_challenge(target: &str) -> bool {
+    // Most targets lack both its hyphens and any escape.
+    memchr::memchr2(b'-', b'%', target.as_bytes()).is_some()
+        && Readings::of(target).any(|path| path.starts_with(CHALLENGES))
+}
+
+/// Whether some origin reads the target as lying above its first slash.
+#[inline(never)]
+fn leaves_root(target: &str) -> bool {
+    // A target that leaves one folder can return into it, but not into two of different names.
+    readings::has_dot_segments(target)
+        && ["/a", "/b"].iter().any(|root| {
+            Readings::of(&[root, target].concat()).any(|path| !path.starts_with(&[root, "/"].concat()))
+        })
+}

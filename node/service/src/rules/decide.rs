@@ -1,0 +1,291 @@
+//! What the rules decide about a request: one [pass](super::pass) that shapes it, and one for each of its other names.
+
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+use smallvec::SmallVec;
+use starling_base::clock::unix_ms;
+use starling_proto::FieldList;
+use starling_rules::{challenge, facts};
+
+use super::{
+    Dependence, ForwardAuth, RuleTrace,
+    names::Name,
+    overrides::Part,
+    pass::{Pass, Role},
+    query,
+};
+use crate::{Action, Caller, Context, RoutedRequest, Service, Visitor, synthetic::Synthetic, types::Request};
+
+/// A request asks authenticating servers at most this often. Rules could give it a new name after each answer.
+const PROOFS_MAX: usize = 16;
+
+/// Most requests have no pass, and their cookies need no parsing.
+static PASS_COOKIE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(challenge::COOKIE));
+
+#[derive(Default)]
+pub struct Decision {
+    /// What changes the fetch.
+    pub parts: SmallVec<[Part; 4]>,
+    /// The rule that keeps the request from the cache.
+    pub bypassed_by: Option<u32>,
+    /// The highest mode that rules leave to the firewall.
+    pub waf: starling_firewall::Mode,
+    /// What the firewall found.
+    pub inspected: Option<Box<starling_firewall::Inspected>>,
+    /// What the request must pass, in order.
+    pub checks: SmallVec<[Check; 2]>,
+    /// The rules that have a part in the response.
+    pub on_response: SmallVec<[u32; 8]>,
+    /// The rule whose response is the action.
+    pub answered_by: Option<u32>,
+    /// The rule that the access log names.
+    pub logged: Option<u32>,
+    /// The rules that ask for a signature.
+    pub signed: SmallVec<[u32; 2]>,
+    /// Those of them that have checked it.
+    pub(crate) verified: SmallVec<[u32; 2]>,
+    pub has_pass: bool,
+    pub dependence: Dependence,
+    /// If it is set, it gets each rule with its result.
+    pub trace: Option<Vec<RuleTrace>>,
+    /// The firewall's rule for the access log.
+    pub waf_rule: Option<String>,
+    /// It is empty while the request has only one name.
+    pub(crate) names: Vec<Name>,
+    /// The client's target, if it names a variant of an image.
+    pub(crate) with_options: Option<String>,
+    pub(super) answer: Option<Box<Synthetic>>,
+    /// The target and the cookies as they came, if rules have edited them.
+    pub(super) target: Option<String>,
+    pub(super) cookies: Option<Vec<u8>>,
+    pub(super) learned: Option<Box<Learned>>,
+}
+
+/// What a request keeps when it is routed again.
+#[derive(Default)]
+pub(super) struct Learned {
+    passed: Vec<Check>,
+    identity: FieldList,
+    proofs: usize,
+    /// The name under which the source found the response.
+    pub source_name: Option<String>,
+}
+
+#[derive(Clone)]
+pub struct Check {
+    pub position: u32,
+    pub kind: Kind,
+    /// It waits until the request is about to leave the cache.
+    pub is_of_miss: bool,
+    pub is_passed: bool,
+    /// The outer request has it too, and counts its own response for it.
+    pub is_inherited: bool,
+}
+
+#[derive(Clone)]
+pub enum Kind {
+    /// The hash of the request's key.
+    Limit(u64),
+    Password,
+    /// The request as its rule found it.
+    Forward(Box<Request>),
+    Challenge,
+}
+
+impl Check {
+    /// An authenticating server may judge each URL in its own way.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        self.position == other.position
+            && match (&self.kind, &other.kind) {
+                (Kind::Forward(one), Kind::Forward(other)) => {
+                    (&one.method, &one.authority, &one.target)
+                        == (&other.method, &other.authority, &other.target)
+                }
+                (one, other) => std::mem::discriminant(one) == std::mem::discriminant(other),
+            }
+    }
+
+    pub fn authenticates(&self) -> bool {
+        matches!(self.kind, Kind::Password | Kind::Forward(_))
+    }
+}
+
+impl Decision {
+    /// Takes the fields that an authenticating server has vouched for, and its cookies.
+    pub fn learn_identity(&mut self, auth: &ForwardAuth, mut fields: FieldList) {
+        // Where `copy_headers` has the cookies, the operator's own edits pass them on.
+        if !auth.copy_headers.contains(&http::header::SET_COOKIE) {
+            self.dependence.include(&Dependence {
+                cookies: fields.all("set-cookie").map(Vec::from).collect(),
+                ..Dependence::default()
+            });
+            fields.remove("set-cookie");
+        }
+        let learned = self.learned.get_or_insert_default();
+        replace(&mut learned.identity, &fields);
+        learned.proofs += 1;
+        self.dependence.is_private = true;
+    }
+
+    /// Undoes the routing of a request whose checks are passed. It keeps what they have proven.
+    pub fn restart(&mut self, request: &mut RoutedRequest) {
+        let passed = self.checks.drain(..).filter(|check| !check.is_of_miss);
+        self.learned.get_or_insert_default().passed.extend(passed);
+        *request = self.arrived(request).into();
+        let Self { inspected, logged, mut dependence, trace, with_options, learned, .. } =
+            std::mem::take(self);
+        with_options.into_iter().for_each(|target| request.target = target);
+        dependence.rules.clear();
+        *self = Self {
+            inspected,
+            logged,
+            dependence,
+            trace: trace.map(|_| Vec::new()),
+            learned,
+            ..Self::default()
+        };
+    }
+
+    /// The request without the edits of rules.
+    pub fn arrived(&self, request: &Request) -> Request {
+        let mut request = request.clone();
+        self.target.iter().for_each(|target| request.target.clone_from(target));
+        self.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
+        request
+    }
+
+    /// The client's own target.
+    pub fn asked_target<'a>(&'a self, request: &'a Request) -> &'a str {
+        self.target.as_ref().unwrap_or(&request.target)
+    }
+
+    pub fn is_edited(&self) -> bool {
+        self.target.is_some() || self.cookies.is_some()
+    }
+
+    pub(crate) fn add_identity(&self, fields: &mut FieldList) {
+        self.learned.iter().for_each(|learned| replace(fields, &learned.identity));
+    }
+
+    /// Applies the rules. If the node has an `action` already, they only edit its response.
+    pub(crate) fn decide(
+        &mut self,
+        service: &Service,
+        cx: &Context<'_>,
+        request: &mut RoutedRequest,
+        action: Option<Action>,
+    ) -> Option<Action> {
+        let rules = &*service.rules;
+        if rules.reads_pass {
+            self.take_pass(cx, request);
+        }
+        let mut pass = Pass::new(service, cx, self);
+        if action.is_some() {
+            pass.run(request, Role::default());
+            return action;
+        }
+        pass.run_all(request);
+        if rules.has_authenticator
+            && cx.caller.can_identify()
+            && pass.decision.awaits_identity(service, cx, request)
+        {
+            let is_endless =
+                pass.decision.learned.as_ref().is_some_and(|learned| learned.proofs >= PROOFS_MAX);
+            return Some(if is_endless {
+                Action::Answer(Box::new(Synthetic::of_endless_rules()))
+            } else {
+                Action::Identify
+            });
+        }
+        if cx.caller.counts_matches() && pass.decision.source_name().is_none() {
+            rules.count_all(&pass.matched);
+        }
+        if rules.extends_key {
+            rules.add_service_parts(request);
+        }
+        if !pass.unkeyed.is_empty() || request.notes.target.is_some() {
+            if !pass.unkeyed.is_empty() {
+                pass.decision.target.get_or_insert_with(|| request.target.clone());
+            }
+            query::separate(service, request, &pass.unkeyed, &pass.matched);
+        }
+        pass.decision.answer.take().map(Action::Answer)
+    }
+
+    pub(super) fn source_name(&self) -> Option<&String> {
+        self.learned.as_ref()?.source_name.as_ref()
+    }
+
+    /// Precedes every edit that may remove cookies.
+    pub(super) fn note_cookies(&mut self, request: &Request) {
+        if self.cookies.is_none() && request.fields.has("cookie") {
+            self.cookies = Some(request.fields.all("cookie").collect::<SmallVec<[_; 1]>>().join(&b"; "[..]));
+        }
+    }
+
+    /// Adds a check, unless another name of the request has brought it.
+    #[inline]
+    pub(super) fn add_check(&mut self, cx: &Context<'_>, position: u32, kind: Kind, is_of_miss: bool) {
+        let mut check = Check { position, kind, is_of_miss, is_passed: false, is_inherited: false };
+        if self.checks.iter().any(|known| known.is(&check)) {
+            return;
+        }
+        if let Some(visitor) = cx.visitor {
+            // A fragment has only the identity that is proven for it.
+            let is_asked_again = cx.caller == Caller::Fragment && matches!(check.kind, Kind::Forward(_));
+            check.is_inherited = !is_asked_again && visitor.checks.iter().any(|known| known.is(&check));
+            check.is_passed = check.is_inherited && !is_of_miss;
+        }
+        check.is_passed |=
+            self.learned.as_ref().is_some_and(|learned| learned.passed.iter().any(|known| known.is(&check)));
+        self.checks.push(check);
+    }
+
+    /// A function's request keeps its visitor's limits on misses and challenges.
+    pub(super) fn inherit_checks(&mut self, cx: &Context<'_>, visitor: &Visitor) {
+        for check in visitor.checks.iter().filter(|check| check.is_of_miss) {
+            self.add_check(cx, check.position, check.kind.clone(), true);
+        }
+    }
+
+    #[inline]
+    fn take_pass(&mut self, cx: &Context<'_>, request: &mut Request) {
+        let has_pass = |request: &Request| cx.protection.passes.has_pass(request, unix_ms() / 1_000);
+        if request.fields.all("cookie").any(|line| PASS_COOKIE.find(line).is_some()) {
+            self.has_pass = has_pass(request);
+            self.note_cookies(request);
+            facts::retain_cookies(&mut request.fields, |name| name != challenge::COOKIE.as_bytes());
+        } else if let Some(visitor) = cx.visitor {
+            self.has_pass = has_pass(&visitor.request);
+        }
+    }
+
+    /// Whether an authenticating server must be asked first. The checks then end with it, and lack those that read its answer.
+    #[inline(never)]
+    fn awaits_identity(&mut self, service: &Service, cx: &Context<'_>, request: &RoutedRequest) -> bool {
+        let rules = &service.rules;
+        let is_open = |check: &Check| !check.is_passed && matches!(check.kind, Kind::Forward(_));
+        if rules.reads_identity && self.learned.is_none() && !self.checks.iter().any(is_open) {
+            // A rule that lacked the identity may have ended the pass before the rule that supplies it.
+            let mut blind = Self { has_pass: self.has_pass, ..Self::default() };
+            let mut pass = Pass::new(service, cx, &mut blind);
+            pass.is_blind = true;
+            pass.run_all(&mut self.arrived(request).into());
+            drop(pass);
+            if blind.checks.iter().any(is_open) {
+                self.checks = blind.checks;
+            }
+        }
+        let Some(at) = self.checks.iter().position(is_open) else { return false };
+        self.checks.truncate(at + 1);
+        self.checks.retain(|check| is_open(check) || !rules.needs_identity(rules.get(check.position)));
+        (self.answered_by, self.logged) = (None, None);
+        true
+    }
+}
+
+fn replace(fields: &mut FieldList, new: &FieldList) {
+    fields.retain(|name| !new.has(name));
+    new.iter().for_each(|(name, value)| fields.add(name, value));
+}

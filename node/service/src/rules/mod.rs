@@ -1,0 +1,86 @@
+//! The one engine for rules. Routes, bypass rules, lifetime overrides and header edits compile to rules too.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `settings`, `actions` | the keys of a rule |
+//! | `implied` | the rules that other keys of a service stand for |
+//! | `compiled`, `set` | compiled rules, their index and their counters |
+//! | `decide` | what the rules decide about a request |
+//! | `pass`, `edit`, `query` | one pass over the rules, and its changes to the request |
+//! | `readings`, `names` | the readings of a path, and the other names of a request |
+//! | `audience` | who may reuse the response |
+//! | `overrides` | the service that a request gets from its rules |
+//! | `explain`, `internal` | a routed request in words, and warnings |
+
+mod actions;
+mod audience;
+mod compiled;
+mod decide;
+mod edit;
+mod explain;
+pub(crate) mod implied;
+mod internal;
+mod names;
+pub(crate) mod overrides;
+mod pass;
+mod query;
+pub mod readings;
+mod set;
+mod settings;
+
+use std::{collections::HashMap, sync::Arc};
+
+use starling_rules::{challenge::Passes, facts::Environment, geo};
+
+pub use self::{
+    actions::{BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
+    audience::{Dependence, has_directive},
+    decide::{Check, Decision, Kind},
+    explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
+    pass::field_value,
+    set::{RuleSet, Rules},
+    settings::{PRESETS, Rule, Source},
+};
+use crate::{
+    request::{ESI_DEPTH, remove_notes},
+    route::Trigger,
+    types::Request,
+};
+
+/// The name of the service whose rules apply to all services.
+pub const ALL: &str = "*";
+
+/// What the rules of all services read.
+#[derive(Clone, Default)]
+pub struct Protection {
+    pub environment: Environment,
+    pub passes: Passes,
+    /// Makes the hashes of limited keys secret.
+    pub seed: u64,
+    #[doc(hidden)]
+    pub functions: Arc<HashMap<String, Vec<Trigger>>>,
+}
+
+impl Protection {
+    /// Removes the fields that only a node may set, and adds the client's place.
+    #[inline]
+    pub fn prepare(&self, request: &mut Request) {
+        remove_notes(&mut request.fields);
+        request.fields.remove(ESI_DEPTH);
+        request.fields.remove(geo::COUNTRY);
+        request.fields.remove(geo::ASN);
+        self.add_place(request);
+    }
+
+    #[inline]
+    pub fn add_place(&self, request: &mut Request) {
+        if self.environment.geo.is_empty() {
+            return;
+        }
+        let place = self.environment.geo.place(request.peer.ip().to_canonical());
+        request.fields.set(geo::COUNTRY, place.country.unwrap_or(*b"XX"));
+        if let Some(asn) = place.asn {
+            request.fields.set_number(geo::ASN, asn.into());
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! Compiled rules, with their index and their counters.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use http::{HeaderMap, HeaderName};
+use starling_base::per_core::PerCore;
+use starling_origin::{Pool, PoolError, PoolSettings};
+use starling_proto::FieldList;
+use starling_rules::{
+    Expression,
+    facts::{Fact, Facts},
+    index::Index,
+    rate::mix,
+    signature::Signatures,
+};
+
+use super::{
+    Protection, Rule, Source,
+    compiled::{Compiled, Earlier},
+    readings::{Paths, Scene},
+};
+use crate::{RoutedRequest, Service};
+
+/// The rules for all services, followed by those of one. A position counts through both.
+pub struct Rules {
+    pub shared: Arc<RuleSet>,
+    pub(super) own: RuleSet,
+    /// Some rule reads the pass of a challenge.
+    pub(super) reads_pass: bool,
+    /// Some condition or authenticator may read cookies.
+    pub reads_cookies: bool,
+    /// One of those does more than keep requests from the cache.
+    pub needs_cookies: bool,
+    /// Some rule may need the time.
+    pub reads_time: bool,
+    /// Some rule is not implied by a key that earlier releases know.
+    pub has_written: bool,
+    /// One of each kind of signatures that rules ask for.
+    signatures: Vec<Signatures>,
+    /// The fields that only authenticating servers may set.
+    pub vouched: Vec<HeaderName>,
+    pub(super) has_authenticator: bool,
+    /// Some rule reads one of those fields.
+    pub(super) reads_identity: bool,
+    /// Some rule may hand the client's `Authorization` to the origin in another form.
+    pub(super) copies_authorization: bool,
+    /// Some rule applies under every name of a request.
+    pub judges_names: bool,
+    /// Without their names, the parts of one key could pass for those of another.
+    pub(super) names_parts: bool,
+    /// Rules take cookies from only some visitors, which keys of 0.3.0 do not show.
+    filters_some_cookies: bool,
+    /// [`Self::add_service_parts`] has work.
+    pub(super) extends_key: bool,
+    /// The conditions of the rules with `store = false`.
+    unstored: Vec<starling_rules::Condition>,
+}
+
+#[derive(Default)]
+pub struct RuleSet {
+    pub(super) rules: Vec<Compiled>,
+    pub(super) index: Index,
+    by_id: HashMap<u64, u32>,
+    /// The matches of each rule. A core's row is allocated at its first match.
+    matches: OnceLock<PerCore<OnceLock<Box<[AtomicU64]>>>>,
+}
+
+impl RuleSet {
+    /// `pool` supplies the origins of a rule.
+    pub fn compile(
+        service: &str,
+        rules: impl IntoIterator<Item = Arc<Rule>>,
+        mut pool: impl FnMut(&Rule, &PoolSettings) -> Result<Pool, PoolError>,
+    ) -> Result<Self, PoolError> {
+        let (mut set, of_service) = (Self::default(), mix(0, service.as_bytes()));
+        let mut earlier = Earlier::default();
+        for (rule, position) in rules.into_iter().zip(0..) {
+            // A position would change with every rule that is inserted.
+            let name = Some(rule.name()).filter(|name| !name.starts_with("rules[")).unwrap_or_default();
+            let mut id = mix(mix(of_service, name.as_bytes()), rule.when.text().as_bytes()) & !1;
+            while set.by_id.contains_key(&id) {
+                id = mix(id, b"again") & !1;
+            }
+            set.by_id.insert(id, position);
+            set.index.insert(position, &rule.when);
+            let counter = rule.limit.as_ref().map_or(0, |limit| {
+                let counter = limit.counter.as_ref().map_or(id, |name| mix(of_service, name.as_bytes()));
+                mix(counter, &limit.per.to_be_bytes())
+            });
+            let pool = rule.pool.as_ref().map(|settings| pool(&rule, settings)).transpose()?;
+            set.rules.push(Compiled::new(rule, (id, counter), pool, &mut earlier)?);
+        }
+        Ok(set)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// This core's counters.
+    #[inline]
+    pub(super) fn counters(&self) -> &[AtomicU64] {
+        let row = self.matches.get_or_init(|| PerCore::new(OnceLock::new)).local();
+        row.get_or_init(|| self.rules.iter().map(|_| AtomicU64::new(0)).collect())
+    }
+
+    /// Each rule with its matches since the set was compiled.
+    pub fn matches(&self) -> impl Iterator<Item = (&Rule, u64)> {
+        let rows: Vec<_> =
+            self.matches.get().into_iter().flat_map(PerCore::iter).filter_map(OnceLock::get).collect();
+        self.rules
+            .iter()
+            .enumerate()
+            .map(move |(at, one)| (&*one.rule, rows.iter().map(|row| row[at].load(Relaxed)).sum()))
+    }
+}
+
+impl Rules {
+    pub fn new(shared: Arc<RuleSet>, own: RuleSet) -> Self {
+        let compiled = || shared.rules.iter().chain(&own.rules);
+        let all = || compiled().map(|compiled| &compiled.rule);
+        let reads_pass =
+            all().any(|rule| rule.challenge.is_some() || rule.when.uses().fields.contains(&Fact::HasPass));
+        let has_written = all().any(|rule| matches!(rule.source, Source::Written | Source::Preset));
+        let mut signatures = Vec::<Signatures>::new();
+        for signed in all().filter_map(|rule| rule.signed.as_ref()) {
+            if signatures
+                .iter()
+                .all(|known| (known.format, &known.parameter) != (signed.format, &signed.parameter))
+            {
+                signatures.push(signed.clone());
+            }
+        }
+        let is_timed = |rule: &Arc<Rule>| {
+            let edits = rule.response_headers.iter().filter_map(|edit| edit.expression.as_ref());
+            let mut uses =
+                rule.request_expressions().chain(edits).map(Expression::uses).chain([rule.when.uses()]);
+            uses.any(|uses| uses.fields.contains(&Fact::Seconds))
+        };
+        let reads_time = !signatures.is_empty() || all().any(is_timed);
+        let names_cookies = |rule: &Arc<Rule>| rule.when.text().to_ascii_lowercase().contains("cookie");
+        let needs_cookies =
+            all().any(|rule| rule.forward_auth.is_some() || (!rule.bypass && names_cookies(rule)));
+        let reads_cookies = needs_cookies || all().any(names_cookies);
+        let authenticators =
+            || all().filter(|rule| !rule.log_only).filter_map(|rule| rule.forward_auth.as_ref());
+        let vouched: Vec<_> = authenticators().flat_map(|auth| auth.copy_headers.clone()).collect();
+        let reads_identity = compiled().any(|one| vouched.iter().any(|name| one.input.reads(name.as_str())));
+        let optional_parts =
+            compiled().filter(|one| one.splits_key || (one.is_conditional && !one.rule.key.is_empty()));
+        let is_ambiguous = optional_parts.count() + usize::from(!vouched.is_empty()) > 1
+            && all().any(|rule| !rule.key.is_empty());
+        let filters_some_cookies =
+            compiled().any(|one| one.reads_visitor && one.rule.filters_cookies() && !one.rule.bypass);
+        Self {
+            has_authenticator: authenticators().next().is_some(),
+            copies_authorization: compiled().any(|one| {
+                one.input.reads("authorization")
+                    && one.rule.request_headers.iter().any(|edit| edit.expression.is_some())
+            }),
+            judges_names: compiled().any(|one| one.judges_names),
+            // 0.3.0 let a client choose the identity that rules read, so its objects must not be found.
+            names_parts: is_ambiguous || reads_identity,
+            extends_key: filters_some_cookies || !vouched.is_empty(),
+            unstored: all()
+                .filter(|rule| !rule.store && !rule.log_only)
+                .map(|rule| rule.when.clone())
+                .collect(),
+            shared,
+            own,
+            reads_pass,
+            reads_cookies,
+            needs_cookies,
+            reads_time,
+            has_written,
+            signatures,
+            vouched,
+            reads_identity,
+            filters_some_cookies,
+        }
+    }
+
+    pub(super) fn needs_identity(&self, compiled: &Compiled) -> bool {
+        self.vouched.iter().any(|name| compiled.input.reads(name.as_str()))
+    }
+
+    /// Adds the parts of the key that no single rule gives.
+    #[inline(never)]
+    pub(super) fn add_service_parts(&self, RoutedRequest { head, notes }: &mut RoutedRequest) {
+        let identity = head
+            .fields
+            .iter()
+            .filter(|(name, _)| self.vouched.iter().any(|known| known.as_str().as_bytes() == *name));
+        // Where no server was asked, 0.3.0 passed a client's claim on, and stored that user's page under the plain key.
+        let mut identity = identity.peekable();
+        if !self.vouched.is_empty() && identity.peek().is_none() && crate::key::may_be_page(&head.target) {
+            notes.named_parts.push(b"identity=none".to_vec());
+        }
+        let (parts, prefix) =
+            if self.names_parts { (&mut notes.named_parts, "field.") } else { (&mut notes.bare_parts, "") };
+        parts.extend(identity.map(|(name, value)| [prefix.as_bytes(), name, b"=", value].concat()));
+        notes.named_parts.extend(self.filters_some_cookies.then(|| b"cookies=by-rule".to_vec()));
+    }
+
+    pub(crate) fn keys_by_cookie(&self, name: &[u8]) -> bool {
+        self.iter().any(|(_, compiled)| compiled.keys_by_cookie(name))
+    }
+
+    /// Whether one of these rules chooses the response by a request header.
+    pub fn chooses_by(&self, positions: &[u32], header: &str) -> bool {
+        positions.iter().any(|position| self.get(*position).audience.reads(header))
+    }
+
+    #[inline]
+    pub fn has_signatures(&self) -> bool {
+        !self.signatures.is_empty()
+    }
+
+    /// A target or URL without its signatures; `None` if it has none.
+    pub fn unsigned(&self, target: &str) -> Option<String> {
+        self.signatures
+            .iter()
+            .fold(None, |known, signatures| signatures.strip(known.as_deref().unwrap_or(target)).or(known))
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.shared.is_empty() && self.own.is_empty()
+    }
+
+    pub fn own(&self) -> &RuleSet {
+        &self.own
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (u32, &Compiled)> {
+        (0..).zip(self.shared.rules.iter().chain(&self.own.rules))
+    }
+
+    #[inline]
+    pub fn get(&self, position: u32) -> &Compiled {
+        let (set, at) = self.locate(position);
+        &set.rules[at]
+    }
+
+    #[inline]
+    pub fn count_all(&self, positions: &[u32]) {
+        let (mut shared, mut own) = (None, None);
+        for position in positions {
+            let (set, at) = self.locate(*position);
+            let row = if std::ptr::eq(set, &self.own) { &mut own } else { &mut shared };
+            row.get_or_insert_with(|| set.counters())[at].fetch_add(1, Relaxed);
+        }
+    }
+
+    /// The rule's name, which begins with `*/` if it is for all services.
+    pub fn name(&self, position: u32) -> String {
+        let prefix = if (position as usize) < self.shared.rules.len() { "*/" } else { "" };
+        [prefix, self.get(position).rule.name()].concat()
+    }
+
+    pub(super) fn position_of(&self, id: u64) -> Option<u32> {
+        let own = || Some(self.own.by_id.get(&id)? + self.shared.rules.len() as u32);
+        self.shared.by_id.get(&id).copied().or_else(own)
+    }
+
+    #[inline]
+    fn locate(&self, position: u32) -> (&RuleSet, usize) {
+        match (position as usize).checked_sub(self.shared.rules.len()) {
+            Some(at) => (&self.own, at),
+            None => (&self.shared, position as usize),
+        }
+    }
+}
+
+impl Service {
+    /// Whether a rule keeps this response out of the cache. Each node that could store it asks.
+    #[doc(hidden)]
+    pub fn forbids_storing(
+        &self,
+        protection: &Protection,
+        request: &RoutedRequest,
+        status: u16,
+        headers: &HeaderMap,
+    ) -> bool {
+        if self.rules.unstored.is_empty() {
+            return false;
+        }
+        let (scene, fields) = (Scene::new(self, protection, None), FieldList::from(headers));
+        let outer = request.notes.urls.iter().filter_map(|url| Some(&url[url.find('/')?..]));
+        outer.chain(request.notes.target.as_deref()).chain([&*request.target]).map(Paths::of).any(|paths| {
+            let facts = Facts { response: Some((status, &fields)), ..paths.facts(request, &scene) };
+            self.rules.unstored.iter().any(|when| paths.matches(when, &facts) != 0)
+        })
+    }
+}

@@ -1,0 +1,290 @@
+//! The keys of `[[rules]]` and `[[services.rules]]`.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use starling_firewall::Mode;
+use starling_origin::PoolSettings;
+use starling_proto::{
+    cache::{
+        key::{KeyRules, QueryRule},
+        policy::TtlOverride,
+    },
+    settings::{Field, Format, Section, formats},
+};
+use starling_rules::{
+    Condition, Expression, facts::Fact, index, language::wildcard::Wildcard, signature::Signatures,
+    template::Template,
+};
+
+use super::actions::{BasicAuth, Challenge, Edit, ForwardAuth, Limit, RuleEditKeys};
+use crate::routes::redirect_status;
+
+/// The name and the rules of each preset.
+pub const PRESETS: [(&str, &str); 5] = [
+    ("drupal", include_str!("presets/drupal.toml")),
+    ("magento", include_str!("presets/magento.toml")),
+    ("mediawiki", include_str!("presets/mediawiki.toml")),
+    ("nextjs", include_str!("presets/nextjs.toml")),
+    ("wordpress", include_str!("presets/wordpress.toml")),
+];
+
+/// The keys that do something, in the order in which a rule does it.
+const ACTIONS: [&str; 28] = [
+    "limit",
+    "basic_auth",
+    "forward_auth",
+    "challenge",
+    "waf",
+    "respond",
+    "redirect",
+    "origins",
+    "bypass",
+    "store",
+    "ttl_ms",
+    "default_ttl_ms",
+    "grace_ms",
+    "key",
+    "query_allow",
+    "query_deny",
+    "tags",
+    "request_headers",
+    "response_headers",
+    "browser_ttl_ms",
+    "signed",
+    "keep_cookies",
+    "drop_cookies",
+    "keep_query",
+    "drop_query",
+    "rewrite",
+    "skip_protection",
+    "last",
+];
+/// Those of them that can wait for the response.
+const OF_RESPONSE: [&str; 5] = ["respond", "redirect", "response_headers", "browser_ttl_ms", "store"];
+const BODY_BYTES_MAX: usize = 256 << 10;
+
+starling_proto::settings! {
+    /// A [rule](rules.md) has a condition and one or more actions. Rules run in order, and later ones see what earlier
+    /// ones changed.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Rule {
+        /// Logs, metrics and the dashboard call the rule by this name.
+        name: Option<String> = name().optional().shown("its position, as in `rules[0]`"),
+        /// The rule applies if this [expression](expressions.md) holds.
+        when: Condition = expression::<Condition>().default("true"),
+        /// The node answers with this status.
+        respond: Option<StatusCode> = number::<u16>(200..=599).map(status).optional(),
+        /// That response has this body, of at most 256 KiB.
+        body: Option<String> = text().optional().shown("the error page"),
+        /// The node redirects to this [target](rules.md#redirects-and-rewrites).
+        redirect: Option<Template> = template().optional(),
+        /// The redirect has this status: 301, 302, 303, 307 or 308.
+        redirect_status: StatusCode = redirect_status(),
+        /// The origin is asked for this [target](rules.md#redirects-and-rewrites). Purges may name either URL.
+        rewrite: Option<Template> = template().optional(),
+        pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
+        /// The request bypasses the cache. `false` undoes the bypass of an earlier rule in the same list.
+        bypass: bool = boolean().default(false),
+        /// `false` keeps the response out of the cache. The condition may read the response.
+        store: bool = boolean().default(true),
+        /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
+        ttl_ms: Option<u64> = millis(..).optional(),
+        /// This is the lifetime of a response for which the origin states none.
+        default_ttl_ms: Option<u64> = millis(..).optional(),
+        /// An expired response is served for this long while it is revalidated or the origin fails, unless the origin
+        /// states such times or forbids it.
+        grace_ms: Option<u64> = millis(..).optional(),
+        /// `ttl_ms` and `default_ttl_ms` apply to these statuses.
+        ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl_ms = 0`"),
+        /// `ttl_ms` also holds for responses with `no-cache`.
+        ignore_no_cache: bool = boolean().default(false),
+        /// Browsers get this lifetime in `Cache-Control`, except for errors and for `private` or `no-store` responses.
+        browser_ttl_ms: Option<u64> = millis(..).optional(),
+        /// The values of these expressions are part of the cache key.
+        key: Vec<Expression> = expression().list(),
+        /// Only these parameters are part of the key, but the origin gets all. A trailing `*` is a wildcard.
+        query_allow: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
+        /// These parameters are no part of the key, but the origin gets them.
+        query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
+        /// Responses that are fetched from now on can be purged by these tags.
+        tags: Vec<String> = text().rule("a tag has no spaces or commas", is_tag).list(),
+        /// The node applies these edits, in order, to the request to the origin.
+        request_headers: Vec<Edit> = tables_of(RuleEditKeys::build),
+        /// The node applies these edits, in order, to the response to the client.
+        response_headers: Vec<Edit> = tables_of(RuleEditKeys::build),
+        /// The request loses all cookies but these. `*` is a wildcard.
+        keep_cookies: Option<Vec<Wildcard>> = names(),
+        /// The request loses these cookies.
+        drop_cookies: Option<Vec<Wildcard>> = names(),
+        /// The request loses all query parameters but these. `*` is a wildcard.
+        keep_query: Option<Vec<Wildcard>> = names(),
+        /// The request loses these query parameters.
+        drop_query: Option<Vec<Wildcard>> = names(),
+        limit: Option<Limit> = optional_table(),
+        /// Browsers must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
+        /// `"pressure"` (or `true`), for all `"misses"`, or `"always"`.
+        challenge: Option<Challenge> = choice(&[
+            ("pressure", Some(Challenge::Pressure)), ("misses", Some(Challenge::Misses)), ("always", Some(Challenge::Always)),
+            ("true", Some(Challenge::Pressure)), ("false", None),
+        ]).default(false),
+        /// The service's [firewall](waf.md#rules) is `"off"` for the request, or only set to `"detect"`.
+        waf: Option<Mode> = choice(&[("off", Mode::Off), ("detect", Mode::Detect)]).optional(),
+        signed: Option<Signatures> = optional_table(),
+        basic_auth: Option<BasicAuth> = optional_table(),
+        forward_auth: Option<ForwardAuth> = optional_table(),
+        /// The firewall is skipped, and so are the refusals, limits, authentications, signatures and challenges of the later
+        /// rules in the same list.
+        skip_protection: bool = boolean().default(false),
+        /// With `false`, a guard or bypass judges only the path that reaches its rule, and a rewrite gives the request no
+        /// [further name](guards.md).
+        every_name: bool = boolean().default(true),
+        /// The later rules of the same list are skipped.
+        last: bool = boolean().default(false),
+        /// The rule only counts its matches and names itself in the access log.
+        log_only: bool = boolean().default(false),
+        source: Source = internal(|| Source::Written),
+        /// The meaning of `ttl_ms` and its kin.
+        lifetime: Option<TtlOverride> = internal(|| None),
+        /// The meaning of `query_allow` or `query_deny`.
+        key_rules: Option<KeyRules> = internal(|| None),
+        /// The names of its actions.
+        actions: Vec<&'static str> = internal(Vec::new),
+    }
+    then Self::check;
+}
+
+/// Where a rule comes from. A service's rules run in this order, and `last` ends those of one source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    Edits,
+    Written,
+    Preset,
+    Keys,
+    Route,
+}
+
+impl Rule {
+    /// Reads a list of rules, and names those without a name.
+    pub fn list() -> Field<Arc<[Arc<Self>]>> {
+        starling_proto::settings::fields::tables::<Self>().convert(|rules, section| {
+            let name = |(index, mut rule): (usize, Self)| {
+                rule.name.get_or_insert_with(|| format!("rules[{index}]"));
+                Arc::new(rule)
+            };
+            let rules: Arc<[_]> = rules.into_iter().enumerate().map(name).collect();
+            section.unique("", "name", rules.iter().map(|rule| rule.name()));
+            rules
+        })
+    }
+
+    pub fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
+
+    /// Whether its condition reads the response.
+    pub fn is_of_response(&self) -> bool {
+        self.when.uses().fields.iter().any(|fact| fact.is_of_response())
+    }
+
+    /// Whether a path that some origin may read as a match is enough for it.
+    pub(super) fn refuses(&self) -> bool {
+        self.respond.is_some_and(|status| status.as_u16() >= 400)
+    }
+
+    /// Everything but the condition that it evaluates on the request.
+    pub(super) fn request_expressions(&self) -> impl Iterator<Item = &Expression> {
+        let templates = self.rewrite.iter().chain(self.redirect.iter().filter(|_| !self.is_of_response()));
+        let edits = self.request_headers.iter().filter_map(|edit| edit.expression.as_ref());
+        templates
+            .map(|template| &template.expression)
+            .chain(&self.key)
+            .chain(edits)
+            .chain(self.limit.iter().flat_map(Limit::expressions))
+    }
+
+    fn check(&mut self, section: &Section<'_>) {
+        self.actions = ACTIONS.into_iter().filter(|key| section.is_set(key)).collect();
+        let message = format!("the rule has no action: set `log_only`, or one of {}", ACTIONS.join(", "));
+        section.ensure(!self.actions.is_empty() || section.is_set("log_only"), "when", message);
+        section.needs("body", "respond", "`respond` is missing: it names the status");
+        section.needs("redirect_status", "redirect", "`redirect` is missing: it names the target");
+        for key in ["ttl_statuses", "ignore_no_cache"].into_iter().skip(self.default_ttl_ms.is_some().into())
+        {
+            section.needs(key, "ttl_ms", "`ttl_ms` is missing: it names the lifetime");
+        }
+        for (one, other) in [
+            ("respond", "redirect"),
+            ("signed", "respond"),
+            ("signed", "redirect"),
+            ("query_allow", "query_deny"),
+        ] {
+            let message = format!("`{other}` is set too: put each into a rule of its own");
+            section.ensure(!section.is_set(one) || !section.is_set(other), one, message);
+        }
+        section.ensure(
+            self.body.as_ref().is_none_or(|body| body.len() <= BODY_BYTES_MAX),
+            "body",
+            "it exceeds 256 KiB",
+        );
+        let is_path = |template: &Template| !template.expression.text().starts_with("concat(\"http");
+        section.ensure(
+            self.rewrite.as_ref().is_none_or(is_path),
+            "rewrite",
+            "a rewrite is a path: `origins` chooses the server",
+        );
+        for key in self.actions.iter().filter(|key| self.is_of_response() && !OF_RESPONSE.contains(key)) {
+            let message =
+                format!("the condition reads the response, which leaves only {}", OF_RESPONSE.join(", "));
+            section.problem(key, message);
+        }
+        let reads_response =
+            |expression: &Expression| expression.uses().fields.iter().copied().any(Fact::is_of_response);
+        let message = "an action on the request reads a field of the response";
+        section.ensure(!self.request_expressions().any(reads_response), "when", message);
+        let message = "`statuses` is for `response_headers`";
+        section.ensure(
+            self.request_headers.iter().all(|edit| edit.statuses.is_empty()),
+            "request_headers",
+            message,
+        );
+        if let Some(pool) = &self.pool {
+            pool.require_origins(section);
+        }
+        let query =
+            self.query_allow.clone().map(QueryRule::Allow).or(self.query_deny.clone().map(QueryRule::Deny));
+        self.key_rules = query.map(|query| KeyRules { query, ..KeyRules::default() });
+        self.lifetime = self.ttl_ms.map(|ttl_ms| self.lifetime_of(ttl_ms));
+    }
+
+    pub(super) fn lifetime_of(&self, ttl_ms: u64) -> TtlOverride {
+        TtlOverride {
+            ttl_ms,
+            statuses: self.ttl_statuses.clone(),
+            ignore_no_cache: self.ignore_no_cache,
+            spares_visitors: index::reads_ending(&self.when),
+            ..TtlOverride::default()
+        }
+    }
+}
+
+pub(super) fn expression<T: std::str::FromStr<Err = String> + 'static>() -> Format<T> {
+    formats::parsed::<String>("an expression").try_map(|text| text.parse())
+}
+
+fn template() -> Format<Template> {
+    formats::text().try_map(|text| Template::parse(&text, None))
+}
+
+fn names() -> Field<Option<Vec<Wildcard>>> {
+    formats::text().map(|name| Wildcard::new(name.as_bytes(), true)).list().convert(|names, _| Some(names))
+}
+
+pub(super) fn status(code: u16) -> StatusCode {
+    StatusCode::from_u16(code).unwrap_or_default()
+}
+
+fn is_tag(tag: &impl AsRef<str>) -> bool {
+    (1..=1_024).contains(&tag.as_ref().len())
+        && tag.as_ref().bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
+}

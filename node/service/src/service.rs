@@ -1,0 +1,552 @@
+//! Service lookup by host.
+//!
+//! The table is immutable. The edge swaps in a new one that shares the unchanged services. A request keeps the service
+//! it started with.
+
+use std::{collections::HashSet, sync::Arc};
+
+use starling_origin::{Pool, PoolError, PoolSettings};
+use starling_proto::{Authority, CowMap};
+
+use super::{
+    rules::{
+        ALL, Rule, RuleSet, Rules, Source, implied,
+        overrides::{Derived, Part},
+    },
+    service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
+    settings::ServiceSettings,
+    staging::StagedChange,
+};
+
+/// A running service: its settings and origin pool.
+pub struct Service {
+    pub settings: Arc<ServiceSettings>,
+    /// Its name, as objects carry it.
+    pub name: Arc<str>,
+    pub pool: Pool,
+    /// A released field. It is true, since the hits of every service take the fast path.
+    #[doc(hidden)]
+    pub is_plain: bool,
+    /// The URL of an origin has a path.
+    pub(crate) has_origin_prefix: bool,
+    /// The source may find a response under another name than it is asked for.
+    pub(crate) has_aliases: bool,
+    #[doc(hidden)]
+    pub probes: starling_rum::Probes,
+    /// The route or rule that chose its origins; `None` if they are the service's own.
+    pub route: Option<String>,
+    /// Where its requests are counted.
+    #[doc(hidden)]
+    pub counted: CounterSlot,
+    #[doc(hidden)]
+    pub rules: Arc<Rules>,
+    /// How a request to a peer names this service and the rules that derived it.
+    pub(crate) name_for_peers: String,
+    /// Pages are stored as they were rewritten, so other hosts or settings of `html` need other keys.
+    pub(crate) html_mark: Option<Box<str>>,
+    pub(crate) recipes: crate::content::recipe::Recipes,
+    pub(crate) derived: Derived,
+    /// A derived service for each further pool of origins.
+    pub(crate) routes: Vec<Arc<Service>>,
+    /// The definition that other PoPs get from this node, while its own PoP serves a staged one.
+    pub unstaged: Option<Arc<Service>>,
+}
+
+/// All services of the node, by host.
+#[derive(Clone)]
+pub struct Services {
+    /// By name.
+    all: CowMap<Arc<Service>>,
+    exact: CowMap<Arc<Service>>,
+    /// By the part behind `*.`, dot included.
+    wildcard: CowMap<Arc<Service>>,
+    catch_all: Option<Arc<Service>>,
+    /// The rules for all services, and the settings that they come from.
+    shared: (Arc<RuleSet>, Option<Arc<ServiceSettings>>),
+    /// Where those are counted that have no counters of their own.
+    others: CounterSlot,
+    /// The number of services with their own counters.
+    counted_alone: usize,
+}
+
+/// Why services could not be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum ServicesError {
+    /// Two services claim one host.
+    #[error("host `{host}` is claimed by both `{first}` and `{second}`")]
+    HostTwice {
+        host: String,
+        /// The service that came first.
+        first: String,
+        /// The service that claims it again.
+        second: String,
+    },
+    /// The origins of a service cannot be used.
+    #[error("service `{service}`: {source}")]
+    Pool { service: String, source: PoolError },
+    /// A route or a bypass rule cannot be compiled.
+    #[error("service `{service}`: {why}")]
+    Rule { service: String, why: String },
+}
+
+impl ServicesError {
+    /// The name of the invalid service.
+    pub fn service(&self) -> &str {
+        match self {
+            Self::HostTwice { second, .. } => second,
+            Self::Pool { service, .. } | Self::Rule { service, .. } => service,
+        }
+    }
+}
+
+impl Service {
+    /// Whether a service can be set up with these settings.
+    pub fn check(settings: ServiceSettings) -> Result<(), ServicesError> {
+        Services::build(vec![settings]).map(drop)
+    }
+
+    /// Whether the cache key may depend on this cookie.
+    #[doc(hidden)]
+    pub fn keys_by_cookie(&self, name: &[u8]) -> bool {
+        self.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
+            || self.rules.keys_by_cookie(name)
+    }
+
+    /// Creates the origin pools without connecting. Reuses matching pools from `known`.
+    fn set_up(
+        settings: Arc<ServiceSettings>,
+        known: Option<&Self>,
+        counted: CounterSlot,
+        shared: &Arc<RuleSet>,
+    ) -> Result<Self, ServicesError> {
+        let before = known.map(|known| known.unstaged.as_deref().unwrap_or(known));
+        let unstaged = settings.staged.as_ref().map(|staged| {
+            Self::set_up(Arc::clone(&staged.unstaged), before, counted.clone(), shared).map(Arc::new)
+        });
+        // The failures of a staged definition must not open the breakers of the other one.
+        let known = match &settings.staged {
+            Some(staged) => {
+                known.filter(|known| known.staged().is_some_and(|one| one.id == staged.change.id))
+            }
+            None => before,
+        };
+        let failed = |source| ServicesError::Pool { service: settings.name.clone(), source };
+        let own = match known {
+            Some(known) if known.settings.pool == settings.pool => known.pool.clone(),
+            _ => Pool::new(settings.pool.clone()).map_err(failed)?,
+        };
+        // Written rules share equal pools. A route has its own, which its metrics name.
+        let mut written = vec![(settings.pool.clone(), own.clone())];
+        let pool = |rule: &Rule, wanted: &PoolSettings| {
+            let is_route = rule.source == Source::Route;
+            if let Some((_, pool)) = written.iter().find(|(settings, _)| !is_route && settings == wanted) {
+                return Ok(pool.clone());
+            }
+            let mut earlier = known.into_iter().flat_map(|known| &known.routes);
+            let same = earlier.find(|one| {
+                one.settings.pool == *wanted && (!is_route || one.route.as_deref() == Some(rule.name()))
+            });
+            let pool = same.map_or_else(|| Pool::new(wanted.clone()), |same| Ok(same.pool.clone()))?;
+            written.push((wanted.clone(), pool.clone()));
+            Ok(pool)
+        };
+        let rules = implied::all(&settings)
+            .map_err(|why| ServicesError::Rule { service: settings.name.clone(), why })?;
+        let rules =
+            Rules::new(Arc::clone(shared), RuleSet::compile(&settings.name, rules, pool).map_err(failed)?);
+        let mut service = Self::new(settings, own, Arc::new(rules), counted);
+        service.unstaged = unstaged.transpose()?;
+        for (position, compiled) in Arc::clone(&service.rules).iter() {
+            if compiled
+                .pool
+                .as_ref()
+                .is_some_and(|pool| !service.with_routes().any(|known| known.pool.is(pool)))
+            {
+                service.routes.push(service.derive(&[Part { position, is_lifetime: false }]));
+            }
+        }
+        service.with_routes().for_each(|route| route.pool.count_in(&service.counted.counters.origin));
+        Ok(service)
+    }
+
+    pub(crate) fn new(
+        settings: Arc<ServiceSettings>,
+        pool: Pool,
+        rules: Arc<Rules>,
+        counted: CounterSlot,
+    ) -> Self {
+        let follows = |pool: &PoolSettings| !pool.follow_redirects.is_empty();
+        let mark =
+            settings.staged.as_ref().map(|staged| format!("@{}", staged.change.id)).unwrap_or_default();
+        Self {
+            name: settings.name.as_str().into(),
+            name_for_peers: [&*settings.name, &mark, if rules.has_written { ";" } else { "" }].concat(),
+            html_mark: crate::key::html_mark(&settings),
+            recipes: Default::default(),
+            has_origin_prefix: settings.pool.origins.iter().any(|origin| {
+                origin.url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/').contains('/'))
+            }),
+            has_aliases: settings.bucket.is_some()
+                || follows(&settings.pool)
+                || rules.iter().any(|(_, compiled)| compiled.rule.pool.as_ref().is_some_and(follows)),
+            probes: settings.steering.as_ref().map(|steering| steering.probes()).unwrap_or_default(),
+            settings,
+            pool,
+            is_plain: true,
+            route: None,
+            counted,
+            rules,
+            derived: Derived::default(),
+            routes: Vec::new(),
+            unstaged: None,
+        }
+    }
+
+    /// The staged change that this definition belongs to.
+    #[inline]
+    pub fn staged(&self) -> Option<&Arc<StagedChange>> {
+        self.settings.staged.as_ref().map(|staged| &staged.change)
+    }
+
+    /// Itself, and its routes that have origins of their own.
+    pub fn with_routes(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.routes.iter().map(Arc::as_ref))
+    }
+}
+
+impl Services {
+    /// Sets up all services, or fails if any is invalid.
+    pub fn build(settings: Vec<impl Into<Arc<ServiceSettings>>>) -> Result<Self, ServicesError> {
+        let (services, errors) = Self::default().update(&[], settings.into_iter().map(Into::into).collect());
+        errors.into_iter().next().map_or(Ok(services), Err)
+    }
+
+    /// Returns a table with `replaced` removed and `wanted` added, and any errors. Other services cost nothing. A
+    /// service that claims a taken host is left out. One that cannot be set up stays as it was.
+    ///
+    /// Settings with the name [`ALL`] hold the rules for all services. An unchanged service is reused. A changed one keeps its connections and origin health if its pool settings are
+    /// the same.
+    pub fn update(
+        &self,
+        replaced: &[String],
+        mut wanted: Vec<Arc<ServiceSettings>>,
+    ) -> (Self, Vec<ServicesError>) {
+        let (mut services, mut errors) = (self.clone(), Vec::new());
+        let shared = wanted.extract_if(.., |settings| settings.name == ALL).last();
+        if shared != self.shared.1 && (shared.is_some() || replaced.iter().any(|name| name == ALL)) {
+            let rules = shared.iter().flat_map(|settings| settings.rules.iter().cloned());
+            match RuleSet::compile(ALL, rules, |_, pool| Pool::new(pool.clone())) {
+                Ok(set) => services.shared = (Arc::new(set), shared),
+                Err(source) => errors.push(ServicesError::Pool { service: ALL.to_owned(), source }),
+            }
+            let named: HashSet<_> =
+                replaced.iter().chain(wanted.iter().map(|settings| &settings.name)).cloned().collect();
+            let others = self.iter().filter(|service| !named.contains(&service.settings.name));
+            wanted.splice(..0, others.map(|service| Arc::clone(&service.settings)));
+        }
+        let names = || wanted.iter().map(|settings| &settings.name);
+        replaced.iter().chain(names()).for_each(|name| services.remove(name));
+        let returning =
+            names().filter_map(|name| self.by_name(name)).filter(|known| !known.counted.is_shared);
+        let mut counted_alone = services.counted_alone + returning.count();
+        for settings in wanted {
+            let known = self.by_name(&settings.name);
+            let service = match known {
+                Some(known)
+                    if known.settings == settings && Arc::ptr_eq(&known.rules.shared, &services.shared.0) =>
+                {
+                    Ok(Arc::clone(known))
+                }
+                known => {
+                    let counted = match known {
+                        Some(known) if !known.counted.is_shared => known.counted.clone(),
+                        _ if counted_alone < SERVICES_MAX => {
+                            counted_alone += 1;
+                            CounterSlot::default()
+                        }
+                        _ => services.others.clone(),
+                    };
+                    Service::set_up(settings, known.map(|known| &**known), counted, &services.shared.0)
+                        .map(Arc::new)
+                }
+            };
+            let service = match (service, known) {
+                (Ok(service), _) => service,
+                (Err(error), known) => {
+                    errors.push(error);
+                    let Some(known) = known else { continue };
+                    Arc::clone(known)
+                }
+            };
+            errors.extend(services.place(service).err());
+        }
+        (services, errors)
+    }
+
+    fn place(&mut self, service: Arc<Service>) -> Result<(), ServicesError> {
+        if let Some((host, first)) = self.taken(&service.settings.hosts) {
+            return Err(ServicesError::HostTwice {
+                host: host.to_owned(),
+                first: first.settings.name.clone(),
+                second: service.settings.name.clone(),
+            });
+        }
+        for host in &service.settings.hosts {
+            if host == "*" {
+                self.catch_all = Some(Arc::clone(&service));
+            } else if let Some(suffix) = host.strip_prefix('*') {
+                self.wildcard.insert(suffix, Arc::clone(&service));
+            } else {
+                self.exact.insert(host, Arc::clone(&service));
+            }
+        }
+        self.counted_alone += usize::from(!service.counted.is_shared);
+        self.all.insert(&service.name, Arc::clone(&service));
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &str) {
+        let Some(service) = self.all.remove(name) else { return };
+        self.counted_alone -= usize::from(!service.counted.is_shared);
+        for host in &service.settings.hosts {
+            match host.strip_prefix('*') {
+                Some("") => self.catch_all.take(),
+                Some(suffix) => self.wildcard.remove(suffix),
+                None => self.exact.remove(host),
+            };
+        }
+    }
+
+    /// The first of these hosts that is claimed, and by whom.
+    fn taken<'a>(&self, hosts: &'a [String]) -> Option<(&'a str, &Arc<Service>)> {
+        hosts.iter().find_map(|host| {
+            let claimed = match host.strip_prefix('*') {
+                Some("") => self.catch_all.as_ref(),
+                Some(suffix) => self.wildcard.get(suffix),
+                None => self.exact.get(host),
+            };
+            claimed.map(|service| (host.as_str(), service))
+        })
+    }
+
+    /// The service for an authority (`host` or `host:port`, lower case): the exact host, then the longest
+    /// wildcard, then the catch-all.
+    pub fn for_authority(&self, authority: &str) -> Option<&Arc<Service>> {
+        let host = Authority::split(authority).name();
+        self.exact.get(host).or_else(|| self.by_wildcard(host)).or(self.catch_all.as_ref())
+    }
+
+    pub fn by_name(&self, name: &str) -> Option<&Arc<Service>> {
+        self.all.get(name)
+    }
+
+    pub(crate) fn shared_rules(&self) -> &RuleSet {
+        &self.shared.0
+    }
+
+    /// The names and settings of the services that have a firewall.
+    pub fn firewalls(&self) -> impl Iterator<Item = (&str, &starling_firewall::Settings)> {
+        self.iter().filter_map(|service| Some((&*service.name, service.settings.waf.as_deref()?)))
+    }
+
+    /// All services in no order.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.all.values()
+    }
+
+    /// Counters by service name. Services beyond [`SERVICES_MAX`] share one entry.
+    pub fn service_counters(&self) -> impl Iterator<Item = (&str, &Arc<ServiceCounters>)> {
+        let alone = self.iter().filter(|service| !service.counted.is_shared);
+        let has_others = self.all.len() > self.counted_alone;
+        alone
+            .map(|service| (&*service.name, &**service.counted.counters))
+            .chain(has_others.then_some((OTHERS, &**self.others.counters)))
+    }
+
+    fn by_wildcard(&self, host: &str) -> Option<&Arc<Service>> {
+        if self.wildcard.is_empty() {
+            return None;
+        }
+        host.match_indices('.').find_map(|(at, _)| self.wildcard.get(&host[at..]))
+    }
+}
+
+impl Default for Services {
+    fn default() -> Self {
+        Self {
+            all: CowMap::default(),
+            exact: CowMap::default(),
+            wildcard: CowMap::default(),
+            counted_alone: 0,
+            catch_all: None,
+            shared: Default::default(),
+            others: CounterSlot { is_shared: true, ..CounterSlot::default() },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use starling_origin::PoolSettings;
+
+    fn service(name: &str, hosts: &[&str]) -> ServiceSettings {
+        let pool = PoolSettings {
+            origins: vec![starling_origin::OriginSettings {
+                url: "http://127.0.0.1:1".to_owned(),
+                priority: 0,
+                weight: 1,
+            }],
+            ..PoolSettings::default()
+        };
+        let mut settings = ServiceSettings::catch_all(name, pool);
+        settings.hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
+        settings
+    }
+
+    impl Services {
+        /// A table of these services alone.
+        pub fn rebuild(previous: &Self, settings: Vec<ServiceSettings>) -> (Self, Vec<ServicesError>) {
+            let all: Vec<_> = previous.iter().map(|service| service.settings.name.clone()).collect();
+            previous.update(&all, settings.into_iter().map(Arc::new).collect())
+        }
+    }
+
+    fn name_for(services: &Services, authority: &str) -> Option<String> {
+        services.for_authority(authority).map(|service| service.settings.name.clone())
+    }
+
+    #[tokio::test]
+    async fn the_most_specific_host_wins() {
+        let services = Services::build(vec![
+            service("all", &["*"]),
+            service("wild", &["*.example.org"]),
+            service("deep", &["*.img.example.org"]),
+            service("exact", &["www.example.org"]),
+        ])
+        .expect("no host is claimed twice");
+        assert_eq!(name_for(&services, "www.example.org:8080").as_deref(), Some("exact"));
+        assert_eq!(name_for(&services, "a.example.org").as_deref(), Some("wild"));
+        assert_eq!(name_for(&services, "a.img.example.org.").as_deref(), Some("deep"));
+        assert_eq!(name_for(&services, "example.org").as_deref(), Some("all"));
+        assert_eq!(name_for(&services, "[::1]:80").as_deref(), Some("all"));
+    }
+
+    #[tokio::test]
+    async fn a_host_has_one_service() {
+        let twice = Services::build(vec![service("a", &["x.org"]), service("b", &["x.org"])]);
+        assert!(matches!(twice, Err(ServicesError::HostTwice { .. })));
+    }
+
+    #[tokio::test]
+    async fn an_unchanged_service_is_reused() {
+        let before = Services::build(vec![service("a", &["a.org"]), service("b", &["b.org"])]).unwrap();
+        let mut debugging = service("b", &["b.org"]);
+        debugging.debug = true;
+        let (after, left_out) = Services::rebuild(&before, vec![service("a", &["a.org"]), debugging]);
+        assert!(left_out.is_empty(), "{left_out:?}");
+        let both = |name: &str| (before.by_name(name).unwrap(), after.by_name(name).unwrap());
+        let (old, new) = both("a");
+        assert!(Arc::ptr_eq(old, new));
+        let (old, new) = both("b");
+        assert!(!Arc::ptr_eq(old, new) && new.settings.debug);
+        assert!(old.pool.is(&new.pool), "the way to its origins is as it was");
+    }
+
+    #[tokio::test]
+    async fn a_service_with_other_origins_begins_anew() {
+        let before = Services::build(vec![service("a", &["a.org"])]).unwrap();
+        let mut moved = service("a", &["a.org"]);
+        moved.pool.origins[0].url = "http://127.0.0.1:2".to_owned();
+        let (after, _) = Services::rebuild(&before, vec![moved]);
+        let pool = |services: &Services| services.by_name("a").unwrap().pool.clone();
+        assert!(!pool(&before).is(&pool(&after)));
+        assert_eq!(&*pool(&after).health()[0].url, "http://127.0.0.1:2");
+    }
+
+    #[tokio::test]
+    async fn so_many_are_counted_alone_and_the_rest_together() {
+        let many = |from: usize| (from..from + SERVICES_MAX + 2).map(|n| service(&n.to_string(), &[]));
+        let names = |services: &Services| -> Vec<String> {
+            services.service_counters().map(|(name, _)| name.to_owned()).collect()
+        };
+        let count = |services: &Services, name: &str| {
+            services.by_name(name).unwrap().counted.counters.count(0, 200, 1, 1.0);
+        };
+        let total = |services: &Services, wanted: &str| {
+            services
+                .service_counters()
+                .find(|(name, _)| *name == wanted)
+                .map(|(_, counters)| counters.body_bytes())
+        };
+        let before = Services::build(many(0).collect()).unwrap();
+        assert_eq!(names(&before).len(), SERVICES_MAX + 1);
+        assert_eq!(names(&before).last().unwrap(), OTHERS);
+        for name in ["0", "1000", "1001"] {
+            count(&before, name);
+        }
+        assert_eq!((total(&before, "0"), total(&before, "1001")), (Some(1), None));
+        assert_eq!(total(&before, OTHERS), Some(2));
+
+        // The first is gone, the second is changed, one of the others is changed and finds room.
+        let changed = many(1).take(SERVICES_MAX + 1).map(|mut settings| {
+            settings.debug = matches!(settings.name.as_str(), "1" | "1000");
+            settings
+        });
+        count(&before, "1");
+        let (after, _) = Services::rebuild(&before, changed.collect());
+        assert_eq!((total(&after, "0"), total(&after, "1")), (None, Some(1)));
+        assert_eq!(total(&after, "1000"), Some(0), "it counts by itself from now on");
+        assert_eq!(total(&after, OTHERS), Some(2), "what was counted together stays so");
+        assert_eq!(names(&after).len(), SERVICES_MAX + 1);
+
+        // Replace all services.
+        let (replaced, _) = Services::rebuild(&after, many(5_000).take(3).collect());
+        let mut names = names(&replaced);
+        names.sort();
+        assert_eq!(names, ["5000", "5001", "5002"]);
+    }
+
+    #[tokio::test]
+    async fn hosts_move_from_one_service_to_another() {
+        let before =
+            Services::build(vec![service("a", &["x.org", "*.x.org"]), service("b", &["*"])]).unwrap();
+        let moved = vec![service("a", &["x.org"]), service("b", &["*.x.org"]), service("c", &["*"])];
+        let (after, left_out) = Services::rebuild(&before, moved);
+        assert!(left_out.is_empty(), "{left_out:?}");
+        let all = ["x.org", "www.x.org", "y.org"].map(|host| name_for(&after, host).unwrap());
+        assert_eq!(all, ["a", "b", "c"]);
+        assert_eq!(
+            name_for(&before, "www.x.org").as_deref(),
+            Some("a"),
+            "who holds the old table is not disturbed"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_host_that_is_claimed_already_leaves_a_service_out_as_a_whole() {
+        let twice = service("twice", &["free.org", "a.org"]);
+        let all = vec![service("a", &["a.org"]), twice, service("b", &["b.org"])];
+        let (services, errors) = Services::rebuild(&Services::default(), all);
+        assert_eq!(["a", "twice", "b"].map(|name| services.by_name(name).is_some()), [true, false, true]);
+        assert_eq!(name_for(&services, "free.org"), None, "none of its hosts is claimed");
+        assert_eq!(errors.len(), 1);
+        assert_eq!(errors[0].service(), "twice");
+        assert_eq!(errors[0].to_string(), "host `a.org` is claimed by both `a` and `twice`");
+    }
+
+    #[tokio::test]
+    async fn a_service_that_fails_to_set_up_keeps_its_settings_and_is_reported() {
+        let before = Services::build(vec![service("a", &["a.org"])]).unwrap();
+        let broken = |name: &str, hosts: &[&str]| {
+            let mut settings = service(name, hosts);
+            settings.pool.host_header = Some("not a host".to_owned());
+            settings
+        };
+        let all = vec![broken("a", &["other.org"]), broken("new", &["new.org"])];
+        let (after, errors) = Services::rebuild(&before, all);
+        assert!(Arc::ptr_eq(before.by_name("a").unwrap(), after.by_name("a").unwrap()));
+        assert_eq!((name_for(&after, "a.org").as_deref(), name_for(&after, "new.org")), (Some("a"), None));
+        assert_eq!(errors.iter().map(ServicesError::service).collect::<Vec<_>>(), ["a", "new"]);
+    }
+}
