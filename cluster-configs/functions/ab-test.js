@@ -6,11 +6,19 @@ export default {
     const known = /(?:^|; )group=([ab])(?:;|$)/.exec(request.headers.get('cookie'))?.[1];
     const group = known ?? (Math.random() < Number(env.SHARE ?? 0.5) ? 'b' : 'a');
     const url = new URL(request.url);
-    if (group === 'b') url.pathname = `/b${url.pathname}`;
+    // Some origins would read `/b/..%2fx` as a page outside /b.
+    if (group === 'b' && !/(\.|%(25)*2e){2}/i.test(url.pathname)) url.pathname = `/b${url.pathname}`;
     const page = await fetch(url, request);
     const response = new Response(page.body, page);
     response.headers.append('vary', 'cookie');
-    if (!known) response.headers.append('set-cookie', `group=${group}; Path=/; Max-Age=2592000; SameSite=Lax`);
+    const location = page.headers.get('location');
+    if (group === 'b' && /^\/b\/(?![/\\])/.test(location)) response.headers.set('location', location.slice(2));
+    if (!known) {
+      response.headers.append('set-cookie', `group=${group}; Path=/; Max-Age=2592000; SameSite=Lax`);
+      // No other cache may give this choice to the next new visitor.
+      if (!/no-store/i.test(page.headers.get('cache-control'))) response.headers.set('cache-control', 'private');
+      response.headers.delete('cdn-cache-control');
+    }
     return response;
   },
 };

@@ -18,13 +18,15 @@ export default {
   async fetch(request, env) {
     const token = /^Bearer (.+)/.exec(request.headers.get('authorization'))?.[1];
     if (!token || !(await isValid(token, env.JWT_KEY ?? '').catch(() => false))) {
-      return new Response('a valid token is needed\n', { status: 401, headers: { 'www-authenticate': 'Bearer' } });
+      const headers = { 'www-authenticate': 'Bearer', 'cache-control': 'no-store' };
+      return new Response('a valid token is needed\n', { status: 401, headers });
     }
     const headers = new Headers(request.headers);
     headers.delete('authorization');
     const shared = await fetch(request, { headers });
     const response = new Response(shared.body, shared);
-    response.headers.set('cache-control', 'private');
+    if (!/no-store/i.test(shared.headers.get('cache-control'))) response.headers.set('cache-control', 'private');
+    response.headers.delete('cdn-cache-control');
     return response;
   },
 };

@@ -169,7 +169,6 @@ class HTMLRewriter {
     const wanted = handlers.map(([selector, handler]) => [selector, EVENT_KINDS.filter((kind) => handler[kind])]);
     const charset = /charset="?([^";\s]+)/i.exec(response.headers.get('content-type'))?.[1] ?? 'utf-8';
     const rewriter = weighted(host.rewriter(wanted, charset), 32 << 10);
-    if (!response.body) return new Response(null, response);
     /** The handlers for the end tags of open elements, by the element's position. */
     const endHandlers = new Map();
     const step = async (controller, chunk) => {
@@ -196,7 +195,8 @@ class HTMLRewriter {
       for (let at = 0; at < bytes.length; at += CHUNK_LENGTH)
         await step(controller, bytes.subarray(at, at + CHUNK_LENGTH));
     };
-    const body = response.body.pipeThrough(new TransformStream({ transform, flush: (controller) => step(controller) }));
+    const flush = (controller) => step(controller);
+    const body = response.body?.pipeThrough(new TransformStream({ transform, flush })) ?? null;
     const result = new Response(body, response);
     result.headers.delete('content-length');
     return result;

@@ -63,7 +63,7 @@ async fn countries_groups_tokens_and_tags_work_on_shared_objects() {
     with("/members", "authorization", "Bearer nonsense").await.expect_status(401);
     assert_eq!(origin.count("/members"), 1);
 
-    origin.answer(|_| Reply::new(200).header("cache-control", "no-store").body("list"));
+    origin.answer(|_| Reply::new(200).body("list"));
     set_file(&node, &example("tags.js"), &[]).await;
     for fetches in 1..=2 {
         for _ in 0..2 {
