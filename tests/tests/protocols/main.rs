@@ -1,6 +1,7 @@
 //! HTTP as clients and origins speak it: conformance, limits and hostile input.
 
 mod cache_suite;
+mod combinations;
 mod harness;
 mod hops;
 mod http1_accepted;
