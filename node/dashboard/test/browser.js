@@ -6,7 +6,7 @@ import { chromium } from 'playwright-core';
 
 export const given = JSON.parse(process.argv[2]);
 
-const FLAGS = [
+export const FLAGS = [
   '--disable-gpu',
   '--disable-quic',
   '--no-first-run',

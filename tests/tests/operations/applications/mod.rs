@@ -20,6 +20,7 @@ mod long {
         let mut python = python("tests/tests/operations/applications", home.path());
         python.arg(script).env("NODES", nodes.join(" ")).env("ORIGIN_PORT", port.to_string());
         python.env("STARLING", binary()).env("ADMIN", mesh.node("lon-1").admin_url()).env("CRS", waf::CRS);
+        python.envs(std::env::var_os("CHROMIUM").map(|path| ("CHROMIUM", path)));
         assert!(python.env("TOOLS", workspace().join("target/tools")).status().await.unwrap().success());
     }
 
@@ -32,6 +33,13 @@ mod long {
     async fn mediawiki_is_edited_behind_a_blocking_firewall_with_the_suggested_exclusions() {
         require(waf::NEED);
         run("mediawiki", "mediawiki_waf.py", "").await;
+    }
+
+    #[tokio::test]
+    async fn wordpress_shows_each_visitor_their_own_pages_and_guests_get_hits() {
+        require("chromium");
+        require("dashboard_packages");
+        run("wordpress", "wordpress.py", "").await;
     }
 
     #[tokio::test]
