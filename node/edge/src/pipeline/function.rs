@@ -115,7 +115,7 @@ pub(super) fn begin(
         service: Arc::clone(service),
         function,
         parent: Arc::new(parent),
-        key: VisitorsKey::new(request.notes.clone(), &decision),
+        key: VisitorsKey::new(&request, &decision),
     });
     Begun::later(move |body, _| async move {
         let mut console = String::new();

@@ -30,11 +30,10 @@ pub struct CacheSlot {
 }
 
 impl VisitorsKey {
-    pub fn new(
-        Notes { target, bare_parts, mut named_parts, recipe, .. }: Notes,
-        decision: &Decision,
-    ) -> Self {
-        named_parts.extend(target.map(|target| format!("target={target}").into()));
+    pub fn new(request: &RoutedRequest, decision: &Decision) -> Self {
+        let Notes { bare_parts, mut named_parts, recipe, .. } = request.notes.clone();
+        let edited = Some(request.origin_target()).filter(|target| *target != decision.asked_target(request));
+        named_parts.extend(edited.map(|target| format!("target={target}").into()));
         let notes = Notes { is_for_function: true, bare_parts, named_parts, recipe, ..Notes::default() };
         Self { notes, is_bypassed: decision.bypassed_by.is_some() }
     }

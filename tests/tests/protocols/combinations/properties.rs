@@ -318,7 +318,11 @@ impl Seen {
             match &**name {
                 "location" => {
                     // The operator has declared the source's redirect the same for those parameters.
-                    let value = value.split('?').next().filter(|_| ignores_parameters).unwrap_or(value);
+                    let value = value
+                        .split('?')
+                        .next()
+                        .filter(|_| ignores_parameters && detail != "redirect")
+                        .unwrap_or(value);
 
                     essence += &format!(" to {}", value.replace(&token(host), "TOKEN").replace(host, "HOST"))
                 }
