@@ -36,6 +36,9 @@ pub struct Roster {
     pub voters: BTreeMap<Region, Vec<NodeId>>,
 }
 
+/// It rises with each release whose rules have new keys or presets.
+pub const RULES_LEVEL: u8 = 2;
+
 /// A node as it last described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
@@ -45,8 +48,8 @@ pub struct Expected {
     pub services: u64,
     /// It stopped gracefully, and its leases have expired.
     pub has_left: bool,
-    /// Its release enforces rules.
-    pub knows_rules: bool,
+    /// The [`RULES_LEVEL`] of its release; 0 if that enforces no rules.
+    pub rules_level: u8,
 }
 
 impl Expected {
@@ -64,8 +67,8 @@ impl Expected {
         let addresses =
             Addresses { mesh: word("mesh")?.parse().ok()?, link_quic: word("quic")?.parse().ok()? };
         let (services, has_left) = (word("services")?.parse().ok()?, word("left")?.parse().ok()?);
-        let knows_rules = word("rules").is_some();
-        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left, knows_rules })
+        let rules_level = word("rules").map_or(0, |level| level.parse().unwrap_or(1));
+        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left, rules_level })
     }
 
     /// The node as a member of which gossip knows nothing.
@@ -78,11 +81,11 @@ impl Expected {
 
 impl fmt::Display for Expected {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left, knows_rules } = self;
+        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left, rules_level } = self;
         let Claim { name, region, pop, may_shield, expires_ms, .. } = claim;
         write!(out, "name={name} region={region} pop={pop} shield={may_shield} expires={expires_ms} ")?;
         write!(out, "mesh={mesh} quic={link_quic} services={services} left={has_left}")?;
-        out.write_str(if *knows_rules { " rules=1" } else { "" })
+        if *rules_level > 0 { write!(out, " rules={rules_level}") } else { Ok(()) }
     }
 }
 

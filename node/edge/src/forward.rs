@@ -87,6 +87,7 @@ impl Forward {
             let mut values = self.headers.get_all(name).iter();
             let is_known = match *name == COOKIE {
                 true => values.map(HeaderValue::as_bytes).eq(self.keyed_cookies(service).all("cookie")),
+                false if name == starling_service::sharing::SHARED_AUTHORIZATION => true,
                 false => values.all(|value| is_operators(name, value)),
             };
             // A bucket answers all visitors alike.

@@ -67,11 +67,21 @@ counters! {
     }
 }
 
+counters! {
+    pub struct PacerCounters {}
+
+    /// Body bytes that had to wait for a rule's [`bandwidth`](protection.md#bandwidth) or for `limits.output_rate_max`.
+    counter starling_bandwidth_delayed_bytes_total { delayed_bytes }
+    /// Requests that were refused because their key had all its `parallel` downloads.
+    counter starling_bandwidth_refused_total { refused }
+}
+
 impl Collector for Edge {
     fn collect(&self, out: &mut Scrape) {
         let counters = self.counters();
         counters.expose(out);
         self.0.pool.expose(out);
+        self.0.pacer.counters.expose(out);
         let requests = Outcome::ALL.map(|outcome| (outcome.as_str(), counters.requests_with(&[outcome])));
         let body_bytes =
             Outcome::ALL.map(|outcome| (outcome.as_str(), &counters.body_bytes[outcome as usize]));

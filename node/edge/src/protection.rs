@@ -60,7 +60,18 @@ impl Edge {
 
     /// Whether a node answers, and runs a release that enforces rules.
     pub async fn knows_rules(&self, node: NodeId) -> bool {
-        limiter::knows_rules(&self.0, node).await
+        self.rules_level(node).await > 0
+    }
+
+    /// The level of the rules that a node enforces; 0 if it does not answer.
+    #[doc(hidden)]
+    pub async fn rules_level(&self, node: NodeId) -> u8 {
+        limiter::rules_level(&self.0, node).await
+    }
+
+    /// Caps the body bytes a second that all clients get together. 0 lifts the cap.
+    pub fn cap_output(&self, rate: u64) {
+        self.0.pacer.output_rate_max.store(rate, Relaxed);
     }
 
     /// What the rules would do with a request; `None` if no service has its host.

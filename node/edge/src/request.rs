@@ -13,6 +13,7 @@
 //! Each arrow is one step, and any step may end in a `Synthetic` error. `retry` happens, at most [`LOOKUPS_MAX`]
 //! times, when a collapsed fetch returns an object that this request cannot use (another variant, or purged meanwhile).
 
+mod access;
 mod admission;
 mod as_sent;
 mod fetch;

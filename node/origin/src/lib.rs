@@ -60,7 +60,8 @@ mod metrics;
 mod owner;
 mod pool;
 mod queue;
-mod redirects;
+#[doc(hidden)]
+pub mod redirects;
 mod relocate;
 mod request;
 mod response;

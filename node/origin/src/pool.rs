@@ -124,11 +124,11 @@ impl Pool {
     /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
     /// the future cancels the request.
     #[starling_base::boxed]
-    pub async fn fetch(&self, request: Request) -> Result<Response, FetchError> {
-        let client = request.client;
+    pub async fn fetch(&self, mut request: Request) -> Result<Response, FetchError> {
+        let (client, kept) = (request.client, request.headers.remove(crate::redirects::KEEP));
         let (response, outgoing) = self.ask(request).await?;
         match &self.0.redirects {
-            Some(redirects) => Box::pin(redirects.follow(response, &outgoing, client)).await,
+            Some(redirects) => Box::pin(redirects.follow(response, &outgoing, client, kept)).await,
             None => Ok(response),
         }
     }

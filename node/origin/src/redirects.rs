@@ -10,6 +10,14 @@ use super::{
     FetchError, OriginSettings, Pool, PoolSettings, Request, Response, request::empty, target::Outgoing,
 };
 
+/// This field of a request lists what the response keeps of the origin's redirect. It passes relays, and reaches no origin.
+pub const KEEP: &str = "starling-keep-from-redirect";
+/// This word in that list says that the origin is asked about each visitor, so a private redirect leaves the file storable.
+pub const CHECKED: &str = "(checked)";
+/// `cache-control` in that list stands for all of these.
+const OF_LIFETIME: [&str; 7] =
+    ["cache-control", "cdn-cache-control", "surrogate-control", "expires", "pragma", "age", "date"];
+
 const REDIRECTS_MAX: usize = 5;
 /// Connections are kept to this many hosts.
 const POOLS_MAX: usize = 32;
@@ -44,10 +52,12 @@ impl Redirects {
         mut response: Response,
         outgoing: &Outgoing,
         client: IpAddr,
+        kept: Option<HeaderValue>,
     ) -> Result<Response, FetchError> {
         if !matches!(outgoing.method, Method::GET | Method::HEAD) || !outgoing.is_safe_and_bodyless() {
             return Ok(response);
         }
+        let (mut first, mut is_private) = (None, false);
         for _ in 0..REDIRECTS_MAX {
             let Some((pool, host, path_and_query)) = self.target_of(&response) else { break };
             let sent_on = outgoing.headers.iter().filter(|(name, _)| SENT_ON.contains(name));
@@ -67,6 +77,20 @@ impl Redirects {
             response = pool.ask(request).await?.0;
             inherit(&redirect, &mut response.headers);
             response.headers.extend(self.own_path(&redirect).map(|path| (header::CONTENT_LOCATION, path)));
+            let (directives, _) = Directives::governing(&redirect, true);
+            is_private |= directives.no_store || directives.private.is_whole();
+            first.get_or_insert(redirect);
+        }
+        let mut kept = kept.as_ref().and_then(|names| names.to_str().ok()).unwrap_or_default().split(' ');
+        // An error of the storage must not get the lifetime of the file.
+        if let Some(redirect) = first.filter(|_| response.status.is_success() || response.status == 304) {
+            kept.clone().for_each(|name| keep(name, &redirect, &mut response.headers));
+        }
+        // The storage does not know that a download is personal.
+        if is_private && !kept.any(|word| word == CHECKED) {
+            response.headers.remove("cdn-cache-control");
+            response.headers.remove("surrogate-control");
+            response.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
         }
         Ok(response)
     }
@@ -132,15 +156,21 @@ impl Redirects {
     }
 }
 
-/// Keeps what a redirect says about who may get its target. The storage does not know that a download is personal.
-fn inherit(redirect: &HeaderMap, headers: &mut HeaderMap) {
-    let (directives, _) = Directives::governing(redirect, true);
-    if directives.no_store || directives.private.is_whole() {
-        for name in ["cdn-cache-control", "surrogate-control"] {
-            headers.remove(name);
-        }
-        headers.insert(header::CACHE_CONTROL, header::HeaderValue::from_static("private, no-store"));
+/// A field that the redirect lacks stays as the storage sent it, unless it belongs to the lifetime.
+fn keep(name: &str, redirect: &HeaderMap, headers: &mut HeaderMap) {
+    let names = match name {
+        "cache-control" => &OF_LIFETIME[..],
+        _ if redirect.contains_key(name) => std::slice::from_ref(&name),
+        _ => return,
+    };
+    for name in names.iter().filter_map(|name| name.parse::<HeaderName>().ok()) {
+        headers.remove(&name);
+        redirect.get_all(&name).iter().for_each(|value| _ = headers.append(&name, value.clone()));
     }
+}
+
+/// Keeps what every redirect says about who may get its target.
+fn inherit(redirect: &HeaderMap, headers: &mut HeaderMap) {
     for name in [header::SET_COOKIE, header::VARY] {
         for value in redirect.get_all(&name) {
             headers.append(&name, value.clone());

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod bandwidth;
 pub mod challenge;
 pub mod facts;
 pub mod geo;

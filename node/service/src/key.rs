@@ -75,14 +75,27 @@ pub(crate) fn html_mark(settings: &ServiceSettings) -> Option<Box<str>> {
     Some(blake3::hash(text.as_bytes()).to_hex()[..16].into())
 }
 
-/// Stored keys depend on this list too.
-#[rustfmt::skip]
+/// Stored keys depend on these lists too.
 pub(crate) fn may_be_page(target: &str) -> bool {
-    !matches!(
-        split_query(target).0.rsplit_once('.').unwrap_or_default().1,
-        "css" | "js" | "mjs" | "json" | "map" | "wasm" | "xml" | "txt" | "pdf" | "woff" | "woff2" | "ttf" | "otf"
-            | "png" | "jpg" | "jpeg" | "gif" | "webp" | "avif" | "svg" | "ico"
-            | "mp4" | "m4s" | "m4a" | "m4v" | "mov" | "mkv" | "webm" | "ts" | "m3u8" | "mpd" | "mp3" | "aac" | "ogg" | "flac"
-            | "zip" | "gz" | "tgz" | "xz" | "zst" | "tar" | "bin" | "iso" | "deb" | "rpm" | "whl" | "apk" | "dmg" | "exe"
+    let ending = ending_of(target);
+    !matches!(ending, "css" | "js" | "mjs" | "json" | "map" | "xml" | "txt" | "svg" | "m3u8" | "mpd")
+        && !is_binary(ending)
+}
+
+pub(crate) fn may_be_text(target: &str) -> bool {
+    !is_binary(ending_of(target))
+}
+
+fn ending_of(target: &str) -> &str {
+    split_query(target).0.rsplit_once('.').unwrap_or_default().1
+}
+
+#[rustfmt::skip]
+fn is_binary(ending: &str) -> bool {
+    matches!(
+        ending,
+        "wasm" | "pdf" | "woff" | "woff2" | "ttf" | "otf" | "png" | "jpg" | "jpeg" | "gif" | "webp" | "avif" | "ico"
+        | "mp4" | "m4s" | "m4a" | "m4v" | "mov" | "mkv" | "webm" | "ts" | "mp3" | "aac" | "ogg" | "flac"
+        | "zip" | "gz" | "tgz" | "xz" | "zst" | "tar" | "bin" | "iso" | "deb" | "rpm" | "whl" | "apk" | "dmg" | "exe"
     )
 }

@@ -3,10 +3,11 @@
 
 pub mod answers;
 pub mod content {
-    //! Which derived object a request asks for. The edge makes it.
+    //! Which derived object a request asks for, and how text is replaced. The edge does the I/O.
 
     pub mod dictionaries;
     pub mod recipe;
+    pub mod replace;
     pub mod settings;
 }
 mod devices;
@@ -21,6 +22,7 @@ pub mod routes;
 pub mod rules;
 pub mod service;
 pub mod settings;
+pub mod sharing;
 pub mod staging;
 pub mod synthetic;
 pub mod visitor;

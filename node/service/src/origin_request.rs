@@ -1,9 +1,14 @@
 //! A service's edits of the request to the origin.
 
-use http::{HeaderMap, header};
+use http::{HeaderMap, HeaderValue, header};
+use starling_origin::redirects;
 use starling_proto::FieldList;
 
-use crate::{HeaderEdit, RoutedRequest, Service, devices, rules::Edit};
+use crate::{
+    HeaderEdit, RoutedRequest, Service, devices,
+    rules::Edit,
+    sharing::{SHARED_AUTHORIZATION, Sharing},
+};
 
 #[doc(hidden)]
 impl Service {
@@ -22,10 +27,36 @@ impl Service {
                 HeaderEdit::Add(..) => {}
             }
         }
+        if self.fetching.sharing.is_some()
+            && !is_bypassed
+            && let Some(value) = fields.get("authorization").map(Vec::from)
+        {
+            fields.remove("authorization");
+            fields.set(SHARED_AUTHORIZATION, value);
+        }
+    }
+
+    /// Adds what the cache must not see: shared credentials, and what to keep of a redirect.
+    pub fn complete_origin_request(&self, headers: &mut HeaderMap, is_cacheable: bool) {
+        if self.fetching.sharing.is_some()
+            && let Some(value) = headers.remove(SHARED_AUTHORIZATION)
+        {
+            headers.insert(header::AUTHORIZATION, value);
+        }
+        let is_checked = is_cacheable && self.fetching.sharing == Some(Sharing::Checked);
+        if !self.settings.pool.follow_redirects.is_empty() && (is_checked || !self.fetching.kept.is_empty()) {
+            let words =
+                [&*self.fetching.kept, " ", if is_checked { redirects::CHECKED } else { "" }].concat();
+            headers.insert(
+                redirects::KEEP,
+                HeaderValue::from_str(words.trim()).expect("names are valid values"),
+            );
+        }
+        self.add_credentials(headers);
     }
 
     /// Adds the operator's credentials. The cache never sees them, so it cannot take them for a visitor's.
-    pub fn add_credentials(&self, headers: &mut HeaderMap) {
+    fn add_credentials(&self, headers: &mut HeaderMap) {
         for edit in self.settings.origin_edits.iter().filter(|edit| is_credential(edit)) {
             match &edit.edit {
                 HeaderEdit::Set(name, value) => drop(headers.insert(name, value.clone())),

@@ -19,11 +19,16 @@ const FORMS_MAX: usize = 64;
 
 impl Service {
     /// Adds the URLs under which these are stored once rules have dropped parameters of them. The URL of an image's variant
-    /// stands for the original.
+    /// stands for the original, and so does one with a token in its path.
     pub fn complete_purge(&self, selectors: &mut Vec<Selector>) {
         let original = |url: &str| {
             let (host, target) = url.split_at(url.find('/')?);
-            Some(format!("{host}{}", recipe::original_target(&self.settings, host, target)?))
+            let mut moved = target.to_owned();
+            self.rules.move_tokens(&mut moved);
+            let unsigned = self.rules.unsigned(target).filter(|_| moved != target);
+            let original =
+                recipe::original_target(&self.settings, host, unsigned.as_deref().unwrap_or(target));
+            Some([host, &original.or(unsigned)?].concat())
         };
         let originals = selectors.iter().filter_map(|selector| match selector {
             Selector::Url(url) => original(url).map(Selector::Url),

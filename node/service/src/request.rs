@@ -15,7 +15,9 @@ use starling_proto::{
     wire::SERVICE_FIELD,
 };
 
-use crate::{Service, content::recipe::RECIPE, rules::Protection, types::Request};
+use crate::{
+    Service, content::recipe::RECIPE, rules::Protection, sharing::SHARED_AUTHORIZATION, types::Request,
+};
 
 /// Tells the origin how deep a fragment lies in its page.
 pub const ESI_DEPTH: &str = "starling-esi-depth";
@@ -184,7 +186,17 @@ fn clean_fully(head: &mut Request, protection: &Protection) {
 }
 
 pub(crate) fn remove_notes(fields: &mut FieldList) {
-    let notes = [TARGET, KEY, VALUE, NOTE, RECIPE, REFRESH, FOR_FUNCTION];
+    let notes = [
+        TARGET,
+        KEY,
+        VALUE,
+        NOTE,
+        RECIPE,
+        REFRESH,
+        FOR_FUNCTION,
+        SHARED_AUTHORIZATION,
+        starling_origin::redirects::KEEP,
+    ];
     fields.retain(|name| !notes.iter().any(|note| note.as_bytes() == name));
 }
 

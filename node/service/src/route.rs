@@ -205,7 +205,7 @@ pub fn route_for_peer<'a>(
 }
 
 #[inline(always)]
-fn conclude<'a>(
+pub(crate) fn conclude<'a>(
     service: Cow<'a, Arc<Service>>,
     request: &RoutedRequest,
     action: Option<Action>,
@@ -246,6 +246,7 @@ fn note_recipe(
     request: &mut RoutedRequest,
     decision: &mut Decision,
 ) -> Result<(), Box<Synthetic>> {
+    service.rules.move_tokens(&mut request.target);
     if let Some(visitor) = cx.visitor.filter(|_| cx.caller.is_function()) {
         // A function could not read a difference to a dictionary.
         request.fields.remove("available-dictionary");

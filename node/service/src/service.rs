@@ -11,7 +11,7 @@ use starling_proto::{Authority, CowMap};
 use super::{
     rules::{
         ALL, Rule, RuleSet, Rules, Source, implied,
-        overrides::{Derived, Part},
+        overrides::{Derived, Fetching, Part},
     },
     service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
     settings::ServiceSettings,
@@ -46,6 +46,7 @@ pub struct Service {
     pub(crate) html_mark: Option<Box<str>>,
     pub(crate) recipes: crate::content::recipe::Recipes,
     pub(crate) derived: Derived,
+    pub(crate) fetching: Fetching,
     /// A derived service for each further pool of origins.
     pub(crate) routes: Vec<Arc<Service>>,
     /// The definition that other PoPs get from this node, while its own PoP serves a staged one.
@@ -197,6 +198,7 @@ impl Service {
             counted,
             rules,
             derived: Derived::default(),
+            fetching: Fetching::default(),
             routes: Vec::new(),
             unstaged: None,
         }

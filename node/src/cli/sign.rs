@@ -20,7 +20,7 @@ use crate::{
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  starling sign https://example.org/files/a.zip --config node.toml --for 10m\n  starling sign https://example.org/files/a.zip --key-id 2027 --key-file secret\n  starling sign https://example.org/video/1/ --prefix /video/1/ --cookie --config node.toml"
+    after_help = "Examples:\n  starling sign https://example.org/files/a.zip --config node.toml --for 10m\n  starling sign https://example.org/files/a.zip --key-id 2027 --key-file secret\n  starling sign https://example.org/video/1/ --prefix /video/1/ --cookie --config node.toml\n  starling sign https://example.org/video/1/i.m3u8 --prefix /video/1/ --format path --config node.toml"
 )]
 pub struct SignOptions {
     pub url: String,
@@ -42,7 +42,7 @@ pub struct SignOptions {
     /// The id of that key
     #[arg(long, value_name = "ID")]
     pub key_id: Option<String>,
-    /// The format for that key
+    /// The format for that key; `path` is Starling's token in the path, where relative URLs keep it
     #[arg(long, value_enum, default_value_t = SignFormat::Starling)]
     pub format: SignFormat,
 }
@@ -51,6 +51,7 @@ pub struct SignOptions {
 pub enum SignFormat {
     Starling,
     Akamai,
+    Path,
 }
 
 pub(super) fn sign(options: &SignOptions) -> Result<String> {
@@ -68,6 +69,12 @@ pub(super) fn sign(options: &SignOptions) -> Result<String> {
             && !prefix.contains(['*', '?', '!'])
     };
     ensure!(prefix.is_none_or(is_prefix), "--prefix must begin the URL's path, and have no `*`, `?` or `!`");
+    let is_in_path = matches!(options.format, SignFormat::Path);
+    ensure!(
+        !is_in_path || signatures.format == Format::Starling,
+        "only Starling's token can stand in the path"
+    );
+    ensure!(!is_in_path || !options.cookie, "give only one of --cookie and --format path");
     let expires_s = (unix_now() + options.duration).as_secs_f64().ceil() as u64;
     let token = signatures
         .sign(&Grant { authority: &url.authority, target: signed, prefix, expires_s })
@@ -75,6 +82,8 @@ pub(super) fn sign(options: &SignOptions) -> Result<String> {
     let separator = if target.contains('?') { '&' } else { '?' };
     Ok(if options.cookie {
         token
+    } else if is_in_path {
+        format!("{}://{}/{token}{target}", url.scheme, url.authority)
     } else {
         format!("{}://{}{target}{separator}{token}", url.scheme, url.authority)
     })
@@ -94,7 +103,7 @@ fn signatures(options: &SignOptions, simulator: Option<&Simulator>) -> Result<Si
             .context("no rule of the file asks this URL for a signature");
     }
     let format = match options.format {
-        SignFormat::Starling => Format::Starling,
+        SignFormat::Starling | SignFormat::Path => Format::Starling,
         SignFormat::Akamai => Format::Akamai,
     };
     let (file, id) =

@@ -159,23 +159,41 @@ pub(super) async fn reset(State(api): State<Api>) -> Answer<Changed> {
     services::change(&api, ALL.to_owned(), Some(FROM_FILE.to_owned()), StatusCode::OK).await
 }
 
+/// The keys of rules and the presets that 0.3.0 lacks. It would keep serving the definition before, without the new guards.
+const OF_SECOND_LEVEL: &str = "bandwidth default_ttl_ms every_name grace_ms immutable keep_from_redirect query_allow \
+    query_deny replace shared skip_protection store debian huggingface pypi registry tiles video";
+
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
-    let has_rules =
-        |table: toml::Table| ["rules", "preset", "waf"].iter().any(|key| table.contains_key(*key));
-    match definition.parse().is_ok_and(has_rules) {
-        true => demand_current_release(state, "enforce rules").await,
-        false => Ok(()),
+    match definition.parse().map_or((0, ""), |table| level_of(&table)) {
+        (0, _) => Ok(()),
+        (1, _) => demand_current_release(state, "enforce rules").await,
+        (level, what) => demand_level(state, level, &format!("understand `{what}`")).await,
     }
+}
+
+/// The level of rules that a definition needs, and the key or preset that raises it above the first.
+fn level_of(definition: &toml::Table) -> (u8, &'static str) {
+    let preset = definition.get("preset").and_then(toml::Value::as_str);
+    let rules = definition.get("rules").and_then(toml::Value::as_array);
+    let is_used = |name: &&str| {
+        preset == Some(*name) || rules.into_iter().flatten().any(|rule| rule.get(*name).is_some())
+    };
+    let has_rules = ["rules", "preset", "waf"].iter().any(|key| definition.contains_key(*key));
+    OF_SECOND_LEVEL.split(' ').find(is_used).map_or((has_rules.into(), ""), |name| (2, name))
 }
 
 /// Rules and functions came with one release.
 pub(super) async fn demand_current_release(state: &AdminState, ability: &str) -> Answer<()> {
+    demand_level(state, 1, ability).await
+}
+
+async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
     let Some(lists) = &state.lists else { return Ok(()) };
     let view = (state.view)();
     // A node that has just joined is not in the roster yet.
-    let ask = |id| async move { (!lists.edge().knows_rules(id).await).then_some(id) };
-    let lacking = Peers::each(without_rules(&view, &state.records.catalog()), ask).await;
+    let ask = |id| async move { (lists.edge().rules_level(id).await < level).then_some(id) };
+    let lacking = Peers::each(below_level(level, &view, &state.records.catalog()), ask).await;
     let names: Vec<_> = lacking.iter().flatten().map(|id| view.name_of(id)).collect();
     if names.is_empty() {
         return Ok(());
@@ -189,8 +207,30 @@ pub(super) async fn demand_current_release(state: &AdminState, ability: &str) ->
 
 /// The other members of which the roster does not say that they enforce rules.
 pub fn without_rules(view: &View, catalog: &Catalog) -> Vec<NodeId> {
+    below_level(1, view, catalog)
+}
+
+fn below_level(level: u8, view: &View, catalog: &Catalog) -> Vec<NodeId> {
     let roster = Roster::of(catalog);
-    let lacks = |id: &&NodeId| **id != view.me && !roster.nodes.get(*id).is_some_and(|node| node.knows_rules);
+    let lacks =
+        |id: &&NodeId| **id != view.me && roster.nodes.get(*id).is_none_or(|node| node.rules_level < level);
     let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
     view.members.keys().filter(lacks).filter(is_member).copied().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_definition_needs_the_level_of_its_newest_key() {
+        for (definition, level) in [
+            ("hosts = ['video']", (0, "")),
+            ("preset = 'drupal'\nrules = [{ respond = 403 }]", (1, "")),
+            ("preset = 'registry'", (2, "registry")),
+            ("rules = [{ last = true }, { bandwidth.parallel = 1 }]", (2, "bandwidth")),
+        ] {
+            assert_eq!(level_of(&definition.parse().unwrap()), level);
+        }
+    }
 }

@@ -183,6 +183,7 @@ impl Core {
             buckets: Some(buckets.clone()),
         });
         edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.overload);
+        edge.cap_output(config.outline.added.output_rate_max.unwrap_or(0));
         edge.monitor().set_pop(&node.pop);
         let prefetcher = Prefetcher::start(prefetch::Parts {
             settings: config.prefetch.clone(),

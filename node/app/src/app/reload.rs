@@ -57,7 +57,10 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
     let mut fixed = BTreeMap::from([
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
-        ("limits", format!("{:?} {:?}", front.limits, config.overload)),
+        (
+            "limits",
+            format!("{:?} {:?} {:?}", front.limits, config.overload, config.outline.added.output_rate_max),
+        ),
         ("store", format!("{store:?}")),
         ("buckets", format!("{:?}", config.buckets)),
         ("functions", format!("{:?}", config.functions)),

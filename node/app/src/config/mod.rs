@@ -166,7 +166,7 @@ pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, Config
     config.services_digest = services_digest;
     shown::add(&mut config.services, written);
     config.notes.extend(outline.notes());
-    config.outline = outline;
+    config.outline = outline.with(config.outline.added);
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)
 }

@@ -37,7 +37,19 @@ const WRITTEN_FILES: [&str; 2] = ["log.access_file", "anycast.bird.file"];
 
 /// The settings, sorted by their path. Clones share them. A node keeps several for each service, so they are compact.
 #[derive(Clone, Debug, Default)]
-pub struct Outline(Arc<Vec<Setting>>);
+pub struct Outline {
+    settings: Arc<Vec<Setting>>,
+    pub(crate) added: AddedKeys,
+}
+
+starling_proto::settings! {
+    /// The keys that have no field in `Config` or its sections, because programs build those by literals.
+    #[derive(Clone, Debug)]
+    pub(crate) struct AddedKeys {
+        /// All clients together get [at most so many body bytes a second](protection.md#bandwidth).
+        output_rate_max as "limits.output_rate_max": Option<u64> = bytes(1_024..).optional().shown("no limit"),
+    }
+}
 
 #[derive(Debug)]
 struct Setting {
@@ -56,13 +68,18 @@ impl Outline {
         let mut settings = Vec::new();
         collect(root, "", "", &mut settings);
         settings.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-        Self(Arc::new(settings))
+        Self { settings: Arc::new(settings), added: AddedKeys::default() }
+    }
+
+    pub(super) fn with(self, added: AddedKeys) -> Self {
+        Self { added, ..self }
     }
 
     /// One `path = value` for each setting. Those of services come last, because they may be many.
     pub fn lines(&self) -> impl Iterator<Item = String> {
-        let part =
-            move |wanted| self.0.iter().filter(move |setting| setting.path.starts_with("services") == wanted);
+        let part = move |wanted| {
+            self.settings.iter().filter(move |setting| setting.path.starts_with("services") == wanted)
+        };
         let line = |Setting { path, shown, .. }: &Setting| {
             format!("{path} = {}", shown.as_deref().unwrap_or(HIDDEN))
         };
@@ -72,7 +89,7 @@ impl Outline {
     /// The keys that were added, removed or changed.
     pub fn changed_since(&self, earlier: &Self) -> BTreeSet<&'static str> {
         let hash = |outline: &Self, path: &str| outline.get(path).map(|setting| setting.hash);
-        let all = self.0.iter().chain(earlier.0.iter());
+        let all = self.settings.iter().chain(earlier.settings.iter());
         all.filter(|setting| hash(self, &setting.path) != hash(earlier, &setting.path))
             .map(|setting| setting.key)
             .collect()
@@ -84,16 +101,16 @@ impl Outline {
     }
 
     pub fn files(&self) -> BTreeSet<PathBuf> {
-        self.0.iter().filter_map(|setting| setting.file.as_deref().map(Path::to_owned)).collect()
+        self.settings.iter().filter_map(|setting| setting.file.as_deref().map(Path::to_owned)).collect()
     }
 
     fn get(&self, path: &str) -> Option<&Setting> {
-        self.0.binary_search_by(|setting| (*setting.path).cmp(path)).ok().map(|at| &self.0[at])
+        self.settings.binary_search_by(|setting| (*setting.path).cmp(path)).ok().map(|at| &self.settings[at])
     }
 
     /// Warns of lifetimes such as 300 or 3600, which are seconds in HTTP and milliseconds here.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        self.0.iter().filter_map(|setting| {
+        self.settings.iter().filter_map(|setting| {
             let (path, name) = (&setting.path, split(setting.key).1);
             let number: u64 = setting.shown.as_ref()?.parse().ok()?;
             ((name.ends_with("ttl_ms") || name.starts_with("stale_")) && !number.is_multiple_of(1_000)).then(|| {

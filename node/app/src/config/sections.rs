@@ -32,6 +32,7 @@ starling_proto::settings! {
         rules: Arc<[Arc<Rule>]> = Rule::list(),
         lists: lists::Settings = flatten(),
         overload: OverloadSettings = flatten(),
+        outline: Outline = flatten().convert(|added, _| Outline::default().with(added)),
         functions: crate::functions::Settings = table(),
         admin: admin::Settings = table(),
         admin_certificate: Option<CertificateSettings> = flatten().convert(AdminTls::build),
@@ -48,7 +49,6 @@ starling_proto::settings! {
         capacity: anycast::Capacity = internal(anycast::Capacity::default),
         /// Warnings about settings that are valid but probably unintended.
         notes: Vec<String> = internal(Vec::new),
-        outline: Outline = internal(Outline::default),
         /// `limits.connections_max`, before the process lowers it to what its descriptors allow.
         connections_wanted: usize = internal(|| 0),
         /// A hash of the services as they are written, by which nodes compare their files.

@@ -7,7 +7,7 @@ use starling_proto::{
     NodeId,
     members::{Status, View},
     purge::{Mode, Purge, Selector},
-    roster::{Expected, NODE, RETIRED, Roster},
+    roster::{Expected, NODE, RETIRED, RULES_LEVEL, Roster},
 };
 use tokio::time::{Instant, sleep};
 
@@ -49,8 +49,13 @@ impl RosterManager {
             return Ok(());
         };
         let (claim, addresses) = (me.profile.ticket.claim.clone(), me.profile.addresses);
-        let own =
-            Expected { claim, addresses, services: *services.borrow(), has_left: false, knows_rules: true };
+        let own = Expected {
+            claim,
+            addresses,
+            services: *services.borrow(),
+            has_left: false,
+            rules_level: RULES_LEVEL,
+        };
         if roster.revoked.contains(&view.me) {
             return Ok(());
         }

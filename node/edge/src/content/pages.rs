@@ -1,8 +1,9 @@
-//! What becomes of a page at its source: HTML is rewritten, and an ESI template is marked. All tiers store the result.
+//! What becomes of a page at its source: text is replaced, HTML is rewritten, and an ESI template is marked.
+//! All tiers store the result.
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
@@ -15,6 +16,7 @@ use starling_proto::{
     Authority, FieldList,
     cache::{directives::Directives, encoding, fields, precondition},
 };
+use starling_service::content::replace::{Replacer, is_text};
 
 use super::{Collected, Feature, HtmlSettings, Stream, collect, decoded, esi, remove_fields_of_bytes};
 use crate::{
@@ -49,6 +51,7 @@ pub(crate) struct PageRequest {
     whole: Option<Box<Request>>,
     /// Its range is that of all bytes.
     wants_all: bool,
+    replacer: Option<Arc<Replacer>>,
 }
 
 impl PageRequest {
@@ -64,6 +67,12 @@ impl PageRequest {
         }
         let is_https = || request.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
         let https_links = service.settings.html.as_ref().is_some_and(|html| html.https_links) && is_https();
+        let replacer = service.replacer(&request.path_and_query).cloned();
+        // The origin's offsets are not those of the replaced text.
+        if replacer.is_some() && request.method.is_safe() {
+            request.headers.remove(header::RANGE);
+            request.headers.remove(header::IF_RANGE);
+        }
         let is_partial = request.method == Method::GET
             && request.body_bytes == Some(0)
             && request.headers.contains_key(header::RANGE);
@@ -73,6 +82,7 @@ impl PageRequest {
             https_host: https_links.then(|| Authority::split(&request.host).name().to_owned()),
             wants_all: request.headers.get(header::RANGE).is_some_and(|range| range == "bytes=0-"),
             whole: is_partial.then(|| Box::new(without_range(request))),
+            replacer,
         }
     }
 
@@ -80,7 +90,7 @@ impl PageRequest {
     pub async fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Request> {
         let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
         let whole = self.whole.take().filter(|_| is_part)?;
-        let work = Work::of(service, &reply.headers)?;
+        let work = Work::of(service, self.replacer.as_ref(), &reply.headers)?;
         if self.wants_all && reply.is_whole_range() {
             reply.make_whole();
             return None;
@@ -100,7 +110,7 @@ impl PageRequest {
                 Ok(reply)
             }
             ..200 | 204..=206 | 304 => Ok(reply),
-            _ => match Work::of(service, &reply.headers) {
+            _ => match Work::of(service, self.replacer.as_ref(), &reply.headers) {
                 Some(work) => Box::pin(self.change(service, work, reply)).await,
                 None => Ok(reply),
             },
@@ -121,6 +131,9 @@ impl PageRequest {
             reply.verify_digest();
             let mut body =
                 decoded(coding.as_deref(), body_stream(reply.body, None)).expect("the coding is known");
+            if let Some(replacer) = work.replacer {
+                body = replaced(body, replacer);
+            }
             if let Some(html) = work.html {
                 service.counted.counters.savings.count(Feature::Html, 0);
                 body = rewritten(body, self.options(service, html, &head));
@@ -161,15 +174,16 @@ impl PageRequest {
 
 /// What is to be done to a response.
 struct Work<'a> {
+    replacer: Option<Arc<Replacer>>,
     html: Option<&'a HtmlSettings>,
     is_esi: bool,
 }
 
 impl<'a> Work<'a> {
-    fn of(service: &'a Service, headers: &HeaderMap) -> Option<Self> {
+    fn of(service: &'a Service, replacer: Option<&Arc<Replacer>>, headers: &HeaderMap) -> Option<Self> {
         let settings = &service.settings;
         let is_announced = settings.offers_esi() && announces_esi(headers);
-        if !is_announced && !settings.always_has_esi() && settings.html.is_none() {
+        if !is_announced && !settings.always_has_esi() && settings.html.is_none() && replacer.is_none() {
             return None;
         }
         let declared = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -181,7 +195,8 @@ impl<'a> Work<'a> {
         let may_change = !encoding::is_no_transform(headers);
         let html =
             settings.html.as_ref().filter(|_| media_type == "text/html" && extends_ascii && may_change);
-        (is_esi || html.is_some()).then_some(Self { html, is_esi })
+        let replacer = replacer.filter(|_| is_text(media_type) && extends_ascii).cloned();
+        (is_esi || html.is_some() || replacer.is_some()).then_some(Self { replacer, html, is_esi })
     }
 }
 
@@ -229,6 +244,28 @@ fn without_range(request: &Request) -> Request {
         upgrade: None,
         interim: None,
     }
+}
+
+fn replaced(body: Stream, replacer: Arc<Replacer>) -> Stream {
+    let chunks = stream::try_unfold(
+        (body.fuse(), replacer, Bytes::new()),
+        |(mut body, replacer, mut rest)| async move {
+            loop {
+                let (output, read) = replacer.step(&rest, body.is_done());
+                if read > 0 {
+                    rest.advance(read);
+                    return Ok(Some((Bytes::from(output), (body, replacer, rest))));
+                }
+                match body.try_next().await? {
+                    Some(chunk) if rest.is_empty() => rest = chunk,
+                    Some(chunk) => rest = [rest, chunk].concat().into(),
+                    None if rest.is_empty() => return Ok(None),
+                    None => {}
+                }
+            }
+        },
+    );
+    chunks.try_filter(|chunk| future::ready(!chunk.is_empty())).boxed()
 }
 
 fn rewritten(body: Stream, options: Options) -> Stream {

@@ -117,6 +117,9 @@ impl Exit<'_> {
             delivery.fields.set("cache-control", "no-store");
             decision.dependence.is_transient = true;
         }
+        if decision.has_downloads() || shared.pacer.is_capped() {
+            shared.pacer.pace(&mut delivery, decision.take_downloads(), &request.method, sender.caller);
+        }
         match &mut sender.recipient {
             Recipient::Client(entry) => self.send(delivery, decision, entry),
             Recipient::Parent(parent) => parent.receive(delivery, decision, is_own || is_replaced),

@@ -331,6 +331,13 @@ impl Received {
 }
 
 async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) -> Delivery {
+    let _admitted = match ctx.decision.access_rule(&ctx.service, &ctx.request) {
+        Some(_) => match Box::pin(ctx.check_access()).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => return (*refusal).into(),
+        },
+        None => None,
+    };
     if ctx.bypass.is_none() {
         let urls = ctx.request.other_urls(&ctx.service).chain([ctx.key.url.as_str().into()]);
         ctx.shared.changes.settle(urls, ctx.shared.clock).await;

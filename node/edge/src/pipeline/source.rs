@@ -95,7 +95,7 @@ impl Shared {
                 return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
             }
         }
-        service.add_credentials(&mut request.headers);
+        service.complete_origin_request(&mut request.headers, is_cacheable);
         let is_head = request.method == Method::HEAD;
         let mut response =
             self.recorder.fetch_origin(requester, service, request, self.mesh.as_ref(), is_cacheable).await?;

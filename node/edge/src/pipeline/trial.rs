@@ -51,10 +51,9 @@ impl Trial {
         decision.trace = Some(Vec::new());
         loop {
             let mut routed = route(service, &cx, &mut request, &mut decision).into_owned();
-            decision
-                .checks
-                .iter_mut()
-                .for_each(|check| check.is_passed |= matches!(check.kind, rules::Kind::Limit(_)));
+            decision.checks.iter_mut().for_each(|check| {
+                check.is_passed |= matches!(check.kind, rules::Kind::Limit(_) | rules::Kind::Bandwidth(_))
+            });
             let mut checks = Checks { shared, service, decision: &mut decision, is_miss: false };
             let progress = checks.start(&request, 0);
             if let Err(refusal) = checks.finish(&request, progress).await {
@@ -97,6 +96,18 @@ impl Trial {
                     "function",
                     summary,
                     Some("`Cache-Status` and `starling logs` show the result of its last fetch."),
+                )
+            }
+            Action::Pass(_)
+                if let Some(rule) = self.decision.access_rule(&self.routed.service, &self.request) =>
+            {
+                Finding::new(
+                    "checked",
+                    format!(
+                        "By the rule `{}`, this request uses the cache if the origin answers a HEAD with 200 and an `ETag`.",
+                        name(rule)
+                    ),
+                    Some("Request the URL: `Cache-Status` has `fwd=bypass` if it does not."),
                 )
             }
             Action::Pass(label) => {

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, StatusCode, header};
 use starling_base::clock::unix_ms;
 use starling_proto::FieldList;
-use starling_rules::{language::Value, rate::network_of};
+use starling_rules::{bandwidth::Download, language::Value, rate::network_of};
 use std::sync::Arc;
 
 use super::{
@@ -27,6 +27,8 @@ pub enum Progress {
 
 pub(super) enum Step {
     Passed,
+    /// The request has passed, and keeps this place until its response ends.
+    Holds(Box<Download>),
     Refused(Box<Synthetic>),
     Waits(BoxFuture<'static, Checked>),
 }
@@ -43,12 +45,14 @@ impl Checks<'_> {
     /// Runs the checks from this index on, as far as they go without waiting.
     #[inline]
     pub fn start(&mut self, request: &Request, from: usize) -> Progress {
-        for (index, check) in self.decision.checks.iter().enumerate().skip(from) {
+        for index in from..self.decision.checks.len() {
+            let check = &self.decision.checks[index];
             if check.is_of_miss != self.is_miss || check.is_passed {
                 continue;
             }
             match self.step(check, request) {
                 Step::Passed => {}
+                Step::Holds(download) => self.decision.hold(*download),
                 Step::Waits(future) => return Progress::Waits(index, future),
                 Step::Refused(refusal) => {
                     let rule = &self.service.rules.get(check.position).rule;
@@ -115,6 +119,11 @@ impl Checks<'_> {
                 }
             }
             (Kind::Limit(_), None) => Step::Passed,
+            (Kind::Bandwidth(key), _) => {
+                let allowance =
+                    compiled.rule.bandwidth.as_ref().map(|limit| limit.allowance()).unwrap_or_default();
+                shared.pacer.admit(*key, allowance).map_or_else(Step::Refused, Step::Holds)
+            }
             (Kind::Password, _) => authenticate::by_password(shared, self.service, check.position, request),
             (Kind::Forward(request), _) => {
                 let (shared, service, request) =

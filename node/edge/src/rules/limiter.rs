@@ -19,6 +19,7 @@ use starling_proto::{
     Key, NodeId, UnixMs,
     codec::{Codec, Trailing},
     members::View,
+    roster::RULES_LEVEL,
     wire::{Refusal, Reply},
 };
 use starling_rules::rate::{Rate, State, Table, Window, mix};
@@ -145,12 +146,13 @@ impl Limiter {
         admitted.try_recv().map_or(Admission::Later(admitted), Admission::Now)
     }
 
-    /// Answers the counts of a peer.
+    /// Answers the counts of a peer. A call without any asks for the level of this release, which earlier ones skip.
     pub fn answer(&self, request: &[u8], now_ms: u64) -> Reply {
-        let counted = |counts: Vec<Count>| {
-            counts.into_iter().map(|count| self.count(count, now_ms)).collect::<Vec<_>>()
+        let answer = |counts: Vec<Count>| {
+            let counted: Vec<_> = counts.into_iter().map(|count| self.count(count, now_ms)).collect();
+            if counted.is_empty() { CODEC.encode(&(counted, RULES_LEVEL)) } else { CODEC.encode(&counted) }
         };
-        match CODEC.decode(request).and_then(|counts| CODEC.encode(&counted(counts))) {
+        match CODEC.decode(request).and_then(answer) {
             Ok(reply) => Reply::Counts(reply.into()),
             Err(error) => Reply::Refused(Refusal::Failed(error.to_string())),
         }
@@ -214,7 +216,9 @@ impl Limiter {
             batch.iter_mut().for_each(|pending| self.complete(shared, pending));
             let is_awaited = batch.iter().any(|pending| pending.waiter.is_some());
             let counts: Vec<Count> = batch.iter().map(|pending| pending.count).collect();
-            match call(shared, owner, &counts).await.ok().filter(|answers| answers.len() == batch.len()) {
+            let answers: Option<Vec<Counted>> =
+                call(shared, owner, &counts).await.ok().and_then(|reply| CODEC.decode(&reply).ok());
+            match answers.filter(|answers| answers.len() == batch.len()) {
                 Some(answers) => {
                     let settle = |(pending, counted)| self.settle(shared, pending, &counted);
                     let again: Vec<_> = batch.into_iter().zip(answers).filter_map(settle).collect();
@@ -282,17 +286,21 @@ impl Limiter {
     }
 }
 
-/// Whether a node runs a release that enforces rules.
-pub async fn knows_rules(shared: &Shared, node: NodeId) -> bool {
-    call(shared, node, &[]).await.is_ok()
+/// The [`RULES_LEVEL`] of a node's release; 0 if it does not answer.
+pub async fn rules_level(shared: &Shared, node: NodeId) -> u8 {
+    call(shared, node, &[]).await.map_or(0, |reply| level_in(&reply))
 }
 
-async fn call(shared: &Shared, owner: NodeId, counts: &[Count]) -> Result<Vec<Counted>, ()> {
+fn level_in(reply: &[u8]) -> u8 {
+    CODEC.decode(reply).map_or(1, |(_, level): (Vec<Counted>, u8)| level)
+}
+
+async fn call(shared: &Shared, owner: NodeId, counts: &[Count]) -> Result<Bytes, ()> {
     let mesh = shared.mesh.as_ref().ok_or(())?;
     let (peer, request) =
         (Peer::of(&mesh.view(), owner).ok_or(())?, Bytes::from(CODEC.encode(&counts).map_err(drop)?));
     match mesh.peers.count(peer, request, CALL_TIMEOUT).await {
-        Ok(Reply::Counts(reply)) => CODEC.decode(&reply).map_err(drop),
+        Ok(Reply::Counts(reply)) => Ok(reply),
         _ => Err(()),
     }
 }
@@ -317,6 +325,13 @@ fn owner_of(view: &View, scope: Scope, key: u64) -> NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_call_gets_the_level_behind_the_first_answer() {
+        let Reply::Counts(reply) = Limiter::default().answer(&[1, 0], 0) else { panic!("it is refused") };
+        assert_eq!(*reply, [1, 0, RULES_LEVEL]);
+        assert_eq!((level_in(&reply), level_in(&[1, 0])), (RULES_LEVEL, 1));
+    }
 
     #[test]
     fn counts_of_the_first_version_are_answered() {

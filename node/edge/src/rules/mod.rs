@@ -3,6 +3,7 @@
 pub mod authenticate;
 pub mod checks;
 pub mod limiter;
+pub mod pacer;
 pub mod response;
 
 pub use starling_service::rules::*;

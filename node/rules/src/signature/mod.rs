@@ -124,6 +124,17 @@ impl Signatures {
         })
     }
 
+    /// Turns `/NAME=TOKEN/PATH` into `/PATH?NAME=TOKEN`; `None` if the target has no such first segment.
+    pub fn move_to_query(&self, target: &str) -> Option<String> {
+        let name = self.parameter();
+        let rest = target.strip_prefix('/')?.strip_prefix(name)?.strip_prefix('=')?;
+        let (token, rest) =
+            rest.split_at(rest.find(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c))?);
+        let separator = if rest.contains('?') { '&' } else { '?' };
+        (self.format == Format::Starling && rest.starts_with('/'))
+            .then(|| format!("{rest}{separator}{name}={token}"))
+    }
+
     /// Makes `NAME=TOKEN` with the first key, for a query or a cookie.
     pub fn sign(&self, grant: &Grant<'_>) -> Result<String, String> {
         let key = self.keys.first().ok_or("there is no key")?;

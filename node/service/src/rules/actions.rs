@@ -6,7 +6,7 @@ use http::{HeaderName, HeaderValue, StatusCode, Uri};
 use starling_base::text;
 use starling_origin::{OriginSettings, PoolSettings};
 use starling_proto::settings::Section;
-use starling_rules::{Expression, language::quote, list, password::User, rate::Rate};
+use starling_rules::{Expression, bandwidth::Allowance, language::quote, list, password::User, rate::Rate};
 
 use super::settings::{expression, status};
 use crate::settings::{EditKeys, HeaderEdit};
@@ -38,6 +38,20 @@ starling_proto::settings! {
         status: StatusCode = number::<u16>(400..=599).map(status).default(429),
         /// The limits of one service that name the same counter and have the same rate count together.
         counter: Option<String> = name().optional().shown("the rule's own"),
+    }
+    then Self::check;
+
+    /// The rule [limits the bytes](protection.md#bandwidth) of the responses that it matches, at each node.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Bandwidth {
+        /// The responses of one key together get so many bytes a second.
+        rate: Option<u64> = bytes(1_024..).optional().shown("no limit"),
+        /// A key that has been idle gets so many bytes at once. They come back at `rate`.
+        burst: u64 = bytes(..).default(0),
+        /// A key may have so many requests in progress. A further one gets 429.
+        parallel: Option<u32> = number(1..).optional().shown("no limit"),
+        /// Requests have one key if they agree in all of these, as for a `limit`. With `[]`, all have the same.
+        by: Vec<KeyPart> = text().try_map(KeyPart::parse).list_or(&["ip"]),
     }
     then Self::check;
 
@@ -115,12 +129,6 @@ impl Limit {
         Rate { requests: self.requests, period_ms: self.per, penalty_ms: self.penalty_ms }
     }
 
-    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expression> {
-        self.by
-            .iter()
-            .filter_map(|part| if let KeyPart::Value(expression) = part { Some(expression) } else { None })
-    }
-
     fn check(&mut self, section: &Section<'_>) {
         section.needs(
             "list",
@@ -130,7 +138,27 @@ impl Limit {
     }
 }
 
+impl Bandwidth {
+    #[doc(hidden)]
+    pub fn allowance(&self) -> Allowance {
+        Allowance { rate: self.rate, burst_bytes: self.burst, parallel: self.parallel }
+    }
+
+    fn check(&mut self, section: &Section<'_>) {
+        section.ensure(
+            section.is_set("rate") || section.is_set("parallel"),
+            "rate",
+            "missing: set `rate` or `parallel`",
+        );
+        section.needs("burst", "rate", "`rate` is missing: it applies after the burst");
+    }
+}
+
 impl KeyPart {
+    pub(super) fn expression(&self) -> Option<&Expression> {
+        if let Self::Value(expression) = self { Some(expression) } else { None }
+    }
+
     fn parse(text: String) -> Result<Self, String> {
         let bits = |text: &str, max| {
             text.parse().ok().filter(|bits| *bits <= max).ok_or(format!("`{text}` is no prefix length"))

@@ -99,13 +99,20 @@ impl Compiled {
         let is_keyed = uses.fields.iter().all(|fact| fact.is_keyed());
         let reads_visitor = uses.fields.iter().any(|fact| fact.is_of_visitor());
         let authenticates = rule.basic_auth.is_some() || rule.forward_auth.is_some();
-        let has_checks = authenticates || rule.limit.is_some() || rule.challenge.is_some();
+        let has_checks =
+            authenticates || rule.limit.is_some() || rule.bandwidth.is_some() || rule.challenge.is_some();
         let answers = rule.respond.is_some() || rule.redirect.is_some();
         let is_for_some = reads_visitor || earlier.has_skip;
         let guards = authenticates || rule.signed.is_some() || rule.refuses() || (answers && is_for_some);
-        let overrides = rule.pool.is_some() || !rule.request_headers.is_empty() || !rule.tags.is_empty();
-        let has_lifetime =
-            rule.lifetime.is_some() || rule.default_ttl_ms.is_some() || rule.grace_ms.is_some();
+        let overrides = rule.pool.is_some()
+            || !rule.request_headers.is_empty()
+            || !rule.tags.is_empty()
+            || !rule.keep_from_redirect.is_empty()
+            || !rule.replace.is_empty();
+        let has_lifetime = rule.lifetime.is_some()
+            || rule.default_ttl_ms.is_some()
+            || rule.grace_ms.is_some()
+            || rule.shared.is_some();
         let forbids_reuse = rule.lifetime.as_ref().is_some_and(|line| {
             line.ttl_ms == 0 && (line.statuses.is_empty() || line.statuses.contains(&200))
         });
@@ -135,6 +142,7 @@ impl Compiled {
             rule.filters_cookies() && (audience.is_private || audience.headers != ["cookie"]);
         let chooses = edits_target
             || chooses_by_cookies
+            || !rule.replace.is_empty()
             || rule.pool.is_some()
             || !rule.request_headers.is_empty()
             || !rule.key.is_empty();

@@ -6,7 +6,7 @@ use memchr::memmem::Finder;
 use smallvec::SmallVec;
 use starling_base::clock::unix_ms;
 use starling_proto::FieldList;
-use starling_rules::{challenge, facts};
+use starling_rules::{bandwidth::Download, challenge, facts};
 
 use super::{
     Dependence, ForwardAuth, RuleTrace,
@@ -15,7 +15,10 @@ use super::{
     pass::{Pass, Role},
     query,
 };
-use crate::{Action, Caller, Context, RoutedRequest, Service, Visitor, synthetic::Synthetic, types::Request};
+use crate::{
+    Action, Caller, Context, RoutedRequest, Service, Visitor, content::replace, synthetic::Synthetic,
+    types::Request,
+};
 
 /// A request asks authenticating servers at most this often. Rules could give it a new name after each answer.
 const PROOFS_MAX: usize = 16;
@@ -29,6 +32,8 @@ pub struct Decision {
     pub parts: SmallVec<[Part; 4]>,
     /// The rule that keeps the request from the cache.
     pub bypassed_by: Option<u32>,
+    /// That holds only until the origin has admitted the visitor.
+    pub(crate) awaits_access: bool,
     /// The highest mode that rules leave to the firewall.
     pub waf: starling_firewall::Mode,
     /// What the firewall found.
@@ -68,6 +73,8 @@ pub(super) struct Learned {
     passed: Vec<Check>,
     identity: FieldList,
     proofs: usize,
+    /// Its places in limits on bytes.
+    downloads: Vec<Download>,
     /// The name under which the source found the response.
     pub source_name: Option<String>,
 }
@@ -87,6 +94,7 @@ pub struct Check {
 pub enum Kind {
     /// The hash of the request's key.
     Limit(u64),
+    Bandwidth(u64),
     Password,
     /// The request as its rule found it.
     Forward(Box<Request>),
@@ -126,6 +134,19 @@ impl Decision {
         replace(&mut learned.identity, &fields);
         learned.proofs += 1;
         self.dependence.is_private = true;
+    }
+
+    pub fn hold(&mut self, download: Download) {
+        self.learned.get_or_insert_default().downloads.push(download);
+    }
+
+    #[inline]
+    pub fn has_downloads(&self) -> bool {
+        self.learned.as_ref().is_some_and(|learned| !learned.downloads.is_empty())
+    }
+
+    pub fn take_downloads(&mut self) -> Vec<Download> {
+        self.learned.as_mut().map(|learned| std::mem::take(&mut learned.downloads)).unwrap_or_default()
     }
 
     /// Undoes the routing of a request whose checks are passed. It keeps what they have proven.
@@ -177,8 +198,11 @@ impl Decision {
         action: Option<Action>,
     ) -> Option<Action> {
         let rules = &*service.rules;
-        if rules.reads_pass {
-            self.take_pass(cx, request);
+        if rules.reads_tokens {
+            if rules.reads_pass {
+                self.take_pass(cx, request);
+            }
+            rules.move_tokens(&mut request.target);
         }
         let mut pass = Pass::new(service, cx, self);
         if action.is_some() {
@@ -203,6 +227,8 @@ impl Decision {
         }
         if rules.extends_key {
             rules.add_service_parts(request);
+            pass.decision.note_sharing(rules, request);
+            replace::extend_key(rules, &pass.decision.parts, request);
         }
         if !pass.unkeyed.is_empty() || request.notes.target.is_some() {
             if !pass.unkeyed.is_empty() {

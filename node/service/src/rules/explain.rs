@@ -172,6 +172,7 @@ pub fn describe(
         let rule = &service.rules.get(check.position).rule;
         let what = match check.kind {
             Kind::Limit(_) => "limit",
+            Kind::Bandwidth(_) => "bandwidth",
             Kind::Password => "password",
             Kind::Forward(_) => "authentication",
             Kind::Challenge if rule.challenge == Some(Challenge::Pressure) => "challenge under pressure",
@@ -187,6 +188,9 @@ pub fn describe(
     let lines = settings.policy.ttl_override.iter().filter(|_| !decision.parts.is_empty());
     let signatures =
         decision.signed.iter().map(|position| format!("signature of {}", service.rules.name(*position)));
+    let access = decision
+        .access_rule(service, request)
+        .map(|position| format!("access at the origin, by {}", service.rules.name(position)));
     let answer = if let Action::Answer(answer) = action { Some(answer) } else { None };
     let name = |position| service.rules.name(position);
     let mut rules = decision.trace.take().unwrap_or_default();
@@ -196,7 +200,7 @@ pub fn describe(
     Explanation {
         service: service.name.to_string(),
         rules,
-        checks: decision.checks.iter().map(describe).chain(signatures).collect(),
+        checks: decision.checks.iter().map(describe).chain(signatures).chain(access).collect(),
         status: answer.map(|answer| answer.status.as_u16()),
         rule: decision.answered_by.map(name).or(reason.map(str::to_owned)).or(decision.logged.map(name)),
         location: answer.and_then(|answer| Some(answer.headers.get("location")?.to_str().ok()?.to_owned())),

@@ -13,8 +13,8 @@ use std::{
 use starling_proto::cache::fields::SURROGATE_KEY;
 use starling_rules::rate::mix;
 
-use super::{Rules, Source};
-use crate::{Service, ServiceSettings};
+use super::{Rule, Rules, Source};
+use crate::{Service, ServiceSettings, content::replace::Replacer, sharing::Sharing};
 
 /// The table has this many chains beside one for each rule of the service.
 const CHAINS_MIN: usize = 16;
@@ -28,6 +28,15 @@ pub struct Part {
     pub is_lifetime: bool,
 }
 
+/// The overrides that are no keys of a service.
+#[derive(Default)]
+pub(crate) struct Fetching {
+    pub sharing: Option<Sharing>,
+    /// The names of `keep_from_redirect`, with spaces between them.
+    pub kept: String,
+    pub replacer: Option<Arc<Replacer>>,
+}
+
 /// The services that were derived so far. It only grows, so a reader takes no lock and counts no reference.
 #[derive(Default)]
 pub struct Derived(OnceLock<Box<[OnceLock<Box<Link>>]>>);
@@ -39,6 +48,20 @@ struct Link {
 }
 
 impl Rules {
+    /// The rules whose overrides apply, apart from lifetimes.
+    pub(crate) fn overriding<'a>(&'a self, parts: &'a [Part]) -> impl Iterator<Item = &'a Rule> {
+        parts.iter().filter(|part| !part.is_lifetime).map(|part| &*self.get(part.position).rule)
+    }
+
+    fn fetching(&self, parts: &[Part]) -> Fetching {
+        let kept = self.overriding(parts).flat_map(|rule| &rule.keep_from_redirect);
+        Fetching {
+            sharing: self.sharing(parts).map(|(sharing, _)| sharing),
+            kept: kept.map(|name| name.as_str()).collect::<Vec<_>>().join(" "),
+            replacer: Replacer::new(self.overriding(parts).flat_map(|rule| &rule.replace)).map(Arc::new),
+        }
+    }
+
     fn id_of(&self, part: Part) -> u64 {
         self.get(part.position).id | u64::from(part.is_lifetime)
     }
@@ -114,6 +137,6 @@ impl Service {
         }
         let derived =
             Self::new(Arc::new(settings), pool.clone(), Arc::clone(&self.rules), self.counted.clone());
-        Arc::new(Self { route, name_for_peers, ..derived })
+        Arc::new(Self { route, name_for_peers, fetching: self.rules.fetching(parts), ..derived })
     }
 }

@@ -301,15 +301,21 @@ impl<'a> Pass<'a> {
         let rule = &compiled.rule;
         let mut add = |kind, is_of_miss| self.decision.add_check(self.cx, position, kind, is_of_miss);
         if let Some(limit) = &rule.limit {
-            let key =
-                limit.by.iter().fold(self.cx.protection.seed ^ compiled.counter, |key, part| match part {
-                    KeyPart::Network(v4, v6) => mix_address(key, network_of(facts.address(), *v4, *v6)),
-                    KeyPart::Value(expression) => mix(key, &expression.value(facts).into_text()),
-                });
-            add(Kind::Limit(key), limit.is_of_misses);
+            add(
+                Kind::Limit(key_of(&limit.by, self.cx.protection.seed ^ compiled.counter, facts)),
+                limit.is_of_misses,
+            );
         }
         if compiled.log_only {
             return;
+        }
+        if let Some(bandwidth) = &rule.bandwidth {
+            // What a key has used of one rate and burst means nothing for others.
+            let id = mix(
+                compiled.id,
+                [bandwidth.rate.unwrap_or(0), bandwidth.burst].map(u64::to_be_bytes).as_flattened(),
+            );
+            add(Kind::Bandwidth(key_of(&bandwidth.by, self.cx.protection.seed ^ id, facts)), false);
         }
         if rule.basic_auth.is_some() {
             add(Kind::Password, false);
@@ -463,6 +469,15 @@ impl Position {
             self.ended |= Paths::known(held);
         }
     }
+}
+
+/// The hash under which a limit counts the request.
+#[inline(always)]
+fn key_of(parts: &[KeyPart], seed: u64, facts: &Facts<'_>) -> u64 {
+    parts.iter().fold(seed, |key, part| match part {
+        KeyPart::Network(v4, v6) => mix_address(key, network_of(facts.address(), *v4, *v6)),
+        KeyPart::Value(expression) => mix(key, &expression.value(facts).into_text()),
+    })
 }
 
 /// A value as it can stand in a field. Control characters are escaped, so a request cannot add a line.

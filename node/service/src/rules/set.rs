@@ -33,6 +33,8 @@ pub struct Rules {
     pub(super) own: RuleSet,
     /// Some rule reads the pass of a challenge.
     pub(super) reads_pass: bool,
+    /// Some rule reads that or a signature.
+    pub(super) reads_tokens: bool,
     /// Some condition or authenticator may read cookies.
     pub reads_cookies: bool,
     /// One of those does more than keep requests from the cache.
@@ -56,7 +58,7 @@ pub struct Rules {
     pub(super) names_parts: bool,
     /// Rules take cookies from only some visitors, which keys of 0.3.0 do not show.
     filters_some_cookies: bool,
-    /// [`Self::add_service_parts`] has work.
+    /// The key may have parts that are known only after the pass.
     pub(super) extends_key: bool,
     /// The conditions of the rules with `store = false`.
     unstored: Vec<starling_rules::Condition>,
@@ -167,7 +169,10 @@ impl Rules {
             judges_names: compiled().any(|one| one.judges_names),
             // 0.3.0 let a client choose the identity that rules read, so its objects must not be found.
             names_parts: is_ambiguous || reads_identity,
-            extends_key: filters_some_cookies || !vouched.is_empty(),
+            extends_key: filters_some_cookies
+                || !vouched.is_empty()
+                || all().any(|rule| rule.shared.is_some() || !rule.replace.is_empty()),
+            reads_tokens: reads_pass || !signatures.is_empty(),
             unstored: all()
                 .filter(|rule| !rule.store && !rule.log_only)
                 .map(|rule| rule.when.clone())
@@ -222,11 +227,27 @@ impl Rules {
         !self.signatures.is_empty()
     }
 
+    /// Moves the tokens at the start of a path into its query, so that rules read the path of the file. None is left for a
+    /// second routing to find.
+    pub(crate) fn move_tokens(&self, target: &mut String) {
+        while let Some(moved) = self.signatures.iter().find_map(|signatures| signatures.move_to_query(target))
+        {
+            *target = moved;
+        }
+    }
+
     /// A target or URL without its signatures; `None` if it has none.
-    pub fn unsigned(&self, target: &str) -> Option<String> {
-        self.signatures
-            .iter()
-            .fold(None, |known, signatures| signatures.strip(known.as_deref().unwrap_or(target)).or(known))
+    pub fn unsigned(&self, url: &str) -> Option<String> {
+        let path_at = url.match_indices('/').nth(if url.starts_with('/') { 0 } else { 2 });
+        let (site, target) = url.split_at(path_at.map_or(0, |(at, _)| at));
+        let mut moved = self.signatures.iter().find_map(|signatures| signatures.move_to_query(target));
+        moved.iter_mut().for_each(|target| self.move_tokens(target));
+        let strip = |known: Option<String>, signatures: &Signatures| {
+            signatures.strip(known.as_deref().unwrap_or(target)).or(known)
+        };
+        let mut unsigned = self.signatures.iter().fold(moved, strip)?;
+        unsigned.insert_str(0, site);
+        Some(unsigned)
     }
 
     #[inline]
@@ -288,6 +309,9 @@ impl Service {
         status: u16,
         headers: &HeaderMap,
     ) -> bool {
+        if self.is_other_than_checked(request, headers) {
+            return true;
+        }
         if self.rules.unstored.is_empty() {
             return false;
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::StatusCode;
+use http::{HeaderName, StatusCode};
 use starling_firewall::Mode;
 use starling_origin::PoolSettings;
 use starling_proto::{
@@ -17,21 +17,28 @@ use starling_rules::{
     template::Template,
 };
 
-use super::actions::{BasicAuth, Challenge, Edit, ForwardAuth, Limit, RuleEditKeys};
-use crate::routes::redirect_status;
+use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys};
+use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
 /// The name and the rules of each preset.
-pub const PRESETS: [(&str, &str); 5] = [
+pub const PRESETS: [(&str, &str); 11] = [
     ("drupal", include_str!("presets/drupal.toml")),
     ("magento", include_str!("presets/magento.toml")),
     ("mediawiki", include_str!("presets/mediawiki.toml")),
     ("nextjs", include_str!("presets/nextjs.toml")),
     ("wordpress", include_str!("presets/wordpress.toml")),
+    ("debian", include_str!("presets/debian.toml")),
+    ("huggingface", include_str!("presets/huggingface.toml")),
+    ("pypi", include_str!("presets/pypi.toml")),
+    ("registry", include_str!("presets/registry.toml")),
+    ("tiles", include_str!("presets/tiles.toml")),
+    ("video", include_str!("presets/video.toml")),
 ];
 
 /// The keys that do something, in the order in which a rule does it.
-const ACTIONS: [&str; 28] = [
+const ACTIONS: [&str; 32] = [
     "limit",
+    "bandwidth",
     "basic_auth",
     "forward_auth",
     "challenge",
@@ -48,6 +55,9 @@ const ACTIONS: [&str; 28] = [
     "query_allow",
     "query_deny",
     "tags",
+    "shared",
+    "keep_from_redirect",
+    "replace",
     "request_headers",
     "response_headers",
     "browser_ttl_ms",
@@ -109,6 +119,13 @@ starling_proto::settings! {
         query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
         /// Responses that are fetched from now on can be purged by these tags.
         tags: Vec<String> = text().rule("a tag has no spaces or commas", is_tag).list(),
+        /// Responses to requests with `Authorization` are [shared](mirrors.md#authorised-responses): with `"everybody"`, or
+        /// with the visitors whom the origin has `"checked"` by a HEAD request.
+        shared: Option<Sharing> = choice(&[("everybody", Sharing::Everybody), ("checked", Sharing::Checked)]).optional(),
+        /// A response keeps these fields of the [redirect that the node has followed](mirrors.md#redirects).
+        /// `"cache-control"` stands for its lifetime.
+        keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list(),
+        replace: Vec<Replacement> = tables(),
         /// The node applies these edits, in order, to the request to the origin.
         request_headers: Vec<Edit> = tables_of(RuleEditKeys::build),
         /// The node applies these edits, in order, to the response to the client.
@@ -122,6 +139,7 @@ starling_proto::settings! {
         /// The request loses these query parameters.
         drop_query: Option<Vec<Wildcard>> = names(),
         limit: Option<Limit> = optional_table(),
+        bandwidth: Option<Bandwidth> = optional_table(),
         /// Browsers must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
         /// `"pressure"` (or `true`), for all `"misses"`, or `"always"`.
         challenge: Option<Challenge> = choice(&[
@@ -200,7 +218,8 @@ impl Rule {
             .map(|template| &template.expression)
             .chain(&self.key)
             .chain(edits)
-            .chain(self.limit.iter().flat_map(Limit::expressions))
+            .chain(self.limit.iter().flat_map(|limit| &limit.by).filter_map(KeyPart::expression))
+            .chain(self.bandwidth.iter().flat_map(|limit| &limit.by).filter_map(KeyPart::expression))
     }
 
     fn check(&mut self, section: &Section<'_>) {
@@ -282,6 +301,20 @@ fn names() -> Field<Option<Vec<Wildcard>>> {
 
 pub(super) fn status(code: u16) -> StatusCode {
     StatusCode::from_u16(code).unwrap_or_default()
+}
+
+/// The storage gets the ranges and the conditions, so what describes its bytes stays its own.
+fn may_be_kept(name: &HeaderName) -> bool {
+    let of_storage = [
+        "content-encoding",
+        "content-location",
+        "content-range",
+        "etag",
+        "last-modified",
+        "location",
+        "vary",
+    ];
+    !FRAMING.iter().chain(&of_storage).any(|known| name == known)
 }
 
 fn is_tag(tag: &impl AsRef<str>) -> bool {

@@ -35,14 +35,15 @@ const UNNECESSARY: [(&str, &str); 8] = [
 ];
 
 /// Advice for directives that have no translation.
-const ADVICE: [(&str, &str); 7] = [
+const ADVICE: [(&str, &str); 8] = [
     (
         "root alias index try_files autoindex disable_symlinks",
         "files come from the service's bucket: fill it with `starling push`",
     ),
     ("error_page proxy_intercept_errors recursive_error_pages", "see [[services.error_pages]]"),
     ("set_real_ip_from real_ip_", "set node.trusted_proxies"),
-    ("limit_conn limit_rate", "see [limits]"),
+    ("limit_conn limit_rate", "a rule's bandwidth limits all downloads of a client together"),
+    ("sub_filter", "a rule's replace changes every match, and respects letter case"),
     ("fastcgi_ uwsgi_ scgi_", "an origin must speak HTTP"),
     ("proxy_ignore_headers", "a rule's ttl_ms overrides the origin's lifetime"),
     ("charset", "the origin's Content-Type is passed on"),

@@ -64,7 +64,8 @@ impl Prediction {
         check("6: why predicts a refusal", why, (why["reason"] == "answered") == seen.is_own());
         let status = seen.is_own().then_some(u64::from(response.status));
         check("6: explain predicts the status", explain, explain["status"].as_u64() == status);
-        if seen.is_own() {
+        // They do not ask the origin whom it admits.
+        if seen.is_own() || why["reason"] == "checked" {
             return;
         }
         let is_passed = matches!(parameter(response, "cache-status", "fwd"), "bypass" | "method");

@@ -154,7 +154,10 @@ impl Visit {
             visit.forged = FORGERIES.choose(random).unwrap();
         }
         if service.has(Mark::Signed) && visit.visitor.is_staff && random.random() {
-            visit.add_parameter("starling_token=TOKEN");
+            match visit.node {
+                0 => visit.target.insert_str(0, "/starling_token=TOKEN"),
+                _ => visit.add_parameter("starling_token=TOKEN"),
+            }
         }
         visit
     }

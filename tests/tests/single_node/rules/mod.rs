@@ -1,8 +1,10 @@
 //! Rules, limits, lists and signatures at one node.
 
 mod actions;
+mod bandwidth;
 mod commands;
 mod import;
+mod mirrors;
 pub(crate) mod places;
 mod presets;
 mod protection;
