@@ -1,6 +1,6 @@
 //! One origin's connection pool: idle HTTP/1.1 connections, shared HTTP/2 ones, and connecting.
 //!
-//! The newest idle HTTP/1.1 connection is used first, so that the others expire.
+//! The newest idle connection is used first, because its congestion window is still open, and so that the others expire.
 
 use super::{
     BoxError,
@@ -12,6 +12,7 @@ use super::{
     metrics::Counters,
     owner::Owner,
     settings::PoolSettings,
+    sharing::Sharing,
     stream::Stream,
     target::{OriginUrl, Outgoing},
     tls::{self, Tls},
@@ -50,6 +51,14 @@ pub(super) struct Name {
     owner: Owner,
 }
 
+/// The connection that a request needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Http1,
+    Own,
+    Any,
+}
+
 /// An origin's connections. Each serves only requests for its [`Name`].
 pub(super) struct Connections {
     pub(super) place: OriginUrl,
@@ -57,6 +66,7 @@ pub(super) struct Connections {
     tls: Option<Tls>,
     idle: Mutex<VecDeque<Box<Http1>>>,
     shared: Mutex<Vec<Arc<Shared>>>,
+    sharing: Arc<Sharing>,
     /// Held while a connection is made to an origin that may speak HTTP/2: others for the same name will share it.
     making: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>,
     /// Notified when a connection is about to be made. Before the first one there is nothing to prune.
@@ -91,6 +101,7 @@ impl Connections {
             tls,
             idle: Mutex::default(),
             shared: Mutex::default(),
+            sharing: Arc::default(),
             making: Mutex::default(),
             connecting: tokio::sync::Notify::new(),
             speaks_http1: AtomicBool::new(false),
@@ -122,11 +133,16 @@ impl Connections {
             self.counters.reuses.increment();
             return Ok(Connection::Http1(connection));
         }
-        if !is_alone && let Some(stream) = self.take_shared(&name, after) {
+        let need = match is_alone {
+            true => Need::Http1,
+            false if self.sharing.allows(request) => Need::Any,
+            false => Need::Own,
+        };
+        if !is_alone && let Some(stream) = self.take_shared(&name, after, need) {
             return Ok(stream);
         }
         self.connecting.notify_one();
-        match timeout(self.connect_timeout, self.make(name, after, is_alone)).await {
+        match timeout(self.connect_timeout, self.make(name, after, need)).await {
             Ok(made) => made,
             Err(_) => Err((FetchErrorKind::ConnectTimeout, None)),
         }
@@ -162,10 +178,15 @@ impl Connections {
         let recent = self.last_kept.lock().clone().filter(|(at, ..)| at.elapsed() < WARM_FOR);
         let Some((_, name, idle_max)) = recent else { return };
         let idle = self.idle.lock().iter().filter(|connection| connection.name == name).count();
-        if idle >= self.warm_connections || self.shared.lock().iter().any(|shared| shared.name == name) {
+        let is_ready = |shared: &&Arc<Shared>| {
+            // While requests share, a connection in use serves as well as an idle one.
+            shared.name == name
+                && (shared.idle_since().is_some() || (self.sharing.is_on() && shared.has_room()))
+        };
+        if idle + self.shared.lock().iter().filter(is_ready).count() >= self.warm_connections {
             return;
         }
-        match timeout(self.connect_timeout, self.make(name, None, false)).await {
+        match timeout(self.connect_timeout, self.make(name, None, Need::Own)).await {
             Ok(Ok(Connection::Http1(mut connection))) => {
                 connection.idle_until(connection.made + idle_max.min(self.age_max));
                 self.idle.lock().push_front(connection);
@@ -205,16 +226,24 @@ impl Connections {
         }
     }
 
-    fn take_shared(&self, name: &Name, after: Option<Instant>) -> Option<Connection> {
-        let mut all = self.shared.lock();
-        // Streams under way hold their connection, and end on it.
-        let now = Instant::now();
-        all.retain(|shared| self.takes_requests(shared, now));
-        let fits =
-            |shared: &&Arc<Shared>| shared.name == *name && after.is_none_or(|after| shared.made > after);
-        let stream = all.iter().filter(fits).find_map(|shared| shared.stream(true))?;
-        self.counters.reuses.increment();
-        Some(Connection::Http2(stream))
+    fn take_shared(&self, name: &Name, after: Option<Instant>, need: Need) -> Option<Connection> {
+        let (mut all, now, may_share) = (self.shared.lock(), Instant::now(), need == Need::Any);
+        let fits = |shared: &Shared| shared.name == *name && after.is_none_or(|after| shared.made > after);
+        loop {
+            let free = all.iter().enumerate().filter_map(|(at, shared)| {
+                let warmth = shared.warmth();
+                ((warmth.is_some() || (may_share && shared.has_room())) && fits(shared))
+                    .then_some((warmth, at))
+            });
+            // An idle connection goes first, in case the response is large after all.
+            let (_, at) = free.max()?;
+            if self.takes_requests(&all[at], now) {
+                self.counters.reuses.increment();
+                return Some(Connection::Http2(all[at].stream(true, may_share)));
+            }
+            // Streams under way hold their connection, and end on it.
+            all.swap_remove(at);
+        }
     }
 
     fn takes_requests(&self, shared: &Shared, now: Instant) -> bool {
@@ -222,29 +251,24 @@ impl Connections {
     }
 
     #[starling_base::boxed]
-    async fn make(
-        &self,
-        name: Name,
-        after: Option<Instant>,
-        is_alone: bool,
-    ) -> Result<Connection, ConnectError> {
-        if is_alone || self.is_http1() {
-            return self.connect(name, is_alone).await;
+    async fn make(&self, name: Name, after: Option<Instant>, need: Need) -> Result<Connection, ConnectError> {
+        if need != Need::Any || self.is_http1() {
+            return self.connect(name, need).await;
         }
         let making = ConnectLock::of(self, &name);
         let turn = making.lock.lock().await;
-        if let Some(stream) = self.take_shared(&name, after) {
+        if let Some(stream) = self.take_shared(&name, after, need) {
             return Ok(stream);
         }
         // The origin may have turned out to lack HTTP/2 during the wait.
         if self.speaks_http1.load(Relaxed) {
             drop(turn);
         }
-        self.connect(name.clone(), false).await
+        self.connect(name.clone(), need).await
     }
 
-    async fn connect(&self, name: Name, is_alone: bool) -> Result<Connection, ConnectError> {
-        let made = Instant::now();
+    async fn connect(&self, name: Name, need: Need) -> Result<Connection, ConnectError> {
+        let (made, is_alone) = (Instant::now(), need == Need::Http1);
         let stream = match (&self.place.socket, &self.tls, &name.sni) {
             (Some(socket), ..) => {
                 let connected = UnixStream::connect(socket).await;
@@ -268,10 +292,10 @@ impl Connections {
         if !is_http2 {
             return Ok(Connection::Http1(Http1::new(new)));
         }
-        let shared = Shared::open(new, &self.tasks)
+        let shared = Shared::open(new, self.sharing.clone(), &self.tasks)
             .await
             .map_err(|error| (FetchErrorKind::Connect, Some(error.into())))?;
-        let stream = shared.stream(false).expect("a new connection has a free stream");
+        let stream = shared.stream(false, need == Need::Any);
         self.keep(shared);
         Ok(Connection::Http2(stream))
     }

@@ -7,12 +7,16 @@ use super::{
     BoxError,
     connections::{Name, NewConnection},
     request::TrackedBody,
-    stream::Stream,
+    sharing::{LARGE_BYTES, Sharing},
+    stream::{Meter, Stream},
     window::{Reader, Readers, Windows},
 };
 use bytes::Bytes;
 use h2::{Ping, Reason, SendStream, client};
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{
+    HeaderMap, Request, Response, StatusCode,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+};
 use http_body::Body;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -21,7 +25,10 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{
+            AtomicBool,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     task::{Context, Poll, Waker},
     time::Duration,
@@ -52,10 +59,16 @@ impl Drop for Driver {
 /// A connection that requests share.
 pub(super) struct Shared {
     sender: client::SendRequest<Bytes>,
-    _driver: Driver,
+    driver: Driver,
     tasks: TaskTracker,
-    readers: Readers,
-    streams: AtomicUsize,
+    readers: Arc<Readers>,
+    sharing: Arc<Sharing>,
+    /// Whether no request may join those under way.
+    is_reserved: AtomicBool,
+    /// Whether a large body was dropped. Its rest may fill the origin's socket, and only a close stops that.
+    is_spent: AtomicBool,
+    /// Whether it has carried a response, which has opened its congestion window.
+    has_served: AtomicBool,
     used: Mutex<Instant>,
     pub(super) name: Name,
     pub(super) made: Instant,
@@ -67,6 +80,15 @@ pub(super) struct Http2 {
     pub(super) reused: bool,
     /// Sends what was left of the request when the head came.
     upload: Option<Driver>,
+    size: Size,
+}
+
+/// What is known of a response that is being downloaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Size {
+    NoDownload,
+    Small { read: u64 },
+    Large,
 }
 
 /// A request that got no answer.
@@ -114,9 +136,13 @@ impl FailureKind {
 
 impl Shared {
     /// Performs the HTTP/2 handshake.
-    pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> Result<Arc<Self>, h2::Error> {
+    pub(super) async fn open(
+        new: NewConnection,
+        sharing: Arc<Sharing>,
+        tasks: &TaskTracker,
+    ) -> Result<Arc<Self>, h2::Error> {
         let NewConnection { io, name, made, head_bytes_max } = new;
-        let bytes_received = io.bytes_received();
+        let meter = io.meter();
         let mut builder = client::Builder::new();
         builder
             .enable_push(false)
@@ -124,48 +150,90 @@ impl Shared {
             .max_send_buffer_size(SEND_BUFFER_BYTES_MAX);
         Readers::prepare(&mut builder);
         let (sender, connection) = builder.handshake(io).await?;
-        let readers = Readers::default();
-        let task = tasks.spawn(drive(connection, bytes_received, Windows::new(readers.clone())));
+        let readers = Arc::<Readers>::default();
+        let task = tasks.spawn(drive(connection, meter.clone(), Windows::new(readers.clone(), meter)));
         Ok(Arc::new(Self {
             sender,
-            _driver: Driver(task.abort_handle()),
+            driver: Driver(task.abort_handle()),
             tasks: tasks.clone(),
             readers,
-            streams: AtomicUsize::new(0),
+            sharing,
+            is_reserved: false.into(),
+            is_spent: false.into(),
+            has_served: false.into(),
             used: Mutex::new(Instant::now()),
             name,
             made,
         }))
     }
 
-    /// Reserves a stream slot, if one is free.
-    pub(super) fn stream(self: &Arc<Self>, reused: bool) -> Option<Http2> {
-        let max = STREAMS_MAX.min(self.sender.current_max_send_streams().max(1));
-        self.streams.fetch_update(Relaxed, Relaxed, |now| (now < max).then_some(now + 1)).ok()?;
-        *self.used.lock() = Instant::now();
-        Some(Http2 { shared: self.clone(), reused, upload: None })
+    /// Whether a request may join those under way.
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_reserved.load(Relaxed)
+            && self.readers.streams.load(Relaxed) < STREAMS_MAX.min(self.sender.current_max_send_streams())
+    }
+
+    /// Takes a stream slot of a connection that is idle or has room.
+    pub(super) fn stream(self: &Arc<Self>, reused: bool, may_share: bool) -> Http2 {
+        if self.readers.streams.fetch_add(1, Relaxed) == 0 {
+            self.is_reserved.store(!may_share, Relaxed);
+        }
+        Http2 { shared: self.clone(), reused, upload: None, size: Size::NoDownload }
+    }
+
+    /// Orders idle connections, of which the greatest is best. `None` while the connection is in use.
+    pub(super) fn warmth(&self) -> Option<(bool, Instant)> {
+        self.idle_since().map(|since| (self.has_served.load(Relaxed), since))
     }
 
     /// Whether the origin takes new requests here: it has neither ended the connection nor announced its end.
     pub(super) fn is_open(&self) -> bool {
         let ready = self.sender.clone().poll_ready(&mut Context::from_waker(Waker::noop()));
-        !matches!(ready, Poll::Ready(Err(_)))
+        !matches!(ready, Poll::Ready(Err(_))) && !self.is_spent.load(SeqCst)
     }
 
     /// `None` while the connection is in use.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        (self.streams.load(Relaxed) == 0).then(|| *self.used.lock())
+        (self.readers.streams.load(SeqCst) == 0).then(|| *self.used.lock())
     }
 }
 
 impl Drop for Http2 {
     fn drop(&mut self) {
         *self.shared.used.lock() = Instant::now();
-        self.shared.streams.fetch_sub(1, Relaxed);
+        let is_spent = self.size == Size::Large;
+        self.shared.is_spent.fetch_or(is_spent, SeqCst);
+        if self.shared.readers.streams.fetch_sub(1, SeqCst) == 1 && is_spent {
+            self.shared.driver.0.abort();
+        }
     }
 }
 
 impl Http2 {
+    /// Counts bytes of the response's body.
+    pub(super) fn received(&mut self, bytes: usize) {
+        if let Size::Small { read } = &mut self.size {
+            *read += bytes as u64;
+            if *read >= LARGE_BYTES {
+                self.set_large();
+            }
+        }
+    }
+
+    /// Releases the slot after a complete response.
+    pub(super) fn finish(mut self) {
+        self.shared.has_served.store(true, Relaxed);
+        if std::mem::replace(&mut self.size, Size::NoDownload) != Size::Large {
+            self.shared.sharing.note_small();
+        }
+    }
+
+    fn set_large(&mut self) {
+        self.size = Size::Large;
+        self.shared.is_reserved.store(true, Relaxed);
+        self.shared.sharing.note_large();
+    }
+
     pub(super) fn is_tls(&self) -> bool {
         self.shared.name.sni.is_some()
     }
@@ -222,7 +290,17 @@ impl Http2 {
                     });
                     self.upload = Some(Driver(task.abort_handle()));
                 }
-                Ok(response.map(|stream| self.shared.readers.read(stream)))
+                let field = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
+                // An upload needs the origin's window updates, and a gRPC server expects answers to its pings.
+                let is_grpc = field(CONTENT_TYPE).is_some_and(|value| value.starts_with("application/grpc"));
+                let is_download = self.upload.is_none() && !is_grpc;
+                if is_download {
+                    match field(CONTENT_LENGTH).and_then(|length| length.parse::<u64>().ok()) {
+                        Some(LARGE_BYTES..) => self.set_large(),
+                        _ => self.size = Size::Small { read: 0 },
+                    }
+                }
+                Ok(response.map(|stream| self.shared.readers.read(stream, is_download)))
             }
             Err(SendError::Http(error)) => {
                 Err(Unanswered { fate: FailureKind::of(&error), error: error.into(), body })
@@ -277,30 +355,35 @@ async fn upload(body: &mut TrackedBody, stream: &mut SendStream<Bytes>) -> Resul
 }
 
 /// Drives the connection, and closes it if it falls silent with open streams.
-async fn drive(
-    mut connection: client::Connection<Stream, Bytes>,
-    bytes_received: Arc<AtomicU64>,
-    mut windows: Windows,
-) {
+async fn drive(mut connection: client::Connection<Stream, Bytes>, meter: Arc<Meter>, mut windows: Windows) {
     let mut pings = connection.ping_pong().expect("taken once");
     let mut progress = pin!(poll_fn(|cx| {
-        loop {
-            let ended = Pin::new(&mut connection).poll(cx);
-            if ended.is_ready() || !windows.fit(&mut connection, bytes_received.load(Relaxed)) {
-                return ended;
-            }
+        let ended = Pin::new(&mut connection).poll(cx);
+        if ended.is_pending() {
+            windows.fit(cx, &mut connection);
         }
+        ended
     }));
     let mut received_before = 0;
+    let mut is_alive = || {
+        let received = meter.received();
+        std::mem::replace(&mut received_before, received) != received || meter.is_at_limit()
+    };
     while timeout(PING_AFTER, &mut progress).await.is_err() {
-        let bytes_received = bytes_received.load(Relaxed);
-        if std::mem::replace(&mut received_before, bytes_received) != bytes_received {
+        if is_alive() {
             continue;
         }
-        let answered = timeout(PING_TIMEOUT, pings.ping(Ping::opaque()));
-        tokio::select! {
-            _ = &mut progress => return,
-            answered = answered => if !matches!(answered, Ok(Ok(_))) { return },
+        let mut answered = pin!(pings.ping(Ping::opaque()));
+        loop {
+            tokio::select! {
+                _ = &mut progress => return,
+                answered = timeout(PING_TIMEOUT, &mut answered) => match answered {
+                    Ok(Ok(_)) => break,
+                    // The answer may lie behind data that a slow reader has yet to take.
+                    Err(_) if is_alive() => {}
+                    _ => return,
+                },
+            }
         }
     }
 }

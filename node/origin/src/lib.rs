@@ -6,9 +6,10 @@
 //!
 //! 1. [`Pool::fetch`] picks an origin: the lowest priority with a healthy member, by weight and load
 //!    (`selection`), among those whose circuit lets it through (`breaker`).
-//! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded.
+//! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded. A download
+//!    loses its permit when its reader pauses (`paused`).
 //! 3. It is sent on a usable pooled connection or a new one (`connections`, `dial`, `tls`), as HTTP/1.1 or HTTP/2
-//!    (`exchange`, `http1`, `http2`).
+//!    (`exchange`, `http1`, `http2`, `sharing`).
 //! 4. The head is accepted only if its framing is unambiguous (`framing`). The body is streamed, and truncation is an
 //!    error ([`ResponseBody`]).
 //!
@@ -58,6 +59,7 @@ mod last_error;
 mod member;
 mod metrics;
 mod owner;
+mod paused;
 mod pool;
 mod queue;
 #[doc(hidden)]
@@ -68,6 +70,7 @@ mod response;
 mod s3;
 mod selection;
 mod settings;
+mod sharing;
 mod stream;
 mod target;
 #[cfg(test)]

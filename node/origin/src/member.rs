@@ -12,6 +12,7 @@ use super::{
     http1::Http1,
     last_error::LastError,
     metrics::Counters,
+    paused::{Download, Downloads, WATCHED_BYTES, Waiting},
     queue::{FairQueue, Permit},
     relocate::Names,
     request::{Progress, TrackedBody, empty},
@@ -36,6 +37,7 @@ pub(super) struct Member {
     pub(super) priority: u32,
     pub(super) weight: u32,
     pub(super) queue: FairQueue,
+    pub(super) downloads: Downloads,
     pub(super) breaker: Mutex<Breaker>,
     pub(super) health_state: Mutex<HealthState>,
     pub(super) last_error: LastError,
@@ -73,7 +75,10 @@ pub(super) struct ActiveRequest {
     member: Arc<Member>,
     admission: Admission,
     reported: bool,
-    _place: Permit,
+    /// It moves to `download` when the body turns out to be long.
+    place: Option<Permit>,
+    download: Option<Arc<Download>>,
+    bytes: usize,
 }
 
 impl ActiveRequest {
@@ -82,8 +87,17 @@ impl ActiveRequest {
         &self.member.url
     }
 
-    pub(super) fn received(&self, bytes: usize) {
+    pub(super) fn received(&mut self, bytes: usize) {
         self.member.counters.received(bytes as u64);
+        self.bytes = self.bytes.saturating_add(bytes);
+        if let Some(place) = self.place.take_if(|_| self.bytes >= WATCHED_BYTES) {
+            self.download = Some(self.member.downloads.watch(place));
+        }
+    }
+
+    /// Notes that the reader waits for the origin, until the result is dropped.
+    pub(super) fn waiting(&self) -> Option<Waiting<'_>> {
+        self.download.as_deref().map(Download::waiting)
     }
 
     /// Returns the connection and releases the permit after a complete response.
@@ -126,6 +140,12 @@ impl Drop for ActiveRequest {
 }
 
 impl Member {
+    /// Drops expired connections, and frees the slots of paused downloads. Called periodically.
+    pub(super) fn prune(&self, now: Instant) {
+        self.connections.prune(now);
+        self.downloads.sweep();
+    }
+
     /// Requests here now, waiting ones included.
     pub(super) fn load(&self) -> usize {
         self.queue.inside() + self.queue.waiting()
@@ -235,9 +255,14 @@ impl Member {
         let place = self.queue.enter(client).await?;
         match self.breaker.lock().admit(Instant::now()) {
             Admission::Refused => Err(FetchErrorKind::CircuitOpen),
-            admission => {
-                Ok(ActiveRequest { member: self.clone(), admission, reported: false, _place: place })
-            }
+            admission => Ok(ActiveRequest {
+                member: self.clone(),
+                admission,
+                reported: false,
+                place: Some(place),
+                download: None,
+                bytes: 0,
+            }),
         }
     }
 

@@ -11,6 +11,7 @@ use super::{
     member::{Attempt, Failed, Member, is_unavailable},
     metrics::Counters,
     owner::Owner,
+    paused::Downloads,
     queue::FairQueue,
     redirects::Redirects,
     request::{Request, empty, take_in},
@@ -94,6 +95,7 @@ impl Pool {
                 url: origin.url.as_str().into(),
                 priority: origin.priority,
                 weight: origin.weight,
+                downloads: Downloads::new(settings.concurrency_max),
                 queue: FairQueue::new(settings.concurrency_max, settings.queue_max, settings.queue_timeout),
                 breaker: Mutex::new(Breaker::new(settings.breaker_failures, settings.breaker_open)),
                 health_state: Mutex::new(HealthState::default()),
@@ -333,7 +335,7 @@ async fn prune(member: Arc<Member>) {
     let mut ticks = interval(PRUNE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        member.connections.prune(ticks.tick().await);
+        member.prune(ticks.tick().await);
         Box::pin(member.connections.warm()).await;
     }
 }
@@ -342,7 +344,7 @@ async fn prune_redirects(pool: Pool) {
     loop {
         tokio::time::sleep(PRUNE_EVERY).await;
         for other in pool.0.redirects.iter().flat_map(Redirects::pools) {
-            other.0.members.iter().for_each(|member| member.connections.prune(Instant::now()));
+            other.0.members.iter().for_each(|member| member.prune(Instant::now()));
         }
     }
 }

@@ -112,7 +112,10 @@ impl ResponseBody {
             };
         }
         while let State::Open(open) = &mut self.state {
-            match timeout(self.idle_timeout, self.incoming.frame(&mut open.connection)).await {
+            let waiting = open.visit.waiting();
+            let frame = timeout(self.idle_timeout, self.incoming.frame(&mut open.connection)).await;
+            drop(waiting);
+            match frame {
                 Err(_) => return Some(Err(self.fail(FetchErrorKind::BodyIdleTimeout, None))),
                 Ok(Some(Err((kind, error)))) => return Some(Err(self.fail(kind, Some(error)))),
                 Ok(None) => {
@@ -124,6 +127,9 @@ impl ResponseBody {
                 Ok(Some(Ok(frame))) => match frame.into_data() {
                     Ok(bytes) => {
                         open.visit.received(bytes.len());
+                        if let Connection::Http2(stream) = &mut open.connection {
+                            stream.received(bytes.len());
+                        }
                         if let Err(error) = self.check(&bytes, self.incoming.is_end_stream()) {
                             return Some(Err(error));
                         }
@@ -144,6 +150,11 @@ impl ResponseBody {
         self.trailers.take()
     }
 
+    #[cfg(test)]
+    pub(super) fn unread(&self) -> usize {
+        if let Incoming::Http2(reader) = &self.incoming { reader.unread() } else { 0 }
+    }
+
     fn check(&mut self, bytes: &[u8], is_end: bool) -> Result<(), FetchError> {
         match self.digest.as_mut().is_none_or(|digest| digest.accepts(bytes, is_end)) {
             true => Ok(()),
@@ -160,8 +171,9 @@ impl ResponseBody {
     fn end(&mut self) {
         if let State::Open(open) = std::mem::replace(&mut self.state, State::Ended) {
             let Open { connection, idle_max, visit } = *open;
-            if let Connection::Http1(connection) = connection {
-                visit.put_back(connection, idle_max);
+            match connection {
+                Connection::Http1(connection) => visit.put_back(connection, idle_max),
+                Connection::Http2(stream) => stream.finish(),
             }
         }
     }

@@ -34,7 +34,8 @@ starling_proto::settings! {
         warm_connections as "origin.warm_connections": Option<usize> =
             number(0..=64).optional().shown("1, or 0 for an origin on the node's machine"),
         /// This many requests may be in flight to one origin, and further ones wait. One client address (IPv6: one /64)
-        /// gets at most eight times as many slots as it leaves free.
+        /// gets at most eight times as many slots as it leaves free. A download [gives up its
+        /// slot](origins.md#large-bodies) when its client pauses.
         concurrency_max as "origin.concurrency_max": usize = number(1..).default(1024),
         /// This many requests may wait, and the node refuses further ones. Addresses share the queue in the same way,
         /// and the one with the fewest slots goes next.

@@ -19,7 +19,29 @@ use tokio_rustls::client::TlsStream;
 pub(super) struct Stream {
     carrier: Pin<Box<dyn Carrier>>,
     is_http2: bool,
-    bytes_received: Arc<AtomicU64>,
+    meter: Arc<Meter>,
+}
+
+/// The bytes that a connection has received, without those of TLS itself.
+pub(super) struct Meter {
+    received: AtomicU64,
+    /// Reads stay pending from this count on, and wake nobody.
+    limit: AtomicU64,
+}
+
+impl Meter {
+    pub(super) fn received(&self) -> u64 {
+        self.received.load(Relaxed)
+    }
+
+    /// Lets the connection read about this much more. The caller must then poll it again.
+    pub(super) fn allow(&self, bytes: u64) {
+        self.limit.store(self.received() + bytes, Relaxed);
+    }
+
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.received() >= self.limit.load(Relaxed)
+    }
 }
 
 pub(super) trait Carrier: AsyncRead + AsyncWrite + Send + Sync + 'static {}
@@ -28,7 +50,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + 'static> Carrier for T {}
 
 impl Stream {
     pub(super) fn plain(stream: impl Carrier, is_http2: bool) -> Self {
-        Self { carrier: Box::pin(stream), is_http2, bytes_received: Arc::default() }
+        let meter = Arc::new(Meter { received: 0.into(), limit: u64::MAX.into() });
+        Self { carrier: Box::pin(stream), is_http2, meter }
     }
 
     pub(super) fn tls(stream: TlsStream<TcpStream>) -> Self {
@@ -41,9 +64,8 @@ impl Stream {
         self.is_http2
     }
 
-    /// The count of bytes received (without those of TLS itself).
-    pub(super) fn bytes_received(&self) -> Arc<AtomicU64> {
-        self.bytes_received.clone()
+    pub(super) fn meter(&self) -> Arc<Meter> {
+        self.meter.clone()
     }
 }
 
@@ -53,10 +75,13 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.meter.is_at_limit() {
+            return Poll::Pending;
+        }
         let before = buf.filled().len();
         ready!(self.carrier.as_mut().poll_read(cx, buf))?;
         let bytes = buf.filled().len() - before;
-        self.bytes_received.fetch_add(bytes as u64, Relaxed);
+        self.meter.received.fetch_add(bytes as u64, Relaxed);
         Poll::Ready(Ok(()))
     }
 }

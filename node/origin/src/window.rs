@@ -1,42 +1,66 @@
 //! HTTP/2 flow control toward origins.
 //!
-//! Throughput is one window per round trip, so a distant origin needs a large window. Unread data takes memory, so a
-//! connection's windows shrink while slow readers hold much of it.
+//! The windows of HTTP/2 are large, and a connection is read only while one of its responses wants more. A download on a
+//! connection of its own is thus limited by the window of TCP, which grows with the path and closes for a paused reader.
+//!
+//! A shared connection must be read for the other responses. Its windows shrink while slow readers hold much memory.
 
+use super::stream::{Meter, Stream};
 use bytes::Bytes;
 use h2::{FlowControl, RecvStream, StreamId, client::Connection};
 use http_body::Frame;
 use parking_lot::Mutex;
-use std::{collections::HashMap, future::poll_fn, sync::Arc};
-use tokio::io::{AsyncRead, AsyncWrite};
+use std::{
+    collections::HashMap,
+    future::poll_fn,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Waker},
+};
 
 /// The window of a stream.
-const WINDOW: u32 = 8 << 20;
+const WINDOW: u32 = 16 << 20;
 /// The window of a stream while there is much to be read.
 const SMALL_WINDOW: u32 = 128 << 10;
 /// How much of all responses of a connection may be unread before the windows get small.
 const UNREAD_MAX: usize = 16 << 20;
 /// The window of a connection: more than the streams can fill, so that slow readers never stop the others.
 const CONNECTION_WINDOW: u32 = 64 << 20;
-/// The number of received bytes between checks of the unread total.
-const LOOK_EVERY: u64 = 256 << 10;
+/// The number of received bytes between checks of what is unread.
+const LOOK_EVERY: u64 = 64 << 10;
+/// A response with this much unread wants no more.
+const AHEAD_BYTES: usize = 64 << 10;
 
-/// The responses of one connection that are being read.
-#[derive(Clone, Default)]
-pub(super) struct Readers(Arc<Mutex<HashMap<StreamId, FlowControl>>>);
+/// The streams of one connection.
+#[derive(Default)]
+pub(super) struct Readers {
+    /// This includes those that still wait for their head.
+    pub(super) streams: AtomicUsize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The bodies, and whether each may stop the connection.
+    bodies: HashMap<StreamId, (FlowControl, bool)>,
+    /// The connection's task, while it does not read.
+    paused: Option<Waker>,
+}
 
 /// The windows of one connection.
 pub(super) struct Windows {
-    readers: Readers,
+    readers: Arc<Readers>,
+    meter: Arc<Meter>,
     current: u32,
-    looked_at: u64,
 }
 
 /// A response body, whose unread part counts.
 pub(super) struct Reader {
     stream: RecvStream,
     id: StreamId,
-    readers: Readers,
+    readers: Arc<Readers>,
 }
 
 impl Readers {
@@ -45,44 +69,53 @@ impl Readers {
         builder.initial_window_size(WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
     }
 
-    pub(super) fn read(&self, mut stream: RecvStream) -> Reader {
+    pub(super) fn read(self: &Arc<Self>, mut stream: RecvStream, may_pause: bool) -> Reader {
         let id = stream.stream_id();
-        self.0.lock().insert(id, stream.flow_control().clone());
+        self.state.lock().bodies.insert(id, (stream.flow_control().clone(), may_pause));
         Reader { stream, id, readers: self.clone() }
     }
 
-    fn unread(&self) -> usize {
-        self.0.lock().values().map(FlowControl::used_capacity).sum()
+    fn resume(&self) {
+        if let Some(task) = self.state.lock().paused.take() {
+            task.wake();
+        }
     }
 }
 
 impl Windows {
-    pub(super) fn new(readers: Readers) -> Self {
-        Self { readers, current: WINDOW, looked_at: 0 }
+    pub(super) fn new(readers: Arc<Readers>, meter: Arc<Meter>) -> Self {
+        meter.allow(LOOK_EVERY);
+        Self { readers, meter, current: WINDOW }
     }
 
-    /// Adapts the windows to the unread total after `bytes_received` bytes were received. Returns whether an update must be
-    /// sent.
-    pub(super) fn fit(
-        &mut self,
-        connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
-        bytes_received: u64,
-    ) -> bool {
-        if self.current == WINDOW && bytes_received - self.looked_at < LOOK_EVERY {
-            return false;
+    /// Adapts the windows and the reading to what is unread. Call it after each poll of the connection.
+    pub(super) fn fit(&mut self, cx: &Context<'_>, connection: &mut Connection<Stream, Bytes>) {
+        if self.current == WINDOW && !self.meter.is_at_limit() {
+            return;
         }
-        self.looked_at = bytes_received;
-        let window = match self.readers.unread() {
+        let mut state = self.readers.state.lock();
+        let (mut unread, mut full) = (0, 0);
+        for (flow, may_pause) in state.bodies.values() {
+            let bytes = flow.used_capacity();
+            unread += bytes;
+            full += usize::from(*may_pause && bytes >= AHEAD_BYTES);
+        }
+        if full >= self.readers.streams.load(Relaxed).max(1) {
+            state.paused = Some(cx.waker().clone());
+        } else if self.meter.is_at_limit() {
+            self.meter.allow(LOOK_EVERY);
+            cx.waker().wake_by_ref();
+        }
+        let window = match unread {
             unread if unread > UNREAD_MAX => SMALL_WINDOW,
             unread if unread < UNREAD_MAX / 2 => WINDOW,
             _ => self.current,
         };
         // Refused while the origin has not yet acknowledged the last change.
-        let changed = window != self.current && connection.set_initial_window_size(window).is_ok();
-        if changed {
+        if window != self.current && connection.set_initial_window_size(window).is_ok() {
             self.current = window;
+            cx.waker().wake_by_ref();
         }
-        changed
     }
 }
 
@@ -93,6 +126,9 @@ impl Reader {
             Some(Ok(bytes)) => {
                 // This fails only if the stream has ended, which the next read reports.
                 drop(self.stream.flow_control().release_capacity(bytes.len()));
+                if self.stream.flow_control().used_capacity() < AHEAD_BYTES {
+                    self.readers.resume();
+                }
                 Some(Ok(Frame::data(bytes)))
             }
             Some(Err(error)) => Some(Err(error)),
@@ -103,6 +139,11 @@ impl Reader {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn unread(&self) -> usize {
+        self.readers.state.lock().bodies[&self.id].0.used_capacity()
+    }
+
     pub(super) fn is_end_stream(&self) -> bool {
         self.stream.is_end_stream()
     }
@@ -111,6 +152,7 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         // The stream is reset when its last handle is dropped.
-        self.readers.0.lock().remove(&self.id);
+        self.readers.state.lock().bodies.remove(&self.id);
+        self.readers.resume();
     }
 }

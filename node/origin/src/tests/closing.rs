@@ -2,7 +2,7 @@
 
 use super::{
     super::{error::FetchErrorKind, pool::Pool, settings::PoolSettings},
-    script::{Scripted, get, last, ok, pool_of, post, send_raw, text},
+    script::{Scripted, get, last, ok, pool_of, post, request, send_raw, text},
     secure::{
         END, END_HEADERS, GOAWAY, HEADERS, STATUS_200, Secure, TlsStream, greet, read_frame, write_frame,
     },
@@ -56,7 +56,7 @@ async fn ask_all(pool: &Pool, all: usize) {
     let mut tasks = JoinSet::new();
     for nth in 0..all {
         let pool = pool.clone();
-        let request = if nth % 2 == 0 { get("/") } else { post("form", Some(4)) };
+        let request = if nth % 2 == 0 { request(http::Method::HEAD, "/") } else { post("form", Some(4)) };
         tasks.spawn(async move { pool.fetch(request).await.map(|response| response.status) });
     }
     while let Some(answered) = tasks.join_next().await {

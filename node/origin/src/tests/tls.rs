@@ -103,9 +103,10 @@ async fn the_origin_gets_the_client_certificate() {
 }
 
 #[tokio::test]
-async fn requests_share_a_connection_over_http2() {
+async fn requests_share_a_connection_over_http2_while_responses_are_small() {
     let origin = Secure::start(b"h2", |s, c| http2(s, c, 0)).await;
     let pool = origin.trusted();
+    super::window::begin_sharing(&pool).await;
     let mut tasks = JoinSet::new();
     for _ in 0..8 {
         let pool = pool.clone();
@@ -116,7 +117,7 @@ async fn requests_share_a_connection_over_http2() {
         assert_eq!(body, "GET https://client.example/a//b?x=%2f host=false");
     }
     let stats = pool.counters()[0];
-    assert_eq!((stats.requests.get(), stats.connects.get()), (8, 1));
+    assert_eq!((stats.requests.get(), stats.connects.get()), (crate::sharing::SMALL_RESPONSES_MIN + 8, 1));
     assert_eq!(pool.health()[0].in_flight, 0);
 }
 
