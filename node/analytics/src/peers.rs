@@ -33,6 +33,10 @@ impl Peers {
         Self { me: now.me, source, view, link }
     }
 
+    pub fn link(&self) -> Option<&Link> {
+        self.link.as_ref()
+    }
+
     /// Asks another node. A refusal is an error.
     pub async fn call(&self, node: NodeId, call: Call, timeout: Duration) -> Result<Reply, Error> {
         let way = self.link.as_ref().zip(Peer::of(&self.view(), node));

@@ -125,6 +125,8 @@ impl Running {
             Core::open(&config, identity, clock, access_log, store, tasks, (services, reconciler.views()))
                 .await?;
 
+        let congestion = config.outline.added.tcp_congestion.as_deref();
+        crate::congestion::apply(congestion, &listeners.front, core.link().as_ref());
         let local = core.start_health(&config, announcers.routes());
         let view = core.view(Arc::clone(&local));
         let names = announcers.names();

@@ -5,6 +5,7 @@ pub mod acme;
 pub mod app;
 mod certificates;
 pub mod config;
+mod congestion;
 pub mod doctor;
 mod health;
 pub mod join;

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_link::{AskError, AskErrorKind, Incoming, Peer};
 use starling_proto::{
     NodeId,
-    members::View,
     purge::Versions,
     ring::Hop,
     wire::{Answer, Fetch, HttpRequest, Refusal},
@@ -156,7 +155,7 @@ impl Bucket {
         range: Range<u64>,
     ) -> Result<ByteStream, BucketError> {
         if node != self.me().id {
-            return Ok(self.request(node, Request::Read(id, range), Peer::of).await?.1);
+            return Ok(self.request(node, Request::Read(id, range)).await?.1);
         }
         if range.start > range.end || range.end > id.bytes() {
             return Err(BucketError::Invalid(format!("{range:?} is not within the block {id}")));
@@ -219,25 +218,19 @@ impl Bucket {
             return Ok(());
         }
         let buffer = shared.transfers.pulling.buffer(id.bytes()).await;
-        let (_, body) = self.request(from, Request::Read(id, 0..id.bytes()), Peer::over_tcp).await?;
+        let (_, body) = self.request(from, Request::Read(id, 0..id.bytes())).await?;
         let block = buffer.receive(id, body).await?;
         self.store_at(self.me().id, &block, kind).await
     }
 
     async fn call<T: DeserializeOwned>(&self, node: NodeId, request: Request) -> Result<T, BucketError> {
-        let (reply, mut body) = self.request(node, request, Peer::of).await?;
+        let (reply, mut body) = self.request(node, request).await?;
         // The link reuses a connection only after the end of the body.
         body.next().await;
         codec::decode(&reply)
     }
 
-    /// `route` chooses the carrier of the first attempt.
-    async fn request(
-        &self,
-        node: NodeId,
-        request: Request,
-        route: fn(&View, NodeId) -> Option<Peer>,
-    ) -> Result<(Bytes, ByteStream), BucketError> {
+    async fn request(&self, node: NodeId, request: Request) -> Result<(Bytes, ByteStream), BucketError> {
         let unknown = || BucketError::Unavailable(format!("the node {node} is not known here"));
         let (link, view) = self.shared.parts.mesh.as_ref().ok_or_else(unknown)?;
         let view = Arc::clone(&view.borrow());
@@ -270,13 +263,10 @@ impl Bucket {
             trace: 0,
         };
         let asked = Box::pin(async {
-            let (first, fetch) = (route(&view, node).unwrap_or(peer), &fetch);
-            let ask = |peer| async move { link.ask(peer, fetch).await?.answer().await };
-            match ask(first).await {
+            let ask = || async { link.ask(peer, &fetch).await?.answer().await };
+            match ask().await {
                 // A busy peer may have the only copy, and no origin stands behind it.
-                Err(error) if !is_commit && (first != peer || may_have_arrived(&error.kind)) => {
-                    ask(peer).await
-                }
+                Err(error) if !is_commit && may_have_arrived(&error.kind) => ask().await,
                 answered => answered,
             }
         });

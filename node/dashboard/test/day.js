@@ -164,6 +164,10 @@ async function purgeATag(page) {
 async function drainAPop(page) {
   await button(page, 'Use the dark theme').click();
   await visit(page, 'Network');
+  await card(page, 'Paths')
+    .getByText(/\d ms$/)
+    .first()
+    .waitFor();
   await button(page, 'Drain PoP sin').click();
   const dialog = page.getByRole('dialog');
   await dialog.getByText(/% of the mesh/).waitFor();

@@ -27,6 +27,7 @@ use super::{
     events::Greeting,
     frame::{Expect, Frame, FrameError, Framed},
     metrics::ConnectionIn,
+    path::{SAMPLE_EVERY, Sample},
     peers::PeerEntry,
     quic, tls,
     transport::Transport,
@@ -57,7 +58,8 @@ impl Inner {
             let (incoming, handshake) = self.admit_quic(incoming)?;
             Some(self.clone().serve_quic(incoming, handshake))
         });
-        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(self.prune()));
+        let upkeep = async { tokio::join!(self.prune(), self.keep_warm()) };
+        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(upkeep));
         drop(listener);
         self.stopping.cancel();
         tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
@@ -126,6 +128,11 @@ impl Inner {
                 Err((id, why)) => return self.auth.log_rejection(address, id, &why),
             };
         drop(handshake);
+        // Other PoPs can fall back to QUIC. The rest is for that, for calls, and for this PoP.
+        let is_far = !hello.state.profile.ticket.claim.shares_pop(&self.auth.identity.ticket.claim);
+        if is_far && self.connections.is_over_half_full() {
+            return self.totals.connections_refused.add(1);
+        }
         let Some(_permit) = self.permit(&self.connections, address) else { return };
         let admitted = self.admit(Greeting { from: id, address, hello: *hello }, expires_ms);
         framed.belongs_to(&admitted.peer);
@@ -196,26 +203,30 @@ impl Inner {
         }
         framed.finish();
         let mut requests = JoinSet::new();
+        let (mut samples, mut sample) = (clock::ticks(SAMPLE_EVERY), Sample::default());
         loop {
             tokio::select! {
-                biased;
-                Some(ended) = requests.join_next() => log_panic(ended),
-                stream = connection.accept_bi() => match stream {
-                    Ok(stream) => {
-                        let framed = Framed::new(Transport::quic(stream));
-                        let (link, admitted) = (self.clone(), admitted.clone());
-                        requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
-                    }
-                    // The connection's requests end with it.
-                    Err(_) => break,
-                },
-                () = self.stopping.cancelled() => {
-                    while let Some(ended) = requests.join_next().await {
-                        log_panic(ended);
-                    }
-                    return quic::close(&connection);
-                }
-            }
+                            biased;
+                            Some(ended) = requests.join_next() => log_panic(ended),
+                            _ = samples.tick() => admitted.peer.path.lock().add(&mut sample, Sample::of_quic(&connection)),
+                            stream = connection.accept_bi() => match stream {
+                                Ok(stream) => {
+            // Quinn allocates for every stream that it allows, so the limit follows the use.
+            quic::allow_streams(&connection, requests.len(), self.settings.requests_max);
+                                    let framed = Framed::new(Transport::quic(stream));
+                                    let (link, admitted) = (self.clone(), admitted.clone());
+                                    requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
+                                }
+                                // The connection's requests end with it.
+                                Err(_) => break,
+                            },
+                            () = self.stopping.cancelled() => {
+                                while let Some(ended) = requests.join_next().await {
+                                    log_panic(ended);
+                                }
+                                return quic::close(&connection);
+                            }
+                        }
         }
         while let Some(ended) = requests.join_next().await {
             log_panic(ended);
@@ -293,8 +304,8 @@ impl Inner {
     fn cut(&self, admitted: &Admitted, why: &Cut) {
         let Admitted { peer, address, .. } = admitted;
         match why {
-            // A disconnect or a cancelled request is not a protocol violation.
-            Cut::Frame(FrameError::Broken(_)) => {
+            // A disconnect, a cancelled request or a paused download is not a protocol violation.
+            Cut::Frame(FrameError::Broken(_) | FrameError::Stalled) => {
                 debug!(node = %peer.id, %address, %why, "a peer disconnected")
             }
             Cut::Expired => {

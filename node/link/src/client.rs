@@ -6,6 +6,7 @@
 
 use std::{
     net::SocketAddr,
+    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -15,20 +16,23 @@ use starling_proto::{
     NodeId,
     wire::{self, Message},
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use super::{
     Inner,
     connections::Use,
     error::{AskError, AskErrorKind},
     events::Greeting,
+    fallback::{Silent, TcpState},
     frame::{self, Expect, Frame, Framed, Kind},
     peers::PeerEntry,
     settings::{Carrier, Peer},
+    slots::{Slot, Slots},
+    warm::SPARES,
 };
+
+/// TCP backs off after repeated losses. While its peer answers pings, a connection gets this many silence timeouts.
+const SILENCES_MAX: usize = 4;
 
 /// A request that the peer has acknowledged.
 pub struct PendingResponse {
@@ -68,7 +72,10 @@ impl Body {
         request.framed.as_ref()?;
         loop {
             return match request.next().await {
-                Ok(Frame::Data(bytes)) => Some(Ok(bytes)),
+                Ok(Frame::Data(bytes)) => {
+                    request.peer.asking.count(&mut request.place, bytes.len());
+                    Some(Ok(bytes))
+                }
                 Ok(Frame::Working) => continue,
                 Ok(Frame::End) => {
                     request.over();
@@ -79,25 +86,36 @@ impl Body {
             };
         }
     }
+
+    #[cfg(test)]
+    pub(super) fn is_over_tcp(&self) -> bool {
+        self.0.framed.as_ref().is_some_and(Framed::is_connection)
+    }
 }
 
 struct InFlight {
     link: Arc<Inner>,
     peer: Arc<PeerEntry>,
     address: SocketAddr,
+    /// The same peer over QUIC, if this is a fetch from another PoP over TCP.
+    quic: Option<Peer>,
     /// `None` once the response has ended or failed.
     framed: Option<Framed>,
-    _place: OwnedSemaphorePermit,
+    place: Slot,
 }
 
 impl InFlight {
     async fn next(&mut self) -> Result<Frame, AskError> {
         let Some(framed) = &mut self.framed else { return Err(AskErrorKind::Broken.of(self.peer.id)) };
-        let kind = match timeout(self.link.settings.silence_timeout, framed.next(Expect::Answer)).await {
-            Ok(Ok(Some(frame))) => return Ok(frame),
-            Ok(Ok(None)) => AskErrorKind::Broken,
-            Ok(Err(error)) => error.into(),
-            Err(_) => AskErrorKind::Silent,
+        let (within, mut silences) = (self.link.settings.silence_timeout, 1);
+        let kind = loop {
+            match self.link.await_frame(self.quic, within, framed.next(Expect::Answer)).await {
+                Ok(Ok(Some(frame))) => return Ok(frame),
+                Ok(Ok(None)) => break AskErrorKind::Broken,
+                Ok(Err(error)) => break error.into(),
+                Err(Silent::Connection) if silences < SILENCES_MAX => silences += 1,
+                Err(_) => break AskErrorKind::Silent,
+            }
         };
         Err(self.failed(kind))
     }
@@ -125,7 +143,7 @@ impl InFlight {
             && framed.is_connection()
             && framed.is_clean()
         {
-            self.peer.keep_idle(framed, self.address);
+            self.peer.pool.keep(framed, self.address);
         }
     }
 }
@@ -142,6 +160,10 @@ impl Drop for InFlight {
 /// Where a request goes, and how long its first frame may take.
 struct OutboundRequest<'a> {
     to: Peer,
+    /// The address at which a fetch from another PoP tries TCP first.
+    far_tcp: Option<SocketAddr>,
+    /// Whether it may be sent again although the peer may have it.
+    is_safe: bool,
     of: Use,
     peer: &'a Arc<PeerEntry>,
     request: Bytes,
@@ -161,8 +183,14 @@ impl Inner {
         let peer = self.peers.of(to.id);
         let place = self.place(&peer, &peer.asking)?;
         let request = make(Kind::Fetch, fetch).map_err(|kind| kind.of(to.id))?;
+        let far_tcp = self.tcp_address(to);
+        if far_tcp.is_some() {
+            *peer.fetched.lock() = Some(std::time::Instant::now());
+        }
         let outbound = OutboundRequest {
             to,
+            far_tcp,
+            is_safe: matches!(&*fetch.request.method, "GET" | "HEAD"),
             of: Use::Fetch,
             peer: &peer,
             request,
@@ -171,8 +199,9 @@ impl Inner {
             protocol: 1,
         };
         let (framed, first) = self.put(outbound).await?;
-        let (link, address) = (self.clone(), to.address);
-        let mut request = InFlight { link, peer, address, framed: Some(framed), _place: place };
+        let (link, address) = (self.clone(), far_tcp.unwrap_or(to.address));
+        let quic = (far_tcp.is_some() && framed.is_connection()).then_some(to);
+        let mut request = InFlight { link, peer, address, quic, framed: Some(framed), place };
         match first {
             Frame::Working => Ok(PendingResponse { request, head: None }),
             Frame::Answer(head) => Ok(PendingResponse { request, head: Some(head) }),
@@ -211,6 +240,8 @@ impl Inner {
         );
         let outbound = OutboundRequest {
             to,
+            far_tcp: None,
+            is_safe: false,
             of: Use::Call,
             peer: &peer,
             request,
@@ -222,7 +253,7 @@ impl Inner {
             .await
             .unwrap_or_else(|_| Err(self.failed(&peer, AskErrorKind::Silent)))?;
         let (link, address) = (self.clone(), to.address);
-        let mut request = InFlight { link, peer, address, framed: Some(framed), _place: place };
+        let mut request = InFlight { link, peer, address, quic: None, framed: Some(framed), place };
         match first {
             Frame::Reply(reply) => {
                 request.over();
@@ -263,14 +294,14 @@ impl Inner {
         let hello = timeout(within, exchange).await.unwrap_or(Err(AskErrorKind::Silent));
         let hello = hello.map_err(|kind| self.failed(&peer, kind))?;
         if framed.is_clean() {
-            peer.keep_idle(framed, address);
+            peer.pool.keep(framed, address);
         }
         Ok(Greeting { from: id, address, hello })
     }
 
-    fn place(&self, peer: &PeerEntry, places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, AskError> {
+    fn place(&self, peer: &PeerEntry, places: &Slots) -> Result<Slot, AskError> {
         peer.counters.asked.add(1);
-        places.clone().try_acquire_owned().map_err(|_| {
+        places.take().ok_or_else(|| {
             // A local limit proves nothing about the peer's health, so it is not reported.
             peer.counters.failed(&AskErrorKind::Full);
             AskErrorKind::Full.of(peer.id)
@@ -278,10 +309,10 @@ impl Inner {
     }
 
     /// Sends a request and waits for the first frame. If a reused connection breaks before that, it retries once on a
-    /// new one.
-    async fn put(&self, outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
+    /// new one. So does a fetch from another PoP whose TCP connection is silent, or is not admitted.
+    async fn put(self: &Arc<Self>, outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
         let peer = outbound.peer;
-        let mut may_be_stale = true;
+        let (mut may_be_stale, mut may_fall_back) = (true, true);
         loop {
             let connected = self.connection(&outbound, may_be_stale).await;
             let (mut framed, is_fresh) = connected.map_err(|kind| self.failed(peer, kind))?;
@@ -294,10 +325,19 @@ impl Inner {
                 peer.counters.reuses.add(1);
             }
             let sent = Instant::now();
-            let exchange = self.exchange(&mut framed, &outbound, is_fresh);
-            match timeout(outbound.within, exchange).await.unwrap_or(Err(AskErrorKind::Silent)) {
+            let is_far_tcp = outbound.far_tcp.is_some() && framed.is_connection();
+            let quic = (is_far_tcp && outbound.is_safe).then_some(outbound.to);
+            let outcome = {
+                let exchange = pin!(self.exchange(&mut framed, &outbound, is_fresh));
+                self.await_frame(quic, outbound.within, exchange).await
+            };
+            let is_there = matches!(outcome, Err(Silent::Connection));
+            match outcome.unwrap_or(Err(AskErrorKind::Silent)) {
                 Ok(frame) if !outbound.measures_rtt => return Ok((framed, frame)),
                 Ok(frame) => {
+                    if is_far_tcp && is_fresh {
+                        *peer.tcp.lock() = TcpState::Working;
+                    }
                     let took = sent.elapsed();
                     peer.acks.lock().add(took);
                     self.senders.report(peer.id, Ok(took));
@@ -305,7 +345,17 @@ impl Inner {
                 }
                 Err(AskErrorKind::Broken) if !is_fresh && may_be_stale => {
                     may_be_stale = false;
-                    peer.drop_idle();
+                    peer.pool.clear();
+                }
+                Err(kind @ AskErrorKind::NotAdmitted(_)) if is_far_tcp && may_fall_back => {
+                    may_fall_back = false;
+                    peer.tcp.lock().fail(&kind);
+                }
+                Err(AskErrorKind::Silent) if is_far_tcp => {
+                    peer.doubt_tcp();
+                    if !(is_there && std::mem::take(&mut may_be_stale)) {
+                        return Err(self.failed(peer, AskErrorKind::Silent));
+                    }
                 }
                 Err(kind) => return Err(self.failed(peer, kind)),
             }
@@ -317,20 +367,19 @@ impl Inner {
         outbound: &OutboundRequest<'_>,
         may_be_stale: bool,
     ) -> Result<(Framed, bool), AskErrorKind> {
-        let OutboundRequest { to, of, peer, .. } = outbound;
-        match to.carrier {
-            Carrier::Quic => self.quic_stream(peer, to.address, *of).await,
-            Carrier::Tcp => {
-                let idle = || peer.take_idle(to.address, self.settings.idle_timeout);
-                if let Some(framed) = may_be_stale.then(idle).flatten() {
-                    return Ok((framed, false));
-                }
-                let (mut framed, _) = self.dial_tcp(to.address, Some(to.id)).await?;
-                peer.counters.connects.add(1);
-                // Pipelining the request saves a round trip.
-                self.auth.put_hello(&mut framed);
-                Ok((framed, true))
-            }
+        let OutboundRequest { to, far_tcp, of, peer, .. } = *outbound;
+        if to.carrier == Carrier::Quic && far_tcp.is_none() {
+            return self.quic_stream(peer, to.address, of).await;
+        }
+        let address = far_tcp.unwrap_or(to.address);
+        let idle = may_be_stale.then(|| peer.pool.take(address, self.settings.idle_timeout)).flatten();
+        if far_tcp.is_some() && peer.pool.len() < SPARES {
+            self.spare_taken.notify_one();
+        }
+        match idle {
+            Some(framed) => Ok((framed, false)),
+            None if far_tcp.is_some() => self.tcp_or_quic(peer, address, to.address).await,
+            None => Ok((self.open_tcp(peer, address).await?, true)),
         }
     }
 
@@ -344,12 +393,12 @@ impl Inner {
         framed.flush(outbound.within).await?;
         framed.finish();
         if is_fresh && framed.is_connection() {
-            self.read_hello(framed, outbound.to.id, outbound.to.address).await?;
+            self.read_hello(framed, outbound.to.id, outbound.far_tcp.unwrap_or(outbound.to.address)).await?;
         }
         framed.next(Expect::Answer).await?.ok_or(AskErrorKind::Broken)
     }
 
-    async fn read_hello(
+    pub(super) async fn read_hello(
         &self,
         framed: &mut Framed,
         id: NodeId,

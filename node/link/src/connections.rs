@@ -3,7 +3,7 @@
 //! | connection | carries | stream window |
 //! | --- | --- | --- |
 //! | `calls` | calls | the longest reply |
-//! | `fetches` | the first fetches | large, for high-latency paths |
+//! | `fetches` | one fetch each | [grows with the path](super::window) |
 //! | `overflow` | further fetches | small |
 //!
 //! A body is read at its client's pace, and unread data also counts against the connection (RFC 9000 section 4.1). A
@@ -12,7 +12,7 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -28,31 +28,37 @@ use super::{
     Inner,
     error::AskErrorKind,
     frame::{Expect, Framed, HEADER_BYTES},
-    peers::{CALLS_MAX, PeerEntry},
+    peers::{CALLS_MAX, DIALS_MAX, PeerEntry},
     quic::{close, peer_of, protocol_of},
     tls,
     transport::Transport,
+    window::{GrowingWindow, WINDOW_MAX, WINDOW_MIN},
 };
 
 /// The window of a reply, which is read as it arrives.
 const CALL_BYTES: u32 = (wire::Reply::BYTES_MAX + HEADER_BYTES) as u32;
-/// The window of a body: 100 ms at 20 MB/s.
-const FETCH_BYTES: u32 = 2 << 20;
+/// The connection of a single fetch, where the window of the connection limits the stream.
+const OWN: Window = Window { stream_bytes: WINDOW_MAX, connection_bytes: WINDOW_MIN as u64, streams_max: 1 };
 /// The window of an overflow body: 100 ms at 2.5 MB/s.
 const OVERFLOW_BYTES: u32 = 256 << 10;
 
 /// The flow-control limits of a connection.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Window {
     /// The window of one response.
     pub(super) stream_bytes: u32,
+    pub(super) connection_bytes: u64,
     /// The limit of concurrent responses.
     streams_max: usize,
 }
 
 impl Window {
-    pub(super) fn connection_bytes(self) -> u64 {
-        u64::from(self.stream_bytes).saturating_mul(self.streams_max as u64)
+    fn shared(stream_bytes: u32, streams_max: usize) -> Self {
+        Self {
+            stream_bytes,
+            connection_bytes: u64::from(stream_bytes).saturating_mul(streams_max as u64),
+            streams_max,
+        }
     }
 }
 
@@ -60,46 +66,54 @@ impl Window {
 pub(super) enum Use {
     Call,
     Fetch,
+    /// A fetch that gets no connection of its own.
+    Overflow,
 }
 
 /// The connections to one peer.
 pub(super) struct Connections {
     calls: Shared,
-    fetches: Shared,
+    /// Most peers never need them.
+    fetches: OnceLock<Vec<Shared>>,
+    wide_max: usize,
     overflow: Shared,
+    /// Separate from those of TCP, which a firewall may be holding up.
+    dials: Semaphore,
 }
 
 impl Connections {
-    /// Allows `fetches_max` concurrent fetches, of which the first `wide_max` get large windows.
+    /// Allows `fetches_max` concurrent fetches, of which the first `wide_max` get a connection each.
     pub(super) fn new(fetches_max: usize, wide_max: usize) -> Self {
         Self {
-            calls: Shared::new(CALL_BYTES, CALLS_MAX),
-            fetches: Shared::new(FETCH_BYTES, wide_max.min(fetches_max)),
-            overflow: Shared::new(OVERFLOW_BYTES, fetches_max),
+            calls: Shared::new(Window::shared(CALL_BYTES, CALLS_MAX)),
+            fetches: OnceLock::new(),
+            wide_max,
+            dials: Semaphore::new(DIALS_MAX),
+            overflow: Shared::new(Window::shared(OVERFLOW_BYTES, fetches_max)),
         }
     }
 
     /// Picks the connection for a new stream, and takes a permit.
     fn place(&self, of: Use) -> Option<(&Shared, OwnedSemaphorePermit)> {
-        let order: &[&Shared] = match of {
-            Use::Call => &[&self.calls],
-            Use::Fetch => &[&self.fetches, &self.overflow],
+        let new = || (0..self.wide_max).map(|_| Shared::new(OWN)).collect();
+        let (own, shared): (&[Shared], _) = match of {
+            Use::Call => (&[], &self.calls),
+            Use::Fetch => (self.fetches.get_or_init(new), &self.overflow),
+            Use::Overflow => (&[], &self.overflow),
         };
-        order.iter().find_map(|shared| Some((*shared, shared.places.clone().try_acquire_owned().ok()?)))
+        own.iter()
+            .chain([shared])
+            .find_map(|shared| Some((shared, shared.places.clone().try_acquire_owned().ok()?)))
     }
 
     pub(super) fn close_idle(&self, idle_timeout: Duration) {
-        for shared in self.all() {
+        for shared in self.fetches.get().into_iter().flatten().chain([&self.calls, &self.overflow]) {
             shared.close_if_idle(idle_timeout);
         }
     }
-
-    fn all(&self) -> [&Shared; 3] {
-        [&self.calls, &self.fetches, &self.overflow]
-    }
 }
 
-/// A connection that several streams share.
+/// A connection that streams share, at once or in turn.
 struct Shared {
     window: Window,
     /// One for each stream.
@@ -116,10 +130,10 @@ struct Open {
 }
 
 impl Shared {
-    fn new(stream_bytes: u32, streams_max: usize) -> Self {
+    fn new(window: Window) -> Self {
         Self {
-            window: Window { stream_bytes, streams_max },
-            places: Arc::new(Semaphore::new(streams_max)),
+            window,
+            places: Arc::new(Semaphore::new(window.streams_max)),
             open: Mutex::default(),
             dialling: tokio::sync::Mutex::default(),
         }
@@ -168,18 +182,19 @@ impl Inner {
         let opened = timeout(within, async {
             let (connection, is_fresh) = self.quic_connection(peer, shared, address).await?;
             match connection.open_bi().await {
-                Ok(streams) => Ok((streams, is_fresh)),
+                Ok(streams) => Ok((connection, streams, is_fresh)),
                 // The connection has just closed, so redial once.
                 Err(_) if !is_fresh => {
                     let (connection, _) = self.quic_connection(peer, shared, address).await?;
                     let streams = connection.open_bi().await.map_err(|_| AskErrorKind::Broken)?;
-                    Ok((streams, true))
+                    Ok((connection, streams, true))
                 }
                 Err(_) => Err(AskErrorKind::Broken),
             }
         });
-        let ((send, recv), is_fresh) = opened.await.unwrap_or(Err(AskErrorKind::Connect))?;
-        Ok((Framed::new(Transport::Quic { send, recv, _place: Some(place) }), is_fresh))
+        let (connection, (send, recv), is_fresh) = opened.await.unwrap_or(Err(AskErrorKind::Connect))?;
+        let window = (shared.window == OWN).then(|| GrowingWindow::new(connection));
+        Ok((Framed::new(Transport::Quic { send, recv, _place: Some(place), window }), is_fresh))
     }
 
     async fn quic_connection(
@@ -201,6 +216,8 @@ impl Inner {
         {
             return Err(kind.clone());
         }
+        // Calls and overflow fetches never wait behind other handshakes.
+        let _turn = if shared.window == OWN { Some(peer.quic.dials.acquire().await) } else { None };
         match self.dial_quic(peer, shared.window, address).await {
             Ok(connection) => {
                 peer.counters.connects.add(1);

@@ -12,6 +12,7 @@ use super::{
     Inner,
     error::AskErrorKind,
     frame::Framed,
+    peers::PeerEntry,
     tls,
     transport::{Tls, Transport},
 };
@@ -19,7 +20,7 @@ use super::{
 /// The client's read buffer.
 const READ_BYTES: usize = 64 << 10;
 /// Bounds the kernel memory for a slow reader. The socket becomes writable when less than half of this is unsent.
-const UNSENT_BYTES_MAX: u32 = 512 << 10;
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// Small frames leave at once, and little waits in the kernel.
 pub(super) fn prepare(stream: &TcpStream) {
@@ -35,6 +36,22 @@ pub(super) fn peer_of(tls: &Tls) -> Result<NodeId, String> {
 }
 
 impl Inner {
+    /// Connects to a known peer, and queues the greeting. Pipelining a request behind it saves a round trip.
+    pub(super) async fn open_tcp(
+        &self,
+        peer: &PeerEntry,
+        address: SocketAddr,
+    ) -> Result<Framed, AskErrorKind> {
+        let dialled = timeout(self.settings.connect_timeout, async {
+            let _turn = peer.dials.acquire().await;
+            self.dial_tcp(address, Some(peer.id)).await
+        });
+        let (mut framed, _) = dialled.await.unwrap_or(Err(AskErrorKind::Connect))?;
+        peer.counters.connects.add(1);
+        self.auth.put_hello(&mut framed);
+        Ok(framed)
+    }
+
     /// Connects and checks the peer's id against the expected one. It sends no frame.
     pub(super) async fn dial_tcp(
         &self,

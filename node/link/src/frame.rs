@@ -17,13 +17,24 @@
 //! Before any payload is buffered, the frame's kind must be valid in the current state, and its length within that
 //! kind's limit.
 
-use std::{future::poll_fn, io, sync::Arc, task::Context, time::Duration};
+use std::{
+    future::poll_fn,
+    io,
+    sync::Arc,
+    task::Context,
+    time::{Duration, Instant},
+};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use starling_proto::wire::{self, Message, WireError};
 use tokio::time::timeout;
 
-use super::{error::AskErrorKind, peers::PeerEntry, transport::Transport};
+use super::{
+    error::AskErrorKind,
+    path::{SAMPLE_EVERY, Sample},
+    peers::PeerEntry,
+    transport::Transport,
+};
 
 /// Kind and length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -156,11 +167,21 @@ pub(super) struct Framed {
     out: BytesMut,
     /// The peer whose counters get this traffic. It is unknown before the greeting.
     peer: Option<Arc<PeerEntry>>,
+    sample: Sample,
+    sample_at: Instant,
 }
 
 impl Framed {
     pub(super) fn new(transport: Transport) -> Self {
-        Self { transport, buffer: BytesMut::new(), data_left: 0, out: BytesMut::new(), peer: None }
+        Self {
+            transport,
+            buffer: BytesMut::new(),
+            data_left: 0,
+            out: BytesMut::new(),
+            peer: None,
+            sample: Sample::default(),
+            sample_at: Instant::now(),
+        }
     }
 
     /// From here on, its bytes are counted as this peer's.
@@ -343,6 +364,13 @@ impl Framed {
         written.map_err(|_| FrameError::Stalled)??;
         if let Some(peer) = &self.peer {
             peer.counters.bytes_out.add(bytes as u64);
+            let now = Instant::now();
+            if now >= self.sample_at
+                && let Some(sample) = self.transport.sample()
+            {
+                self.sample_at = now + SAMPLE_EVERY;
+                peer.path.lock().add(&mut self.sample, sample);
+            }
         }
         Ok(())
     }

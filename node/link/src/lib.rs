@@ -8,13 +8,14 @@
 //! | [`client`] | sends requests and reads responses |
 //! | [`server`] | sends keep-alives and responses |
 //! | [`accept`] | inbound connections and their shutdown |
-//! | [`dial`] | connections to peers over TCP |
-//! | [`quic`], [`connections`] | the socket of QUIC; connections to peers over it |
+//! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
+//! | [`fallback`] | the choice between TCP and QUIC for a fetch from another PoP |
+//! | [`quic`], [`connections`], [`window`] | the socket of QUIC; connections to peers over it, and their windows |
 //! | [`auth`] | greetings and admission |
 //! | [`join`] | connections of machines that have no ticket yet |
 //! | [`tls`] | peer identity and protocol versions |
 //! | [`frame`], [`transport`] | frames and their transport |
-//! | [`peers`], [`ack`], [`metrics`] | per-peer state and counters |
+//! | [`peers`], [`slots`], [`ack`], [`path`], [`metrics`] | per-peer state and counters |
 //! | [`events`], [`error`] | inbound queues; errors |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -27,30 +28,41 @@ mod connections;
 mod dial;
 mod error;
 mod events;
+mod fallback;
 mod frame;
 mod join;
 mod metrics;
+mod path;
 mod peers;
+mod pool;
 mod quic;
 mod server;
 mod settings;
+mod slots;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
 mod tls;
 mod transport;
+mod warm;
+mod window;
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use starling_base::{
     identity::Identity,
     listen::{self, ConnectionLimiter, ConnectionLimits},
 };
-use starling_proto::{NodeId, wire};
+use starling_proto::{NodeId, members::View, wire};
 use tokio::{
     net::TcpListener,
-    sync::{mpsc, watch},
+    sync::{Notify, mpsc, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +71,7 @@ pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
 pub use join::JoinConnection;
 pub use metrics::LinkMetrics;
+pub use path::PathStats;
 pub use server::{Answering, BodySender};
 pub use settings::{Carrier, LinkError, Peer, Settings};
 
@@ -83,6 +96,8 @@ struct Inner {
     senders: EventSenders,
     joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
+    view: OnceLock<watch::Receiver<Arc<View>>>,
+    spare_taken: Notify,
     tls: tls::Configs,
     endpoint: quinn::Endpoint,
     dialler: quic::Dialler,
@@ -130,6 +145,8 @@ impl Link {
             senders,
             joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
+            view: OnceLock::new(),
+            spare_taken: Notify::new(),
             tls,
             endpoint,
             dialler,
@@ -148,6 +165,25 @@ impl Link {
             settings,
         };
         Ok((Self(Arc::new(inner)), events))
+    }
+
+    /// Makes fetches from other PoPs prefer TCP, at the addresses in this view, and keeps connections warm for them.
+    /// Only the first call counts.
+    pub fn follow(&self, view: watch::Receiver<Arc<View>>) {
+        self.0.view.get_or_init(|| view);
+    }
+
+    /// Sets the congestion control of the TCP connections on which this node sends bodies. Call it before `run`.
+    pub fn set_tcp_congestion(&self, name: &str) -> std::io::Result<()> {
+        let listener = self.0.listener.lock();
+        listener
+            .iter()
+            .try_for_each(|listener| socket2::SockRef::from(listener).set_tcp_congestion(name.as_bytes()))
+    }
+
+    /// The measurements of the path to a peer with which this node has been in contact lately.
+    pub fn path(&self, peer: NodeId) -> Option<PathStats> {
+        self.0.peers.get(peer).map(|peer| peer.path_stats())
     }
 
     /// Refuses these nodes from now on, also on open connections.

@@ -58,7 +58,8 @@ impl Collector for LinkMetrics {
         }
         for peer in link.peers.all() {
             let name = view.members.get(&peer.id).map(|member| member.profile.ticket.claim.name.clone());
-            let (outbound, inbound) = link.peers.in_flight(&peer);
+            let (outbound, inbound) = (peer.asking.taken(), peer.answering.taken());
+            let path = peer.path_stats();
             let failures = AskErrorKind::NAMES.iter().zip(&peer.counters.failures);
             let ack = peer.acks.lock().mean();
             out.with_label("peer", &name.unwrap_or_else(|| peer.id.to_string()), |out| {
@@ -70,6 +71,14 @@ impl Collector for LinkMetrics {
                     gauge starling_peer_requests_in_flight = By("direction", [("out", outbound), ("in", inbound)]);
                     /// Moving average of the time until another node acknowledges a request.
                     gauge starling_peer_ack_seconds = ack.map(|ack| ack.as_secs_f64());
+                    /// Round-trip time to another node, as TCP and QUIC measure it.
+                    gauge starling_peer_rtt_seconds = path.rtt.map(|rtt| rtt.as_secs_f64());
+                    /// Share of the packets to another node that were lost, over about a minute.
+                    gauge starling_peer_loss_ratio = path.loss;
+                    /// Idle TCP connections to another node.
+                    gauge starling_peer_idle_connections = peer.pool.len();
+                    /// 1 while fetches from a node of another PoP take QUIC because TCP fails.
+                    gauge starling_peer_fallback = usize::from(path.is_fallback);
                 }
             });
         }

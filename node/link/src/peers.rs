@@ -2,10 +2,9 @@
 
 use std::{
     collections::HashMap,
-    net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -15,26 +14,30 @@ use starling_base::listen::{Rate, RateLimiter};
 use starling_proto::NodeId;
 use tokio::sync::Semaphore;
 
-use super::{ack::AckTimes, connections::Connections, frame::Framed, metrics::Counters, settings::Limits};
+use super::{
+    ack::AckTimes,
+    connections::Connections,
+    fallback::TcpState,
+    metrics::Counters,
+    path::{Path, PathStats},
+    pool::Pool,
+    settings::Limits,
+    slots::Slots,
+};
 
 /// The limit of concurrent calls to one peer.
 pub(super) const CALLS_MAX: usize = 64;
-
-/// An idle connection to a peer.
-struct Idle {
-    framed: Framed,
-    address: SocketAddr,
-    since: Instant,
-}
+/// The limit of concurrent handshakes with one peer, which refuses too many from one address.
+pub(super) const DIALS_MAX: usize = super::HANDSHAKES_PER_ADDRESS_MAX * 3 / 4;
 
 pub(super) struct PeerEntry {
     pub(super) id: NodeId,
     /// Permits for outbound fetches.
-    pub(super) asking: Arc<Semaphore>,
+    pub(super) asking: Slots,
     /// Permits for outbound calls. They are separate, so that fetches cannot starve pings.
-    pub(super) calling: Arc<Semaphore>,
+    pub(super) calling: Slots,
     /// Permits for inbound fetches.
-    pub(super) answering: Arc<Semaphore>,
+    pub(super) answering: Slots,
     pub(super) counters: Counters,
     pub(super) acks: Mutex<AckTimes>,
     rate: Mutex<RateLimiter>,
@@ -44,50 +47,32 @@ pub(super) struct PeerEntry {
     pub(super) admitted_ms: AtomicU64,
     /// QUIC connections to it.
     pub(super) quic: Connections,
-    /// A stack of idle TCP connections, so that surplus ones age and are closed.
-    idle: Mutex<Vec<Idle>>,
-    idle_max: usize,
+    pub(super) pool: Pool,
+    pub(super) dials: Semaphore,
+    /// Permits for fetches from another PoP that wait for a new TCP connection.
+    pub(super) awaiting_dial: Semaphore,
+    pub(super) tcp: Mutex<TcpState>,
+    /// The time of the last fetch from it, if it is in another PoP.
+    pub(super) fetched: Mutex<Option<Instant>>,
+    /// Spare connections that are being opened or pinged.
+    pub(super) warming: AtomicUsize,
+    /// When it last answered the ping of a late fetch.
+    pub(super) pinged: tokio::sync::Mutex<Option<Instant>>,
+    pub(super) path: Mutex<Path>,
     /// Milliseconds since the link started.
     seen_ms: AtomicU64,
 }
 
 impl PeerEntry {
-    /// Takes a usable idle connection, and discards expired or closed ones.
-    pub(super) fn take_idle(&self, address: SocketAddr, idle_timeout: Duration) -> Option<Framed> {
-        loop {
-            let mut idle = self.idle.lock().pop()?;
-            let is_good =
-                idle.address == address && idle.since.elapsed() < idle_timeout && idle.framed.is_reusable();
-            if is_good {
-                return Some(idle.framed);
-            }
-        }
+    /// Forgets what is known about TCP, after a connection has failed. The idle ones have probably failed too.
+    pub(super) fn doubt_tcp(&self) {
+        self.pool.clear();
+        *self.tcp.lock() = TcpState::Unknown;
     }
 
-    /// Keeps a connection for the next request.
-    pub(super) fn keep_idle(&self, mut framed: Framed, address: SocketAddr) {
-        framed.rest();
-        let mut idle = self.idle.lock();
-        if idle.len() < self.idle_max {
-            idle.push(Idle { framed, address, since: Instant::now() });
-        }
-    }
-
-    /// Discards the idle connections of a peer that has gone.
-    pub(super) fn drop_idle(&self) {
-        let dropped = std::mem::take(&mut *self.idle.lock());
-        drop(dropped);
-    }
-
-    fn close_old(&self, idle_timeout: Duration) {
-        let mut old = Vec::new();
-        let mut idle = self.idle.lock();
-        let young = idle.iter().position(|idle| idle.since.elapsed() < idle_timeout).unwrap_or(idle.len());
-        old.extend(idle.drain(..young));
-        // Each close is a system call, so it happens outside the lock.
-        drop(idle);
-        drop(old);
-        self.quic.close_idle(idle_timeout);
+    pub(super) fn path_stats(&self) -> PathStats {
+        let is_fallback = self.tcp.lock().fallback().is_some();
+        self.path.lock().stats(is_fallback)
     }
 }
 
@@ -117,17 +102,23 @@ impl Peers {
         }
         let entry = Arc::new(PeerEntry {
             id,
-            asking: Arc::new(Semaphore::new(self.requests_max)),
-            calling: Arc::new(Semaphore::new(CALLS_MAX)),
-            answering: Arc::new(Semaphore::new(self.requests_max)),
+            asking: Slots::new(self.requests_max),
+            calling: Slots::new(CALLS_MAX),
+            answering: Slots::new(self.requests_max),
             counters: Counters::default(),
             acks: Mutex::default(),
             rate: Mutex::default(),
             protocol: AtomicU8::new(0),
             admitted_ms: AtomicU64::new(0),
-            quic: Connections::new(self.requests_max, self.limits.wide_fetches_max),
-            idle: Mutex::default(),
-            idle_max: self.requests_max,
+            quic: Connections::new(Slots::total(self.requests_max), self.limits.wide_fetches_max),
+            pool: Pool::new(self.requests_max),
+            dials: Semaphore::new(DIALS_MAX),
+            awaiting_dial: Semaphore::new(2 * DIALS_MAX),
+            tcp: Mutex::default(),
+            fetched: Mutex::default(),
+            warming: AtomicUsize::new(0),
+            pinged: tokio::sync::Mutex::default(),
+            path: Mutex::default(),
             seen_ms: AtomicU64::new(now_ms),
         });
         entries.insert(id, entry.clone());
@@ -143,10 +134,13 @@ impl Peers {
         peer.rate.lock().allows(Rate::per_second(self.limits.requests_per_s_max), self.now_ms())
     }
 
-    /// Closes expired idle connections, and evicts inactive peers.
+    /// Closes expired idle connections, advances the measurements, and evicts inactive peers.
     pub(super) fn prune(&self, idle_timeout: Duration) {
         for entry in self.all() {
-            entry.close_old(idle_timeout);
+            entry.pool.prune(idle_timeout);
+            entry.quic.close_idle(idle_timeout);
+            let bytes = [entry.counters.bytes_in.get(), entry.counters.bytes_out.get()];
+            entry.path.lock().tick(Instant::now(), bytes);
         }
         let oldest_ms = self.now_ms().saturating_sub(millis(self.limits.forget_after));
         // Connections and requests hold a reference to the entry.
@@ -158,14 +152,8 @@ impl Peers {
     /// Closes the idle TCP connections.
     pub(super) fn close(&self) {
         for entry in self.all() {
-            entry.drop_idle();
+            entry.pool.clear();
         }
-    }
-
-    /// The fetches in progress to and from a peer.
-    pub(super) fn in_flight(&self, peer: &PeerEntry) -> (usize, usize) {
-        let taken = |permits: &Semaphore| self.requests_max - permits.available_permits();
-        (taken(&peer.asking), taken(&peer.answering))
     }
 
     pub(super) fn all(&self) -> Vec<Arc<PeerEntry>> {

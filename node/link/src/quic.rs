@@ -18,6 +18,7 @@ use super::{
     frame::HEADER_BYTES,
     peers::CALLS_MAX,
     settings::{LinkError, Settings},
+    slots::Slots,
     tls,
 };
 
@@ -76,7 +77,7 @@ impl Dialler {
         address: SocketAddr,
         window: Window,
     ) -> Result<quinn::Connecting, quinn::ConnectError> {
-        let connection_bytes = VarInt::from_u64(window.connection_bytes()).unwrap_or(VarInt::MAX);
+        let connection_bytes = VarInt::from_u64(window.connection_bytes).unwrap_or(VarInt::MAX);
         let mut asking = TransportConfig::default();
         asking
             .max_idle_timeout(Some(self.idle))
@@ -94,9 +95,14 @@ impl Dialler {
 
 /// Raises the stream limit and the receive window for an admitted peer.
 pub(super) fn open_up(connection: &Connection, requests_max: usize) {
-    let requests_max = u32::try_from(requests_max.saturating_add(CALLS_MAX)).unwrap_or(u32::MAX);
-    connection.set_max_concurrent_bi_streams(VarInt::from_u32(requests_max));
+    allow_streams(connection, 0, requests_max);
     connection.set_receive_window(VarInt::from_u32(REQUESTS_WINDOW));
+}
+
+/// Leaves room for a full set of new requests beside the `open` ones, which may be long bodies.
+pub(super) fn allow_streams(connection: &Connection, open: usize, requests_max: usize) {
+    let streams = (open + requests_max).min(Slots::total(requests_max)) + CALLS_MAX;
+    connection.set_max_concurrent_bi_streams(VarInt::from_u32(u32::try_from(streams).unwrap_or(u32::MAX)));
 }
 
 /// The negotiated ALPN protocol.

@@ -21,6 +21,7 @@ use super::{
     events::{Incoming, IncomingCall},
     frame::{FrameError, Framed, Kind},
     peers::PeerEntry,
+    slots::{Slot, Slots},
 };
 
 /// The capacity of the queue between the handler and the connection's task.
@@ -86,6 +87,8 @@ struct ResponseWriter<'a> {
     /// The longest wait for the requester to read.
     stall: Duration,
     is_headed: bool,
+    slots: &'a Slots,
+    slot: Option<Slot>,
 }
 
 impl ResponseWriter<'_> {
@@ -100,6 +103,9 @@ impl ResponseWriter<'_> {
                 return Ok(false);
             }
             Some(ResponsePart::Data(bytes)) => {
+                if let Some(slot) = &mut self.slot {
+                    self.slots.count(slot, bytes.len());
+                }
                 self.framed.send_data(bytes, self.stall).await?;
                 return Ok(false);
             }
@@ -131,16 +137,16 @@ impl Inner {
         let stall = self.limits.stall_timeout;
         let (sender, mut parts) = mpsc::channel(QUEUE_MAX);
         let incoming = Incoming { from: peer.id, fetch, answering: Answering { sender } };
-        let place = peer.answering.try_acquire();
-        let refusal = match &place {
-            Err(_) => Some(Refusal::Busy),
-            Ok(_) => match self.senders.fetches.try_send(incoming) {
+        let slot = peer.answering.take();
+        let refusal = match &slot {
+            None => Some(Refusal::Busy),
+            Some(_) => match self.senders.fetches.try_send(incoming) {
                 Ok(()) => None,
                 Err(mpsc::error::TrySendError::Full(_)) => Some(Refusal::Busy),
                 Err(mpsc::error::TrySendError::Closed(_)) => Some(Refusal::Draining),
             },
         };
-        let mut writer = ResponseWriter { framed, stall, is_headed: false };
+        let mut writer = ResponseWriter { framed, stall, is_headed: false, slots: &peer.answering, slot };
         if let Some(refusal) = refusal {
             self.totals.busy.add(1);
             writer.refuse(&refusal)?;

@@ -17,7 +17,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Reaches a node of any PoP over TCP. Bulk transfers cost half the CPU of QUIC, and do not mind a handshake.
+    /// Reaches a node of any PoP over TCP. There is no fallback.
     pub fn over_tcp(view: &View, id: NodeId) -> Option<Self> {
         Some(Self { id, address: view.members.get(&id)?.profile.addresses.mesh, carrier: Carrier::Tcp })
     }
@@ -43,7 +43,7 @@ impl Peer {
 pub enum Carrier {
     /// Pooled TCP with TLS 1.3: inside a PoP.
     Tcp,
-    /// QUIC: between PoPs.
+    /// QUIC: between PoPs. A link that [follows a view](crate::Link::follow) prefers TCP for fetches.
     Quic,
 }
 
@@ -63,10 +63,11 @@ starling_proto::settings! {
         ack_timeout as "ack_timeout_ms": Duration = duration().default("1s"),
         /// A peer that works on a request may be silent for this long. It reports four times as often.
         silence_timeout as "silence_timeout_ms": Duration = duration().default("2s"),
-        /// Peers may have this many connections to the node. A node of another PoP opens up to three.
+        /// Peers may have this many connections to the node. Each fetch in progress takes one. From half of that on,
+        /// further fetches from other PoPs share one QUIC connection for each peer.
         connections_max: usize = number(1..=1_000_000).default(8192),
-        /// This many requests may be in flight to one peer, and as many from it. A response that passes from another
-        /// PoP to a slow client holds up to 256 KiB of memory, and each of the first 32 up to 2 MiB.
+        /// This many requests may be in flight to one peer, and as many from it. Beyond these, eight times as
+        /// many bodies may be under way after their first 32 KiB, so that paused downloads keep no request out.
         requests_max: usize = number(1..=1_000_000).default(1024),
         idle_timeout: Duration = internal(|| Duration::from_secs(60)),
     }
@@ -77,7 +78,7 @@ starling_proto::settings! {
 pub(super) struct Limits {
     /// A peer that exceeds this rate is disconnected. A node's CPUs saturate long before.
     pub(super) requests_per_s_max: u32,
-    /// This many concurrent QUIC fetches per peer get large windows.
+    /// This many concurrent QUIC fetches per peer get a connection of their own.
     pub(super) wide_fetches_max: usize,
     /// A response is aborted if the requester reads nothing for this long.
     pub(super) stall_timeout: Duration,
@@ -91,7 +92,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             requests_per_s_max: 100_000,
-            wide_fetches_max: 32,
+            wide_fetches_max: 128,
             stall_timeout: Duration::from_secs(60),
             forget_after: Duration::from_secs(600),
             peers_max: 20_000,

@@ -15,6 +15,8 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tokio_util::io::poll_read_buf;
 
+use super::{path::Sample, window::GrowingWindow};
+
 /// rustls reads 4 KiB at a time, so the buffer saves system calls.
 pub(super) type Tls = TlsStream<BufReader<TcpStream>>;
 
@@ -26,13 +28,14 @@ pub(super) enum Transport {
         recv: quinn::RecvStream,
         /// The client's permit for one stream of the connection.
         _place: Option<OwnedSemaphorePermit>,
+        window: Option<GrowingWindow>,
     },
 }
 
 impl Transport {
     /// A stream without a permit: an inbound one, or the first of a connection.
     pub(super) fn quic((send, recv): (quinn::SendStream, quinn::RecvStream)) -> Self {
-        Self::Quic { send, recv, _place: None }
+        Self::Quic { send, recv, _place: None, window: None }
     }
 
     /// Reads up to `spare` available bytes, and waits only if there are none. Returns 0 at the end.
@@ -60,7 +63,16 @@ impl Transport {
                 }
             }
         }
+        if let Self::Quic { window: Some(window), .. } = self {
+            window.count(read);
+        }
         Poll::Ready(Ok(read))
+    }
+
+    /// The totals of a TCP connection. A stream has none of its own.
+    pub(super) fn sample(&self) -> Option<Sample> {
+        let Self::Tcp(tls) = self else { return None };
+        Sample::of_tcp(tls.get_ref().0.get_ref())
     }
 
     /// Sends both, the second without copying it, and flushes.

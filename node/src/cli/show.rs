@@ -105,6 +105,9 @@ pub(super) fn status(answer: &Value) -> String {
         if let Some(mesh) = &s.mesh {
             let _ = writeln!(text, "mesh    {}", mesh::line(mesh));
         }
+        for line in mesh::path_lines(answer) {
+            let _ = writeln!(text, "path    {line}");
+        }
         if let Some(group) = &s.group {
             for line in mesh::group(group) {
                 let _ = writeln!(text, "region  {line}");

@@ -12,7 +12,7 @@ use starling_proto::{
     ticket::Claim,
 };
 
-use super::{AdminState, Answer, Api, ApiError, extract::Params, target_url};
+use super::{AdminState, Answer, Api, ApiError, extract::Params, paths::WithPaths, target_url};
 
 /// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
@@ -156,7 +156,7 @@ pub(super) async fn ring(
     Ok(Json(ring_report(&(api.state.view)(), key)))
 }
 
-pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
+pub(super) async fn peers(State(api): State<Api>) -> Json<WithPaths<PeersReport>> {
     let view = &*(api.state.view)();
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));
@@ -193,7 +193,8 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
     peers.sort_by_cached_key(|peer| {
         (is_far(peer), peer.region.clone(), peer.pop.clone(), peer.node.clone(), peer.id.clone())
     });
-    Json(PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers })
+    let report = PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers };
+    Json(WithPaths { report, paths: api.state.paths() })
 }
 
 impl AdminState {

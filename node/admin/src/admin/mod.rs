@@ -26,6 +26,7 @@ mod node;
 mod openapi;
 mod operations;
 mod overview;
+mod paths;
 mod plan;
 mod purge;
 mod roster;
@@ -80,6 +81,7 @@ pub use invites::{Cluster, InviteStatus, NewInvite};
 pub use lists::{ListChange, ListEntries, ListsReport};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use operations::{Control, ControlError, Operation, Operations};
+pub use paths::PathStatus;
 pub use purge::{
     names::target_url,
     preview::{NodePreview, OriginLoad, PurgePreview},

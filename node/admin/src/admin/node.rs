@@ -9,6 +9,7 @@ use super::{
     Answer, Api, ApiError, StatusReport, WarmBody, WarmResult,
     auth::Permit,
     extract::{Empty, JsonBody},
+    paths::WithPaths,
     target_url,
 };
 
@@ -48,7 +49,7 @@ pub(super) async fn metrics(State(api): State<Api>, headers: HeaderMap) -> Answe
 pub(super) async fn status(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
-) -> Json<StatusReport> {
+) -> Json<WithPaths<StatusReport>> {
     let mut report = (api.state.status)();
     report.origins.retain(|origin| permit.covers(&origin.service));
     // The node's own problems name the hosts and receivers of all services.
@@ -58,7 +59,8 @@ pub(super) async fn status(
             about.is_some_and(|name| services.contains(name))
         });
     }
-    Json(report)
+    let paths = if permit.services().is_none() { api.state.paths() } else { Vec::new() };
+    Json(WithPaths { report, paths })
 }
 
 pub(super) async fn warm(

@@ -24,7 +24,7 @@ use starling_proto::{
 
 use super::{
     AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport, TrialRequest,
-    announce::WithAliases, extract::JsonBody, span,
+    announce::WithAliases, extract::JsonBody, paths::WithPaths, span,
 };
 use crate::{
     analytics::{EARLIER_RELEASE, Missing, Peers, RecentPurge},
@@ -39,6 +39,7 @@ pub(super) const UNKNOWN_REQUEST: &str = "it does not know this request";
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The failing origins, and the problems, that one node reports.
 const ROWS_MAX: usize = 100;
+const PATHS_MAX: usize = 16;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -80,10 +81,10 @@ struct MeshNode {
     error: Option<String>,
 }
 
-/// The status lists only failing origins, and the routes list only the node's own PoP.
+/// The status lists only failing origins and the busiest paths, and the routes list only the node's own PoP.
 #[derive(Serialize, JsonSchema)]
 struct NodeReport {
-    status: StatusReport,
+    status: WithPaths<StatusReport>,
     routes: Option<WithAliases>,
     load: Option<Load>,
 }
@@ -264,7 +265,7 @@ impl AdminState {
             routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
         }
         json!(NodeReport {
-            status,
+            status: WithPaths { report: status, paths: self.paths().into_iter().take(PATHS_MAX).collect() },
             routes: routes.map(WithAliases),
             load: view.members.get(&view.me).map(|me| me.load)
         })

@@ -55,6 +55,7 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
     let mesh = mesh.as_ref().map(|mesh| MeshSettings { ticket: None, ..mesh.clone() });
     let listeners =
         (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
+    let listeners = (listeners, &config.outline.added.tcp_congestion);
     let mut fixed = BTreeMap::from([
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
         (

@@ -27,7 +27,7 @@ const SHOWN: &str = "node.name node.region node.pop node.data node.http node.htt
     services.key.query services.policy.store_set_cookie anycast.prefixes anycast.capacity anycast.bgp.asn \
     anycast.rpki.asn purge_forward.api purge_forward.service purge_forward.name \
     anycast.bgp.peers.address anycast.bgp.peers.asn anycast.pops.pop anycast.pops.ipv4 anycast.pops.ipv6 dns.listen \
-    dns.zones.name";
+    dns.zones.name node.tcp_congestion";
 /// These show their scheme, host and port.
 const SHOWN_URLS: [&str; 2] = ["services.origins", "services.origins.url"];
 /// These name files that the node reads, as do the keys that end in `_file`.
@@ -48,6 +48,9 @@ starling_proto::settings! {
     pub(crate) struct AddedKeys {
         /// All clients together get [at most so many body bytes a second](protection.md#bandwidth).
         output_rate_max as "limits.output_rate_max": Option<u64> = bytes(1_024..).optional().shown("no limit"),
+        /// The node sends to clients and peers with this [congestion control](long-links.md#congestion-control) of TCP,
+        /// such as `"bbr"` or `"cubic"`.
+        tcp_congestion as "node.tcp_congestion": Option<String> = text().optional().shown("the system's"),
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     admin::Finding,
     config::{Config, Disk},
+    congestion::granted,
     listen::{self, QUIC_BYTES},
     metrics::memory_limit,
     process::open_files,
@@ -23,6 +24,7 @@ pub struct Needs {
     disk_bytes: u64,
     connections: usize,
     uses_quic: bool,
+    pub(super) tcp_congestion: Option<String>,
 }
 
 impl Needs {
@@ -33,6 +35,7 @@ impl Needs {
             disk_bytes: config.store.disk_bytes_max,
             connections: config.connections_wanted,
             uses_quic: config.mesh.is_some() || !config.front.https.is_empty(),
+            tcp_congestion: config.outline.added.tcp_congestion.clone(),
         }
     }
 
@@ -71,6 +74,7 @@ impl Needs {
             "disk_bytes": disk.map(|disk| disk.bytes),
             "disk_free_bytes": disk.map(|disk| disk.free_bytes),
             "open_files_max": files_max(),
+            "tcp_congestion": granted(self.tcp_congestion.as_deref()).or_else(|_| granted(None)).ok(),
         })
     }
 
@@ -126,6 +130,7 @@ mod tests {
             disk_bytes: 500,
             connections: 20_000,
             uses_quic: false,
+            tcp_congestion: None,
         };
         let severities = [800, 1_000, 1_100].map(|limit| needs.of_memory(limit).map(|found| found.severity));
         assert_eq!(severities, [Some(Failure), Some(Warning), None]);

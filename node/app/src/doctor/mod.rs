@@ -1,5 +1,6 @@
 //! One node's part of `starling doctor`. The admin API asks all nodes for it, and compares their clocks and addresses.
 
+mod congestion;
 mod files;
 mod machine;
 mod origins;
@@ -82,7 +83,9 @@ impl Examiner {
                 return Vec::new();
             };
             let view = Arc::clone(&mesh.view.borrow());
-            ports::findings(link, &view).await
+            let mut findings = ports::findings(link, &view).await;
+            findings.extend(congestion::of_paths(self.needs.tcp_congestion.as_deref(), link, &view));
+            findings
         };
         let services = self.reporter.edge.services();
         let (of_machine, of_ports, of_origins) =
@@ -114,6 +117,7 @@ impl Examiner {
     fn of_machine(&self, used_bytes: u64, mut addresses: Vec<IpAddr>) -> (Vec<Finding>, Vec<IpAddr>, Value) {
         let mut findings = self.needs.sizes(Some(used_bytes));
         findings.extend(self.needs.of_process());
+        findings.extend(congestion::of_key(self.needs.tcp_congestion.as_deref()));
         let mut announced = Vec::new();
         match self.sources.as_ref().map(config::load) {
             Some(Ok(config)) => {

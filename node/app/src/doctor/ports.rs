@@ -64,7 +64,7 @@ async fn probe(link: &Link, view: &View, id: NodeId) -> Vec<Finding> {
             format!("the handshake with {name} at TCP {mesh} fails: {why}"),
             "check that this address leads to that node, and that both nodes have valid tickets of one cluster",
         )),
-        Err(_) => findings.push(closed("TCP", mesh, "joining, buckets and requests within a PoP")),
+        Err(_) => findings.push(closed("TCP", mesh, "joining, buckets and fetches")),
     }
     if !has_gossip {
         findings.push(closed("UDP", mesh, "gossip"));
@@ -72,7 +72,7 @@ async fn probe(link: &Link, view: &View, id: NodeId) -> Vec<Finding> {
     if !has_quic {
         let claim = &member.profile.ticket.claim;
         let is_needed = view.members.values().any(|other| !other.profile.ticket.claim.shares_pop(claim));
-        findings.push(closed("UDP", link_quic, "requests and purges between PoPs").failing_if(is_needed));
+        findings.push(closed("UDP", link_quic, "purges and other calls between PoPs").failing_if(is_needed));
     }
     findings
 }

@@ -131,6 +131,7 @@ impl Mesh {
         let wires = gossip::Channels { greetings, link_news, probes: probe_sender, hello };
         let to_gossip = gossip::Settings { listen, incarnation, addresses, ..settings.gossip.clone() };
         let (gossip, task) = Gossip::bind(to_gossip, Arc::clone(identity), wires)?;
+        link.follow(gossip.view());
         let unstarted = Unstarted { gossip: Box::new(task), fetches: events.fetches, calls: events.calls };
 
         let region = Region::new(&node.region);

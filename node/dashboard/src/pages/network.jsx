@@ -1,5 +1,5 @@
 import { request, usePoll } from '../api.js';
-import { bytes, duration, moment, percent, plural, rate, some } from '../format.js';
+import { bitrate, bytes, duration, millis, moment, percent, plural, rate, some } from '../format.js';
 import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
 import { Badge, Card, Meter, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
@@ -10,6 +10,7 @@ export const Network = ({ mesh }) => (
     {mesh.pops.map((pop) => (
       <Pop key={pop.id} pop={pop} mesh={mesh} />
     ))}
+    <Paths nodes={mesh.nodes} />
     {mesh.nodes.some((node) => routesOf(node)?.adverts.length) && <Blackholes />}
   </>
 );
@@ -59,6 +60,33 @@ function Pop({ pop, mesh }) {
       )}
       {pop.routes && <Routes nodes={pop.live.filter(routesOf)} />}
     </Card>
+  );
+}
+
+function Paths({ nodes }) {
+  const rows = nodes.flatMap(({ node, report }) =>
+    (report?.status.paths ?? []).map((path) => ({ from: node, ...path })).sort((a, b) => a.node.localeCompare(b.node)),
+  );
+  const columns = [
+    {
+      title: 'Path',
+      cell: ({ from, node, fallback }) => (
+        <>
+          {from} → {node} {fallback && <small class="dot warn">over QUIC because TCP fails</small>}
+        </>
+      ),
+    },
+    { title: 'Round trip', kind: 'number', cell: ({ rtt_us }) => millis((rtt_us ?? NaN) / 1000) },
+    { title: 'Loss', kind: 'number', cell: (path) => percent(path.loss_ratio) },
+    { title: 'Sent', kind: 'number', cell: (path) => bitrate(8 * path.out_bytes_per_s) },
+    { title: 'Received', kind: 'number', cell: (path) => bitrate(8 * path.in_bytes_per_s) },
+  ];
+  return (
+    rows.length > 0 && (
+      <Card title="Paths">
+        <Table columns={columns} rows={rows} pageSize={20} />
+      </Card>
+    )
   );
 }
 

@@ -1,6 +1,7 @@
 //! Tests with links on loopback, and with raw peers that violate the protocol.
 
 mod body;
+mod distance;
 mod failing;
 mod greeting;
 mod limits;
@@ -137,7 +138,11 @@ impl Node {
     }
 
     async fn start_with(settings: Settings, limits: Limits, keypair: Keypair) -> Self {
-        let identity = Arc::new(identity(keypair));
+        Self::start_as(settings, limits, identity(keypair))
+    }
+
+    fn start_as(settings: Settings, limits: Limits, identity: Identity) -> Self {
+        let identity = Arc::new(identity);
         let (hello, heard) = watch::channel(Arc::new(hello(identity.ticket.clone(), 3)));
         let (link, events) = Link::bind_limited(settings, limits, identity.clone(), heard).expect("bound");
         let stop = CancellationToken::new();
@@ -165,7 +170,8 @@ impl Node {
     }
 
     fn in_flight(&self, other: &Node) -> (usize, usize) {
-        self.link.0.peers.in_flight(&self.entry_of(other))
+        let peer = self.entry_of(other);
+        (peer.asking.taken(), peer.answering.taken())
     }
 
     fn failed(&self, other: &Node, kind: &str) -> u64 {

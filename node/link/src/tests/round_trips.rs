@@ -52,7 +52,9 @@ async fn bodies_of_all_sizes_arrive_whole_on_both_carriers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_requests_at_once_do_not_mix() {
     for carrier in BOTH {
-        let (client, mut server) = (Node::start().await, Node::start().await);
+        let limits = Limits { wide_fetches_max: 2, ..Limits::default() };
+        let client = Node::start_with(settings(), limits, Keypair::generate_ed25519()).await;
+        let mut server = Node::start().await;
         server.serve();
         let mut clients = tokio::task::JoinSet::new();
         let to = server.peer(carrier);
@@ -67,7 +69,7 @@ async fn many_requests_at_once_do_not_mix() {
         soon(clients.join_all()).await;
         let stats = &client.entry_of(&server).counters;
         assert_eq!(stats.connects.get() + stats.reuses.get(), 24);
-        assert!(carrier == Carrier::Tcp || stats.connects.get() == 1, "one QUIC connection carries all");
+        assert!(carrier == Carrier::Tcp || stats.connects.get() <= 3, "the others share one QUIC connection");
     }
 }
 

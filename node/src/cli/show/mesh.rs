@@ -8,8 +8,8 @@ use super::{
 };
 use crate::{
     admin::{
-        MeshStatus, PeerState, PeerStatus, PeersReport, Recovery, RegionStatus, Regions, RingReport,
-        StatusReport,
+        MeshStatus, PathStatus, PeerState, PeerStatus, PeersReport, Recovery, RegionStatus, Regions,
+        RingReport, StatusReport,
     },
     roster::{RegionReport, RegionState},
 };
@@ -17,7 +17,9 @@ use crate::{
 /// Every node, one line each; `*` marks the one that was asked.
 pub(in crate::cli) fn peers(answer: &Value) -> String {
     read(answer, |report: PeersReport| {
-        let rows: Vec<_> = report.peers.iter().map(peer).collect();
+        let paths = paths(answer);
+        let row = |node: &PeerStatus| peer(node, paths.iter().find(|path| path.id == node.id));
+        let rows: Vec<_> = report.peers.iter().map(row).collect();
         let columns = [
             Column::Left("NODE"),
             Column::Left("REGION/POP"),
@@ -30,12 +32,43 @@ pub(in crate::cli) fn peers(answer: &Value) -> String {
             Column::Right("REQ/S"),
             Column::Right("SENT/S"),
             Column::Left("ID"),
+            Column::Right("LOSS"),
+            Column::Right("IN/S"),
+            Column::Right("OUT/S"),
         ];
         table(columns, &rows)
     })
 }
 
-fn peer(peer: &PeerStatus) -> [String; 11] {
+/// The first paths of a status, one line each.
+pub(super) fn path_lines(answer: &Value) -> impl Iterator<Item = String> {
+    const SHOWN_MAX: usize = 5;
+    paths(answer).into_iter().take(SHOWN_MAX).map(|path| {
+        format!(
+            "{}: {}, {} loss, {}/s in, {}/s out{}",
+            path.node,
+            rtt(path.rtt_us),
+            loss(&path),
+            size(path.in_bytes_per_s),
+            size(path.out_bytes_per_s),
+            if path.fallback { ", over QUIC because TCP fails" } else { "" }
+        )
+    })
+}
+
+fn paths(answer: &Value) -> Vec<PathStatus> {
+    serde_json::from_value(answer["paths"].clone()).unwrap_or_default()
+}
+
+fn rtt(us: Option<u32>) -> String {
+    us.map_or_else(|| "-".to_owned(), |us| format!("{:.1} ms", f64::from(us) / 1000.0))
+}
+
+fn loss(path: &PathStatus) -> String {
+    format!("{:.1} %", 100.0 * path.loss_ratio)
+}
+
+fn peer(peer: &PeerStatus, path: Option<&PathStatus>) -> [String; 14] {
     let none = || "-".to_owned();
     let status = match (peer.status, peer.passed_over) {
         (PeerState::Alive, true) => "alive, passed over",
@@ -50,11 +83,14 @@ fn peer(peer: &PeerStatus) -> [String; 11] {
         if peer.in_ring { "yes" } else { "-" }.to_owned(),
         peer.address.map_or_else(none, |address| address.to_string()),
         if peer.is_self { none() } else { ago(peer.heard_ms_ago) },
-        peer.rtt_us.map_or_else(none, |us| format!("{:.1} ms", f64::from(us) / 1000.0)),
+        rtt(path.map_or(peer.rtt_us, |path| path.rtt_us)),
         load(|load| format!("{:.0} %", f64::from(load.cpu_permille) / 10.0)),
         load(|load| load.requests_per_s.to_string()),
         load(|load| size(load.bytes_per_s)),
         peer.id.clone(),
+        path.map_or_else(none, loss),
+        path.map_or_else(none, |path| size(path.in_bytes_per_s)),
+        path.map_or_else(none, |path| size(path.out_bytes_per_s)),
     ]
 }
 

@@ -126,9 +126,9 @@ fn peers_and_ring_are_printed_in_columns() {
     let peers = json!({"node": "lon-1", "id": "12D3",
         "peers": [peer("lon-1", true, "alive", load), peer("paris-1", false, "suspect", json!(null))]});
     let expected = "\
-NODE     REGION/POP  STATUS   RING  ADDRESS         HEARD     RTT   CPU  REQ/S   SENT/S  ID
-lon-1 *  eu/lon      alive    yes   127.0.0.1:7000      -  0.2 ms  12 %     40  2.0 KiB  12D3
-paris-1  eu/lon      suspect  -     127.0.0.1:7000  1.5 s  0.2 ms     -      -        -  12D3
+NODE     REGION/POP  STATUS   RING  ADDRESS         HEARD     RTT   CPU  REQ/S   SENT/S  ID    LOSS  IN/S  OUT/S
+lon-1 *  eu/lon      alive    yes   127.0.0.1:7000      -  0.2 ms  12 %     40  2.0 KiB  12D3     -     -      -
+paris-1  eu/lon      suspect  -     127.0.0.1:7000  1.5 s  0.2 ms     -      -        -  12D3     -     -      -
 ";
     assert_eq!(show::peers(&peers), expected);
 

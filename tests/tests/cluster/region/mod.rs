@@ -12,6 +12,7 @@ mod leader;
 mod machines;
 mod old_content;
 mod old_disk;
+mod paths;
 mod receipts;
 mod roster;
 mod services;
