@@ -4,6 +4,7 @@
 pub mod access_log;
 pub mod channels;
 pub mod clock;
+pub mod congestion;
 pub mod handler;
 pub mod identity;
 pub mod listen;

@@ -15,8 +15,15 @@ use starling_proto::{Authority, FieldList};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    alt_svc::Offer, forwarded, h1::date_now, metrics::Counters, refusal::Refusal,
-    respond::is_connection_field, settings::Limits, stream::starts::Starts, tls::certificates::Certificate,
+    alt_svc::Offer,
+    forwarded,
+    h1::date_now,
+    metrics::Counters,
+    refusal::Refusal,
+    respond::is_connection_field,
+    settings::Limits,
+    stream::{budget::WindowBudget, starts::Starts},
+    tls::certificates::Certificate,
 };
 
 /// Connections that get large write buffers.
@@ -33,6 +40,7 @@ pub(crate) struct Shared {
     /// Whether they send a PROXY header, if the operator has stated that.
     pub(crate) proxy_protocol: Option<bool>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) window_budget: WindowBudget,
     /// Wakes connections when the drain begins.
     pub(crate) drain: CancellationToken,
     /// Mirrors `drain`, because checking the token takes a lock that all connections share.
@@ -56,6 +64,7 @@ impl Shared {
             trusted_proxies,
             proxy_protocol,
             counters,
+            window_budget: WindowBudget::default(),
             graceful_close: Mutex::new(drain.child_token()),
             drain,
             draining: AtomicBool::new(false),

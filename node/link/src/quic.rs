@@ -42,6 +42,7 @@ pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpo
     let idle = IdleTimeout::try_from(dead_after).expect("at most a minute");
     let mut answering = TransportConfig::default();
     answering
+        .congestion_controller_factory(starling_base::congestion::controller())
         .max_idle_timeout(Some(idle))
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
@@ -80,6 +81,7 @@ impl Dialler {
         let connection_bytes = VarInt::from_u64(window.connection_bytes).unwrap_or(VarInt::MAX);
         let mut asking = TransportConfig::default();
         asking
+            .congestion_controller_factory(starling_base::congestion::controller())
             .max_idle_timeout(Some(self.idle))
             .keep_alive_interval(Some(self.dead_after / 4))
             .max_concurrent_bidi_streams(VarInt::from_u32(0))

@@ -21,7 +21,7 @@ mod tests;
 pub use crate::FieldList;
 pub use output::Output;
 pub use receive::Request;
-pub use session::{Limits, Session, StreamGone};
+pub use session::{Limits, STREAM_WINDOW, Session, StreamGone};
 
 /// The first bytes that a client sends.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -170,6 +170,7 @@ impl Session {
             kind::PRIORITY => require(u31(frame.payload) != frame.id, Code::Protocol)?,
             kind::RST_STREAM => self.on_reset(frame.id),
             kind::SETTINGS if !frame.has(flag::ACK) => self.on_settings(frame.payload)?,
+            kind::SETTINGS => self.are_settings_acknowledged = true,
             kind::PING if !frame.has(flag::ACK) => self.output.frame(kind::PING, flag::ACK, 0, frame.payload),
             kind::PING if self.shutdown == Shutdown::Announced && frame.payload == SHUTDOWN_PING => {
                 self.stop_accepting()

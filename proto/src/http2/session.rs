@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{FieldList, http3::priority};
 
-/// A client may send this many bytes of one body before they are read.
-const STREAM_WINDOW: u32 = 256 << 10;
+/// A client may send this many bytes of one body before they are read, until [`Session::widen`] allows more.
+pub const STREAM_WINDOW: u32 = 256 << 10;
 /// The same for all bodies of a connection. Sixteen uploads that wait for their origin leave room for another body.
 const CONNECTION_WINDOW: u32 = 17 * STREAM_WINDOW;
 /// The initial size of every window (RFC 9113 section 6.9.2).
@@ -43,6 +43,7 @@ pub struct Session {
     pub(super) limits: Limits,
     pub(super) expected: Expected,
     pub(super) shutdown: Shutdown,
+    pub(super) are_settings_acknowledged: bool,
     pub(super) decoder: Table,
     pub(super) encoder: Table,
     pub(super) output: Output,
@@ -149,6 +150,14 @@ impl ReceiveWindow {
         Ok(())
     }
 
+    fn widen(&mut self, bytes: u32, stream: u32, output: &mut Output) {
+        if bytes > 0 {
+            let credit = bytes + std::mem::take(&mut self.released);
+            output.frame(kind::WINDOW_UPDATE, 0, stream, &credit.to_be_bytes());
+            self.available += credit;
+        }
+    }
+
     /// The threshold follows what is left of the window, so bytes that other streams hold cannot suppress an update.
     pub fn release(&mut self, bytes: usize, stream: u32, output: &mut Output) {
         self.released += bytes as u32;
@@ -175,6 +184,7 @@ impl Session {
             limits,
             expected: Expected::Preface,
             shutdown: Shutdown::No,
+            are_settings_acknowledged: false,
             decoder: Table::default(),
             encoder: Table::default(),
             output,
@@ -206,6 +216,11 @@ impl Session {
     /// A congested session takes no input until its output is written.
     pub fn is_congested(&self) -> bool {
         self.output.remaining() > self.limits.output_bytes + CONTROL_BYTES_MAX
+    }
+
+    /// This becomes true one round trip after the start.
+    pub fn are_settings_acknowledged(&self) -> bool {
+        self.are_settings_acknowledged
     }
 
     pub fn data_bytes(&self) -> u64 {
@@ -381,6 +396,14 @@ impl Session {
         }
         self.receive_window.release(bytes.len(), 0, &mut self.output);
         Poll::Ready(Some(Ok(bytes)))
+    }
+
+    /// Enlarges the receive windows of a stream and of the connection for good. The caller keeps both below 2 GiB.
+    pub fn widen(&mut self, id: u32, stream_bytes: u32, connection_bytes: u32) {
+        self.receive_window.widen(connection_bytes, 0, &mut self.output);
+        if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_request_complete) {
+            stream.receive_window.widen(stream_bytes, id, &mut self.output);
+        }
     }
 
     /// Drops the rest of a request's body, so it holds no part of the connection's window.

@@ -26,7 +26,10 @@ use tokio::{
 };
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
-use super::stream::{self, SharedSession, StreamRef};
+use super::{
+    stream::{self, SharedSession, StreamRef},
+    upload::Uploads,
+};
 use crate::{
     client::Client,
     refusal::Refusal,
@@ -61,10 +64,16 @@ pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client
         io,
         input: unread.into(),
         output: Output::default(),
-        shared: Arc::new(SharedSession { session: Mutex::new(session), writer: AtomicWaker::new(), client }),
+        shared: Arc::new(SharedSession {
+            session: Mutex::new(session),
+            writer: AtomicWaker::new(),
+            uploads: Mutex::new(Uploads::new(&client.shared.window_budget)),
+            client,
+        }),
         tasks: JoinSet::new(),
         idle_since: Instant::now(),
         rate_guard: SlowReaderGuard::default(),
+        settings_sent: Some(Instant::now()),
         goaway_sent: None,
         served: 0,
         allowance: CancelAllowance::new(),
@@ -85,6 +94,8 @@ struct Connection<T> {
     tasks: JoinSet<()>,
     idle_since: Instant,
     rate_guard: SlowReaderGuard,
+    /// `None` once the client has acknowledged them.
+    settings_sent: Option<Instant>,
     goaway_sent: Option<Instant>,
     served: u64,
     allowance: CancelAllowance,
@@ -200,6 +211,9 @@ impl<T: Transport> Connection<T> {
                     self.has_failed = true;
                 }
             }
+        }
+        if let Some(sent) = self.settings_sent.take_if(|_| session.are_settings_acknowledged()) {
+            self.shared.uploads.lock().round_trip = sent.elapsed();
         }
         let accepted = pending.len();
         pending.retain(|(request, _)| session.has_stream(request.id));

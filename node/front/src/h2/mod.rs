@@ -4,8 +4,10 @@
 //! | --- | --- |
 //! | [`connection`] | reads, writes, answers what need not wait, and closes |
 //! | [`stream`] | serves a request that has to wait, in a task |
+//! | [`upload`] | a request's body, and the growth of its window |
 
 mod connection;
 mod stream;
+mod upload;
 
 pub(crate) use connection::serve;

@@ -17,15 +17,13 @@ use starling_proto::{
     http3::request::CheckedHead,
 };
 
+use super::upload::{RequestBody, Uploads};
 use crate::{
     client::Client,
     refusal::Refusal,
     respond::Abort,
     slow_reader::SlowReaderGuard,
-    stream::{
-        self, Started, Wire,
-        body::{ChunkSource, Truncated},
-    },
+    stream::{self, Started, Wire},
     timer::Timer,
 };
 
@@ -34,6 +32,7 @@ pub(super) struct SharedSession {
     pub session: Mutex<Session>,
     /// Wakes the task of the connection.
     pub writer: AtomicWaker,
+    pub uploads: Mutex<Uploads>,
     pub client: Arc<Client>,
 }
 
@@ -49,7 +48,7 @@ pub(super) async fn serve_with_body(stream: StreamRef, head: Result<CheckedHead,
     let client = &stream.shared.client;
     let has_body = !stream.with(|session, id| session.is_body_read(id));
     let started = Started::new(head, has_body, Version::HTTP_2, client);
-    let body = has_body.then(|| RequestBody(Arc::clone(&stream)));
+    let body = has_body.then(|| RequestBody::new(Arc::clone(&stream)));
     stream::serve(started, body, &mut ResponseSender::new(&stream), client).await;
 }
 
@@ -72,7 +71,7 @@ pub(super) async fn finish(stream: StreamRef, mut body: ClientBody, unsent: usiz
 
 impl StreamRef {
     /// Calls the session, and wakes the connection if that gave it something to do.
-    fn with<R>(&self, call: impl FnOnce(&mut Session, u32) -> R) -> R {
+    pub fn with<R>(&self, call: impl FnOnce(&mut Session, u32) -> R) -> R {
         let mut session = self.shared.session.lock();
         let had_output = session.has_output();
         let result = call(&mut session, self.id);
@@ -98,28 +97,6 @@ impl StreamRef {
 impl Drop for StreamRef {
     fn drop(&mut self) {
         self.with(Session::release);
-    }
-}
-
-struct RequestBody(Arc<StreamRef>);
-
-impl Drop for RequestBody {
-    fn drop(&mut self) {
-        self.0.with(Session::discard_body);
-    }
-}
-
-impl ChunkSource for RequestBody {
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Truncated>>> {
-        self.0.with(|session, id| session.poll_body(cx, id)).map_err(|StreamGone| Truncated)
-    }
-
-    fn is_over(&self) -> bool {
-        self.0.with(|session, id| session.is_body_read(id))
-    }
-
-    fn is_held_back(&self) -> bool {
-        self.0.with(|session, _| session.is_receive_window_closed())
     }
 }
 

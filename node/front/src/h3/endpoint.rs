@@ -14,6 +14,7 @@ use quinn::{
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use starling_base::{
+    congestion,
     handler::Scheme,
     listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained},
     secret::ClusterSecret,
@@ -22,7 +23,10 @@ use starling_proto::http3::Code;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{Handshake, Link, SEND_WINDOW, connection, number};
+use super::{
+    Handshake, Link, SEND_WINDOW, connection, number,
+    upload::{CONNECTION_WINDOW, STREAM_WINDOW},
+};
 use crate::{
     accept::admit,
     alt_svc::Offer,
@@ -36,11 +40,6 @@ const INCOMING_MAX: usize = 512;
 /// Limits on handshakes from addresses that may be spoofed, and so cannot count as those addresses' connections. Further
 /// clients must validate their address (RFC 9000 section 8.1), which costs them a round trip and the node no memory.
 const UNVALIDATED: ConnectionLimits = ConnectionLimits { total: 512, per_address: 64, exempt: Vec::new() };
-/// The receive window per stream, in bytes.
-const STREAM_WINDOW: u32 = 256 << 10;
-/// The receive window per connection, in bytes, which bounds its memory. Sixteen uploads that wait for their origin leave
-/// room for other requests, although `quinn` returns credit only in eighths of the window.
-const CONNECTION_WINDOW: u32 = 20 * STREAM_WINDOW;
 /// Limit on a client's concurrent unidirectional streams. HTTP/3 needs three.
 const CONTROL_STREAMS_MAX: u32 = 8;
 /// A client that owes a reply and stays silent for this long counts as gone.
@@ -114,6 +113,7 @@ fn transport(limits: &Limits) -> TransportConfig {
     let silence = IdleTimeout::try_from(limits.idle_timeout.max(SILENCE_MAX)).ok();
     let mut transport = TransportConfig::default();
     transport
+        .congestion_controller_factory(congestion::controller())
         .max_idle_timeout(silence)
         .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_max))
         .max_concurrent_uni_streams(VarInt::from_u32(CONTROL_STREAMS_MAX))

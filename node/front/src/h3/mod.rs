@@ -10,12 +10,14 @@
 //! | [`control`] | the client's unidirectional streams |
 //! | [`request_reader`] | a request, frame by frame |
 //! | [`stream`] | one request stream on `quinn` |
+//! | [`upload`] | the receive windows |
 
 mod connection;
 mod control;
 mod endpoint;
 mod request_reader;
 mod stream;
+mod upload;
 
 use std::sync::{
     Arc,
@@ -23,10 +25,12 @@ use std::sync::{
 };
 
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use quinn::VarInt;
 use starling_proto::http3::Code;
 
 pub(super) use self::endpoint::{ListenError, Listener, QuicAcceptor};
+use self::upload::Uploads;
 use super::client::Client;
 
 /// Bounds on unacknowledged bytes per client. The window grows with the path's capacity.
@@ -45,11 +49,13 @@ struct Link {
     handshake: Handshake,
     /// Bytes accepted across all responses, so that a stream queued behind others does not count as a slow reader.
     taken: AtomicU64,
+    uploads: Mutex<Uploads>,
 }
 
 impl Link {
     fn new(quic: quinn::Connection, client: Arc<Client>, handshake: Handshake) -> Self {
-        Self { quic, client, handshake, taken: AtomicU64::new(0) }
+        let uploads = Mutex::new(Uploads::new(&client.shared.window_budget));
+        Self { quic, client, handshake, taken: AtomicU64::new(0), uploads }
     }
 
     /// Waits for the handshake, and returns whether it succeeded.

@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::{
     HEADROOM_BYTES, Link, number,
     request_reader::{Fault, RequestReader},
+    upload::{self, RequestBody},
 };
 use crate::{
     refusal::Refusal,
@@ -90,7 +91,7 @@ pub(super) fn begin(mut sender: ResponseSender, mut arriving: RequestReader) -> 
 /// Serves a request without a body, whose response has to wait.
 pub(super) async fn resume(mut sender: ResponseSender, started: Started) -> End {
     let link = Arc::clone(&sender.link);
-    stream::serve(started, None::<RequestReader>, &mut sender, &link.client).await
+    stream::serve(started, None::<RequestBody>, &mut sender, &link.client).await
 }
 
 /// Sends the rest of a response from memory.
@@ -135,7 +136,12 @@ pub(super) async fn serve(
         }
         Err(Fault::Gone) => return End::Cancelled,
     };
-    stream::serve(started, has_body.then_some(arriving), &mut sender, &link.client).await
+    let body = has_body.then(|| RequestBody::new(arriving, started.body_bytes(), Arc::clone(&link)));
+    tokio::select! {
+        biased;
+        end = stream::serve(started, body, &mut sender, &link.client) => end,
+        never = upload::keep_room(&link), if has_body => match never {},
+    }
 }
 
 /// 0-RTT data may be a replay (RFC 8470). Safe requests proceed at once, marked with `Early-Data`. Returns false
@@ -255,6 +261,8 @@ impl ResponseSender {
             let (since, taken, taken_of_all) = (Instant::now(), self.taken, link.taken());
             self.timer.set(limits.write_idle_timeout);
             let is_whole = poll_fn(|cx| match self.poll_write(cx, pieces) {
+                // While the connection's window is full, a write does not report that the client has stopped the stream.
+                Poll::Pending if self.poll_gone(cx).is_ready() => Poll::Ready(Err(Abort::ClientGone)),
                 Poll::Pending if self.taken == taken => {
                     self.timer.poll_expired(cx).map(|()| Err(Abort::WriteIdle))
                 }

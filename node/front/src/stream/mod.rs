@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | [`request`] | checks a request head |
 //! | [`body`] | a request body |
+//! | [`budget`] | bounds the growth of all receive windows |
 //! | [`starts`] | bounds the memory of responses that the client does not read |
 
 pub(crate) mod allowance;
 pub(super) mod body;
+pub(crate) mod budget;
 mod request;
 pub(crate) mod starts;
 
@@ -113,6 +115,11 @@ impl Started {
 
     pub(super) fn refused(refusal: Refusal, is_head: bool) -> Self {
         Self { is_head, state: Err(refusal) }
+    }
+
+    /// The declared length of the request's body.
+    pub(super) fn body_bytes(&self) -> Option<u64> {
+        self.state.as_ref().ok()?.body_bytes
     }
 
     /// Returns the response and all that follows its head, if they are in memory. Such a stream needs no task.

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     http2::{ask, client, get},
-    limits, run,
+    limits, run, without_stall,
 };
 use crate::settings::Limits;
 
@@ -38,9 +38,16 @@ async fn post(client: &SendRequest<Bytes>, path: &str) -> (ResponseFuture, SendS
 }
 
 /// Starts an upload that nobody reads, and sends this much of it.
-async fn stuck_upload(client: &SendRequest<Bytes>, mut left: usize) -> (ResponseFuture, SendStream<Bytes>) {
-    let (response, mut body) = post(client, "/wait").await;
+async fn stuck_upload(client: &SendRequest<Bytes>, bytes: usize) -> (ResponseFuture, SendStream<Bytes>) {
+    upload(client, "/wait", bytes).await
+}
 
+async fn upload(
+    client: &SendRequest<Bytes>,
+    path: &str,
+    mut left: usize,
+) -> (ResponseFuture, SendStream<Bytes>) {
+    let (response, mut body) = post(client, path).await;
     while left > 0 {
         body.reserve_capacity(left);
         let bytes = poll_fn(|cx| body.poll_capacity(cx)).await.unwrap().unwrap();
@@ -105,4 +112,42 @@ async fn waiting_uploads_leave_room_and_a_client_without_room_is_not_blamed() {
     sleep(Duration::from_millis(2_500)).await;
     uploads.clear();
     assert_eq!(response.await.unwrap().status(), StatusCode::OK);
+}
+
+#[tokio::test]
+async fn a_distant_upload_gets_a_larger_window_and_takes_none_from_others() {
+    let front = run(limits()).await;
+    let (client, connection) = h2::client::handshake(front.connect().await).await.unwrap();
+    while front.counters.bytes_out.get() == 0 {
+        sleep(Duration::from_millis(10)).await;
+    }
+    // The settings are acknowledged after this round trip.
+    sleep(Duration::from_secs(1)).await;
+    tokio::spawn(connection);
+    // The second round uses the room that the first has left.
+    for _ in 0..2 {
+        let mut uploads = vec![without_stall(upload(&client, "/read-4-mib", 6 << 20)).await];
+        for _ in 0..15 {
+            uploads.push(without_stall(stuck_upload(&client, 256 << 10)).await);
+        }
+        let (response, mut body) = without_stall(upload(&client, "/echo", 100_000)).await;
+        body.send_data(Bytes::new(), true).unwrap();
+        assert_eq!(length_of(response.await.unwrap().into_body()).await, 100_000);
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_leaves_frees_the_body() {
+    let front = run(limits()).await;
+    let client = client(&front).await;
+    for path in ["/endless", "/stalled"] {
+        let mut stream = front.connect().await;
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
+        stream.read_u8().await.unwrap();
+        drop(stream);
+        without_stall(front.seen.body_dropped.notified()).await;
+
+        drop(client.clone().send_request(get(path), true).unwrap().0.await.unwrap());
+        without_stall(front.seen.body_dropped.notified()).await;
+    }
 }

@@ -1,5 +1,6 @@
 //! HTTP/3: requests and attacks as bytes on the streams of `quinn`.
 
+mod flow;
 mod transport;
 
 use std::{

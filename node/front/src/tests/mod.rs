@@ -47,6 +47,8 @@ pub(super) struct Seen {
     pub(super) waiting: Notify,
     /// Lets a request to `/wait` be answered.
     pub(super) answer: Notify,
+    /// Notified when the body of `/endless` or `/stalled` is dropped.
+    pub(super) body_dropped: Notify,
 }
 
 #[derive(Clone, Default)]
@@ -63,6 +65,24 @@ impl Drop for Pending {
     }
 }
 
+/// Repeats a piece this often, and then waits for ever.
+fn unending(count: usize, seen: &Arc<Seen>) -> ClientBody {
+    struct Watch(Arc<Seen>);
+    impl Drop for Watch {
+        fn drop(&mut self) {
+            self.0.body_dropped.notify_one();
+        }
+    }
+    let source = stream::repeat((Bytes::from(vec![b'x'; 64 << 10]), Arc::new(Watch(Arc::clone(seen)))));
+    let pieces = source.zip(stream::iter(0..count).chain(stream::pending()));
+    ClientBody::stream(pieces.map(|((piece, _), _)| Ok(piece)).boxed(), None)
+}
+
+/// Fails where a fault would make the test hang. The limit is below the front's own timeouts.
+pub(super) async fn without_stall<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(25), future).await.expect("it stalled")
+}
+
 fn pieces(pieces: Vec<Result<&'static str, &'static str>>, bytes: Option<u64>) -> ClientBody {
     let pieces = pieces.into_iter().map(|piece| match piece {
         Ok(text) => Ok(Bytes::from(text)),
@@ -73,7 +93,7 @@ fn pieces(pieces: Vec<Result<&'static str, &'static str>>, bytes: Option<u64>) -
 
 impl Handler for TestHandler {
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
-        let ClientRequest { head: request, body, .. } = request;
+        let ClientRequest { head: request, mut body, .. } = request;
         self.0.requests.fetch_add(1, Ordering::SeqCst);
         let mut pending = Pending(self.0.clone(), false);
         let mut status = StatusCode::OK;
@@ -88,9 +108,14 @@ impl Handler for TestHandler {
             "/broken-sized" => pieces(vec![Ok("one"), Err("origin died")], Some(6)),
             "/short" => pieces(vec![Ok("one")], Some(6)),
             "/long" => pieces(vec![Ok("one"), Ok("two")], Some(4)),
-            "/endless" => {
-                let piece = Bytes::from(vec![b'x'; 64 << 10]);
-                ClientBody::stream(stream::repeat_with(move || Ok(piece.clone())).boxed(), None)
+            "/endless" => unending(usize::MAX, &self.0),
+            "/stalled" => unending(1, &self.0),
+            "/read-4-mib" => {
+                let mut read = 0;
+                while read < 4 << 20 {
+                    read += body.frame().await.unwrap().unwrap().into_data().unwrap().len();
+                }
+                std::future::pending().await
             }
             "/large" => {
                 let seen = Arc::clone(&self.0);

@@ -121,6 +121,24 @@ async fn a_small_response_enters_a_send_window_that_a_download_has_filled() {
     }
 }
 
+/// A write to a stopped stream fails only once the connection's window has room.
+#[tokio::test]
+async fn a_client_that_leaves_a_full_send_window_frees_the_body() {
+    let pair = pair(limits()).await;
+    let relay = Relay::start(pair.front.address).await;
+    relay.is_open.store(true, Ordering::SeqCst);
+    let quic = pair.endpoint.connect(relay.address, NAME).unwrap().await.unwrap();
+    let pair = Pair { quic, ..pair };
+    pair.ask(&get("/")).await.unwrap();
+    relay.is_open.store(false, Ordering::SeqCst);
+    let (_, receive) = pair.send(&get("/endless")).await;
+    while pair.front.counters.bytes_out.get() < 500_000 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    drop(receive);
+    crate::tests::without_stall(pair.front.seen.body_dropped.notified()).await;
+}
+
 #[tokio::test]
 async fn a_node_with_the_same_key_resets_a_connection_that_it_does_not_know() {
     let reset_secret = Some(ClusterSecret::derive(b"node.key"));

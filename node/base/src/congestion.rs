@@ -1,0 +1,119 @@
+//! Congestion control for QUIC: Cubic, shielded from losses that congestion did not cause.
+//!
+//! Cubic takes every loss for a full queue, so 1 % of random loss holds it at a dozen packets for each round trip. Here it
+//! learns of a loss only if there is a second sign of congestion:
+//!
+//! | sign | what it finds |
+//! | --- | --- |
+//! | All packets of a round trip were delayed. | a deep queue |
+//! | More than 2 % of the bytes are lost. | a shallow queue, or a policer |
+//! | A router marked a packet (ECN), or nothing arrives any more. | congestion beyond doubt |
+//!
+//! The BBR of `quinn` is no alternative: the pacer ignores its rate, and a narrow link drops a third of its packets or more.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    any::Any,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use quinn_proto::{
+    RttEstimator,
+    congestion::{Controller, ControllerFactory, ControllerMetrics, Cubic, CubicConfig},
+};
+
+/// This many delivered bytes excuse one lost byte. It is the 2 % that BBRv3 tolerates.
+const DELIVERED_PER_LOST: u64 = 50;
+/// Random losses cluster, so about eight packets are excused beyond that share of a window.
+const CLUSTER_BYTES: u64 = 12_000;
+/// A shorter delay is noise (RFC 9406 section 4.3).
+const QUEUE_DELAY_MIN: Duration = Duration::from_millis(4);
+/// Slow start is this much slower while a queue builds, so that it overshoots less (RFC 9406 section 4.2).
+const GROWTH_DIVISOR: u64 = 4;
+
+/// The argument for `quinn::TransportConfig::congestion_controller_factory`.
+pub fn controller() -> Arc<dyn ControllerFactory + Send + Sync> {
+    Arc::new(Factory(Arc::default()))
+}
+
+struct Factory(Arc<CubicConfig>);
+
+impl ControllerFactory for Factory {
+    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        let cubic = Cubic::new(Arc::clone(&self.0), now, mtu);
+        Box::new(TolerantCubic { cubic, queue: Queue::Empty, excess_loss: 0 })
+    }
+}
+
+#[derive(Clone)]
+struct TolerantCubic {
+    cubic: Cubic,
+    queue: Queue,
+    /// A leaky bucket of lost bytes, which deliveries drain.
+    excess_loss: u64,
+}
+
+/// What the round trips show of the queue at the bottleneck.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    Empty,
+    /// Every acknowledgement since then was late. A pause of the receiver or of a radio link looks the same.
+    Suspected(Instant),
+    /// Packets that were sent after that are late too.
+    Standing,
+}
+
+impl Controller for TolerantCubic {
+    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
+        let is_late = now.duration_since(sent) > rtt.min() + (rtt.min() / 4).max(QUEUE_DELAY_MIN);
+        self.queue = match self.queue {
+            _ if !is_late => Queue::Empty,
+            Queue::Empty => Queue::Suspected(now),
+            Queue::Suspected(since) if sent > since => Queue::Standing,
+            unchanged => unchanged,
+        };
+        self.excess_loss = self.excess_loss.saturating_sub(bytes / DELIVERED_PER_LOST);
+        // In a small window, a late acknowledgement was most likely held back by the receiver.
+        let is_slowed = is_late && self.window() > 16 * self.initial_window();
+        // Cubic uses the number of bytes only in slow start.
+        let growth = if is_slowed { bytes / GROWTH_DIVISOR } else { bytes };
+        self.cubic.on_ack(now, sent, growth, app_limited, rtt);
+    }
+
+    fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
+        let tolerated = CLUSTER_BYTES + self.window() / DELIVERED_PER_LOST;
+        // The margin keeps lasting losses above the threshold, and the cap lets a single burst be forgotten soon.
+        self.excess_loss = (self.excess_loss + lost_bytes).min(tolerated + CLUSTER_BYTES / 4);
+        let is_marked = lost_bytes == 0;
+        if is_persistent || is_marked || self.queue == Queue::Standing || self.excess_loss > tolerated {
+            self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
+        }
+    }
+
+    fn on_mtu_update(&mut self, mtu: u16) {
+        self.cubic.on_mtu_update(mtu);
+    }
+
+    fn window(&self) -> u64 {
+        self.cubic.window()
+    }
+
+    fn metrics(&self) -> ControllerMetrics {
+        self.cubic.metrics()
+    }
+
+    fn clone_box(&self) -> Box<dyn Controller> {
+        Box::new(self.clone())
+    }
+
+    fn initial_window(&self) -> u64 {
+        self.cubic.initial_window()
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self
+    }
+}
