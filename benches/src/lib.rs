@@ -13,6 +13,7 @@
 //! | [`client`] | a minimal HTTP/1.1 client |
 //! | [`fill`] | makes a server store many objects |
 //! | [`versions`] | clients of each version of HTTP, for what connections cost |
+//! | [`distance`] | large files over delayed and lossy links |
 //! | [`wrk`], [`h2load`] | run a load generator and parse its output |
 //! | [`rounds`] | the order of measuring, and medians |
 //! | [`report`], [`plot`] | tables, JSON and charts |
@@ -21,10 +22,11 @@
 //! | [`modsecurity`] | the firewall's engine beside ModSecurity |
 //! | [`push`] | simulated purge propagation |
 //!
-//! Everything is on loopback; what is started here is ended here, also when this process is interrupted.
+//! Everything is on loopback or in namespaces of its own; what is started here is ended here, also when this process is interrupted.
 
 pub mod cases;
 pub mod client;
+pub mod distance;
 pub mod fill;
 pub mod h2load;
 pub mod interrupt;

@@ -148,7 +148,7 @@ fn first_line(program: &PathBuf, flag: &str) -> Option<String> {
 }
 
 /// Debian keeps servers in directories that are not on the path of every user.
-fn which(name: &str) -> Option<PathBuf> {
+pub fn which(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let system = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from);
     std::env::split_paths(&path).chain(system).map(|dir| dir.join(name)).find(|file| file.is_file())

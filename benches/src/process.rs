@@ -30,10 +30,19 @@ impl Process {
     /// Starts `command` on `core`. Its output goes to `NAME.log` in `dir`. It ends with this process, also
     /// when this one is killed.
     pub fn start(name: &'static str, core: usize, command: &Command, dir: &Path) -> Result<Self> {
+        Self::start_through(&["taskset", "-c", &core.to_string()], name, command, dir)
+    }
+
+    /// The same in a network namespace, on all cores.
+    pub fn start_in(name: &'static str, namespace: &str, command: &Command, dir: &Path) -> Result<Self> {
+        Self::start_through(&["ip", "netns", "exec", namespace], name, command, dir)
+    }
+
+    fn start_through(wrapper: &[&str], name: &'static str, command: &Command, dir: &Path) -> Result<Self> {
         let log = dir.join(format!("{name}.log"));
         let output = fs::File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
         let mut pinned = Command::new("setpriv");
-        pinned.args(["--pdeathsig", "TERM", "taskset", "-c", &core.to_string()]);
+        pinned.args(["--pdeathsig", "TERM"]).args(wrapper);
         pinned.arg(command.get_program()).args(command.get_args());
         // A group of its own: Ctrl-C reaches the comparison alone, which then ends the servers in order, and
         // a server that leaves children behind is ended with them.
@@ -104,7 +113,7 @@ impl Process {
         all.into_iter().filter(|stat| pids.contains(&stat.pid)).collect()
     }
 
-    fn signal(&self, signal: &str) {
+    pub(crate) fn signal(&self, signal: &str) {
         // The group may have exited already.
         let _ = Command::new("kill")
             .args([signal, "--", &format!("-{}", self.child.id())])

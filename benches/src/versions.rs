@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use nix::sys::socket::{setsockopt, sockopt};
 use quinn::{Endpoint, RecvStream, SendStream, crypto::rustls::QuicClientConfig};
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, pki_types::ServerName};
 use starling_proto::http3::{
@@ -34,7 +35,7 @@ use crate::{
 /// Connections from one address; a server may allow only so many.
 const PER_ADDRESS: usize = 100;
 
-/// The HTTP/2 stream window, in bytes.
+/// The stream window of HTTP/2 and HTTP/3, in bytes.
 const WINDOW: u32 = 6 << 20;
 
 /// The protocol, always over TLS 1.3.
@@ -103,15 +104,24 @@ impl Client {
         Ok(Self { version, server, tls: Arc::new(tls) })
     }
 
-    /// An endpoint for connections over QUIC, each from 127.0.0.`host`.
-    fn endpoint(&self, host: u8) -> Result<Endpoint> {
-        let mut endpoint = Endpoint::client((Ipv4Addr::new(127, 0, 0, host), 0).into())?;
+    /// An endpoint for connections over QUIC, each from `host`.
+    fn endpoint(&self, host: Ipv4Addr) -> Result<Option<Endpoint>> {
+        if matches!(self.version, Version::One | Version::Two) {
+            return Ok(None);
+        }
+        let socket = std::net::UdpSocket::bind((host, 0))?;
+        setsockopt(&socket, sockopt::RcvBuf, &(WINDOW as usize))?;
+        let mut endpoint = Endpoint::new(Default::default(), None, socket, Arc::new(quinn::TokioRuntime))?;
         let crypto = QuicClientConfig::try_from(Arc::clone(&self.tls))?;
-        endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(crypto)));
-        Ok(endpoint)
+        let (mut config, mut transport) =
+            (quinn::ClientConfig::new(Arc::new(crypto)), quinn::TransportConfig::default());
+        transport.stream_receive_window(WINDOW.into());
+        config.transport_config(Arc::new(transport));
+        endpoint.set_default_client_config(config);
+        Ok(Some(endpoint))
     }
 
-    async fn connect(&self, host: u8, endpoint: Option<&Endpoint>) -> Result<Connection> {
+    async fn connect(&self, host: Ipv4Addr, endpoint: Option<&Endpoint>) -> Result<Connection> {
         if let Some(endpoint) = endpoint {
             let quic = endpoint.connect(self.server, client::HOST)?.await?;
             if self.version == Version::Quic {
@@ -122,7 +132,7 @@ impl Client {
             return Ok(Connection::Three(quic, Arc::new(control)));
         }
         let socket = TcpSocket::new_v4()?;
-        socket.bind((Ipv4Addr::new(127, 0, 0, host), 0).into())?;
+        socket.bind((host, 0).into())?;
         let tcp = socket.connect(self.server).await?;
         tcp.set_nodelay(true)?;
         let name = ServerName::try_from(client::HOST)?;
@@ -139,15 +149,18 @@ impl Client {
         Ok(Connection::Two(sender, Arc::new(moving)))
     }
 
+    /// Opens one connection, from any address.
+    pub async fn dial(&self) -> Result<Connection> {
+        self.connect(Ipv4Addr::UNSPECIFIED, self.endpoint(Ipv4Addr::UNSPECIFIED)?.as_ref()).await
+    }
+
     /// Opens connections, each of which has asked once, and leaves them open.
     pub async fn open(&self, count: usize, path: &str) -> Result<Vec<Connection>> {
         let mut open = Vec::with_capacity(count);
         for first in (0..count).step_by(PER_ADDRESS) {
             let host = u8::try_from(1 + first / PER_ADDRESS).context("there are too many connections")?;
-            let endpoint = match self.version {
-                Version::Three | Version::Quic => Some(self.endpoint(host)?),
-                Version::One | Version::Two => None,
-            };
+            let host = Ipv4Addr::new(127, 0, 0, host);
+            let endpoint = self.endpoint(host)?;
             for _ in first..count.min(first + PER_ADDRESS) {
                 let connection = self.connect(host, endpoint.as_ref()).await?;
                 connection.ask(path).await?;

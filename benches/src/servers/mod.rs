@@ -127,8 +127,8 @@ impl Setup {
 pub struct Identity {
     /// The certificate, to be trusted by the client.
     pub certificate: CertificateDer<'static>,
-    cert_file: PathBuf,
-    key_file: PathBuf,
+    pub(crate) cert_file: PathBuf,
+    pub(crate) key_file: PathBuf,
 }
 
 impl Identity {

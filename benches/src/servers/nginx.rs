@@ -33,7 +33,7 @@ pub(crate) fn run(
     Ok(process)
 }
 
-fn text(dir: &Path, http: &str) -> String {
+pub(crate) fn text(dir: &Path, http: &str) -> String {
     // A master that is root would give its worker to another user, who cannot read a private directory.
     let user = if is_root() { "user root;" } else { "" };
     let dir = dir.display();

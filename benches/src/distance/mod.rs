@@ -1,0 +1,19 @@
+//! Large files over long links, beside nginx.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `rows` | the table: what is compared, and the targets |
+//! | `site` | a network of namespaces with its servers |
+//! | `work` | what the clients do, and the figure that results |
+//! | `transfer` | one request, in any version of HTTP |
+
+mod rows;
+mod site;
+mod transfer;
+mod work;
+
+pub use self::{
+    rows::{Row, Trial, rows},
+    site::Programs,
+    work::measure,
+};
