@@ -31,7 +31,10 @@ use starling_proto::{
 use starling_store::Object;
 use tokio::sync::watch;
 
-use super::{cache_result::UpstreamCacheStatus, fill::Expected};
+use super::{
+    cache_result::{CacheResult, UpstreamCacheStatus},
+    fill::Expected,
+};
 
 const UNSHAREABLE_MS: u64 = 2_000;
 /// For this much longer, the `Vary` of an unshareable response keeps the fetches of its key apart.
@@ -110,6 +113,13 @@ pub struct UpstreamStatus {
     pub upper: UpstreamCacheStatus,
 }
 
+impl UpstreamStatus {
+    pub fn describe(&self, result: CacheResult) -> CacheResult {
+        let (origin, upper) = (Some(Arc::clone(&self.origin)), self.upper.clone());
+        CacheResult { fwd_status: Some(self.status), stored: self.stored, origin, upper, ..result }
+    }
+}
+
 /// A fill that waits for its response head.
 pub struct InFlightFetch {
     /// Sequence number, in start order.
@@ -172,6 +182,20 @@ impl InFlightFetches {
         let inflight = self.begin(Some(want.clone()), hop);
         at_key.push(Arc::clone(&inflight));
         Joined::Leader(inflight)
+    }
+
+    /// The oldest fetch of another part of the same variant, if it began before `own`.
+    pub fn of_other_part(&self, key: &Key, own: &InFlightFetch) -> Option<watch::Receiver<FetchOutcome>> {
+        let want = own.want.as_ref()?;
+        let is_other = |other: &&Arc<InFlightFetch>| {
+            other.number < own.number
+                && other.hop >= own.hop
+                && other
+                    .want
+                    .as_ref()
+                    .is_some_and(|other| other.part != want.part && other.selecting == want.selecting)
+        };
+        Some(self.fetches.lock().get(key)?.iter().find(is_other)?.outcome())
     }
 
     /// The number of requests waiting for a fetch.

@@ -26,11 +26,11 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{
     CompressionSettings,
+    blocks::{FillingReader, Refill},
     content::esi,
     pipeline::Exchange,
     request::RequestContext,
     service::Service,
-    stream::{FillingReader, Refill},
     types::{BodyError, ClientBody},
 };
 
@@ -127,8 +127,7 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding, is_sto
     if is_stored {
         ctx.shared.store.commit(&sibling).await;
     }
-    let source =
-        FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(Vec::new());
+    let source = FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream();
     ctx.shared.spawn(fill(encoded(source, coding), writer));
     sibling
 }

@@ -15,30 +15,28 @@
 mod admission;
 mod confirmation;
 mod origin;
+mod write;
 
-use std::{borrow::Cow, ops::Range, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_proto::{
     cache::{
-        StoredHead,
-        encoding::Coding,
+        NoStoreReason,
         key::PrimaryKey,
         personal,
         reuse::{self, Decision, OriginFailure, Reuse, StaleReason, Trust},
-        storing::Fetched,
         validate, vary,
     },
     purge::Purged,
-    ring::Hop,
 };
-use starling_store::{BodyWriter, NewObject, Object};
+use starling_store::Object;
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::origin::Expected;
+pub use self::{origin::Expected, write::pump};
 use super::{
-    RoutedRequest, Shared,
+    RoutedRequest, Shared, blocks,
     collapse::{FetchOutcome, InFlightFetch, Part, Unstored, UpstreamStatus},
     content::recipe,
     fetch_history::FetchEnd,
@@ -46,11 +44,8 @@ use super::{
     pipeline::Exchange,
     service::Service,
     types::Interim,
-    upstream::{Asked, Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
+    upstream::{Asked, Purpose, Reply, Upstream, UpstreamRequest, range_cut},
 };
-
-/// A node that keeps no copy relays bodies up to this size through memory only.
-const TRANSIENT_BYTES_MAX: u64 = 4 << 20;
 
 pub struct Fill {
     pub shared: Arc<Shared>,
@@ -147,8 +142,11 @@ impl Fill {
 
     /// Suspends collapsing for this variant if the reason also applies to other requests.
     fn remember(&self, reply: &Reply, reason: Unstored) {
+        let is_of_all = self.part == Part::Whole
+            || (reply.status.is_success()
+                && matches!(reason.reason, Some(NoStoreReason::NoStore | NoStoreReason::Private)));
         // A derived object is withheld while a pool is full, and must still be made by one node afterwards.
-        if self.part == Part::Whole && !reason.is_of_request() && !recipe::is_derived(&self.request) {
+        if is_of_all && !reason.is_of_request() && !recipe::is_derived(&self.request) {
             let request = &self.forward.headers;
             let vary = vary::selecting(&reply.headers, request).unwrap_or_default();
             self.shared.fills.remember_unshareable(self.key.key, vary, request, self.shared.clock.now_ms());
@@ -171,8 +169,7 @@ impl Fill {
             stored = stored.filter(|object| self.exchange().purged(object) != Purged::Hard);
             let mut forward = Cow::Borrowed(&*self.forward);
             let condition = stored.as_ref().filter(|object| {
-                self.part == Part::Whole
-                    && is_complete(object)
+                (object.body.is_here_or_arriving() || blocks::is_resumable(&self.service, object))
                     && self.may_validate(&object.head)
                     && validate::add_validators(&object.head, &mut forward.to_mut().headers)
             });
@@ -185,8 +182,7 @@ impl Fill {
             let upstream_request = UpstreamRequest {
                 request: &self.request,
                 forward: &forward,
-                may_be_cut: true,
-                resumes: false,
+                purpose: Purpose::Object,
                 interim: self.interim.clone(),
             };
             let reply = match upstream.ask_peers(&upstream_request).await {
@@ -327,52 +323,6 @@ impl Fill {
         }
     }
 
-    /// Starts writing the body to the store and returns its object.
-    async fn store(
-        &self,
-        head: StoredHead,
-        part: Range<u64>,
-        total: Option<u64>,
-        reply: Reply,
-        upstream: &Upstream,
-        inflight: &InFlightFetch,
-    ) -> FetchOutcome {
-        let is_kept = self.is_kept(&head, total, &reply, upstream);
-        let mut answered = answered(&reply, false, is_kept && !inflight.is_outdated());
-        let is_cut = total.is_some_and(|total| part.end < total);
-        let known = self.same_representation(&head, total, &reply).filter(|known| match self.part {
-            Part::Range(_) => true,
-            // The first shard joins a fresh object and replaces a stale one.
-            Part::Whole => is_cut && known.head.is_fresh(self.shared.clock.now_ms()),
-        });
-        if let Some(known) = known {
-            // Another fill was faster. Add the piece to its object, or use it for this fetch only.
-            let gap = known.body.writer(part.clone(), reply.fed_by);
-            if let Some(writer) = gap.filter(|writer| writer.range() == part) {
-                self.shared.spawn(pump(reply.body, writer, is_cut, upstream.request_id()));
-                answered.stored = !inflight.is_outdated();
-                return FetchOutcome::Object(known, answered);
-            }
-            answered.stored &= self.part == Part::Whole;
-        }
-        // A longer body goes through the disk, because memory cannot hold it for a slow reader.
-        let transient = !is_kept && total.is_some_and(|total| total <= TRANSIENT_BYTES_MAX);
-        let is_resumable = is_cut_at(&head, total, 0);
-        let (object, mut writer) = self.begin(head, part, total, (&reply, transient));
-        if !is_resumable {
-            writer.pace_by_first_reader();
-        }
-        // An object purged during its fetch must not replace one that was fetched since.
-        answered.stored &= self.exchange().purged(&object) == Purged::No;
-        if answered.stored {
-            self.shared.store.commit(&object).await;
-            answered.stored = !self.forget_if_outdated(&object, inflight).await;
-        }
-        let outcome = self.completed(object, &reply, answered);
-        self.shared.spawn(pump(reply.body, writer, is_cut, upstream.request_id()));
-        outcome
-    }
-
     /// A peer sends a stale object only if that is allowed or its origin failed. Waiters accept it instead of retrying
     /// one by one.
     fn completed(&self, object: Arc<Object>, reply: &Reply, answered: UpstreamStatus) -> FetchOutcome {
@@ -389,19 +339,6 @@ impl Fill {
         FetchOutcome::Stale(object, reason, answered.upper)
     }
 
-    /// Whether this node keeps a copy. Owners and shields always do. Other nodes do if the object cost an origin
-    /// request, is popular, or could not be resumed once its start was evicted from memory.
-    fn is_kept(&self, head: &StoredHead, total: Option<u64>, reply: &Reply, upstream: &Upstream) -> bool {
-        let Some(mesh) = &self.shared.mesh else { return true };
-        let is_small = total.is_some_and(|total| total <= self.shared.store.slice_bytes());
-        let is_resumable = total.is_some() && head.strong_etag().is_some();
-        upstream.hop() >= Hop::Owner
-            || !reply.is_of_peer()
-            || mesh.is_hot(&self.key.key)
-            || total.is_some_and(|total| mesh.owns_part(&self.service, self.key.key, total))
-            || !(is_small || is_resumable)
-    }
-
     /// Removes an object whose key was invalidated during the fetch. An invalidation marks the fetch before it checks
     /// the store, so one of the two always sees the other.
     async fn forget_if_outdated(&self, object: &Arc<Object>, inflight: &InFlightFetch) -> bool {
@@ -410,63 +347,6 @@ impl Fill {
             self.shared.store.remove(object).await;
         }
         outdated
-    }
-
-    /// Finds the stored object for the representation that this head describes.
-    fn same_representation(
-        &self,
-        head: &StoredHead,
-        total: Option<u64>,
-        reply: &Reply,
-    ) -> Option<Arc<Object>> {
-        let variants = self.shared.store.peek(&self.key.key)?;
-        let is_same = |object: &&Arc<Object>| {
-            object.key_text == self.key.text
-                && object.coding == Coding::Identity
-                && object.head.vary == head.vary
-                && object.body.total() == total
-                && object.head.strong_etag().is_some()
-                && object.head.strong_etag() == head.strong_etag()
-                && self.exchange().purged(object) == Purged::No
-                && self.shared.may_join(object, &reply.stamp)
-        };
-        variants.objects.iter().find(is_same).cloned()
-    }
-
-    fn begin(
-        &self,
-        head: StoredHead,
-        part: Range<u64>,
-        total: Option<u64>,
-        (reply, transient): (&Reply, bool),
-    ) -> (Arc<Object>, BodyWriter) {
-        self.shared.store.begin(NewObject {
-            key: self.key.key,
-            key_text: self.key.text.clone(),
-            service: Arc::clone(&self.service.name),
-            url: self.key.url.clone(),
-            head,
-            stamp: Arc::clone(&reply.stamp),
-            total,
-            from: part.start,
-            until: (part.end != u64::MAX).then_some(part.end),
-            coding: Coding::Identity,
-            fed_by: reply.fed_by,
-            transient,
-        })
-    }
-
-    fn fetched<'a>(&'a self, reply: &'a Reply) -> Fetched<'a> {
-        Fetched {
-            method: &Method::GET,
-            request_headers: &self.forward.headers,
-            path: &self.forward.path_and_query,
-            request_ms: reply.request_ms,
-            response_ms: reply.response_ms,
-            status: reply.status,
-            headers: &reply.headers,
-            initial_age_ms: reply.given_age_ms(),
-        }
     }
 
     fn reuse<'a>(&'a self, object: &'a Object) -> Reuse<'a> {
@@ -488,50 +368,8 @@ fn shared(outcome: FetchOutcome) -> FillResult {
     FillResult::Shared(outcome, HeaderMap::new())
 }
 
-/// Copies a body into the store with back-pressure. Bytes beyond the writer's range are left unread if `is_cut`, and
-/// are an error otherwise. Stops early if another fill takes over the rest.
-pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool, request_id: u64) {
-    let end = writer.range().end;
-    while !(is_cut && writer.position() == end || writer.is_relieved())
-        && let Some(chunk) = body.next().await
-    {
-        let pushed = match chunk {
-            Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
-            Ok(mut chunk) => {
-                if is_cut {
-                    chunk.truncate(usize::try_from(end - writer.position()).unwrap_or(usize::MAX));
-                }
-                writer.push(chunk).await
-            }
-            Err(error) => {
-                tracing::debug!(%error, request_id, "a fill ended early");
-                writer.abort(error.why);
-                return;
-            }
-        };
-        if let Err(error) = pushed {
-            tracing::debug!(%error, request_id, "a fill was aborted");
-            return;
-        }
-    }
-    if let Err(error) = writer.finish().await {
-        tracing::debug!(%error, request_id, "a fill could not be completed");
-    }
-}
-
-/// Whether the body is sharded at `end`: it is longer, and the rest can be fetched by range.
-pub fn is_cut_at(head: &StoredHead, total: Option<u64>, end: u64) -> bool {
-    let by_range = || head.headers.sole(&header::ACCEPT_RANGES) == Some(b"bytes");
-    total.is_some_and(|total| total > end) && head.status == 200 && by_range() && head.strong_etag().is_some()
-}
-
 pub fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
-}
-
-/// Whether the whole body is available after revalidation: stored, arriving, or refillable.
-fn is_complete(object: &Object) -> bool {
-    object.body.is_here_or_arriving() || object.head.strong_etag().is_some()
 }
 
 /// Whether an unstored response invalidates the stored one. An error does so only if it says that the resource is gone.
@@ -540,7 +378,7 @@ fn replaces(status: StatusCode) -> bool {
         || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
 }
 
-fn answered(reply: &Reply, validated: bool, stored: bool) -> UpstreamStatus {
+pub fn answered(reply: &Reply, validated: bool, stored: bool) -> UpstreamStatus {
     UpstreamStatus {
         status: reply.status.as_u16(),
         validated,

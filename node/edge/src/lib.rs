@@ -17,7 +17,7 @@
 //! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
 //! | `peer` | requests from other nodes |
 //! | `mesh` | mesh members and popular keys |
-//! | `stream`, `compress` | bodies with gaps, and content codings |
+//! | `blocks`, `compress` | bodies with gaps, and content codings |
 //! | `content` | image variants, dictionary deltas, ESI and rewritten HTML |
 //! | `trust` | whether stored objects may be trusted, by service |
 //! | `request_log`, `metrics` | the access log, and the counters of the node |
@@ -29,6 +29,7 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod blocks;
 mod changes;
 mod collapse;
 mod compress;
@@ -50,7 +51,6 @@ mod request;
 mod request_log;
 mod respond;
 mod rules;
-mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -180,7 +180,9 @@ struct Shared {
     /// Limits concurrent requests from peers.
     peer_places: Arc<Semaphore>,
     /// Limits the bytes that were read before a head and wait for their client.
-    read_ahead: Arc<Semaphore>,
+    first_bytes: Arc<Semaphore>,
+    /// Limits the upstream responses that wait for slow readers.
+    waiting_fills: Arc<Semaphore>,
     /// Set while draining: peer requests are refused.
     leaving: AtomicBool,
     tasks: TaskTracker,
@@ -238,7 +240,8 @@ impl Edge {
             mesh: parts.mesh.map(Mesh::new),
             buckets: parts.buckets,
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
-            read_ahead: Arc::new(Semaphore::new(stream::READ_AHEAD_BYTES_MAX)),
+            first_bytes: Arc::new(Semaphore::new(blocks::FIRST_BYTES_MAX)),
+            waiting_fills: Arc::new(Semaphore::new(blocks::WAITING_MAX)),
             leaving: AtomicBool::new(false),
             tasks,
             stop: CancellationToken::new(),

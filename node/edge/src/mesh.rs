@@ -20,7 +20,14 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::{lookup::Batches, metrics::UpstreamCounters, sampling, service::Service, upstream::Peers};
+use super::{
+    Shared,
+    lookup::Batches,
+    metrics::UpstreamCounters,
+    sampling,
+    service::Service,
+    upstream::{Peers, Reply, Upstream},
+};
 
 /// How many shards of an object are checked for ownership. A longer object has shards on most nodes.
 const SHARDS_LOOKED_AT: u64 = 64;
@@ -55,9 +62,9 @@ starling_proto::settings! {
         hedge_max: Duration = internal(|| Duration::from_millis(250)),
         /// A peer's response head must arrive within this time, even if the peer reports progress.
         answer_timeout: Duration = internal(|| Duration::from_secs(120)),
-        /// A body that cannot be resumed is buffered up to this size or time.
+        /// Inside a PoP, a body that cannot be resumed is buffered up to this size or time.
         held_back_bytes: usize = internal(|| 1 << 20),
-        held_back_for: Duration = internal(|| Duration::from_millis(250)),
+        held_back_for: Duration = internal(|| Duration::from_millis(5)),
         /// The node refuses further requests of peers while it works on this many.
         peer_requests_max: usize = internal(|| 4_096),
     }
@@ -74,6 +81,15 @@ pub struct Mesh {
     aged_ms: AtomicU64,
     pub counters: UpstreamCounters,
     pub lookups: Batches,
+}
+
+impl Shared {
+    /// Owners and shields keep a copy. Other nodes do if it cost an origin request, or is popular.
+    pub(crate) fn keeps_copy(&self, key: &Key, upstream: &Upstream, reply: &Reply) -> bool {
+        upstream.hop() >= Hop::Owner
+            || !reply.is_of_peer()
+            || self.mesh.as_ref().is_none_or(|mesh| mesh.is_hot(key))
+    }
 }
 
 impl Mesh {

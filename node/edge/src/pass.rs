@@ -31,7 +31,7 @@ use super::{
     request::RequestContext,
     synthetic::Synthetic,
     types::{Request, RequestBody},
-    upstream::{Reply, UpstreamRequest},
+    upstream::{Purpose, Reply, UpstreamRequest},
 };
 
 pub enum PassOutcome {
@@ -112,7 +112,7 @@ pub async fn pass(
             transient: false,
         });
         ctx.shared.store.commit(&object).await;
-        ctx.shared.spawn(fill::pump(reply.body, writer, false, ctx.requester.request_id));
+        ctx.shared.spawn(fill::pump(reply.body, writer, ctx.requester.request_id));
         result.stored = true;
         return PassOutcome::Stored(object, result, own);
     }
@@ -122,13 +122,8 @@ pub async fn pass(
 async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) -> Result<Reply, FetchError> {
     let interim = ctx.interim.clone();
     if ctx.bypass.is_none() {
-        let upstream_request = UpstreamRequest {
-            request: &ctx.request,
-            forward: &forward,
-            may_be_cut: false,
-            resumes: false,
-            interim,
-        };
+        let upstream_request =
+            UpstreamRequest { request: &ctx.request, forward: &forward, purpose: Purpose::Pass, interim };
         return Box::pin(ctx.upstream(ctx.offset()).ask(&upstream_request)).await;
     }
     if let Some(recipe @ Recipe::Image(..)) = Recipe::of(&ctx.request) {

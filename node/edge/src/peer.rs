@@ -36,16 +36,15 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     Shared,
+    blocks::{FillingReader, Refill},
     cache_result::{CacheResult, Outcome},
     content::esi,
-    fill,
     pipeline::{body, is_loop},
     recorder::PeerRecord,
     request::{End, RequestContext},
     respond::{self, Unreadable},
-    stream::{FillingReader, Refill},
     types::{BodyError, Request, Scheme},
-    upstream::{Asked, Reply, Requester, Sent},
+    upstream::{Asked, Purpose, Reply, Requester, Sent},
 };
 
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
@@ -178,7 +177,7 @@ async fn reply(
     let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
     let arrived_ms = shared.clock.now_ms();
     let mut request = request_of(request).ok_or(Refusal::NotServed)?;
-    let sent = Sent::take(&mut request.fields);
+    let (sent, purpose) = (Sent::take(&mut request.fields), Purpose::take(&mut request.fields));
     let services = shared.services.load_full();
     let (request, routed) =
         route_for_peer(&services, &shared.protection.load(), request).ok_or(Refusal::NotServed)?;
@@ -202,7 +201,7 @@ async fn reply(
     let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
     let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
     let mut step = ctx.first_step();
-    (ctx.until, ctx.sent) = (until, sent.map(Arc::new));
+    (ctx.purpose, ctx.until, ctx.sent) = (purpose, until, sent.map(Arc::new));
     record.begin(&shared.recorder, &ctx.request, &ctx.requester, ctx.labels());
     if stored_only {
         let object = ctx.find_servable().await.ok_or(Refusal::NotStored)?;
@@ -319,8 +318,7 @@ fn part_for(
         // The requester extracts multiple ranges itself.
         (_, Some(total)) => {
             headers.set_number("content-length", total);
-            let until = ctx.until.filter(|until| fill::is_cut_at(&object.head, Some(total), *until));
-            Some(0..until.unwrap_or(total))
+            Some(0..ctx.end_of_whole(object, total))
         }
         (_, None) => {
             headers.remove("content-length");
@@ -337,7 +335,7 @@ async fn read(
     refills: bool,
 ) -> Result<Stream, Unreadable> {
     let reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
-    match reader.start(refills && object.body.is_arriving_at(ctx.requester.hop)).await {
+    match reader.start().await {
         Ok(stream) => Ok(stream),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  select ──► Lookup ──► Evaluate ──► Deliver           serve a stored response
-//!    │           ▲         │
+//!    │           ▲         ├────► Complete ──► Deliver   the same, once its first missing blocks are coming
 //!    │           │         ├────► Fetch ──► Deliver      equivalent requests share one fetch
 //!    │           └─ retry ─│────────┼─────► Uncacheable  the response is for this client only
 //!    │                     │        ├─────► AsSent ──► Uncacheable   the same, if it cannot answer the client
@@ -18,22 +18,19 @@ mod admission;
 mod as_sent;
 mod fetch;
 mod firewall;
+mod parts;
 pub mod prefetch;
 mod source;
 
-use std::{
-    ops::Range,
-    sync::{Arc, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode};
 use starling_proto::{
     FieldList,
     cache::{
         Decision, NoStoreReason,
         encoding::Coding,
         key::PrimaryKey,
-        range::{self, ByteRange, RangeRequest},
         reuse::{self, FetchReason, Reuse, StaleReason, Trust},
         vary,
     },
@@ -44,10 +41,9 @@ use starling_store::{Object, Variants};
 use tokio::sync::mpsc;
 
 use super::{
-    RoutedRequest, Shared,
+    RoutedRequest, Shared, blocks,
     cache_result::{CacheResult, Outcome},
-    collapse::{Part, Selecting},
-    fill,
+    collapse::Selecting,
     forward::Forward,
     pass,
     pipeline::{
@@ -57,23 +53,13 @@ use super::{
     request_log::Labels,
     rules,
     service::Service,
-    stream::Refill,
     synthetic::Synthetic,
     types::{Interim, RequestBody},
-    upstream::{Reply, Requester, Sent},
+    upstream::{Purpose, Reply, Requester, Sent},
 };
 
 /// After this many lookups, a request fetches without collapsing.
 const LOOKUPS_MAX: u32 = 8;
-
-/// A range with more gaps than this is fetched whole instead of gap by gap.
-const GAPS_MAX: usize = 4;
-
-/// A fill this far behind the first byte a client wants is not waited for.
-const WAIT_BYTES_MAX: u64 = 256 << 10;
-
-/// A range of a body that is still growing is served from its fill if it ends within this distance.
-const GROWING_BYTES_MAX: u64 = 4 << 20;
 
 pub enum Step {
     Lookup,
@@ -91,8 +77,8 @@ pub enum Step {
     Pass(&'static str, Option<Arc<Object>>),
     /// Serve a stored response.
     Deliver(Arc<Object>, CacheResult),
-    /// Start a second fill far ahead in an arriving body, and serve from it.
-    Skip(Arc<Object>, CacheResult, Range<u64>),
+    /// Fetch the first blocks that a stored response lacks, and then serve it.
+    Complete(Arc<Object>, CacheResult),
     /// Wait until a body of unknown length has this byte or ends, and then serve it.
     Await(Arc<Object>, CacheResult, u64),
     /// Serve an answer that is for this request only.
@@ -118,6 +104,7 @@ pub struct RequestContext {
     /// Where 1xx responses of the origin go. Peers get none.
     pub interim: Option<mpsc::Sender<Interim>>,
     pub requester: Requester,
+    pub purpose: Purpose,
     /// The offset at which a peer wants the body to end, if the rest can be fetched by range.
     pub until: Option<u64>,
     /// What the client of a peer has asked for.
@@ -140,6 +127,8 @@ pub struct RequestContext {
     selecting: Option<Selecting>,
     /// The number of fetches started when this request first went upstream. Set if their responses are too old for it.
     since: Option<u64>,
+    /// It has waited for the fetch of another part.
+    has_queued: bool,
     lookups: u32,
 }
 
@@ -164,6 +153,8 @@ impl RequestContext {
             interim: None,
             requester,
             until: None,
+            purpose: Purpose::Pass,
+            has_queued: false,
             sent: None,
             own: HeaderMap::new(),
             forwarded: OnceLock::new(),
@@ -226,12 +217,7 @@ impl RequestContext {
                         pass::PassOutcome::Failed(answer) => Step::Synthetic(answer),
                     }
                 }
-                Step::Skip(object, result, rest) => {
-                    match Box::pin(Refill::of(self).skip(&object, rest)).await {
-                        true => Step::Deliver(object, result),
-                        false => Step::Pass(FetchReason::Partial.as_fwd(), None),
-                    }
-                }
+                Step::Complete(object, result) => Box::pin(self.complete(object, result)).await,
                 Step::Await(object, result, last) => {
                     let mut reader = object.body.reader_at(last..last + 1, self.requester.hop);
                     match Box::pin(reader.next()).await {
@@ -329,13 +315,7 @@ impl RequestContext {
         if self.decide(&object) != Decision::Serve || self.invalidated(&object) != Purged::No {
             return None;
         }
-        let is_here = self.request.method == Method::HEAD || object.body.has(self.wanted(&object));
-        is_here.then_some(object)
-    }
-
-    /// The bytes that the response needs.
-    fn wanted(&self, object: &Object) -> Range<u64> {
-        self.part_of(object).unwrap_or_else(|| 0..self.until.or(object.body.total()).unwrap_or(u64::MAX))
+        self.wanted(&object).into_iter().all(|part| object.body.has(part)).then_some(object)
     }
 
     fn selecting_fields(&self, variants: &Variants) -> Option<Selecting> {
@@ -370,99 +350,20 @@ impl RequestContext {
         }
     }
 
-    /// Serves a usable object if the requested bytes are stored or arriving.
     fn serve(&self, object: Arc<Object>, stale: Option<StaleReason>) -> Step {
         let result = match stale {
             Some(reason) => CacheResult { detail: Some(reason.as_str()), ..CacheResult::new(Outcome::Stale) },
             None => self.shared.hit(),
         };
-        let is_head = self.request.method == Method::HEAD;
-        let body = &object.body;
-        // Order matters: an arriving body may become whole at any moment, but not the reverse.
-        if body.is_arriving_at(self.requester.hop) || body.is_whole() || (is_head && body.total().is_some()) {
-            return match self.only_if_cached() {
-                // What arrives may be just a part.
-                Some(refusal) if !is_head && body.gaps(self.wanted(&object)) > 0 => refusal,
-                _ => self.deliver_or_skip(object, result),
-            };
-        }
-        match self.part_of(&object) {
-            // A few gaps are filled during delivery.
-            Some(part) if object.body.gaps(part.clone()) <= GAPS_MAX => match self.only_if_cached() {
-                Some(refusal) if !object.body.has(part) => refusal,
-                _ => Step::Deliver(object, result),
-            },
-            // No fill is fetching the rest, so fetch again.
-            _ => self.missing(FetchReason::Partial),
-        }
-    }
-
-    /// Delivers the body, unless the client's first byte is far ahead of the fill. Then a second fill starts there and
-    /// the first one ends there. A range that is short, not resumable, or not the whole remainder is fetched
-    /// separately.
-    fn deliver_or_skip(&self, object: Arc<Object>, result: CacheResult) -> Step {
-        if object.body.total().is_none() {
-            return self.deliver_growing(object, result);
-        }
-        let Some(part) = self.part_of(&object) else { return Step::Deliver(object, result) };
-        let far = object.body.bytes_before(part.start);
-        // An origin without ranges would send all of it again. Pieces have no `Content-Length`.
-        let fields = &object.head.headers;
-        let lacks_ranges =
-            fields.has(&header::CONTENT_LENGTH) && fields.sole(&header::ACCEPT_RANGES) != Some(b"bytes");
-        if lacks_ranges || far.is_none_or(|far| far <= WAIT_BYTES_MAX) {
-            return Step::Deliver(object, result);
-        }
-        if let Some(refusal) = self.only_if_cached() {
-            return refusal;
-        }
-        // Fetch a few bytes twice rather than leave a gap after them.
-        let is_rest = object.body.coming_until(part.start) == Some(part.end);
-        let is_long = part.end - part.start > WAIT_BYTES_MAX;
-        match is_rest && is_long && fill::is_cut_at(&object.head, object.body.total(), part.start) {
-            true => Step::Skip(object, result, part),
-            false => Step::Pass(FetchReason::Partial.as_fwd(), None),
-        }
-    }
-
-    /// Delivers a body of unknown length, such as a live segment. Only the origin can answer a range without a near end.
-    fn deliver_growing(&self, object: Arc<Object>, result: CacheResult) -> Step {
-        let is_near = |last| {
-            last < u64::MAX && object.body.bytes_before(last).is_none_or(|far| far <= GROWING_BYTES_MAX)
-        };
-        match self.asked() {
-            RangeRequest::One(ByteRange::FromTo(_, last)) if is_near(last) => {
-                Step::Await(object, result, last)
-            }
-            RangeRequest::One(range) if range != ByteRange::From(0) && result.fwd.is_none() => {
-                self.only_if_cached().unwrap_or(Step::Pass(FetchReason::Partial.as_fwd(), None))
-            }
-            _ => Step::Deliver(object, result),
-        }
-    }
-
-    /// The requested range, if the total length is known. For a sharded object, the whole body counts as a range.
-    fn part_of(&self, object: &Object) -> Option<Range<u64>> {
-        let total = object.body.total()?;
-        match self.asked() {
-            RangeRequest::One(asked) => asked.within(total),
-            RangeRequest::None if self.is_sharded(object) => Some(0..self.until.unwrap_or(total).min(total)),
-            _ => None,
-        }
-    }
-
-    /// Whether ranges of the object are owned by several nodes.
-    fn is_sharded(&self, object: &Object) -> bool {
-        let shard_bytes = self.shared.mesh.as_ref().map(|mesh| mesh.settings.shard_bytes);
-        let shard_bytes = shard_bytes.filter(|bytes| *bytes > 0);
-        shard_bytes.is_some_and(|bytes| fill::is_cut_at(&object.head, object.body.total(), bytes))
+        self.deliver(object, result)
     }
 
     /// Drops an object whose body is unreadable, and retries without it.
     pub async fn damaged(&mut self, object: &Arc<Object>) -> Step {
         self.lookups += 1;
-        if object.body.is_arriving() {
-            // The object is intact, but its missing bytes come from a fill that this request must not wait for.
+        let is_intact = object.body.is_arriving() || blocks::is_in_blocks(&self.service, object);
+        if is_intact && self.lookups <= LOOKUPS_MAX {
+            // Only this request cannot get the missing bytes, as when they come from a fill that it must not wait for.
             return Step::FetchAlone(None, FetchReason::Partial);
         }
         self.shared.store.remove(object).await;
@@ -502,33 +403,5 @@ impl RequestContext {
             let text = "the client asked for a stored response only, and none can be used";
             Step::Synthetic(Synthetic::new(StatusCode::GATEWAY_TIMEOUT, "only-if-cached", text))
         })
-    }
-
-    fn asked(&self) -> RangeRequest {
-        if self.request.method == Method::GET {
-            range::asked(&self.request.fields)
-        } else {
-            RangeRequest::None
-        }
-    }
-
-    /// The first requested byte, if the request names one.
-    pub fn offset(&self) -> u64 {
-        match self.asked() {
-            RangeRequest::One(ByteRange::FromTo(first, _) | ByteRange::From(first)) => first,
-            _ => 0,
-        }
-    }
-
-    /// The part to fetch: the client's range, if it is a single range that does not cover the whole body.
-    fn part(&self) -> Part {
-        match (
-            self.asked(),
-            self.request.fields.get("range").and_then(|range| HeaderValue::from_bytes(range).ok()),
-        ) {
-            (RangeRequest::One(ByteRange::From(0)) | RangeRequest::None | RangeRequest::Other, _)
-            | (_, None) => Part::Whole,
-            (RangeRequest::One(_), Some(range)) => Part::Range(range),
-        }
     }
 }

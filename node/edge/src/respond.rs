@@ -17,6 +17,7 @@ use starling_store::Object;
 use tokio::sync::oneshot;
 
 use super::{
+    blocks::{FillingReader, Refill},
     cache_result::CacheResult,
     compress,
     content::{decoded, recipe},
@@ -27,7 +28,6 @@ use super::{
         deliver,
     },
     request::RequestContext,
-    stream::{FillingReader, Refill},
     types::{BodyError, ClientBody},
     upstream::{Reply, ReplyBody},
 };
@@ -107,7 +107,7 @@ fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart)
         .pieces()
         .map(|piece| match piece {
             Piece::Frame(bytes) => stream::once(async move { Ok(bytes) }).boxed(),
-            Piece::Body(part) => filling(ctx, object, part).into_stream(Vec::new()),
+            Piece::Body(part) => filling(ctx, object, part).into_stream(),
         })
         .collect();
     ClientBody::stream(stream::iter(pieces).flatten().boxed(), Some(multipart.content_length()))
@@ -124,7 +124,7 @@ async fn read(
     if let Some(body) = bytes.and_then(|_| hit::from_memory(&object.body, range.clone())) {
         return Ok(body);
     }
-    match Box::pin(filling(ctx, object, range).start(object.body.is_arriving())).await {
+    match Box::pin(filling(ctx, object, range).start()).await {
         Ok(stream) => Ok(ClientBody::stream(stream, bytes)),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");

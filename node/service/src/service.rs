@@ -35,6 +35,9 @@ pub struct Service {
     pub probes: starling_rum::Probes,
     /// The route or rule that chose its origins; `None` if they are the service's own.
     pub route: Option<String>,
+    /// A rule says that the bytes of its URLs never change.
+    #[doc(hidden)]
+    pub is_immutable: bool,
     /// Where its requests are counted.
     #[doc(hidden)]
     pub counted: CounterSlot,
@@ -195,6 +198,7 @@ impl Service {
             pool,
             is_plain: true,
             route: None,
+            is_immutable: false,
             counted,
             rules,
             derived: Derived::default(),

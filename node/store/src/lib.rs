@@ -50,6 +50,7 @@ mod sweeper;
 #[cfg(test)]
 mod tests;
 mod tiers;
+mod transit;
 
 use std::{
     fs::File,

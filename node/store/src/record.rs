@@ -51,10 +51,10 @@ impl Record<'_> {
         self.total == Some(self.slices.iter().map(|slice| u64::from(slice.len)).sum())
     }
 
-    /// Whether the record is worth keeping as it is: whole, or a partial object whose missing ranges can be
-    /// joined to it later because a strong validator names the representation (RFC 9110 section 8.8.1).
+    /// Whether the record is worth keeping as it is: whole, or a part whose missing ranges can be fetched.
     pub fn is_worth_keeping(&self) -> bool {
-        self.is_whole()
-            || (!self.slices.is_empty() && self.total.is_some() && self.head.strong_etag().is_some())
+        let has_ranges =
+            self.head.strong_etag().is_some() || starling_proto::cache::version::has_ranges(&self.head);
+        self.is_whole() || (!self.slices.is_empty() && self.total.is_some() && has_ranges)
     }
 }

@@ -17,9 +17,9 @@ starling_proto::settings! {
         /// cap covers bodies, their index and the purges ([other files](limits.md)). The cache always leaves 128 MiB,
         /// or a quarter of a small disk, free for the purge logs.
         disk_bytes_max: u64 = bytes(..).default("10GiB").flag("disk", "SIZE").flag_variable("STARLING_DISK"),
-        /// The node does not store a larger body.
+        /// The node stores at most this much of a body, and of a larger one only what is asked for by range.
         object_bytes_max: u64 = bytes(..).default("16GiB"),
-        /// Bodies are read, checked and evicted in slices of this size. It is a power of two.
+        /// Bodies are fetched, read, checked and evicted in slices of this size. It is a power of two.
         slice_bytes: u32 = bytes::<u32>(4 << 10..64 << 20)
             .rule("this is a power of two", |bytes| bytes.is_power_of_two())
             .default("256KiB"),

@@ -30,6 +30,7 @@ use super::{
     record::{Record, SliceLocation},
     settings::Settings,
     stripe::Stripe,
+    transit::Transit,
 };
 
 const STRIPES: usize = 64;
@@ -53,6 +54,7 @@ const WINDOW_BYTES: (u64, u64) = (1 << 20, 4 << 20);
 pub(super) struct Tiers {
     pub settings: Settings,
     pub memory: Memory,
+    pub transit: Transit,
     /// None: bodies are kept in memory only.
     pub disk: Option<Arc<Disk>>,
     pub index: SharedIndex,
@@ -84,6 +86,7 @@ impl Tiers {
         let slices = settings.object_bytes_max / u64::from(settings.slice_bytes.max(1));
         Self {
             memory: Memory::new(&settings),
+            transit: Transit::new(settings.slice_bytes),
             disk,
             index,
             counters: Counters::default(),
@@ -408,6 +411,11 @@ impl Tiers {
     fn damaged(&self, body: u64, start: u64, error: &super::disk::SliceError) {
         self.counters.slices_damaged.add(1);
         tracing::debug!(body, start, %error, "a slice on disk is dropped");
+    }
+
+    /// All segments before this one are deleted.
+    pub fn oldest_segment(&self) -> u32 {
+        self.disk.as_ref().and_then(|disk| disk.segments.oldest()).map_or(0, |(id, _)| id)
     }
 
     /// Reserves space in the write queue; `None` if the slice will stay in memory only.

@@ -40,6 +40,7 @@ pub mod tags;
 mod testing;
 pub mod validate;
 pub mod vary;
+pub mod version;
 
 pub use policy::Policy;
 pub use reuse::Decision;

@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, header::RANGE};
 use super::packed::Lines;
 
 /// More ranges than this in one request are answered by the whole body.
-pub const RANGES_MAX: usize = 16;
+pub const RANGES_MAX: usize = 200;
 
 /// More ranges than this that overlap another are answered by the whole body: no honest client asks for
 /// bytes twice, and a set of them multiplies a body (RFC 9110 section 17.15).
@@ -379,9 +379,9 @@ mod tests {
             let set: Vec<String> = (0..count).map(|n| format!("{0}-{0}", n * 2)).collect();
             select(&Method::GET, &with(&format!("bytes={}", set.join(","))), 1000)
         };
-        assert!(matches!(many(16), Selected::Many(ranges) if ranges.len() == 16));
-        assert_eq!(many(17), Selected::Whole);
-        assert_eq!(of_ten(&format!("bytes={}0-1", ",".repeat(100))), Selected::Whole);
+        assert!(matches!(many(200), Selected::Many(ranges) if ranges.len() == 200));
+        assert_eq!(many(201), Selected::Whole);
+        assert_eq!(of_ten(&format!("bytes={}0-1", ",".repeat(500))), Selected::Whole);
     }
 
     #[test]

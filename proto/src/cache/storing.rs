@@ -4,10 +4,10 @@
 //! its reuse rules precomputed.
 
 use http::{
-    HeaderMap, HeaderName, Method, StatusCode,
+    HeaderMap, HeaderName, HeaderValue, Method, StatusCode,
     header::{
-        AGE, AUTHORIZATION, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, COOKIE, ETAG, LAST_MODIFIED,
-        SET_COOKIE,
+        ACCEPT_RANGES, AGE, AUTHORIZATION, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, COOKIE, ETAG,
+        LAST_MODIFIED, SET_COOKIE,
     },
 };
 
@@ -142,10 +142,12 @@ pub fn admit_partial(
     fetched: &Fetched<'_>,
     policy: &Policy,
 ) -> Result<(StoredHead, ContentRange), NoStoreReason> {
-    admit_partial_with(fetched, policy, &credentials::named_in(fetched.request_headers))
+    let (head, piece) = admit_partial_with(fetched, policy, &credentials::named_in(fetched.request_headers))?;
+    let is_usable = |total| piece.range == (0..total) || super::version::is_identified(&head, total);
+    if piece.total.is_some_and(is_usable) { Ok((head, piece)) } else { Err(NoStoreReason::PartialUnusable) }
 }
 
-/// [`admit_partial`], like [`admit_with`].
+/// [`admit_partial`], like [`admit_with`]. The caller decides whether the validators suffice.
 pub fn admit_partial_with(
     fetched: &Fetched<'_>,
     policy: &Policy,
@@ -172,10 +174,8 @@ pub fn admit_partial_with(
     let mut headers = end_to_end(fetched);
     headers.remove(CONTENT_RANGE);
     headers.remove(CONTENT_LENGTH);
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     let head = evaluate(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy, credentials)?;
-    if !is_whole && head.strong_etag().is_none() {
-        return Err(NoStoreReason::PartialUnusable);
-    }
     Ok((head, piece))
 }
 

@@ -9,11 +9,12 @@ use starling_proto::cache::{
     storing::{self, Fetched},
 };
 
-use super::{Fill, content_length, is_cut_at};
+use super::{Fill, content_length};
 use crate::{
+    blocks,
     collapse::{Part, Unstored},
     forward,
-    upstream::{Asked, Reply, Upstream, range_cut},
+    upstream::{Asked, Reply, Upstream},
 };
 
 /// The head to store, the incoming byte range, and the total length.
@@ -60,18 +61,22 @@ impl Fill {
             }
             Ok(judged) => judged,
         };
-        // Later shards are fetched by their owners.
-        let (total, end) = (total_of(reply), upstream.shard_end());
-        let is_cut =
-            head.strong_etag().is_some() && range.is_some_and(|range| range_cut(range, end).is_some());
-        let part = match (piece, reply.shared()) {
-            (Some(piece), _) if is_cut && piece.contains(&end) => piece.start..end,
-            (Some(piece), _) => piece,
-            (None, Some(shared)) => shared.range.clone(),
-            (None, None) if is_cut_at(&head, total, end) => 0..end,
-            (None, None) => 0..u64::MAX,
-        };
+        let total = total_of(reply);
+        let part =
+            piece.or_else(|| Some(reply.shared()?.range.clone())).unwrap_or(0..total.unwrap_or(u64::MAX));
         Ok((head, part, total))
+    }
+
+    /// The store takes ranges of a body of any length, up to its limit.
+    fn fits(&self, head: &StoredHead, reply: &Reply) -> bool {
+        let total = total_of(reply);
+        let has_range = || {
+            self.request.fields.has("range")
+                || self.upstream.sent.as_ref().is_some_and(|sent| sent.conditions.contains_key(header::RANGE))
+        };
+        self.shared.store.fits(total)
+            || (has_range()
+                && (reply.status == StatusCode::PARTIAL_CONTENT || self.may_stop(head, total, reply)))
     }
 
     /// The head of the whole response that the reply stands for, and the reply's range if that can be stored as a piece.
@@ -102,6 +107,12 @@ impl Fill {
                 let fetched = Fetched { request_headers: &asked, ..fetched };
                 match storing::admit_partial_with(&fetched, policy, credentials) {
                     Err(NoStoreReason::PartialUnusable) if reply.is_whole_range() => whole(StatusCode::OK),
+                    Ok((head, piece))
+                        if !blocks::can_join(&self.service, &head, piece.total)
+                            && piece.total != Some(piece.range.end - piece.range.start) =>
+                    {
+                        Err(NoStoreReason::PartialUnusable)
+                    }
                     admitted => admitted.map(|(head, piece)| (head, Some(piece.range))),
                 }
             }
@@ -120,7 +131,7 @@ impl Fill {
             }
             () if reply.changes_key(&self.service, &self.request) => Err(NoStoreReason::SetCookie),
             () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
-            () if !self.shared.store.fits(total_of(reply)) => Err(NoStoreReason::TooLarge),
+            () if !self.fits(&head, reply) => Err(NoStoreReason::TooLarge),
             () => Ok((head, piece)),
         }
     }

@@ -13,7 +13,7 @@ use starling_store::Object;
 use super::{Fill, admission::total_of};
 use crate::{
     forward::Forward,
-    upstream::{Asked, Reply, Upstream, UpstreamRequest},
+    upstream::{Asked, Purpose, Reply, Upstream, UpstreamRequest},
 };
 
 pub(super) enum Confirmation {
@@ -32,7 +32,7 @@ impl Fill {
         stored: Option<&Arc<Object>>,
     ) -> Result<Confirmation, FetchError> {
         let (request, forward) = (&*self.request, &fetch.anonymous(&self.service));
-        let request = UpstreamRequest { request, forward, may_be_cut: true, resumes: false, interim: None };
+        let request = UpstreamRequest { request, forward, purpose: Purpose::Object, interim: None };
         let mut reply = upstream.ask_origin(&request).await?;
         reply.asked = Asked::Anonymously;
         // A guest's cookie would replace the visitor's session.
@@ -65,7 +65,7 @@ impl Fill {
     /// The fingerprint of a reply that lacks only a confirmation to be stored.
     pub(super) fn unconfirmed(&self, reply: &Reply, reason: NoStoreReason) -> Option<u64> {
         (reason == NoStoreReason::Cookie).then_some(())?;
-        let (head, _) = self.judge_with(reply, self.fetched(reply), &[]).ok()?;
+        let (head, _) = self.judge_with(reply, reply.fetched_by(&self.forward), &[]).ok()?;
         self.needs_confirmation(&head).then(|| credentials::fingerprint(&head, total_of(reply)))?
     }
 
@@ -89,7 +89,7 @@ impl Fill {
         reply: &Reply,
         mut admit: impl FnMut(&Fetched<'_>, &[HeaderName]) -> Result<StoredHead, NoStoreReason>,
     ) -> Result<StoredHead, NoStoreReason> {
-        let (fetched, is_confirmed) = (self.fetched(reply), reply.asked == Asked::Anonymously);
+        let (fetched, is_confirmed) = (reply.fetched_by(&self.forward), reply.asked == Asked::Anonymously);
         if is_confirmed && !reply.is_of_cache() {
             return admit(
                 &Fetched { request_headers: &self.forward.anonymous(&self.service).headers, ..fetched },

@@ -7,7 +7,14 @@ use crate::{overload::Admitted, rules::checks::Checks, synthetic::Synthetic, typ
 impl Step {
     /// A shared revalidation does not count, since clients cannot cause more of them.
     pub(crate) fn leaves_cache(&self) -> bool {
-        matches!(self, Self::Fetch(None, _) | Self::FetchAlone(..) | Self::AsSent(..) | Self::Pass(..))
+        matches!(
+            self,
+            Self::Fetch(None, _)
+                | Self::Complete(..)
+                | Self::FetchAlone(..)
+                | Self::AsSent(..)
+                | Self::Pass(..)
+        )
     }
 
     /// The status that came from upstream, if this step ends the request.

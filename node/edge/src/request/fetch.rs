@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::{
     super::{
+        blocks,
         cache_result::UpstreamCacheStatus,
         cache_result::{CacheResult, Outcome},
         collapse::{self, CollapseKey, FetchOutcome, Joined, Part, Selecting, UpstreamStatus},
@@ -33,6 +34,8 @@ const RETRIES_MAX: u32 = 2;
 const AUTHORIZED_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for other credentials. Most are harmless cookies, and a slow origin needs the collapsing.
 const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request waits this long for the fetch of another range, whose object it can then add its blocks to.
+const OTHER_PART_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RequestContext {
     /// Fetches the object, collapsed with equivalent requests.
@@ -61,6 +64,17 @@ impl RequestContext {
             }
             Joined::Leader(inflight) => inflight,
         };
+        let may_queue = !self.has_queued && upstream.hop() >= Hop::Owner;
+        if let Some(other) =
+            may_queue.then(|| self.shared.fills.of_other_part(&self.key.key, &inflight)).flatten()
+        {
+            self.has_queued = true;
+            self.shared.fills.complete(self.key.key, &inflight, FetchOutcome::Pending);
+            drop(inflight);
+            // The lookup shows what came of it.
+            let _ = tokio::time::timeout(OTHER_PART_TIMEOUT, collapse::completed(other)).await;
+            return Step::Lookup;
+        }
         // A fetch may have completed between the lookup and the join.
         let completed_before = self
             .shared
@@ -68,9 +82,7 @@ impl RequestContext {
             .peek(&self.key.key)
             .and_then(|variants| self.choose(&variants))
             .filter(|found| stored.as_ref().is_none_or(|known| !found.is(known)))
-            .filter(|found| {
-                self.may_share(found, trust) && (part == Part::Whole || !found.body.is_arriving())
-            })
+            .filter(|found| self.may_share(found, trust))
             // A body fed by a lower hop could be waiting for this request. Check `is_arriving` last, since the body may
             // become whole at any moment.
             .filter(|found| found.body.is_arriving_at(self.requester.hop) || !found.body.is_arriving());
@@ -132,7 +144,12 @@ impl RequestContext {
     /// A fetch has no `If-Range`, which is evaluated on the stored piece. If the piece is not stored, only the client's node
     /// can repeat the request, so a peer's is passed: `None`.
     fn part_to_fetch(&self, stored: Option<&Arc<Object>>) -> Option<Part> {
-        let part = if stored.is_some() { Part::Whole } else { self.part() };
+        // If a small object has changed, all of it is fetched.
+        let part = if stored.is_none_or(|object| blocks::is_in_blocks(&self.service, object)) {
+            self.part()
+        } else {
+            Part::Whole
+        };
         let is_passed =
             part != Part::Whole && self.requester.hop != Hop::Client && self.request.fields.has("if-range");
         (!is_passed).then_some(part)
@@ -231,13 +248,9 @@ impl RequestContext {
         let mut result =
             CacheResult::new(if answered.validated { Outcome::Revalidated } else { Outcome::Miss });
         result.fwd = Some(reason.as_fwd());
-        result.fwd_status = Some(answered.status);
-        result.stored = answered.stored;
         result.collapsed = collapsed;
         result.detail = (reason.as_str() != reason.as_fwd()).then(|| reason.as_str());
-        result.origin = Some(Arc::clone(&answered.origin));
-        result.upper = answered.upper.clone();
-        self.deliver_or_skip(object, result)
+        self.deliver(object, answered.describe(result))
     }
 
     /// Handles a stale fallback for a failed fetch.
@@ -291,11 +304,15 @@ impl RequestContext {
 
     /// Validates a stale object while it is served (RFC 5861 section 3).
     pub(super) fn revalidate_behind(&self, object: &Arc<Object>) {
-        let want = CollapseKey { part: Part::Whole, selecting: self.selecting_for(Some(object)) };
-        let upstream = self.upstream(0);
+        let part = self.part_to_fetch(Some(object)).unwrap_or(Part::Whole);
+        if part != Part::Whole && self.shared.fills.has(&self.key.key) {
+            return;
+        }
+        let upstream = self.upstream(self.offset_of(&part));
+        let want = CollapseKey { part, selecting: self.selecting_for(Some(object)) };
         let joined = self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop());
         if let Joined::Leader(inflight) = joined {
-            let mut fill = self.fill(Some(Arc::clone(object)), Part::Whole, upstream);
+            let mut fill = self.fill(Some(Arc::clone(object)), want.part, upstream);
             (fill.interim, fill.upstream.sent) = (None, None);
             // Background revalidation is on behalf of all clients.
             for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {

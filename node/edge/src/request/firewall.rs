@@ -31,15 +31,9 @@ impl RequestContext {
         !self.is_inspected && self.service.settings.waf.is_some() && self.decision.waf != Mode::Off
     }
 
-    /// A revalidation, and the fetch of a gap, carry the client's fields too.
+    /// A revalidation carries the client's fields too.
     pub(super) fn reaches_origin(&self, step: &Step) -> bool {
-        match step {
-            Step::Fetch(..) | Step::Skip(..) | Step::Inspect(_) => true,
-            Step::Deliver(object, _) => {
-                !object.body.is_arriving() && self.part_of(object).is_some_and(|part| !object.body.has(part))
-            }
-            _ => step.leaves_cache(),
-        }
+        matches!(step, Step::Fetch(..) | Step::Inspect(_)) || step.leaves_cache()
     }
 
     pub(super) async fn inspect(&mut self, body: &mut Option<RequestBody>) -> Result<(), Box<Synthetic>> {

@@ -11,8 +11,8 @@ use starling_store::Object;
 
 use super::{End, RequestContext, Step};
 use crate::{
+    blocks::{FillingReader, Refill},
     pipeline::Delivery,
-    stream::{FillingReader, Refill},
     upstream::Reply,
 };
 
@@ -62,7 +62,7 @@ impl RequestContext {
     async fn reply_from(&self, object: &Arc<Object>) -> Option<Reply> {
         let range = 0..object.body.total().unwrap_or(u64::MAX);
         let reader = FillingReader::new(Arc::clone(object), range, Some(Refill::of(self)));
-        let body = reader.start(object.body.is_arriving()).await.ok()?;
+        let body = reader.start().await.ok()?;
         let mut reply = Reply::of_object(&self.shared, object, body);
         // After a hard purge the stamp makes every hop discard the result and fetch again. A private one would be served.
         if matches!(self.exchange().purged(object), Purged::Soft | Purged::Unknown) {

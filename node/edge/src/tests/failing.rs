@@ -92,7 +92,7 @@ async fn pieces_of_two_versions_are_never_put_together() {
     let got = soon(read(response)).await;
     assert!(got.body.is_none(), "nobody has the rest of the first version");
     let asked = world.origin.asked(&path);
-    assert_eq!(asked[2].fields["if-range"], "\"v1\"", "the origin was asked for it at last");
+    assert!(asked[2].fields["range"].ends_with("-99999"), "the origin was asked for it at last");
     world.close().await;
 }
 

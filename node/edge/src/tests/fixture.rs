@@ -166,7 +166,11 @@ pub struct Setup {
 impl Setup {
     /// Nodes at these places, in regions without shields.
     pub fn at(places: impl IntoIterator<Item = Place>) -> Self {
-        let mesh = MeshSettings { shard_bytes: 0, ..MeshSettings::default() };
+        let mesh = MeshSettings {
+            shard_bytes: 0,
+            held_back_for: Duration::from_millis(250),
+            ..MeshSettings::default()
+        };
         Self { places: places.into_iter().collect(), shields: Vec::new(), mesh, service: |_| {} }
     }
 }

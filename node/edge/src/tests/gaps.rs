@@ -23,14 +23,9 @@ async fn bodies_after_a_change(node: usize, last: usize) -> [Option<Bytes>; 2] {
 }
 
 #[tokio::test]
-async fn a_short_range_comes_whole_from_the_new_version() {
-    for node in [0, 1] {
-        let [first, _] = bodies_after_a_change(node, 499).await;
-        assert_eq!(first, Some(content(500).slice(50..)), "at node {node}");
+async fn a_range_comes_whole_from_the_new_version() {
+    for (node, end) in [(0, 500), (1, 500), (0, 300_000), (1, 300_000)] {
+        let new = Some(content(end).slice(50..));
+        assert!(bodies_after_a_change(node, end - 1).await == [new.clone(), new], "{end} at node {node}");
     }
-}
-
-#[tokio::test]
-async fn a_long_range_breaks_only_once() {
-    assert!(bodies_after_a_change(0, 299_999).await == [None, Some(content(300_000).slice(50..))]);
 }

@@ -37,7 +37,7 @@ pub(super) use starling_outcomes::upstream_kind::UpstreamKind;
 pub use self::{
     peers::{Accepted, PeerAnswer, PeerBody, Peers},
     reply::{Asked, Reply, ReplyBody},
-    request::{Requester, UpstreamRequest, for_peers, range_cut},
+    request::{Purpose, Requester, UpstreamRequest, for_peers, range_cut},
     sent::Sent,
 };
 use super::{
@@ -74,7 +74,7 @@ pub struct Upstream {
     shard_end: u64,
     failed: bool,
     /// The fetch copies from one node, and never reaches the origin.
-    is_copy: bool,
+    pub is_copy: bool,
     /// Set if a client waits, and may have asked for something else than the fetch does.
     pub sent: Option<Arc<Sent>>,
 }
@@ -424,7 +424,8 @@ impl Upstream {
             request,
             hop,
             stored_only,
-            until: (upstream_request.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),
+            until: (upstream_request.purpose == Purpose::Object && self.shard_end != u64::MAX)
+                .then_some(self.shard_end),
             // The upstream stamp must also cover the purges known to this node's requester.
             versions: Versions::clone(&self.requester.stamped(self.shared.store.stamp())),
             deadline_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
@@ -452,8 +453,14 @@ impl Upstream {
         }
         let is_bodiless = upstream_request.forward.method == http::Method::HEAD
             || (reply.asked == Asked::AsSent && self.sent.as_ref().is_some_and(|sent| sent.is_head));
-        // A body of unknown length may be a stream, whose first piece must not wait.
-        if !is_bodiless && !reply.is_resumable() && reply.headers.contains_key(http::header::CONTENT_LENGTH) {
+        // A body of unknown length may be a stream, and one from another PoP takes round trips. Their first piece must not wait.
+        let is_near = self.view.as_ref().is_some_and(|view| view.is_in_ring(&node));
+        if is_near
+            && !is_bodiless
+            && upstream_request.purpose != Purpose::Blocks
+            && !reply.is_resumable()
+            && reply.headers.contains_key(http::header::CONTENT_LENGTH)
+        {
             mesh.counters.buffered.increment();
             let settings = &mesh.settings;
             reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use parking_lot::Mutex;
 use starling_base::clock::Clock;
 use starling_bucket::{ByteStream, SiteResponse};
@@ -13,7 +13,11 @@ use starling_origin::{Response, ResponseBody, Tunnel};
 use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     UnixMs,
-    cache::{StoredHead, credentials, freshness, personal, range::ContentRange, storing::strong_etag},
+    cache::{
+        StoredHead, credentials, freshness, personal,
+        range::ContentRange,
+        storing::{Fetched, strong_etag},
+    },
     purge::Stamp,
     ring::Hop,
     wire::HeadError,
@@ -21,7 +25,10 @@ use starling_proto::{
 use starling_store::Object;
 
 use super::{PeerAnswer, PeerBody, error_label};
-use crate::{content::Stream, fill::content_length, service::Service, synthetic::BUCKET, types::Request};
+use crate::{
+    content::Stream, fill::content_length, forward::Forward, service::Service, synthetic::BUCKET,
+    types::Request,
+};
 
 /// An answer of the origin, or of a peer.
 pub struct Reply {
@@ -191,6 +198,20 @@ impl Reply {
             asked: Asked::of_stored(head),
             given,
             ..Self::of_node(node, status, headers, body)
+        }
+    }
+
+    /// The reply as the answer to a GET.
+    pub fn fetched_by<'a>(&'a self, forward: &'a Forward) -> Fetched<'a> {
+        Fetched {
+            method: &Method::GET,
+            request_headers: &forward.headers,
+            path: &forward.path_and_query,
+            request_ms: self.request_ms,
+            response_ms: self.response_ms,
+            status: self.status,
+            headers: &self.headers,
+            initial_age_ms: self.given_age_ms(),
         }
     }
 

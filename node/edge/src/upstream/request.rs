@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderValue, header};
 use starling_base::tracer::SpanContext;
 use starling_proto::{
-    NodeId,
+    FieldList, NodeId,
     cache::range::{ByteRange, RangeRequest, asked},
     purge::Versions,
     ring::Hop,
@@ -41,16 +41,45 @@ impl Requester {
     }
 }
 
+/// What the requester does with a response.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// It passes the response on. Clients, and peers that name no purpose, have this one too.
+    Pass,
+    /// It begins an object, so the response may end with its shard.
+    Object,
+    /// It adds blocks to an object, and reads ahead by itself.
+    Blocks,
+}
+
+impl Purpose {
+    /// No release sends this field on to an origin.
+    const FIELD: &str = "expect";
+
+    fn mark(self) -> Option<&'static str> {
+        match self {
+            Self::Pass => None,
+            Self::Object => Some("starling-object"),
+            Self::Blocks => Some("starling-blocks"),
+        }
+    }
+
+    /// Takes it out of a peer's request.
+    pub fn take(fields: &mut FieldList) -> Self {
+        let named = [Self::Object, Self::Blocks]
+            .into_iter()
+            .find(|purpose| purpose.mark().map(str::as_bytes) == fields.get(Self::FIELD));
+        fields.remove(Self::FIELD);
+        named.unwrap_or(Self::Pass)
+    }
+}
+
 pub struct UpstreamRequest<'a> {
     /// The client's request.
     pub request: &'a RoutedRequest,
     /// The request as the origin sees it, with its conditions and its range.
     pub forward: &'a Forward,
-    /// Whether the response may end at the shard boundary.
-    pub may_be_cut: bool,
-    /// Whether the requester checks the representation itself. A peer that has another one should report that instead
-    /// of sending it.
-    pub resumes: bool,
+    pub purpose: Purpose,
     /// Where 1xx responses of the origin go.
     pub interim: Option<mpsc::Sender<Interim>>,
 }
@@ -60,10 +89,14 @@ impl UpstreamRequest<'_> {
     pub(super) fn wire(&self, shared: &Shared, service: &Service, span: Option<SpanContext>) -> HttpRequest {
         let mut fields = self.request.fields_for_peers(service);
         for name in forward::CONDITIONS {
-            match self.forward.headers.get(name).filter(|_| !(self.resumes && name == "if-range")) {
+            match self.forward.headers.get(name) {
                 Some(value) => fields.set(name, value),
                 None => fields.remove(name),
             }
+        }
+        match self.purpose.mark() {
+            Some(mark) => fields.set(Purpose::FIELD, mark),
+            None => fields.remove(Purpose::FIELD),
         }
         forward::mark(shared, self.request.version, &mut fields);
         let mut headers = fields.to_map();

@@ -112,6 +112,7 @@ impl Compiled {
         let has_lifetime = rule.lifetime.is_some()
             || rule.default_ttl_ms.is_some()
             || rule.grace_ms.is_some()
+            || rule.immutable
             || rule.shared.is_some();
         let forbids_reuse = rule.lifetime.as_ref().is_some_and(|line| {
             line.ttl_ms == 0 && (line.statuses.is_empty() || line.statuses.contains(&200))

@@ -137,6 +137,14 @@ impl Service {
         }
         let derived =
             Self::new(Arc::new(settings), pool.clone(), Arc::clone(&self.rules), self.counted.clone());
-        Arc::new(Self { route, name_for_peers, fetching: self.rules.fetching(parts), ..derived })
+        let is_immutable =
+            parts.iter().any(|part| part.is_lifetime && self.rules.get(part.position).rule.immutable);
+        Arc::new(Self {
+            route,
+            is_immutable,
+            name_for_peers,
+            fetching: self.rules.fetching(parts),
+            ..derived
+        })
     }
 }

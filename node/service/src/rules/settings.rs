@@ -36,7 +36,7 @@ pub const PRESETS: [(&str, &str); 11] = [
 ];
 
 /// The keys that do something, in the order in which a rule does it.
-const ACTIONS: [&str; 32] = [
+const ACTIONS: [&str; 33] = [
     "limit",
     "bandwidth",
     "basic_auth",
@@ -51,6 +51,7 @@ const ACTIONS: [&str; 32] = [
     "ttl_ms",
     "default_ttl_ms",
     "grace_ms",
+    "immutable",
     "key",
     "query_allow",
     "query_deny",
@@ -105,6 +106,9 @@ starling_proto::settings! {
         /// An expired response is served for this long while it is revalidated or the origin fails, unless the origin
         /// states such times or forbids it.
         grace_ms: Option<u64> = millis(..).optional(),
+        /// The bytes of a URL never change, so its [blocks](large-files.md#versions) are joined whatever their validators
+        /// say. This sets no lifetime.
+        immutable: bool = boolean().default(false),
         /// `ttl_ms` and `default_ttl_ms` apply to these statuses.
         ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl_ms = 0`"),
         /// `ttl_ms` also holds for responses with `no-cache`.

@@ -8,6 +8,8 @@
 //!
 //! Nothing here waits or does IO.
 
+mod claims;
+
 use std::{
     ops::Range,
     sync::{Arc, Weak},
@@ -41,6 +43,8 @@ pub(in super::super) struct Extents {
     pub committed: Weak<Object>,
     pub changed: Arc<Notify>,
     pub(super) offer: Option<super::lead::Offer>,
+    /// Some of its slices have passed through `transit`.
+    pub is_in_transit: bool,
 }
 
 #[derive(Debug)]
@@ -60,6 +64,12 @@ struct Fill {
     sealed: u64,
     at: u64,
     until: u64,
+    /// Where its response ends. Readers may move `until` this far.
+    reach: u64,
+    /// Its response has begun, and is of this body.
+    is_answered: bool,
+    /// The readers that need it hold this. It is `None` before the first of them.
+    followers: Option<Weak<()>>,
     /// The hop that supplies the bytes.
     fed_by: Hop,
     /// The chunks after `sealed`, each with its start offset.
@@ -123,6 +133,11 @@ impl Extents {
 
     pub fn is_arriving_at(&self, hop: Hop) -> bool {
         self.fills.iter().any(|fill| fill.fed_by > hop)
+    }
+
+    /// The bytes of its slices.
+    pub fn sealed_bytes(&self) -> u64 {
+        self.slices.iter().map(|slice| u64::from(slice.len)).sum()
     }
 
     pub fn slice_count(&self) -> usize {
@@ -226,25 +241,34 @@ impl Extents {
         if covered || start >= end {
             return None;
         }
-        let slices = self.slices.iter().map(|slice| slice.start);
-        let fills = self.fills.iter().map(|fill| fill.sealed);
-        let until = slices.chain(fills).filter(|next| *next > start).min().map_or(end, |next| next.min(end));
-        Some(start..until)
+        let slice = self.slices.get(self.slices.partition_point(|slice| slice.start < start));
+        let fills = self.fills.iter().filter(|fill| start < fill.sealed && fill.sealed < fill.until);
+        Some(start..fills.map(|fill| fill.sealed).chain(slice.map(|slice| slice.start)).fold(end, u64::min))
     }
 
     /// Starts a fill of the gap `range`, and returns its id.
-    pub fn begin_fill(&mut self, range: Range<u64>, fed_by: Hop) -> u64 {
+    pub fn begin_fill(&mut self, range: Range<u64>, fed_by: Hop, is_answered: bool) -> u64 {
         self.next_fill += 1;
         let Range { start, end: until } = range;
         let open = Vec::new();
-        self.fills.push(Fill { id: self.next_fill, sealed: start, at: start, until, fed_by, open });
+        self.fills.push(Fill {
+            id: self.next_fill,
+            sealed: start,
+            at: start,
+            until,
+            reach: until,
+            is_answered,
+            followers: None,
+            fed_by,
+            open,
+        });
         self.next_fill
     }
 
     /// Shortens the fill that covers `at` to end there. The rest becomes a gap that another fill can fetch sooner.
     pub fn split_fill(&mut self, at: u64) -> bool {
         let fill = self.fills.iter_mut().find(|fill| fill.at < at && at < fill.until);
-        fill.map(|fill| fill.until = at).is_some()
+        fill.map(|fill| (fill.until, fill.reach) = (at, at)).is_some()
     }
 
     /// Appends to a fill's open part, up to the end of its range. Returns the number of bytes taken.

@@ -57,6 +57,9 @@ impl Drop for Shared {
         else {
             return;
         };
+        if extents.is_in_transit {
+            tiers.transit.pass(self.id, 0..u64::MAX, false);
+        }
         for start in extents.slice_starts() {
             tiers.memory.remove_slice(self.id, start);
         }
@@ -84,7 +87,7 @@ impl Body {
         tiers: &Arc<Tiers>,
     ) -> (Self, BodyWriter) {
         let mut extents = Extents::stored(new.total, &[]);
-        let fill = extents.begin_fill(range.clone(), new.fed_by);
+        let fill = extents.begin_fill(range.clone(), new.fed_by, true);
         let is_long = new.total.is_none_or(|total| total > u64::from(tiers.settings.slice_bytes));
         let (offer, feed) = (is_long && !new.transient).then(lead::offer).unzip();
         extents.offer = offer;
@@ -154,6 +157,53 @@ impl Body {
         self.with_extents(|extents| extents.gaps(range)).unwrap_or_default()
     }
 
+    /// The first gap that overlaps `range`, from the start of a slice where that is missing too.
+    #[doc(hidden)]
+    pub fn first_gap(&self, range: Range<u64>) -> Option<Range<u64>> {
+        self.without_evicted(range.clone(), |extents, tiers| {
+            extents.first_gap(range, tiers.settings.slice_bytes.into())
+        })
+    }
+
+    /// The first byte of `range` that is not here, and that no response in progress brings to a reader at `hop`.
+    #[doc(hidden)]
+    pub fn first_missing(&self, range: Range<u64>, hop: Hop) -> Option<u64> {
+        self.without_evicted(range.clone(), |extents, _| extents.first_missing(range, hop))
+    }
+
+    /// Waits until the fill of the byte at `at` has its response, or has failed.
+    #[doc(hidden)]
+    pub async fn answered(&self, at: u64, hop: Hop) {
+        self.wait(|extents| !extents.is_asked_for(at, hop)).await;
+    }
+
+    /// Whether some of its slices wait for their readers in memory instead of on the disk.
+    #[doc(hidden)]
+    pub fn is_in_transit(&self) -> bool {
+        self.with_extents(|extents| extents.is_in_transit).unwrap_or_default()
+    }
+
+    fn without_evicted<T>(
+        &self,
+        range: Range<u64>,
+        find: impl FnOnce(&Extents, &Tiers) -> Option<T>,
+    ) -> Option<T> {
+        self.with_extents(|extents| {
+            let tiers = self.0.tiers.upgrade()?;
+            extents.forget_evicted(range, tiers.oldest_segment());
+            find(extents, &tiers)
+        })?
+    }
+
+    /// Waits until the condition holds, or the body is a single buffer.
+    async fn wait(&self, holds: impl Fn(&Extents) -> bool) {
+        let next_change =
+            |extents: &mut Extents| (!holds(extents)).then(|| Arc::clone(&extents.changed).notified_owned());
+        while let Some(change) = self.with_extents(next_change).flatten() {
+            change.await;
+        }
+    }
+
     /// How many bytes must arrive before the one at `at`; `None` if no fill covers it.
     pub fn bytes_before(&self, at: u64) -> Option<u64> {
         self.with_extents(|extents| extents.bytes_before(at)).flatten()
@@ -187,8 +237,11 @@ impl Body {
     pub fn writer(&self, range: Range<u64>, fed_by: Hop) -> Option<BodyWriter> {
         let tiers = self.0.tiers.upgrade()?;
         let (fill, range) = self.with_extents(|extents| {
+            if extents.slice_count() >= tiers.slices_max {
+                extents.forget_evicted(0..u64::MAX, tiers.oldest_segment());
+            }
             let gap = extents.gap_in(range).filter(|_| extents.slice_count() < tiers.slices_max)?;
-            Some((extents.begin_fill(gap.clone(), fed_by), gap))
+            Some((extents.begin_fill(gap.clone(), fed_by, false), gap))
         })??;
         Some(BodyWriter::new(self.clone(), tiers, fill, range, false))
     }
@@ -216,7 +269,8 @@ impl Body {
     }
 
     /// Whether the body stays off the disk.
-    pub(super) fn is_transient(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_transient(&self) -> bool {
         self.0.transient
     }
 

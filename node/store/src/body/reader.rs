@@ -25,10 +25,14 @@ pub struct BodyReader {
     /// The reader waits only for fills fed from above this hop.
     hop: Hop,
     lead: Option<Lead>,
+    /// The fills that it needs, and its position when it chose them.
+    followed: Vec<Arc<()>>,
+    followed_at: u64,
 }
 
 impl Drop for BodyReader {
     fn drop(&mut self) {
+        self.hold(Vec::new());
         self.body.0.readers.fetch_sub(1, Relaxed);
     }
 }
@@ -36,7 +40,16 @@ impl Drop for BodyReader {
 impl BodyReader {
     pub(super) fn new(body: Body, range: Range<u64>, (born, hop): (u64, Hop), lead: Option<Lead>) -> Self {
         body.0.readers.fetch_add(1, Relaxed);
-        Self { body, position: range.start, end: range.end, born, hop, lead }
+        Self {
+            body,
+            position: range.start,
+            end: range.end,
+            born,
+            hop,
+            lead,
+            followed: Vec::new(),
+            followed_at: range.start,
+        }
     }
 
     /// Returns the next bytes, at most one shared slice, or `None` at the end. After an error, the position is the
@@ -73,6 +86,34 @@ impl BodyReader {
                 }
             }
         }
+    }
+
+    /// Lets a response in progress fill the gap at `at` up to `until`, unless it goes on beyond `reach_max`. Returns how much of
+    /// the gap it can fill, as an offset.
+    #[doc(hidden)]
+    pub fn extend_fill(&self, at: u64, until: u64, reach_max: u64) -> Option<u64> {
+        self.body.with_extents(|extents| extents.extend(at, until, reach_max, self.hop))?
+    }
+
+    /// Keeps the fills running that bring its bytes up to `until`, and lets go of what lies behind it.
+    #[doc(hidden)]
+    pub fn follow(&mut self, until: u64) {
+        let followed = self.body.with_extents(|extents| extents.follow(self.position..until, self.end));
+        self.hold(followed.unwrap_or_default());
+    }
+
+    fn hold(&mut self, followed: Vec<Arc<()>>) {
+        let read = std::mem::replace(&mut self.followed_at, self.position)..self.position;
+        let before = std::mem::replace(&mut self.followed, followed);
+        self.body.with_extents(|extents| {
+            if before.into_iter().filter_map(Arc::into_inner).count() > 0 {
+                extents.changed.notify_waiters();
+            }
+            if let Some(tiers) = extents.is_in_transit.then(|| self.body.0.tiers.upgrade()).flatten() {
+                tiers.transit.pass(self.body.id(), read.clone(), self.body.0.readers.load(Relaxed) > 1);
+                extents.forget_evicted(read, 0);
+            }
+        });
     }
 
     /// The offset in the body of the next byte.

@@ -39,6 +39,8 @@ pub struct BodyWriter {
     window: VecDeque<Arc<SliceBuf>>,
     pub(super) feed: Option<Feed>,
     is_paced: bool,
+    /// Set if readers drive the fill: the tiers keep its bytes before this offset.
+    kept_until: Option<u64>,
 }
 
 impl BodyWriter {
@@ -60,6 +62,7 @@ impl BodyWriter {
             window,
             feed: None,
             is_paced: false,
+            kept_until: None,
         }
     }
 
@@ -76,6 +79,49 @@ impl BodyWriter {
     /// While the disk keeps nothing, stays within a few slices of the body's first reader, which thus gets all of it.
     pub fn pace_by_first_reader(&mut self) {
         self.is_paced = true;
+    }
+
+    /// Lets readers drive the fill, whose response ends at `reach`. It claims no more than the bytes before `until` by itself.
+    /// What it has written stays if it fails. Unless it `is_kept`, that only passes through memory.
+    #[doc(hidden)]
+    pub fn drive(&mut self, until: u64, reach: u64, is_kept: bool) {
+        let stored = self.body.with_extents(|extents| {
+            extents.answer(self.fill, until, reach);
+            extents.sealed_bytes()
+        });
+        let room = self.tiers.settings.object_bytes_max.saturating_sub(stored.unwrap_or_default());
+        self.kept_until = Some(if is_kept { self.position.saturating_add(room) } else { 0 });
+        (self.range.end, self.first, self.feed) = (reach, false, None);
+    }
+
+    /// How many bytes readers have claimed and not got yet; `None` if the fill is over.
+    #[doc(hidden)]
+    pub fn room(&self) -> Option<u64> {
+        self.body.with_extents(|extents| extents.room(self.fill))?
+    }
+
+    /// Waits while there is no [`room`](Self::room).
+    #[doc(hidden)]
+    pub async fn claimed(&self) {
+        self.body.wait(|extents| extents.room(self.fill) != Some(0)).await;
+    }
+
+    /// Whether a reader follows the fill.
+    #[doc(hidden)]
+    pub fn is_followed(&self) -> bool {
+        self.body.with_extents(|extents| extents.is_followed(self.fill)) == Some(Some(true))
+    }
+
+    /// Waits until the fill has had readers, and all have left.
+    #[doc(hidden)]
+    pub async fn deserted(&self) {
+        self.body.wait(|extents| extents.is_followed(self.fill) == Some(false)).await;
+    }
+
+    /// Ends a driven fill where it is. Its readers learn of a `failure`.
+    #[doc(hidden)]
+    pub async fn stop(mut self, failure: Option<&'static str>) {
+        self.end(None, failure).await;
     }
 
     /// Whether the writer can finish early because another fill took over the rest.
@@ -103,7 +149,7 @@ impl BodyWriter {
         if end > self.range.end {
             return Err(WriteError::TooLong { announced: self.range.end });
         }
-        if end > self.tiers.settings.object_bytes_max {
+        if self.kept_until.is_none() && end > self.tiers.settings.object_bytes_max {
             return Err(WriteError::TooLarge { limit: self.tiers.settings.object_bytes_max });
         }
         let slice_bytes = u64::from(self.tiers.settings.slice_bytes);
@@ -137,15 +183,21 @@ impl BodyWriter {
         if !open_ended && self.position != self.range.end {
             return Err(WriteError::TooShort { at: self.position, announced: self.range.end });
         }
-        let total = open_ended.then_some(self.position);
+        self.end(open_ended.then_some(self.position), None).await;
+        Ok(())
+    }
+
+    async fn end(&mut self, total: Option<u64>, failure: Option<&'static str>) {
         self.seal(total).await;
         self.ended = true;
         let committed = self.body.with_extents(|extents| {
-            extents.end_fill(self.fill, total);
+            match failure {
+                Some(why) => extents.abort_fill(self.fill, why),
+                None => extents.end_fill(self.fill, total),
+            }
             extents.committed.upgrade()
         });
         self.tiers.body_arrived(&self.body, committed.flatten()).await;
-        Ok(())
     }
 
     /// Aborts the fill. Readers get `why` where the bytes end, and lookups no longer find a new body.
@@ -172,6 +224,10 @@ impl BodyWriter {
         let open = self.body.with_extents(|extents| extents.open_part(self.fill));
         let Some((start, buf)) = open.flatten() else { return };
         let whole_in_one = start == 0 && total.or(self.body.total()) == Some(self.position);
+        if !whole_in_one && self.kept_until.is_some_and(|until| self.position > until) {
+            self.body.with_extents(|extents| extents.seal(self.fill, &buf, false));
+            return self.keep_in_transit(start, buf);
+        }
         let permit = match self.body.is_transient() {
             true => None,
             false => self.tiers.dirty(buf.as_slice().len()).await,
@@ -189,6 +245,7 @@ impl BodyWriter {
                 self.window.clear();
                 self.tiers.write_slice(&self.body, start, buf, whole_in_one, permit).await;
             }
+            None if self.kept_until.is_some() => self.keep_in_transit(start, buf),
             None => {
                 if let Some(feed) = self.feed.as_mut().filter(|_| self.is_paced) {
                     feed.keep(self.position, &buf).await;
@@ -196,6 +253,11 @@ impl BodyWriter {
                 self.keep_in_window(buf);
             }
         }
+    }
+
+    fn keep_in_transit(&self, start: u64, buf: Arc<SliceBuf>) {
+        self.body.with_extents(|extents| extents.is_in_transit = true);
+        self.tiers.transit.keep(self.body.id(), start, buf);
     }
 
     fn keep_in_window(&mut self, buf: Arc<SliceBuf>) {

@@ -154,10 +154,8 @@ async fn a_part_that_comes_after_the_whole_does_not_replace_it() {
     crossing.the_whole_is_stored().await;
 }
 
-/// The node fills the gaps around a part that is arriving, and replaces one that has arrived. A fill ends a moment after
-/// its client has the last byte, so either can follow a complete response.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_that_came_first_gives_way_to_the_whole() {
+async fn the_whole_is_filled_around_a_part_that_came_first() {
     for is_arriving in [false, true] {
         let (body, latch) = (content(4, 3_000_000), Latch::new());
         let (file, closed) = (body.clone(), latch.clone());
@@ -169,7 +167,9 @@ async fn a_part_that_came_first_gives_way_to_the_whole() {
         assert_eq!(head.expect("the head comes before the body").status, 206);
         if !is_arriving {
             latch.open();
-            part.read_exactly(1_000, &mut |_: &[u8]| ()).await.expect("the part arrives");
+            let mut check = starling_tests::Check::against(body.slice(PART));
+            part.read_exactly(1_000, &mut |piece: &[u8]| check.push(piece)).await.expect("the part arrives");
+            assert!(check.is_whole(), "{}", check.describe());
         }
         assert_eq!(
             whole.begin(&request("/a", &[])).await.expect("the head comes before the body").status,
@@ -186,8 +186,7 @@ async fn a_part_that_came_first_gives_way_to_the_whole() {
         let after = get(&node, "/a").await.expect_status(200);
         assert!(after.is_hit() && after.body == body, "{}", after.cache_status());
         let ranges: Vec<_> = origin.requests().iter().skip(1).map(|asked| asked.joined("range")).collect();
-        let has_filled_gaps = ranges == ["bytes=0-2499999", "bytes=2501000-2999999"];
-        assert!(has_filled_gaps || (!is_arriving && ranges == [""]), "{ranges:?}");
+        assert_eq!(ranges, ["bytes=0-2499999", "bytes=2501000-2999999"]);
     }
 }
 

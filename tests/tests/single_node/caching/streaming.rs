@@ -106,7 +106,11 @@ async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
     assert!(check.is_whole(), "{}", check.describe());
     let again = get(&node, "/film").await;
     assert!(again.is_hit() && again.body == film);
-    assert_eq!(origin.count("/film"), 2);
+    let ranges = origin.requests().into_iter().filter_map(|request| request.range(80_000_000));
+    let mut ranges = Vec::from_iter(ranges);
+    ranges.sort_unstable();
+    assert!(ranges.windows(2).all(|pair| pair[0].1 < pair[1].0), "{ranges:?}");
+    assert_eq!(origin.count("/film"), 1 + ranges.len());
     // Bytes in the origin's socket buffer count as sent.
     assert!(origin.body_bytes() < 100_000_000, "{} bytes were fetched", origin.body_bytes());
 }

@@ -2,7 +2,10 @@
 //!
 //! The default sizes keep a run short; the long mode uses those of the promise: 1,000 clients for 100 MB.
 
+mod blocks;
 mod crowd;
+mod film;
+mod readers;
 
 use std::sync::Arc;
 

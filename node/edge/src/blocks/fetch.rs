@@ -1,0 +1,286 @@
+//! Fetches missing blocks of a stored object.
+//!
+//! The request has no `If-Range`: a weak validator cannot stand there, and a changed file would come whole. The response's
+//! own validators decide instead.
+
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use http::{HeaderValue, StatusCode, header};
+use starling_firewall::{Outgoing, Refusal};
+use starling_origin::FetchError;
+use starling_proto::{
+    cache::{
+        credentials,
+        packed::Lines,
+        range::ContentRange,
+        storing::{self, Fetched},
+        vary, version,
+    },
+    purge::Purged,
+};
+use starling_store::{BodyWriter, Object};
+use tokio::{
+    sync::{OnceCell, oneshot},
+    time::Instant,
+};
+
+use super::{Pump, SMALL_BYTES_MAX, pace::Pace};
+use crate::{
+    RoutedRequest, Shared,
+    collapse::UpstreamStatus,
+    fill,
+    forward::Forward,
+    request::RequestContext,
+    service::Service,
+    upstream::{Purpose, Reply, Requester, Target, Upstream, UpstreamRequest},
+};
+
+/// Why missing bytes were not fetched.
+#[derive(Debug, thiserror::Error)]
+pub enum RefillError {
+    #[error("the firewall refused the request: {0}")]
+    Refused(&'static str),
+    #[error(transparent)]
+    Upstream(#[from] FetchError),
+    #[error("the origin has another version now")]
+    Changed,
+    #[error("the origin sent {0} instead of the missing range")]
+    NoRange(StatusCode),
+}
+
+impl RefillError {
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Upstream(error) => !error.is_timeout(),
+            Self::NoRange(status) => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
+            Self::Refused(_) | Self::Changed => false,
+        }
+    }
+}
+
+/// A fetch of blocks. It goes on if this is dropped.
+pub struct Started {
+    pub end: u64,
+    pub answer: oneshot::Receiver<Result<UpstreamStatus, RefillError>>,
+}
+
+/// What one reader needs to fetch missing bytes. Each of its running fetches holds a reference.
+pub struct Refill {
+    pub(super) shared: Arc<Shared>,
+    pub(super) service: Arc<Service>,
+    pub(super) requester: Requester,
+    /// The reader is a peer's fetch of blocks.
+    pub(super) is_for_blocks: bool,
+    /// A fetch has failed or got no range, so the next one waits until its bytes are needed.
+    pub(super) has_failed: AtomicBool,
+    request: Arc<RoutedRequest>,
+    is_bypassed: bool,
+    /// A hit has not passed the firewall, and may yet turn out to have a gap.
+    uninspected: Option<Box<(Outgoing, Inspection)>>,
+}
+
+type Inspection = OnceCell<Result<(), Refusal>>;
+
+impl Refill {
+    pub fn of(ctx: &RequestContext) -> Arc<Self> {
+        Arc::new(Self {
+            shared: Arc::clone(&ctx.shared),
+            service: Arc::clone(&ctx.service),
+            requester: ctx.requester.clone(),
+            is_for_blocks: ctx.purpose == Purpose::Blocks,
+            has_failed: AtomicBool::new(false),
+            request: Arc::clone(&ctx.request),
+            is_bypassed: ctx.bypass.is_some(),
+            uninspected: ctx.uninspected().map(|outgoing| Box::new((outgoing, OnceCell::new()))),
+        })
+    }
+
+    pub(super) fn pace(&self, range: &Range<u64>) -> Pace {
+        Pace::new(self.is_for_blocks || range.end - range.start <= SMALL_BYTES_MAX, Instant::now())
+    }
+
+    /// Starts the first fetch for a reader of `range`, whose byte at `at` is missing. Of a distant gap it takes only a block.
+    pub fn start_first(
+        self: &Arc<Self>,
+        object: &Arc<Object>,
+        range: &Range<u64>,
+        at: u64,
+    ) -> Option<Started> {
+        let (gap, pace) = (object.body.first_gap(at..at + 1)?, self.pace(range));
+        let span = if at - range.start < pace.window() { pace.span() } else { 0 };
+        self.start(object, self.blocks(gap, span, range.end), 0)
+    }
+
+    /// The blocks in the first `span` bytes of a gap, and at least one, for a reader that stops at `end`.
+    pub(super) fn blocks(&self, gap: Range<u64>, span: u64, end: u64) -> Range<u64> {
+        let block = self.shared.store.slice_bytes();
+        let until = (gap.start + span.max(block)) / block * block;
+        gap.start..until.min(end.min(gap.end).next_multiple_of(block)).min(gap.end)
+    }
+
+    /// Claims and fetches `range`, up to the end of its shard. Returns `None` if another fill has its first byte.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        object: &Arc<Object>,
+        range: Range<u64>,
+        failures: u32,
+    ) -> Option<Started> {
+        let wanted = Target { key: object.key, url: &object.url, at: range.start };
+        let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
+        // The previous candidate accepts requests but delivers nothing.
+        match failures {
+            0..=2 => {}
+            3 | 4 => upstream.escalate(),
+            _ => upstream.go_to_origin(),
+        }
+        let writer =
+            object.body.writer(range.start..range.end.min(upstream.shard_end()), upstream.fed_by())?;
+        let (end, (sender, answer)) = (writer.range().end, oneshot::channel());
+        let (refill, object) = (Arc::clone(self), Arc::clone(object));
+        self.shared.spawn(async move {
+            // Nobody waits for a fetch ahead of its reader.
+            match Box::pin(refill.begin(upstream, object, writer)).await {
+                Ok((status, pump)) => {
+                    let _ = sender.send(Ok(status));
+                    pump.run().await;
+                }
+                Err(error) => drop(sender.send(Err(error))),
+            }
+        });
+        Some(Started { end, answer })
+    }
+
+    async fn begin(
+        &self,
+        mut upstream: Upstream,
+        object: Arc<Object>,
+        mut writer: BodyWriter,
+    ) -> Result<(UpstreamStatus, Pump), RefillError> {
+        let (claim, request_id) = (writer.range(), self.requester.request_id);
+        let asked_ms = self.shared.clock.now_ms();
+        let (mut reply, rest) = match self.ask(&mut upstream, &object, &claim).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::debug!(%error, url = %object.url, request_id, "missing blocks were not fetched");
+                self.has_failed.store(true, Relaxed);
+                if matches!(error, RefillError::Changed) {
+                    // Peers may have the beginning of the old version, with which every download would break.
+                    self.shared.changes.note(&object.url, object.head.response_ms.max(asked_ms - 1));
+                    self.shared.store.remove(&object).await;
+                }
+                writer.abort("refill-failed");
+                return Err(error);
+            }
+        };
+        self.has_failed.fetch_or(reply.status == StatusCode::OK, Relaxed);
+        reply.verify_digest();
+        let is_kept = super::are_kept(&self.shared, &object, &upstream, &reply);
+        writer.drive(claim.end, rest.end, is_kept);
+        let status = fill::answered(&reply, false, is_kept && !object.body.is_transient());
+        let (shared, service) = (Arc::clone(&self.shared), Arc::clone(&self.service));
+        Ok((status, Pump { shared, service, object, writer, body: reply.body, rest, request_id }))
+    }
+
+    /// Returns a response of the object's version that has the first byte of `range`, and the bytes that it has.
+    async fn ask(
+        &self,
+        upstream: &mut Upstream,
+        object: &Object,
+        range: &Range<u64>,
+    ) -> Result<(Reply, Range<u64>), RefillError> {
+        if let Some((outgoing, result)) = self.uninspected.as_deref() {
+            let inspect = || async { self.shared.firewall.inspect(outgoing.clone(), None, &mut None).await };
+            result.get_or_init(inspect).await.map_err(|refusal| RefillError::Refused(refusal.reason))?;
+        }
+        let forward = &self.forward(object, range);
+        let request =
+            UpstreamRequest { request: &self.request, forward, purpose: Purpose::Blocks, interim: None };
+        // Each of several origins may have its own validator for a file.
+        let mut tries = (self.service.settings.pool.origins.len().saturating_sub(1) * 8).min(16);
+        loop {
+            let reply = upstream.ask(&request).await?;
+            let checked = self.check(object, forward, &reply).and_then(|bytes| {
+                if bytes.contains(&range.start) { Ok(bytes) } else { Err(RefillError::NoRange(reply.status)) }
+            });
+            match checked {
+                // The peer's copy may predate a purge that this object was fetched after.
+                Ok(bytes) if !reply.is_of_peer() || self.shared.may_join(object, &reply.stamp) => {
+                    return Ok((reply, bytes));
+                }
+                Err(RefillError::Changed) if !reply.is_of_peer() && tries > 0 => tries -= 1,
+                Err(error) if !reply.is_of_peer() => return Err(error),
+                _ => upstream.skip(),
+            }
+        }
+    }
+
+    fn forward(&self, object: &Object, range: &Range<u64>) -> Forward {
+        let mut forward = Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed);
+        // A heuristic lifetime is only for what the origin sends without credentials.
+        if credentials::is_confirmed(&object.head) {
+            let anonymous = forward.anonymous(&self.service);
+            if vary::matches(&object.head, &anonymous.headers) {
+                forward = anonymous;
+            }
+        }
+        let field = format!("bytes={}-{}", range.start, range.end - 1);
+        forward
+            .headers
+            .insert(header::RANGE, HeaderValue::from_str(&field).expect("digits are a valid value"));
+        forward
+    }
+
+    /// Which bytes of the object the reply has.
+    fn check(&self, object: &Object, forward: &Forward, reply: &Reply) -> Result<Range<u64>, RefillError> {
+        let content = match reply.status {
+            StatusCode::PARTIAL_CONTENT => {
+                reply.headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse)
+            }
+            StatusCode::OK => fill::content_length(&reply.headers)
+                .map(|total| ContentRange { range: 0..total, total: Some(total) }),
+            StatusCode::RANGE_NOT_SATISFIABLE => return Err(RefillError::Changed),
+            _ => None,
+        };
+        let ContentRange { range, total } = content.ok_or(RefillError::NoRange(reply.status))?;
+        if !self.shared.is_same_version(&self.service, object, &reply.headers, total) {
+            return Err(RefillError::Changed);
+        }
+        // Only a strong tag proves that the bytes were not made for this visitor.
+        let is_proven = object.head.strong_etag().is_some() && version::is_same(&object.head, &reply.headers);
+        let is_shareable = || {
+            let fetched = Fetched { status: StatusCode::OK, ..reply.fetched_by(forward) };
+            !reply.is_private()
+                && storing::admit_with(
+                    &fetched,
+                    &self.service.settings.policy,
+                    &forward.credentials(&self.service),
+                )
+                .is_ok()
+        };
+        if is_proven || is_shareable() { Ok(range) } else { Err(RefillError::NoRange(reply.status)) }
+    }
+}
+
+impl Shared {
+    /// Whether a response with these fields is of the object's body. A purge withdraws the promise that it never changes.
+    pub(crate) fn is_same_version(
+        &self,
+        service: &Service,
+        object: &Object,
+        fields: &impl Lines,
+        total: Option<u64>,
+    ) -> bool {
+        let (head, coding) = (&object.head, header::CONTENT_ENCODING);
+        let is_validated =
+            total.is_some_and(|total| version::is_identified(head, total)) && version::is_same(head, fields);
+        total == object.body.total()
+            && head.headers.lines(&coding).eq(fields.lines(&coding))
+            && (is_validated || (service.is_immutable && self.store.purged(object) == Purged::No))
+    }
+}

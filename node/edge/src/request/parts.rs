@@ -1,0 +1,203 @@
+//! Which bytes of a stored response a request needs, and what it does if some are missing.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use http::{HeaderValue, Method, StatusCode};
+use starling_proto::{
+    FieldList,
+    cache::{
+        Decision,
+        precondition::{self, Precondition},
+        range::{self, ByteRange, RangeRequest, Selected},
+        reuse::FetchReason,
+        version,
+    },
+    purge::Purged,
+};
+use starling_store::Object;
+use tokio::time::timeout;
+
+use super::{RequestContext, Step};
+use crate::{
+    blocks::{self, Refill, RefillError, SMALL_BYTES_MAX},
+    cache_result::{CacheResult, Outcome},
+    collapse::Part,
+    synthetic::Synthetic,
+    upstream::Purpose,
+};
+
+/// A fill that readers do not drive is not waited for if it is this far behind.
+const WAIT_BYTES_MAX: u64 = 256 << 10;
+/// A range of a body that is still growing is served from its fill if it ends within this distance.
+const GROWING_BYTES_MAX: u64 = 4 << 20;
+/// A response whose first gap is far ahead waits this long to learn whether the origin still has its version.
+const DISTANT_GAP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A request waits for this many fetches of others that fail.
+const WAITS_MAX: usize = 2;
+
+impl RequestContext {
+    /// The bytes that the response needs.
+    pub(super) fn wanted(&self, object: &Object) -> Vec<Range<u64>> {
+        let (request, total) = (&self.request, object.body.total());
+        if request.method == Method::HEAD
+            || precondition::evaluate(&request.method, &request.fields, &object.head) != Precondition::Proceed
+        {
+            return Vec::new();
+        }
+        let status = StatusCode::from_u16(object.head.status).unwrap_or(StatusCode::OK);
+        let part =
+            match self.exchange().ranges(status, &FieldList::from_iter(object.head.headers.iter()), total) {
+                Selected::Whole => 0..total.map_or(u64::MAX, |total| self.end_of_whole(object, total)),
+                Selected::One(part) => part,
+                Selected::Many(parts) => return parts,
+                Selected::Unsatisfiable => return Vec::new(),
+            };
+        vec![part]
+    }
+
+    /// A peer gets only the first shard if it can fetch the others. For that, an earlier release needs a strong entity tag.
+    pub fn end_of_whole(&self, object: &Object, total: u64) -> u64 {
+        let is_cut = |until: &u64| {
+            *until < total
+                && blocks::can_cut(&self.service, &object.head, Some(total))
+                && (self.purpose == Purpose::Object || object.head.strong_etag().is_some())
+        };
+        self.until.filter(is_cut).unwrap_or(total)
+    }
+
+    /// The first wanted range that lacks a byte, and the offset of that byte.
+    fn first_missing(&self, object: &Object) -> Option<(Range<u64>, u64)> {
+        object.body.inline().is_none().then_some(())?;
+        let missing =
+            |part: Range<u64>| Some((part.clone(), object.body.first_missing(part, self.requester.hop)?));
+        self.wanted(object).into_iter().find_map(missing)
+    }
+
+    /// The step that serves a usable object.
+    pub(super) fn deliver(&self, object: Arc<Object>, result: CacheResult) -> Step {
+        // The version of a response that was just fetched needs no check.
+        if result.outcome != Outcome::Miss && self.first_missing(&object).is_some() {
+            return match blocks::is_resumable(&self.service, &object) {
+                true => self.only_if_cached().unwrap_or(Step::Complete(object, result)),
+                false => self.missing(FetchReason::Partial),
+            };
+        }
+        if object.body.total().is_none() {
+            return self.deliver_growing(object, result);
+        }
+        let is_far =
+            |part: &Range<u64>| object.body.bytes_before(part.start).is_some_and(|far| far > WAIT_BYTES_MAX);
+        let is_passed = result.fwd.is_none()
+            && object.body.is_arriving()
+            && version::has_ranges(&object.head)
+            && self.purpose != Purpose::Blocks
+            && !blocks::is_in_blocks(&self.service, &object)
+            && self.wanted(&object).first().is_some_and(is_far);
+        match is_passed {
+            true => self.only_if_cached().unwrap_or(Step::Pass(FetchReason::Partial.as_fwd(), None)),
+            false => Step::Deliver(object, result),
+        }
+    }
+
+    /// Waits for the response that brings the first missing byte. If the file has changed, the client has seen nothing of the old one.
+    pub(super) async fn complete(&mut self, object: Arc<Object>, result: CacheResult) -> Step {
+        let Some((part, at)) = self.first_missing(&object) else { return self.unless_purged(object, result) };
+        let fetched = self.fetch_missing(&object, &part, at);
+        let fetched = match at - part.start > SMALL_BYTES_MAX {
+            // A player may never come so far, and can have what is stored while the origin is away.
+            true => match timeout(DISTANT_GAP_TIMEOUT, fetched).await {
+                Ok(Err(error)) if error.is_temporary() => Ok(Some(partial())),
+                fetched => fetched.unwrap_or_else(|_| Ok(Some(partial()))),
+            },
+            false => fetched.await,
+        };
+        match fetched {
+            Ok(Some(miss)) => self.unless_purged(object, CacheResult { detail: result.detail, ..miss }),
+            Err(RefillError::Upstream(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
+            Ok(None) | Err(_) => {
+                self.lookups += 1;
+                self.missing(FetchReason::Partial)
+            }
+        }
+    }
+
+    /// Returns `None` if the byte at `at` has a fill that this request cannot use.
+    async fn fetch_missing(
+        &self,
+        object: &Arc<Object>,
+        part: &Range<u64>,
+        at: u64,
+    ) -> Result<Option<CacheResult>, RefillError> {
+        let (refill, hop) = (Refill::of(self), self.requester.hop);
+        for _ in 0..WAITS_MAX {
+            if let Some(started) = refill.start_first(object, part, at) {
+                return Ok(started.answer.await.ok().transpose()?.map(|status| status.describe(partial())));
+            }
+            object.body.answered(at, hop).await;
+            if object.body.first_missing(at..at + 1, hop).is_none() {
+                return Ok(Some(CacheResult { collapsed: true, ..partial() }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Promise P1: a purge may have arrived while the request waited.
+    fn unless_purged(&mut self, object: Arc<Object>, result: CacheResult) -> Step {
+        let purged = self.exchange().purged(&object);
+        let may_be_stale =
+            || matches!(self.decide(&object), Decision::ServeStale(_) | Decision::ServeStaleAndRevalidate(_));
+        if purged == Purged::No || (purged != Purged::Hard && may_be_stale()) {
+            return Step::Deliver(object, result);
+        }
+        self.lookups += 1;
+        self.missing(FetchReason::UriMiss)
+    }
+
+    /// Delivers a body of unknown length, such as a live segment. Only the origin can answer a range without a near end.
+    fn deliver_growing(&self, object: Arc<Object>, result: CacheResult) -> Step {
+        let is_near = |last| {
+            last < u64::MAX && object.body.bytes_before(last).is_none_or(|far| far <= GROWING_BYTES_MAX)
+        };
+        match self.asked() {
+            RangeRequest::One(ByteRange::FromTo(_, last)) if is_near(last) => {
+                Step::Await(object, result, last)
+            }
+            RangeRequest::One(range) if range != ByteRange::From(0) && result.fwd.is_none() => {
+                self.only_if_cached().unwrap_or(Step::Pass(FetchReason::Partial.as_fwd(), None))
+            }
+            _ => Step::Deliver(object, result),
+        }
+    }
+
+    fn asked(&self) -> RangeRequest {
+        if self.request.method == Method::GET {
+            range::asked(&self.request.fields)
+        } else {
+            RangeRequest::None
+        }
+    }
+
+    /// The first requested byte, if the request names one.
+    pub fn offset(&self) -> u64 {
+        match self.asked() {
+            RangeRequest::One(ByteRange::FromTo(first, _) | ByteRange::From(first)) => first,
+            _ => 0,
+        }
+    }
+
+    /// The part to fetch: the client's range, if it is a single range that does not cover the whole body.
+    pub(super) fn part(&self) -> Part {
+        match (
+            self.asked(),
+            self.request.fields.get("range").and_then(|range| HeaderValue::from_bytes(range).ok()),
+        ) {
+            (RangeRequest::One(ByteRange::From(0)) | RangeRequest::None | RangeRequest::Other, _)
+            | (_, None) => Part::Whole,
+            (RangeRequest::One(_), Some(range)) => Part::Range(range),
+        }
+    }
+}
+
+fn partial() -> CacheResult {
+    CacheResult { fwd: Some(FetchReason::Partial.as_fwd()), ..CacheResult::new(Outcome::Miss) }
+}
