@@ -5,6 +5,7 @@ mod applications;
 mod certificates;
 mod containers;
 mod fleet;
+mod mirrors;
 mod monitoring;
 mod service_manager;
 mod telemetry;

@@ -1,0 +1,68 @@
+//! Real download clients at a mesh of three nodes. Each script starts its origins, and runs its client at one node after
+//! another. Only the first may cost the origins a large body.
+
+use starling_tests::{Mesh, binary, free_port, python, require, workspace};
+
+/// `service` continues the table of a service for `site.test`. `STORAGE` in it is the address of a second server.
+async fn run(need: &str, script: &str, service: &str) {
+    require(need);
+    let (origin, storage, home) = (free_port(), free_port(), tempfile::tempdir().unwrap());
+    let toml = format!("[[services]]\nname = 'site'\nhosts = ['site.test']\norigins = ['http://127.0.0.1:{origin}']\n{service}")
+        .replace("STORAGE", &format!("127.0.0.1:{storage}"));
+    std::fs::write(home.path().join("node.toml"), &toml).unwrap();
+    let mesh = Mesh::builder().patient().pop("eu", "lon", 2).pop("eu", "ams", 1).toml(&toml).start().await;
+    mesh.led("eu", 3).await;
+    mesh.converged().await;
+    let nodes: Vec<String> = mesh.running().map(|node| node.http().to_string()).collect();
+    let mut python = python("tests/tests/operations/mirrors", home.path());
+    python.arg(script).env("NODES", nodes.join(" ")).env("PORTS", format!("{origin} {storage}"));
+    python.env("STARLING", binary()).env("TOOLS", workspace().join("target/tools"));
+    assert!(python.status().await.unwrap().success());
+}
+
+#[tokio::test]
+async fn apt_gets_each_package_once_and_each_release_at_once() {
+    run("apt", "with_apt.py", "preset = 'debian'").await;
+}
+
+#[tokio::test]
+async fn pip_gets_the_files_of_another_host_from_the_cache() {
+    let files =
+        r#"{ when = 'starts_with(http.request.uri.path, "/packages/")', origins = ["http://STORAGE"] }"#;
+    run("python_clients", "with_pip.py", &format!("preset = 'pypi'\nrules = [{files}]")).await;
+}
+
+#[tokio::test]
+async fn aria2c_with_eight_connections_costs_the_origin_one_file() {
+    run("aria2", "with_aria2c.py", "rules = [{ ttl_ms = '1h' }]").await;
+}
+
+#[tokio::test]
+async fn zsync_updates_a_file_by_many_ranges() {
+    run("zsync", "with_zsync.py", "rules = [{ ttl_ms = '1h' }]").await;
+}
+
+mod long {
+    use super::run;
+
+    #[tokio::test]
+    async fn skopeo_shares_layers_and_a_private_image_stays_private() {
+        run("registry", "with_skopeo.py", "preset = 'registry'\norigin.follow_redirects = ['STORAGE']").await;
+    }
+
+    #[tokio::test]
+    async fn huggingface_hub_shares_weights_and_a_gated_model_stays_gated() {
+        run(
+            "huggingface",
+            "with_huggingface.py",
+            "preset = 'huggingface'\norigin.follow_redirects = ['STORAGE']",
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn ffmpeg_plays_and_seeks_with_a_token_in_the_path() {
+        let signed = "{ signed.keys = [{ id = 'k', key = 'a secret of the test' }] }";
+        run("ffmpeg", "with_ffmpeg.py", &format!("preset = 'video'\nrules = [{signed}]")).await;
+    }
+}
