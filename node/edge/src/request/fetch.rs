@@ -314,8 +314,9 @@ impl RequestContext {
         if let Joined::Leader(inflight) = joined {
             let mut fill = self.fill(Some(Arc::clone(object)), want.part, upstream);
             (fill.interim, fill.upstream.sent) = (None, None);
-            // Background revalidation is on behalf of all clients.
-            for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {
+            // Background revalidation is on behalf of all clients. An origin whose responses a rule shares needs a token.
+            let personal = (!self.service.shares_authorized()).then_some(header::AUTHORIZATION);
+            for name in personal.into_iter().chain([header::CACHE_CONTROL]) {
                 Arc::make_mut(&mut fill.request).fields.remove(&name);
                 Arc::make_mut(&mut fill.forward).headers.remove(&name);
                 fill.directives.remove(name);

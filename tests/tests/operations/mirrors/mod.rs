@@ -1,7 +1,9 @@
 //! Real download clients at a mesh of three nodes. Each script starts its origins, and runs its client at one node after
 //! another. Only the first may cost the origins a large body.
 
-use starling_tests::{Mesh, binary, free_port, python, require, workspace};
+use starling_tests::{
+    Mesh, Reply, Request, TestOrigin, binary, free_port, python, require, until, workspace,
+};
 
 /// `service` continues the table of a service for `site.test`. `STORAGE` in it is the address of a second server.
 async fn run(need: &str, script: &str, service: &str) {
@@ -40,6 +42,28 @@ async fn aria2c_with_eight_connections_costs_the_origin_one_file() {
 #[tokio::test]
 async fn zsync_updates_a_file_by_many_ranges() {
     run("zsync", "with_zsync.py", "rules = [{ ttl_ms = '1h' }]").await;
+}
+
+#[tokio::test]
+async fn a_shared_response_is_revalidated_in_the_background_with_a_token() {
+    let origin =
+        TestOrigin::start(|request| Reply::file(request, "file".into(), "\"1\"").header("age", "3601")).await;
+    let rules = "rules = [{ shared = 'everybody', grace_ms = '1h' }]";
+    let toml = format!("[[services]]\nname = 'site'\nhosts = ['*']\norigins = ['{}']\n{rules}", origin.url());
+    let mesh = Mesh::builder().patient().pop("eu", "lon", 1).pop("eu", "ams", 1).toml(&toml).start().await;
+    mesh.converged().await;
+    // The other node is the shield for about half of them.
+    for target in (0..16).map(|number| format!("/{number}")) {
+        until("it is revalidated", async || {
+            mesh.node("lon-1")
+                .send(Request::get(&target).header("authorization", "Bearer a"))
+                .await
+                .expect_status(200);
+            if origin.count(&target) > 1 { Ok(()) } else { Err(target.clone()) }
+        })
+        .await;
+    }
+    assert!(origin.requests().iter().all(|request| request.header("authorization") == Some("Bearer a")));
 }
 
 mod long {
