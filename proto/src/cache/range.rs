@@ -181,19 +181,18 @@ impl Multipart {
 
     /// What to send.
     pub fn pieces(&self) -> impl Iterator<Item = Piece> {
-        let parts = self.ranges.iter().enumerate().flat_map(|(position, range)| {
-            [Piece::Frame(self.part_head(position, range)), Piece::Body(range.clone())]
-        });
+        let parts = self
+            .ranges
+            .iter()
+            .flat_map(|range| [Piece::Frame(self.part_head(range)), Piece::Body(range.clone())]);
         let end = Piece::Frame(Bytes::from(format!("\r\n--{}--\r\n", self.boundary)));
         parts.chain(std::iter::once(end))
     }
 
-    fn part_head(&self, position: usize, range: &Range<u64>) -> Bytes {
+    fn part_head(&self, range: &Range<u64>) -> Bytes {
         let mut head = Vec::with_capacity(160);
-        if position > 0 {
-            head.extend_from_slice(b"\r\n");
-        }
-        head.extend_from_slice(format!("--{}\r\n", self.boundary).as_bytes());
+        // zsync needs the line break before the first boundary too, where RFC 9110 section 14.6 allows it.
+        head.extend_from_slice(format!("\r\n--{}\r\n", self.boundary).as_bytes());
         if let Some(content_type) = &self.content_type {
             head.extend_from_slice(b"Content-Type: ");
             head.extend_from_slice(content_type.as_bytes());
@@ -430,7 +429,7 @@ mod tests {
         let mark = "000000000000000000000000000000ab";
         assert_eq!(multipart.content_type(), format!("multipart/byteranges; boundary={mark}"));
         let expected = format!(
-            "--{mark}\r\nContent-Type: text/html\r\nContent-Range: bytes 0-1/10\r\n\r\n01\r\n\
+            "\r\n--{mark}\r\nContent-Type: text/html\r\nContent-Range: bytes 0-1/10\r\n\r\n01\r\n\
              --{mark}\r\nContent-Type: text/html\r\nContent-Range: bytes 8-9/10\r\n\r\n89\r\n--{mark}--\r\n"
         );
         assert_eq!(body, expected);

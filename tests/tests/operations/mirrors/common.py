@@ -47,12 +47,11 @@ class Files(http.server.BaseHTTPRequestHandler):
         if not file.is_file():
             return self.reply(404, {})
         stat, kind = file.stat(), mimetypes.guess_type(file)[0] or "application/octet-stream"
-        etag, date = f'"{stat.st_mtime_ns:x}-{stat.st_size:x}"', self.date_time_string(stat.st_mtime)
-        fields = {"etag": etag, "last-modified": date, "accept-ranges": "bytes", "content-type": kind}
-        if self.headers["if-none-match"] == etag:
+        fields = self.validators(file) | {"accept-ranges": "bytes", "content-type": kind}
+        if self.headers["if-none-match"] == fields["etag"]:
             return self.reply(304, fields)
         asked = re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers["range"] or "")
-        if not asked or self.headers["if-range"] not in (None, etag, date):
+        if not asked or self.headers["if-range"] not in (None, fields["etag"], fields["last-modified"]):
             return self.reply(200, fields, file.read_bytes())
         first, last = int(asked[1]), min(int(asked[2] or stat.st_size), stat.st_size - 1)
         if first > last:
@@ -60,6 +59,10 @@ class Files(http.server.BaseHTTPRequestHandler):
         with file.open("rb") as opened:
             part = os.pread(opened.fileno(), last + 1 - first, first)
         self.reply(206, fields | {"content-range": f"bytes {first}-{last}/{stat.st_size}"}, part)
+
+    def validators(self, file: pathlib.Path) -> dict:
+        stat = file.stat()
+        return {"etag": f'"{stat.st_mtime_ns:x}-{stat.st_size:x}"', "last-modified": self.date_time_string(stat.st_mtime)}
 
     def reply(self, status: int, fields: dict, body: bytes = b"") -> None:
         self.send_response(status)

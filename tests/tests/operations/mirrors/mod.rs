@@ -1,5 +1,5 @@
 //! Real download clients at a mesh of three nodes. Each script starts its origins, and runs its client at one node after
-//! another. Only the first may cost the origins a large body.
+//! another. The origins may send each large body about once.
 
 use starling_tests::{
     Mesh, Reply, Request, TestOrigin, binary, free_port, python, require, until, workspace,

@@ -1,8 +1,9 @@
 """zsync updates a file that has changed in 50 places. It asks for 20 ranges at a time, and takes no 200 for them."""
 
+import re
 import subprocess
 
-from common import FILES, MIB, ORIGIN_PORT, SITE, at_each_node, new_folder, noise, run, serve, write
+from common import FILES, MIB, NODES, ORIGIN_PORT, SITE, Files, new_folder, noise, run, sent, serve, write
 
 OLD = noise(16 * MIB)
 NEW = bytearray(OLD)
@@ -10,12 +11,33 @@ for place in range(50):
     NEW[1_000 + place * 330_000] ^= 1
 
 
+class Origin(Files):
+    """It answers several ranges of one file as nginx does, and ignores those of the other as S3 does."""
+
+    def do_GET(self) -> None:
+        ranges = re.findall(r"(\d+)-(\d+)", self.headers["range"] or "")
+        if self.path != "/multipart.iso" or len(ranges) < 2:
+            return super().do_GET()
+        body = b""
+        for first, last in ranges:
+            body += f"\r\n--part\r\nContent-Range: bytes {first}-{last}/{len(NEW)}\r\n\r\n".encode()
+            body += NEW[int(first) : int(last) + 1]
+        fields = self.validators(FILES / name) | {"content-type": "multipart/byteranges; boundary=part"}
+        self.reply(206, fields, body + b"\r\n--part--\r\n")
+
+
 def update(node: str) -> None:
-    file = write(new_folder() / "disk.iso", OLD)
-    run(node, ["zsync", f"{SITE}/disk.iso.zsync"], file.parent)
+    file = write(new_folder() / name, OLD)
+    run(node, ["zsync", f"{SITE}/{name}.zsync"], file.parent)
     assert file.read_bytes() == NEW
 
 
-subprocess.run(["zsyncmake", "-u", "disk.iso", write(FILES / "disk.iso", NEW)], cwd=FILES, check=True)
-serve(ORIGIN_PORT)
-at_each_node(update, len(NEW))
+serve(ORIGIN_PORT, Origin)
+for name in ["multipart.iso", "whole.iso"]:
+    subprocess.run(["zsyncmake", "-u", name, write(FILES / name, NEW)], cwd=FILES, check=True)
+    # A later client may still fetch blocks: a multipart response is not stored, and a node without the file reads ahead.
+    for node in NODES:
+        update(node)
+        print(f"after the client at {node}, the origin has sent {sent[f'/{name}']} bytes of {len(NEW)}")
+    # The node leaves one whole response early, and loses what its socket holds then.
+    assert sent[f"/{name}"] <= len(NEW) + 8 * MIB, sent
