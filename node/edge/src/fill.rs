@@ -34,7 +34,7 @@ use starling_proto::{
 use starling_store::Object;
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::{origin::Expected, write::pump};
+pub use self::{admission::total_of, origin::Expected, write::pump};
 use super::{
     RoutedRequest, Shared, blocks,
     collapse::{FetchOutcome, InFlightFetch, Part, Unstored, UpstreamStatus},
@@ -262,6 +262,14 @@ impl Fill {
             validate::freshen_with(&old.head, fetched, policy, names)
         });
         match head {
+            // A later `Date` does not show that the file was final when it was fetched.
+            Ok(head)
+                if blocks::is_large(old.body.total())
+                    && !blocks::is_resumable(&self.service, old)
+                    && blocks::can_join(&self.service, &head, old.body.total()) =>
+            {
+                None
+            }
             Ok(head) => {
                 let object = self.shared.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;
                 if self.forget_if_outdated(&object, inflight).await {

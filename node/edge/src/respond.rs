@@ -3,7 +3,10 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::{
+    future::Either,
+    stream::{self, BoxStream, StreamExt},
+};
 use http::{HeaderMap, Method, StatusCode};
 use starling_proto::{
     FieldList,
@@ -33,6 +36,9 @@ use super::{
 };
 
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
+
+/// The gaps of this many pieces of a multipart body, every second of which is a range, are fetched side by side.
+const PIECES_AT_ONCE: usize = 16;
 
 /// The first bytes of this stored body could not be read. Nothing was sent.
 pub struct Unreadable(pub Arc<Object>);
@@ -103,14 +109,22 @@ async fn decode(
 }
 
 fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart) -> ClientBody {
-    let pieces: Vec<Stream> = multipart
+    let pieces: Vec<_> = multipart
         .pieces()
         .map(|piece| match piece {
-            Piece::Frame(bytes) => stream::once(async move { Ok(bytes) }).boxed(),
-            Piece::Body(part) => filling(ctx, object, part).into_stream(),
+            Piece::Frame(bytes) => Either::Left(bytes),
+            Piece::Body(part) => Either::Right(filling(ctx, object, part)),
         })
         .collect();
-    ClientBody::stream(stream::iter(pieces).flatten().boxed(), Some(multipart.content_length()))
+    let begin = |piece: Either<Bytes, FillingReader>| match piece {
+        Either::Left(bytes) => stream::iter([Ok(bytes)]).boxed(),
+        Either::Right(mut reader) => {
+            reader.look_ahead();
+            reader.into_stream()
+        }
+    };
+    let begun = stream::iter(pieces).map(begin).chunks(PIECES_AT_ONCE).flat_map(stream::iter);
+    ClientBody::stream(begun.flatten().boxed(), Some(multipart.content_length()))
 }
 
 /// Reads part of the body. If it may have gaps, the first bytes are read before the head is sent, so that a damaged

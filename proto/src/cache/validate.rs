@@ -110,7 +110,7 @@ pub fn freshen_with(
 }
 
 /// Strips the `W/` prefix.
-fn opaque(etag: &[u8]) -> &[u8] {
+pub(super) fn opaque(etag: &[u8]) -> &[u8] {
     etag.strip_prefix(b"W/").unwrap_or(etag)
 }
 

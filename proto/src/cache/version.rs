@@ -4,7 +4,7 @@
 
 use http::header::{ACCEPT_RANGES, CONTENT_ENCODING, DATE, ETAG, LAST_MODIFIED};
 
-use super::{StoredHead, fields::parse_date, packed::Lines};
+use super::{StoredHead, fields::parse_date, packed::Lines, validate::opaque};
 
 /// Whether the origin has offered ranges of the response, or has sent one.
 pub fn has_ranges(head: &StoredHead) -> bool {
@@ -21,7 +21,9 @@ pub fn is_identified(head: &StoredHead, total: u64) -> bool {
 /// Whether a response has the validators of a stored one that [`is_identified`].
 pub fn is_same(stored: &StoredHead, fields: &impl Lines) -> bool {
     let agrees = |name| stored.headers.lines(&name).eq(fields.lines(&name));
-    agrees(ETAG) && (stored.strong_etag().is_some() || agrees(LAST_MODIFIED))
+    // Apache's tag is weak only while the file is new.
+    let agrees_weakly = || stored.headers.lines(&ETAG).map(opaque).eq(fields.lines(&ETAG).map(opaque));
+    if stored.strong_etag().is_some() { agrees(ETAG) } else { agrees_weakly() && agrees(LAST_MODIFIED) }
 }
 
 /// A file may change again within the second of its date, but not after it (RFC 9110 section 8.8.2.2).

@@ -11,12 +11,12 @@ use std::{
     },
 };
 
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use starling_firewall::{Outgoing, Refusal};
 use starling_origin::FetchError;
 use starling_proto::{
     cache::{
-        credentials,
+        NoStoreReason, StoredHead,
         packed::Lines,
         range::ContentRange,
         storing::{self, Fetched},
@@ -40,6 +40,9 @@ use crate::{
     service::Service,
     upstream::{Purpose, Reply, Requester, Target, Upstream, UpstreamRequest},
 };
+
+/// Each server of an origin may have its own validator for a file. A fetch is repeated this often to find the right one.
+const REPEATS_MAX: u32 = 12;
 
 /// Why missing bytes were not fetched.
 #[derive(Debug, thiserror::Error)]
@@ -145,7 +148,7 @@ impl Refill {
         let (refill, object) = (Arc::clone(self), Arc::clone(object));
         self.shared.spawn(async move {
             // Nobody waits for a fetch ahead of its reader.
-            match Box::pin(refill.begin(upstream, object, writer)).await {
+            match Box::pin(refill.begin(upstream, object, writer, failures > 0)).await {
                 Ok((status, pump)) => {
                     let _ = sender.send(Ok(status));
                     pump.run().await;
@@ -161,10 +164,11 @@ impl Refill {
         mut upstream: Upstream,
         object: Arc<Object>,
         mut writer: BodyWriter,
+        is_needed: bool,
     ) -> Result<(UpstreamStatus, Pump), RefillError> {
         let (claim, request_id) = (writer.range(), self.requester.request_id);
         let asked_ms = self.shared.clock.now_ms();
-        let (mut reply, rest) = match self.ask(&mut upstream, &object, &claim).await {
+        let (mut reply, rest) = match self.ask(&mut upstream, &object, &claim, is_needed).await {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::debug!(%error, url = %object.url, request_id, "missing blocks were not fetched");
@@ -188,22 +192,23 @@ impl Refill {
     }
 
     /// Returns a response of the object's version that has the first byte of `range`, and the bytes that it has.
+    /// If it `is_needed`, a download breaks off without it.
     async fn ask(
         &self,
         upstream: &mut Upstream,
         object: &Object,
         range: &Range<u64>,
+        is_needed: bool,
     ) -> Result<(Reply, Range<u64>), RefillError> {
         if let Some((outgoing, result)) = self.uninspected.as_deref() {
             let inspect = || async { self.shared.firewall.inspect(outgoing.clone(), None, &mut None).await };
             result.get_or_init(inspect).await.map_err(|refusal| RefillError::Refused(refusal.reason))?;
         }
-        let forward = &self.forward(object, range);
-        let request =
-            UpstreamRequest { request: &self.request, forward, purpose: Purpose::Blocks, interim: None };
-        // Each of several origins may have its own validator for a file.
-        let mut tries = (self.service.settings.pool.origins.len().saturating_sub(1) * 8).min(16);
+        let (forward, mut repeats) = (&mut self.forward(object), 0);
+        set_range(forward, range);
         loop {
+            let request =
+                UpstreamRequest { request: &self.request, forward, purpose: Purpose::Blocks, interim: None };
             let reply = upstream.ask(&request).await?;
             let checked = self.check(object, forward, &reply).and_then(|bytes| {
                 if bytes.contains(&range.start) { Ok(bytes) } else { Err(RefillError::NoRange(reply.status)) }
@@ -213,27 +218,56 @@ impl Refill {
                 Ok(bytes) if !reply.is_of_peer() || self.shared.may_join(object, &reply.stamp) => {
                     return Ok((reply, bytes));
                 }
-                Err(RefillError::Changed) if !reply.is_of_peer() && tries > 0 => tries -= 1,
+                Err(RefillError::Changed)
+                    if !reply.is_of_peer()
+                        && repeats < REPEATS_MAX
+                        && fill::total_of(&reply) == object.body.total() =>
+                {
+                    repeats += 1;
+                    if self.service.settings.pool.origins.len() < 2 {
+                        is_needed.then_some(()).ok_or(RefillError::Changed)?;
+                        // It may be a balancer, but more likely the file has changed.
+                        set_range(forward, &self.blocks(range.clone(), 0, range.end));
+                    }
+                }
                 Err(error) if !reply.is_of_peer() => return Err(error),
                 _ => upstream.skip(),
             }
         }
     }
 
-    fn forward(&self, object: &Object, range: &Range<u64>) -> Forward {
-        let mut forward = Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed);
-        // A heuristic lifetime is only for what the origin sends without credentials.
-        if credentials::is_confirmed(&object.head) {
-            let anonymous = forward.anonymous(&self.service);
-            if vary::matches(&object.head, &anonymous.headers) {
-                forward = anonymous;
+    /// The visitor's request, or the anonymous one if only that can have stored the object.
+    fn forward(&self, object: &Object) -> Forward {
+        let (head, forward) =
+            (&object.head, Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed));
+        if self.admit(object, &forward, &head.headers.to_map()).is_err_and(NoStoreReason::is_of_request) {
+            let mut anonymous = forward.anonymous(&self.service);
+            anonymous.headers.remove(header::CACHE_CONTROL);
+            if vary::matches(head, &anonymous.headers) {
+                return anonymous;
             }
         }
-        let field = format!("bytes={}-{}", range.start, range.end - 1);
         forward
-            .headers
-            .insert(header::RANGE, HeaderValue::from_str(&field).expect("digits are a valid value"));
-        forward
+    }
+
+    /// The head that the object would have if this request had brought it with these fields.
+    fn admit(
+        &self,
+        object: &Object,
+        forward: &Forward,
+        headers: &HeaderMap,
+    ) -> Result<StoredHead, NoStoreReason> {
+        let fetched = Fetched {
+            method: &forward.method,
+            request_headers: &forward.headers,
+            path: &forward.path_and_query,
+            request_ms: object.head.request_ms,
+            response_ms: object.head.response_ms,
+            status: StatusCode::OK,
+            headers,
+            initial_age_ms: None,
+        };
+        storing::admit_with(&fetched, &self.service.settings.policy, &forward.credentials(&self.service))
     }
 
     /// Which bytes of the object the reply has.
@@ -254,17 +288,19 @@ impl Refill {
         // Only a strong tag proves that the bytes were not made for this visitor.
         let is_proven = object.head.strong_etag().is_some() && version::is_same(&object.head, &reply.headers);
         let is_shareable = || {
-            let fetched = Fetched { status: StatusCode::OK, ..reply.fetched_by(forward) };
             !reply.is_private()
-                && storing::admit_with(
-                    &fetched,
-                    &self.service.settings.policy,
-                    &forward.credentials(&self.service),
-                )
-                .is_ok()
+                && self.admit(object, forward, &reply.headers).is_ok_and(|head| {
+                    head.vary.iter().all(|field| object.head.vary.contains(field))
+                        && self.shared.check_sharing(&self.service, &self.request, &head, reply).is_ok()
+                })
         };
         if is_proven || is_shareable() { Ok(range) } else { Err(RefillError::NoRange(reply.status)) }
     }
+}
+
+fn set_range(forward: &mut Forward, range: &Range<u64>) {
+    let field = format!("bytes={}-{}", range.start, range.end - 1);
+    forward.headers.insert(header::RANGE, HeaderValue::from_str(&field).expect("digits are a valid value"));
 }
 
 impl Shared {

@@ -17,7 +17,7 @@ use starling_store::Object;
 
 pub use self::{
     fetch::{Refill, RefillError},
-    pump::{Pump, WAITING_MAX},
+    pump::{BAD_RESPONSE, Pump, WAITING_MAX},
     reader::{FIRST_BYTES_MAX, FillingReader},
 };
 use crate::{
@@ -28,11 +28,14 @@ use crate::{
 
 /// A body or range of up to this length takes one fetch, whatever its readers do.
 pub const SMALL_BYTES_MAX: u64 = 4 << 20;
+/// Sums of offsets cannot overflow below this.
+const TOTAL_BYTES_MAX: u64 = 1 << 60;
 
 /// Whether ranges of further responses may be joined to this one.
 pub fn can_join(service: &Service, head: &StoredHead, total: Option<u64>) -> bool {
     total.is_some_and(|total| {
         head.status == 200
+            && total <= TOTAL_BYTES_MAX
             && (version::is_identified(head, total) || (service.is_immutable && version::has_ranges(head)))
     })
 }
@@ -51,7 +54,7 @@ pub fn is_in_blocks(service: &Service, object: &Object) -> bool {
     is_large(object.body.total()) && is_resumable(service, object)
 }
 
-fn is_large(total: Option<u64>) -> bool {
+pub fn is_large(total: Option<u64>) -> bool {
     total.is_some_and(|total| total > SMALL_BYTES_MAX)
 }
 

@@ -20,7 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const REST_BYTES_MAX: u64 = 1 << 20;
 
 /// The body differs from its digest or its head, so the bytes that have arrived cannot be trusted either.
-pub(super) const BAD_RESPONSE: &str = "bad-response";
+pub const BAD_RESPONSE: &str = "bad-response";
 
 pub struct Pump {
     pub shared: Arc<Shared>,
@@ -47,6 +47,7 @@ impl Pump {
             tracing::debug!(why, url = %self.object.url, request_id = self.request_id, "a fill ended early");
         }
         if failure == Some(BAD_RESPONSE) {
+            self.writer.mark_corrupt();
             self.shared.store.remove(&self.object).await;
         }
         self.writer.stop(failure).await;

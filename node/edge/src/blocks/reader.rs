@@ -135,7 +135,7 @@ impl FillingReader {
     }
 
     /// Sees to the gaps in the window.
-    fn look_ahead(&mut self) {
+    pub fn look_ahead(&mut self) {
         let Some(refill) = &self.refill else { return };
         let (position, block) = (self.reader.position(), refill.shared.store.slice_bytes());
         self.look_at = (position + 1).next_multiple_of(block);

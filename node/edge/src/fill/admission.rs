@@ -11,7 +11,7 @@ use starling_proto::cache::{
 
 use super::{Fill, content_length};
 use crate::{
-    blocks,
+    RoutedRequest, Service, Shared, blocks,
     collapse::{Part, Unstored},
     forward,
     upstream::{Asked, Reply, Upstream},
@@ -119,26 +119,33 @@ impl Fill {
             (206 | 304, _) if reply.asked == Asked::AsSent => whole(StatusCode::OK),
             _ => whole(reply.status),
         }?;
+        self.shared.check_sharing(&self.service, &self.request, &head, reply)?;
+        if self.fits(&head, reply) { Ok((head, piece)) } else { Err(NoStoreReason::TooLarge) }
+    }
+}
+
+impl Shared {
+    /// The node's own reasons against sharing a response that HTTP lets it store.
+    pub(crate) fn check_sharing(
+        &self,
+        service: &Service,
+        request: &RoutedRequest,
+        head: &StoredHead,
+        reply: &Reply,
+    ) -> Result<(), NoStoreReason> {
         match () {
-            () if self.service.forbids_storing(
-                &self.shared.protection.load(),
-                &self.request,
-                head.status,
-                &reply.headers,
-            ) =>
-            {
+            () if service.forbids_storing(&self.protection.load(), request, head.status, &reply.headers) => {
                 Err(NoStoreReason::Private)
             }
-            () if reply.changes_key(&self.service, &self.request) => Err(NoStoreReason::SetCookie),
-            () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
-            () if !self.fits(&head, reply) => Err(NoStoreReason::TooLarge),
-            () => Ok((head, piece)),
+            () if reply.changes_key(service, request) => Err(NoStoreReason::SetCookie),
+            () if forward::is_per_client(head) => Err(NoStoreReason::VaryAny),
+            () => Ok(()),
         }
     }
 }
 
 /// The length of the whole body.
-pub(super) fn total_of(reply: &Reply) -> Option<u64> {
+pub fn total_of(reply: &Reply) -> Option<u64> {
     match reply.status {
         StatusCode::PARTIAL_CONTENT => ContentRange::parse(reply.headers.get(header::CONTENT_RANGE)?)?.total,
         _ => content_length(&reply.headers),

@@ -4,7 +4,11 @@ use std::{ops::Range, sync::Arc};
 
 use http::{StatusCode, header};
 use starling_proto::{
-    cache::{StoredHead, encoding::Coding},
+    cache::{
+        StoredHead,
+        encoding::Coding,
+        range::{self, RangeRequest},
+    },
     purge::Purged,
 };
 use starling_store::{BodyWriter, NewObject, Object};
@@ -68,18 +72,15 @@ impl Fill {
 
     /// Whether the rest of the body can be fetched later. An origin may offer ranges, and yet ignore them.
     pub(super) fn may_stop(&self, head: &StoredHead, total: Option<u64>, reply: &Reply) -> bool {
-        let is_conditional = || {
-            reply.asked == Asked::AsSent
-                && self
-                    .upstream
-                    .sent
-                    .as_ref()
-                    .is_some_and(|sent| sent.conditions.contains_key(header::IF_RANGE))
+        let was_asked = match self.upstream.sent.as_ref().filter(|_| reply.asked == Asked::AsSent) {
+            Some(sent) => {
+                matches!(range::asked(&sent.conditions), RangeRequest::One(_))
+                    && !sent.conditions.contains_key(header::IF_RANGE)
+            }
+            None => self.part != Part::Whole,
         };
-        let ignores_range = self.part != Part::Whole
-            && reply.status == StatusCode::OK
-            && !reply.is_of_peer()
-            && !is_conditional();
+        let ignores_range =
+            was_asked && reply.status == StatusCode::OK && !reply.was_partial && !reply.is_of_peer();
         !self.upstream.is_copy && !ignores_range && blocks::can_cut(&self.service, head, total)
     }
 
@@ -155,6 +156,9 @@ pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, request_id: u64) 
             Ok(chunk) => writer.push(chunk).await,
             Err(error) => {
                 tracing::debug!(%error, request_id, "a fill ended early");
+                if error.why == blocks::BAD_RESPONSE {
+                    writer.mark_corrupt();
+                }
                 writer.abort(error.why);
                 return;
             }

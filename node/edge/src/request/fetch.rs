@@ -152,7 +152,7 @@ impl RequestContext {
         };
         let is_passed =
             part != Part::Whole && self.requester.hop != Hop::Client && self.request.fields.has("if-range");
-        (!is_passed).then_some(part)
+        if is_passed { stored.map(|_| Part::Whole) } else { Some(part) }
     }
 
     /// Chooses a follower's next step. `stored` is the object it would have revalidated.

@@ -32,8 +32,8 @@ const WAIT_BYTES_MAX: u64 = 256 << 10;
 const GROWING_BYTES_MAX: u64 = 4 << 20;
 /// A response whose first gap is far ahead waits this long to learn whether the origin still has its version.
 const DISTANT_GAP_TIMEOUT: Duration = Duration::from_secs(2);
-/// A request waits for this many fetches of others that fail.
-const WAITS_MAX: usize = 2;
+/// A request waits for this many fetches that fail, its own or those of others.
+const WAITS_MAX: usize = 3;
 
 impl RequestContext {
     /// The bytes that the response needs.
@@ -129,9 +129,14 @@ impl RequestContext {
         at: u64,
     ) -> Result<Option<CacheResult>, RefillError> {
         let (refill, hop) = (Refill::of(self), self.requester.hop);
-        for _ in 0..WAITS_MAX {
+        for wait in 1..=WAITS_MAX {
             if let Some(started) = refill.start_first(object, part, at) {
-                return Ok(started.answer.await.ok().transpose()?.map(|status| status.describe(partial())));
+                match started.answer.await.ok().transpose() {
+                    Err(error @ RefillError::NoRange(_)) if error.is_temporary() && wait < WAITS_MAX => {
+                        continue;
+                    }
+                    answer => return Ok(answer?.map(|status| status.describe(partial()))),
+                }
             }
             object.body.answered(at, hop).await;
             if object.body.first_missing(at..at + 1, hop).is_none() {

@@ -50,6 +50,8 @@ pub struct Reply {
     /// The hop that supplies the bytes.
     pub fed_by: Hop,
     pub asked: Asked,
+    /// It came as a 206 with all bytes.
+    pub was_partial: bool,
     given: ReplySource,
 }
 
@@ -140,6 +142,7 @@ impl Reply {
             response_ms: clock.now_ms(),
             fed_by: Hop::Origin,
             asked: Asked::Plainly,
+            was_partial: false,
             given: ReplySource::Origin(clock.step_ms()),
         }
     }
@@ -160,6 +163,7 @@ impl Reply {
             response_ms,
             fed_by,
             asked: Asked::Plainly,
+            was_partial: false,
             given,
         }
     }
@@ -178,6 +182,7 @@ impl Reply {
             response_ms: now,
             fed_by: Hop::Origin,
             asked: Asked::Plainly,
+            was_partial: false,
             given: ReplySource::ThisNode(None),
         }
     }
@@ -263,6 +268,7 @@ impl Reply {
             response_ms,
             fed_by,
             asked: Asked::of_source(&head.source),
+            was_partial: false,
             given: ReplySource::Peer(shared),
         })
     }
@@ -294,7 +300,7 @@ impl Reply {
 
     /// Turns such a 206 into a 200.
     pub fn make_whole(&mut self) {
-        self.status = StatusCode::OK;
+        (self.status, self.was_partial) = (StatusCode::OK, true);
         self.headers.remove(header::CONTENT_RANGE);
         self.headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     }

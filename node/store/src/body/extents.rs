@@ -45,6 +45,10 @@ pub(in super::super) struct Extents {
     pub(super) offer: Option<super::lead::Offer>,
     /// Some of its slices have passed through `transit`.
     pub is_in_transit: bool,
+    /// It failed a check that covers all of its bytes, so no fill may complete it.
+    pub is_corrupt: bool,
+    /// The bytes that driven fills have written since its last record.
+    pub unrecorded_bytes: u64,
 }
 
 #[derive(Debug)]

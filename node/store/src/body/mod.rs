@@ -240,7 +240,9 @@ impl Body {
             if extents.slice_count() >= tiers.slices_max {
                 extents.forget_evicted(0..u64::MAX, tiers.oldest_segment());
             }
-            let gap = extents.gap_in(range).filter(|_| extents.slice_count() < tiers.slices_max)?;
+            let gap = extents
+                .gap_in(range)
+                .filter(|_| !extents.is_corrupt && extents.slice_count() < tiers.slices_max)?;
             Some((extents.begin_fill(gap.clone(), fed_by, false), gap))
         })??;
         Some(BodyWriter::new(self.clone(), tiers, fill, range, false))

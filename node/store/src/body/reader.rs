@@ -33,7 +33,9 @@ pub struct BodyReader {
 impl Drop for BodyReader {
     fn drop(&mut self) {
         self.hold(Vec::new());
-        self.body.0.readers.fetch_sub(1, Relaxed);
+        if self.body.0.readers.fetch_sub(1, Relaxed) == 1 {
+            self.record_rest();
+        }
     }
 }
 
@@ -100,6 +102,19 @@ impl BodyReader {
     pub fn follow(&mut self, until: u64) {
         let followed = self.body.with_extents(|extents| extents.follow(self.position..until, self.end));
         self.hold(followed.unwrap_or_default());
+    }
+
+    /// Has the record written that fills have put off.
+    fn record_rest(&self) {
+        let unrecorded = self.body.with_extents(|extents| {
+            (std::mem::take(&mut extents.unrecorded_bytes) > 0).then(|| extents.committed.upgrade())?
+        });
+        if let Some(object) = unrecorded.flatten()
+            && let Some(tiers) = self.body.0.tiers.upgrade()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { tiers.record(&object).await });
+        }
     }
 
     fn hold(&mut self, followed: Vec<Arc<()>>) {

@@ -19,6 +19,9 @@ use super::{
 /// A body of unknown length may never end, so its fill goes on without readers only for this long.
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
+/// A record lists all slices. While a body is read, it is rewritten only after this many new bytes for each of them.
+const UNRECORDED_BYTES_PER_SLICE: u64 = 1 << 10;
+
 /// Writes one contiguous range of a body. Dropping it before [`finish`](Self::finish) aborts the fill.
 #[derive(Debug)]
 pub struct BodyWriter {
@@ -87,6 +90,9 @@ impl BodyWriter {
     pub fn drive(&mut self, until: u64, reach: u64, is_kept: bool) {
         let stored = self.body.with_extents(|extents| {
             extents.answer(self.fill, until, reach);
+            if extents.sealed_bytes() + (reach - self.position) > self.tiers.settings.object_bytes_max {
+                extents.forget_evicted(0..u64::MAX, self.tiers.oldest_segment());
+            }
             extents.sealed_bytes()
         });
         let room = self.tiers.settings.object_bytes_max.saturating_sub(stored.unwrap_or_default());
@@ -116,6 +122,12 @@ impl BodyWriter {
     #[doc(hidden)]
     pub async fn deserted(&self) {
         self.body.wait(|extents| extents.is_followed(self.fill) == Some(false)).await;
+    }
+
+    /// Keeps further fills from completing a body whose bytes cannot be trusted.
+    #[doc(hidden)]
+    pub fn mark_corrupt(&self) {
+        self.body.with_extents(|extents| extents.is_corrupt = true);
     }
 
     /// Ends a driven fill where it is. Its readers learn of a `failure`.
@@ -195,6 +207,14 @@ impl BodyWriter {
                 Some(why) => extents.abort_fill(self.fill, why),
                 None => extents.end_fill(self.fill, total),
             }
+            if let Some(kept_until) = self.kept_until.filter(|_| !extents.is_whole()) {
+                extents.unrecorded_bytes += self.position.min(kept_until).saturating_sub(self.range.start);
+                let is_due =
+                    extents.unrecorded_bytes >= extents.slice_count() as u64 * UNRECORDED_BYTES_PER_SLICE;
+                // Otherwise the last reader has it written.
+                (is_due || self.body.0.readers.load(Relaxed) == 0).then_some(())?;
+            }
+            extents.unrecorded_bytes = 0;
             extents.committed.upgrade()
         });
         self.tiers.body_arrived(&self.body, committed.flatten()).await;

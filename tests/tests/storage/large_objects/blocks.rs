@@ -141,21 +141,25 @@ async fn a_purge_keeps_a_corrected_immutable_file_out_of_a_running_download() {
 
 #[tokio::test]
 async fn blocks_that_were_made_for_one_visitor_join_no_shared_file() {
-    let setup = Setup::with("").await;
-    setup.get("/dated/a", 0..100).await;
-    let film = setup.film.clone();
-    setup.origin.answer(move |request| match (request.header("cookie"), request.range(TOTAL as u64)) {
-        (Some(_), Some((first, last))) => {
-            film.reply(request).header("cache-control", "private").body(vec![7; (last + 1 - first) as usize])
-        }
-        _ => film.reply(request),
-    });
-    let own = Request::get("/dated/a")
-        .host("site.test")
-        .header("range", "bytes=1000000-1000009")
-        .header("cookie", "user=1");
-    assert_eq!(setup.node.send(own).await.body, vec![7; 10]);
-    setup.get("/dated/a", 1_000_000..1_000_010).await;
+    for (name, value) in [("cache-control", "private"), ("vary", "cookie"), ("x-own", "1")] {
+        let setup =
+            Setup::with(r#"rules = [{ when = 'http.response.headers["x-own"][0] eq "1"', store = false }]"#)
+                .await;
+        setup.get("/dated/a", 0..100).await;
+        let film = setup.film.clone();
+        setup.origin.answer(move |request| match (request.header("cookie"), request.range(TOTAL as u64)) {
+            (Some(_), Some((first, last))) => {
+                film.reply(request).header(name, value).body(vec![7; (last + 1 - first) as usize])
+            }
+            _ => film.reply(request),
+        });
+        let own = Request::get("/dated/a")
+            .host("site.test")
+            .header("range", "bytes=1000000-1000009")
+            .header("cookie", "user=1");
+        assert_eq!(setup.node.send(own).await.body, vec![7; 10]);
+        setup.get("/dated/a", 1_000_000..1_000_010).await;
+    }
 }
 
 #[tokio::test]
@@ -171,6 +175,38 @@ async fn a_download_survives_an_error_and_an_origin_that_ignores_ranges() {
         }
     });
     setup.get("/strong/a", 0..TOTAL).await;
+}
+
+#[tokio::test]
+async fn one_error_of_the_origin_discards_no_stored_blocks() {
+    let setup = Setup::with("").await;
+    setup.get("/strong/a", 0..MIB).await;
+    let (film, has_failed) = (setup.film.clone(), AtomicBool::new(false));
+    setup.origin.answer(
+        move |request| if has_failed.swap(true, SeqCst) { film.reply(request) } else { Reply::new(503) },
+    );
+    assert!(setup.node.send(Request::get("/strong/a").host("site.test")).await.body == setup.film.body(0));
+    assert_eq!(setup.asked_bytes(), TOTAL + MIB);
+}
+
+#[tokio::test]
+async fn a_visitor_with_a_password_completes_a_public_file_without_it() {
+    let setup = Setup::with("").await;
+    setup.get("/dated/a", 0..MIB).await;
+    let request = Request::get("/dated/a").host("site.test").header("authorization", "Basic YTpi");
+    assert!(setup.node.send(request).await.body == setup.film.body(0));
+    assert_eq!(setup.asked_bytes(), TOTAL);
+}
+
+#[tokio::test]
+async fn no_range_completes_a_body_that_differs_from_its_digest() {
+    let setup = Setup::with("").await;
+    let (film, digest) = (setup.film.clone(), format!("sha-256=:{}=:", "A".repeat(43)));
+    setup.origin.answer(move |request| film.reply(request).header("repr-digest", &digest));
+    let (mut behind, request) = (setup.node.connect().await, Request::get("/strong/a").host("site.test"));
+    let head = behind.begin(&request).await.unwrap();
+    assert!(setup.node.try_send(request).await.is_err());
+    assert!(behind.read_body("GET", &head, |_| ()).await.is_err());
 }
 
 #[tokio::test]
