@@ -161,8 +161,22 @@ impl Fill {
         self.shared.fetches.note(self.key.key, self.shared.clock.now_ms(), end);
     }
 
-    /// Fetches until a response is usable.
+    /// A multipart response is not stored. If it shows that the file could be, it only stands in for a fetch of its blocks.
     async fn run(&self, inflight: &InFlightFetch) -> FillResult {
+        let first = self.fetch(inflight).await;
+        let is_storable = matches!(&first, FillResult::Uncacheable(reply, Unstored { reason: None, may_store_next: true })
+      if reply.is_multipart() && !reply.is_of_peer());
+        if is_storable
+            && let stored @ FillResult::Shared(FetchOutcome::Object(..), _) =
+                Box::pin(self.fetch(inflight)).await
+        {
+            return stored;
+        }
+        first
+    }
+
+    /// Fetches until a response is usable.
+    async fn fetch(&self, inflight: &InFlightFetch) -> FillResult {
         let mut stored = self.stored.clone();
         let mut upstream = self.upstream.clone();
         loop {

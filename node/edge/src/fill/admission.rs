@@ -101,7 +101,7 @@ impl Fill {
             storing::admit_with(&Fetched { status, ..fetched }, policy, credentials).map(|head| (head, None))
         };
         let (head, piece) = match (reply.status.as_u16(), &self.part) {
-            (206, Part::Range(range)) => {
+            (206, Part::Range(range)) if !reply.is_multipart() => {
                 let mut asked = fetched.request_headers.clone();
                 asked.insert(header::RANGE, range.clone());
                 let fetched = Fetched { request_headers: &asked, ..fetched };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use http::{Method, StatusCode};
 use starling_proto::{
-    cache::{NoStoreReason, reuse::FetchReason},
+    cache::{NoStoreReason, range::RangeRequest, reuse::FetchReason},
     ring::Hop,
 };
 
@@ -52,7 +52,8 @@ impl RequestContext {
         // A peer's stored response is a hit for every target with its key.
         let differs = (!reply.is_of_cache() && self.forwarded().other_target(&self.request).is_some())
             || (reply.status.is_success() && (has("if-match") || has("if-unmodified-since")))
-            || (reply.status == StatusCode::PARTIAL_CONTENT && has("if-range"));
+            || (reply.status == StatusCode::PARTIAL_CONTENT && has("if-range"))
+            || (matches!(reply.status.as_u16(), 206 | 416) && self.asked() == RangeRequest::Other);
         // These statuses do not depend on the request, and the origin needs no further load.
         !differs || reply.asked == Asked::AsSent || matches!(reply.status.as_u16(), 429 | 502..=504)
     }

@@ -174,7 +174,7 @@ impl RequestContext {
         }
     }
 
-    fn asked(&self) -> RangeRequest {
+    pub(super) fn asked(&self) -> RangeRequest {
         if self.request.method == Method::GET {
             range::asked(&self.request.fields)
         } else {
@@ -182,24 +182,28 @@ impl RequestContext {
         }
     }
 
+    /// The range that a miss fetches, and its field. Of several it is the first, and readers fetch the others.
+    fn first_range(&self) -> Option<(ByteRange, HeaderValue)> {
+        (self.asked() != RangeRequest::None).then_some(())?;
+        let first = self.request.fields.get("range")?.split(|byte| *byte == b',').next()?;
+        let RangeRequest::One(range) = range::asked(&FieldList::from_iter([("range", first)])) else {
+            return None;
+        };
+        Some((range, HeaderValue::from_bytes(first).ok()?))
+    }
+
     /// The first requested byte, if the request names one.
     pub fn offset(&self) -> u64 {
-        match self.asked() {
-            RangeRequest::One(ByteRange::FromTo(first, _) | ByteRange::From(first)) => first,
+        match self.first_range() {
+            Some((ByteRange::FromTo(first, _) | ByteRange::From(first), _)) => first,
             _ => 0,
         }
     }
 
-    /// The part to fetch: the client's range, if it is a single range that does not cover the whole body.
     pub(super) fn part(&self) -> Part {
-        match (
-            self.asked(),
-            self.request.fields.get("range").and_then(|range| HeaderValue::from_bytes(range).ok()),
-        ) {
-            (RangeRequest::One(ByteRange::From(0)) | RangeRequest::None | RangeRequest::Other, _)
-            | (_, None) => Part::Whole,
-            (RangeRequest::One(_), Some(range)) => Part::Range(range),
-        }
+        self.first_range()
+            .filter(|(range, _)| *range != ByteRange::From(0))
+            .map_or(Part::Whole, |(_, field)| Part::Range(field))
     }
 }
 

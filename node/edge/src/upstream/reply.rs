@@ -287,6 +287,13 @@ impl Reply {
         })
     }
 
+    /// Whether it is the origin's 206 with a client's several ranges.
+    pub fn is_multipart(&self) -> bool {
+        self.status == StatusCode::PARTIAL_CONTENT
+            && self.asked == Asked::AsSent
+            && !self.headers.contains_key(header::CONTENT_RANGE)
+    }
+
     /// Whether it is a 206 that claims to hold the whole body.
     pub fn is_whole_range(&self) -> bool {
         let part = self.headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);

@@ -104,16 +104,15 @@ impl BodyReader {
         self.hold(followed.unwrap_or_default());
     }
 
-    /// Has the record written that fills have put off.
+    /// Queues the record that fills have put off. If the queue is full, the next fill or reader does.
     fn record_rest(&self) {
         let unrecorded = self.body.with_extents(|extents| {
             (std::mem::take(&mut extents.unrecorded_bytes) > 0).then(|| extents.committed.upgrade())?
         });
         if let Some(object) = unrecorded.flatten()
-            && let Some(tiers) = self.body.0.tiers.upgrade()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && self.body.0.tiers.upgrade().is_some_and(|tiers| !tiers.try_record(&object))
         {
-            runtime.spawn(async move { tiers.record(&object).await });
+            self.body.with_extents(|extents| extents.unrecorded_bytes += 1);
         }
     }
 

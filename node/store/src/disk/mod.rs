@@ -104,6 +104,11 @@ impl Disk {
         matches!(self.health.writes.unless_stalled(self.jobs.send(job)).await, Some(Ok(())))
     }
 
+    /// Queues a job if there is space now.
+    pub fn try_send(&self, job: Job) -> bool {
+        self.jobs.try_send(job).is_ok()
+    }
+
     /// Waits for a queued job. Returns false if the disk stalls; the job may still complete later.
     pub async fn done(&self, wait: oneshot::Receiver<()>) -> bool {
         self.health.writes.unless_stalled(wait).await.is_some()

@@ -35,9 +35,10 @@ def update(node: str) -> None:
 serve(ORIGIN_PORT, Origin)
 for name in ["multipart.iso", "whole.iso"]:
     subprocess.run(["zsyncmake", "-u", name, write(FILES / name, NEW)], cwd=FILES, check=True)
-    # A later client may still fetch blocks: a multipart response is not stored, and a node without the file reads ahead.
-    for node in NODES:
-        update(node)
-        print(f"after the client at {node}, the origin has sent {sent[f'/{name}']} bytes of {len(NEW)}")
     # The node leaves one whole response early, and loses what its socket holds then.
+    update(NODES[0])
     assert sent[f"/{name}"] <= len(NEW) + 8 * MIB, sent
+    sent.clear()
+    for node in NODES[1:]:
+        update(node)
+    assert sent[f"/{name}"] == 0, sent
