@@ -13,7 +13,7 @@ const RECENT: Duration = Duration::from_secs(2);
 const LANES: u64 = 2;
 pub const LANES_MAX: u64 = 8;
 /// Below this rate, the connection may take random loss for congestion, and further ones would add to it.
-const SLOW_BYTES_PER_S: f64 = (1 << 20) as f64;
+const SLOW_BYTES_PER_S: f64 = (640 << 10) as f64;
 const SAMPLE: Duration = Duration::from_secs(1);
 /// Further connections stay if they bring this many bytes at this multiple of the rate. Otherwise the link is full.
 const TRIAL_BYTES: u64 = 2 * WINDOW_BYTES_MIN;
@@ -99,13 +99,15 @@ impl Pace {
         if self.is_eager {
             self.window_max
         } else {
-            (self.recent as u64).max(WINDOW_BYTES_MIN).min(self.window_max)
+            // Connections differ in speed, and the others must not wait for the slowest.
+            let factor = if self.is_side_by_side() { 2 } else { 1 };
+            (factor * (self.recent as u64).max(WINDOW_BYTES_MIN)).min(self.window_max)
         }
     }
 
     /// The length of one fetch.
     pub fn span(&self) -> u64 {
-        self.window() / if self.is_side_by_side() && !self.is_eager { LANES_MAX } else { LANES }
+        self.window() / if self.is_side_by_side() && !self.is_eager { 2 * LANES_MAX } else { LANES }
     }
 
     /// How much the reader claims of a response in progress. Its connection buffers more.
@@ -135,8 +137,8 @@ mod tests {
     fn blocks_go_side_by_side_only_where_that_helps() {
         assert_eq!(after_a_minute(180, 1_200).1, 59);
         assert_eq!(after_a_minute(6_000, 6_000).1, 0);
-        let (on_full_link, seconds) = after_a_minute(900, 900);
-        assert!(seconds < 20 && !on_full_link.is_side_by_side(), "{seconds}");
+        let (on_full_link, seconds) = after_a_minute(600, 600);
+        assert!(seconds < 25 && !on_full_link.is_side_by_side(), "{seconds}");
     }
 
     #[test]

@@ -79,16 +79,12 @@ impl FillingReader {
     pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let (asked, mut delays) = (Instant::now(), RETRY_DELAYS.into_iter());
         loop {
-            if self.reader.position() >= self.look_at {
+            if self.reader.position() >= self.look_at || self.pace.is_side_by_side() {
                 self.look_ahead();
             }
             match self.reader.next().await {
                 Ok(chunk) => {
-                    let was_side_by_side = self.pace.is_side_by_side();
                     self.pace.note(chunk.as_ref().map_or(0, Bytes::len) as u64, asked, Instant::now());
-                    if self.pace.is_side_by_side() != was_side_by_side {
-                        self.look_at = 0;
-                    }
                     return Ok(chunk);
                 }
                 Err(error @ (ReadError::Below { .. } | ReadError::Aborted { why: BAD_RESPONSE, .. })) => {

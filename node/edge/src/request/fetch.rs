@@ -330,6 +330,7 @@ impl RequestContext {
     pub fn upstream(&self, at: u64) -> Upstream {
         let wanted = Target { key: self.key.key, url: &self.key.url, at };
         let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
+        upstream.span_shards(self.key.key, self.until);
         if let Some(former) = starling_service::key::former(&self.service, &self.request).filter(|_| at == 0)
         {
             upstream.try_holder_of(former.key);

@@ -58,6 +58,9 @@ const STORED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const PURGE_SPREADS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(30), Duration::from_millis(100)];
 
+/// One fetch spans at most this many further shards.
+const FURTHER_SHARDS_MAX: usize = 7;
+
 /// The remaining candidates for one object or shard.
 #[derive(Clone)]
 pub struct Upstream {
@@ -141,6 +144,28 @@ impl Upstream {
             (upstream.hop, upstream.candidates, upstream.view) = (plan.hop, plan.candidates, Some(view));
         }
         upstream
+    }
+
+    /// Lets the fetch span the next shards that come from the same node, as with a single shield. A fetch over another connection
+    /// would have to grow its congestion window anew. A peer's fetch ends at `until`.
+    pub fn span_shards(&mut self, key: starling_proto::Key, until: Option<u64>) {
+        let Some((mesh, view)) = self.shared.mesh.as_ref().zip(self.view.as_ref()) else { return };
+        let (shard_bytes, until) = (mesh.settings.shard_bytes, until.unwrap_or(u64::MAX));
+        for _ in 0..FURTHER_SHARDS_MAX {
+            if self.shard_end >= until {
+                return;
+            }
+            let next = mesh.plan(
+                view,
+                &self.service,
+                ring::shard_key(key, self.shard_end / shard_bytes),
+                self.requester.hop,
+            );
+            if (next.hop, next.candidates.first()) != (self.hop, self.candidates.first()) {
+                return;
+            }
+            self.shard_end = self.shard_end.saturating_add(shard_bytes);
+        }
     }
 
     /// As after a change of the ring, the owner first asks the node that may have the object under its former key.
