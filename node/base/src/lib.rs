@@ -16,6 +16,7 @@ pub mod records;
 pub mod secret;
 pub mod sigv4;
 pub mod tasks;
+pub mod tcp;
 pub mod text;
 pub mod tokens;
 pub mod tracer;

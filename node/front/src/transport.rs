@@ -2,18 +2,12 @@
 
 use std::time::Duration;
 
-use nix::{getsockopt_impl, libc, sockopt_impl, sys::socket::getsockopt};
+use starling_base::tcp;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
 use tokio_rustls::server::TlsStream;
-
-/// The positions of `tcpi_last_data_sent` and `tcpi_last_ack_recv` among the words of Linux's `struct tcp_info`.
-const LAST_DATA_SENT: usize = 11;
-const LAST_ACK_RECEIVED: usize = 14;
-
-sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, [u32; LAST_ACK_RECEIVED + 1]);
 
 /// A connection to a client.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
@@ -33,9 +27,7 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// How long the client has taken nothing. A blocked write does not show that, because the kernel asks for more only
     /// when hundreds of kilobytes have left.
     fn stall_time(&self) -> Duration {
-        getsockopt(self.socket(), TcpInfo).map_or(Duration::MAX, |info| {
-            Duration::from_millis(info[LAST_DATA_SENT].max(info[LAST_ACK_RECEIVED]).into())
-        })
+        tcp::info(self.socket()).map_or(Duration::MAX, |info| info.stalled)
     }
 }
 

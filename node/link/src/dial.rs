@@ -26,6 +26,7 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 pub(super) fn prepare(stream: &TcpStream) {
     // Failing means that the peer is gone, which shows at once.
     let _ = stream.set_nodelay(true);
+    starling_base::tcp::bound_buffer_if_near(&stream);
     let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 

@@ -26,15 +26,11 @@ use std::{
 };
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use starling_base::tcp;
 use starling_proto::wire::{self, Message, WireError};
 use tokio::time::timeout;
 
-use super::{
-    error::AskErrorKind,
-    path::{SAMPLE_EVERY, Sample},
-    peers::PeerEntry,
-    transport::Transport,
-};
+use super::{brake::Brake, error::AskErrorKind, path::Sample, peers::PeerEntry, transport::Transport};
 
 /// Kind and length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -168,7 +164,7 @@ pub(super) struct Framed {
     /// The peer whose counters get this traffic. It is unknown before the greeting.
     peer: Option<Arc<PeerEntry>>,
     sample: Sample,
-    sample_at: Instant,
+    brake: Brake,
 }
 
 impl Framed {
@@ -180,7 +176,7 @@ impl Framed {
             out: BytesMut::new(),
             peer: None,
             sample: Sample::default(),
-            sample_at: Instant::now(),
+            brake: Brake::default(),
         }
     }
 
@@ -365,11 +361,14 @@ impl Framed {
         if let Some(peer) = &self.peer {
             peer.counters.bytes_out.add(bytes as u64);
             let now = Instant::now();
-            if now >= self.sample_at
-                && let Some(sample) = self.transport.sample()
+            if self.brake.is_due(now)
+                && let Some(socket) = self.transport.socket()
+                && let Some(info) = tcp::info(socket)
             {
-                self.sample_at = now + SAMPLE_EVERY;
-                peer.path.lock().add(&mut self.sample, sample);
+                peer.path.lock().add(&mut self.sample, Sample::of_tcp(info));
+                if self.brake.update(info, now) {
+                    tcp::limit_rate(socket, self.brake.rate());
+                }
             }
         }
         Ok(())

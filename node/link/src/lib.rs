@@ -15,7 +15,7 @@
 //! | [`join`] | connections of machines that have no ticket yet |
 //! | [`tls`] | peer identity and protocol versions |
 //! | [`frame`], [`transport`] | frames and their transport |
-//! | [`peers`], [`slots`], [`ack`], [`path`], [`metrics`] | per-peer state and counters |
+//! | [`peers`], [`slots`], [`ack`], [`path`], [`brake`], [`metrics`] | per-peer state and counters |
 //! | [`events`], [`error`] | inbound queues; errors |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -23,6 +23,7 @@
 mod accept;
 mod ack;
 mod auth;
+mod brake;
 mod client;
 mod connections;
 mod dial;

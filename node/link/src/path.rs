@@ -2,27 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::getsockopt;
-use tokio::net::TcpStream;
+use starling_base::tcp;
 
-/// A connection that sends is sampled at this interval.
+/// A QUIC connection is sampled at this interval.
 pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// The time constants of the moving averages, in seconds.
 const RATE_S: f64 = 3.0;
 const LOSS_S: f64 = 60.0;
 /// Loss is a share of at least this many packets, so that one lost ping does not look like an outage.
 const PACKETS_MIN: f64 = 100.0;
-
-/// The start of Linux's `struct tcp_info`, and the positions of its fields in words.
-mod tcp_info {
-    use nix::{getsockopt_impl, libc, sockopt_impl};
-
-    pub const RTT: usize = 17;
-    pub const TOTAL_RETRANS: usize = 25;
-    pub const DATA_SEGS_OUT: usize = 39;
-
-    sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, [u32; DATA_SEGS_OUT + 1]);
-}
 
 /// The path to a peer, as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -47,10 +35,8 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn of_tcp(socket: &TcpStream) -> Option<Self> {
-        let info = getsockopt(socket, tcp_info::TcpInfo).ok()?;
-        let rtt = Duration::from_micros(info[tcp_info::RTT].into());
-        Some(Self { rtt, sent: info[tcp_info::DATA_SEGS_OUT], lost: info[tcp_info::TOTAL_RETRANS] })
+    pub(super) fn of_tcp(info: tcp::Info) -> Self {
+        Self { rtt: info.rtt, sent: info.sent, lost: info.repeated }
     }
 
     pub(super) fn of_quic(connection: &quinn::Connection) -> Self {

@@ -15,7 +15,7 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tokio_util::io::poll_read_buf;
 
-use super::{path::Sample, window::GrowingWindow};
+use super::window::GrowingWindow;
 
 /// rustls reads 4 KiB at a time, so the buffer saves system calls.
 pub(super) type Tls = TlsStream<BufReader<TcpStream>>;
@@ -69,10 +69,9 @@ impl Transport {
         Poll::Ready(Ok(read))
     }
 
-    /// The totals of a TCP connection. A stream has none of its own.
-    pub(super) fn sample(&self) -> Option<Sample> {
+    pub(super) fn socket(&self) -> Option<&TcpStream> {
         let Self::Tcp(tls) = self else { return None };
-        Sample::of_tcp(tls.get_ref().0.get_ref())
+        Some(tls.get_ref().0.get_ref())
     }
 
     /// Sends both, the second without copying it, and flushes.

@@ -84,6 +84,7 @@ async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
             None => return Err(error),
             Some(Ok(Ok(stream))) => {
                 stream.set_nodelay(true)?;
+                starling_base::tcp::bound_buffer_if_near(&stream);
                 return Ok(stream);
             }
             Some(Ok(Err(failed))) => error = failed,

@@ -18,9 +18,9 @@ pub const WEIGHTS: core::ops::RangeInclusive<u16> = 1..=1_000;
 /// Where a node is reached by other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// TCP: the link inside a PoP, and greetings. UDP of the same number: the swarm (libp2p over QUIC).
+    /// TCP: fetches, calls inside a PoP, and greetings. UDP of the same number: the swarm (libp2p over QUIC).
     pub mesh: SocketAddr,
-    /// UDP: the link between PoPs (quinn).
+    /// UDP: calls between PoPs, and their fetches if TCP fails (quinn).
     pub link_quic: SocketAddr,
 }
 
