@@ -2,9 +2,12 @@
 
 use std::{collections::VecDeque, net::IpAddr};
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
-use starling_proto::{Authority, cache::directives::Directives};
+use starling_proto::{
+    Authority,
+    cache::{directives::Directives, range::ContentRange},
+};
 
 use super::{
     FetchError, OriginSettings, Pool, PoolSettings, Request, Response, request::empty, target::Outgoing,
@@ -14,6 +17,12 @@ use super::{
 pub const KEEP: &str = "starling-keep-from-redirect";
 /// This word in that list says that the origin is asked about each visitor, so a private redirect leaves the file storable.
 pub const CHECKED: &str = "(checked)";
+/// This word says that the request is such a check, which needs only the head of the file.
+pub const CHECK: &str = "(check)";
+/// With either word, this field marks a response whose validators are those of a storage.
+pub const FOLLOWED: &str = "starling-followed";
+/// The range of a GET that stands in for a HEAD.
+pub const FIRST_BYTE: &str = "bytes=0-0";
 /// `cache-control` in that list stands for all of these.
 const OF_LIFETIME: [&str; 7] =
     ["cache-control", "cdn-cache-control", "surrogate-control", "expires", "pragma", "age", "date"];
@@ -57,15 +66,17 @@ impl Redirects {
         if !matches!(outgoing.method, Method::GET | Method::HEAD) || !outgoing.is_safe_and_bodyless() {
             return Ok(response);
         }
+        let kept = kept.as_ref().and_then(|names| names.to_str().ok()).unwrap_or_default().split(' ');
+        let [is_check, is_checked] = [CHECK, CHECKED].map(|word| kept.clone().any(|one| one == word));
         let (mut first, mut is_private) = (None, false);
         for _ in 0..REDIRECTS_MAX {
             let Some((pool, host, path_and_query)) = self.target_of(&response) else { break };
-            let sent_on = outgoing.headers.iter().filter(|(name, _)| SENT_ON.contains(name));
-            let request = Request {
-                method: outgoing.method.clone(),
-                path_and_query,
-                host,
-                headers: sent_on.map(|(name, value)| (name.clone(), value.clone())).collect(),
+            let sent_on = || outgoing.headers.iter().filter(|(name, _)| SENT_ON.contains(name));
+            let request = |method| Request {
+                method,
+                path_and_query: path_and_query.clone(),
+                host: host.clone(),
+                headers: sent_on().map(|(name, value)| (name.clone(), value.clone())).collect(),
                 body: empty(),
                 body_bytes: Some(0),
                 client,
@@ -74,20 +85,26 @@ impl Redirects {
             };
             let redirect = std::mem::take(&mut response.headers);
             drop(response);
-            response = pool.ask(request).await?.0;
+            response = match is_check || outgoing.method == Method::HEAD {
+                true => head_at(&pool, request(Method::HEAD), request(Method::GET)).await?,
+                false => pool.ask(request(Method::GET)).await?.0,
+            };
             inherit(&redirect, &mut response.headers);
             response.headers.extend(self.own_path(&redirect).map(|path| (header::CONTENT_LOCATION, path)));
-            let (directives, _) = Directives::governing(&redirect, true);
-            is_private |= directives.no_store || directives.private.is_whole();
+            is_private |= is_personal(&redirect);
             first.get_or_insert(redirect);
         }
-        let mut kept = kept.as_ref().and_then(|names| names.to_str().ok()).unwrap_or_default().split(' ');
         // An error of the storage must not get the lifetime of the file.
         if let Some(redirect) = first.filter(|_| response.status.is_success() || response.status == 304) {
-            kept.clone().for_each(|name| keep(name, &redirect, &mut response.headers));
+            let has_lifetime = !is_personal(&response.headers);
+            kept.filter(|name| has_lifetime || !OF_LIFETIME.contains(name))
+                .for_each(|name| keep(name, &redirect, &mut response.headers));
+            if is_check || is_checked {
+                response.headers.insert(FOLLOWED, HeaderValue::from_static("1"));
+            }
         }
         // The storage does not know that a download is personal.
-        if is_private && !kept.any(|word| word == CHECKED) {
+        if is_private && !is_checked {
             response.headers.remove("cdn-cache-control");
             response.headers.remove("surrogate-control");
             response.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
@@ -154,6 +171,34 @@ impl Redirects {
         pools.push_back((url, pool.clone()));
         Some(pool)
     }
+}
+
+/// The head of a file, also if its URL is signed only for GET.
+async fn head_at(pool: &Pool, head: Request, mut get: Request) -> Result<Response, FetchError> {
+    let mut response = pool.ask(head).await?.0;
+    if !matches!(response.status.as_u16(), 400 | 401 | 403 | 405 | 501) {
+        return Ok(response);
+    }
+    get.headers.remove(header::IF_RANGE);
+    get.headers.insert(header::RANGE, HeaderValue::from_static(FIRST_BYTE));
+    Response { status: response.status, headers: response.headers, .. } = pool.ask(get).await?.0;
+    let range = response.headers.remove(header::CONTENT_RANGE);
+    let total = match response.status.as_u16() {
+        206 => range.and_then(|range| ContentRange::parse(&range)?.total),
+        416 => Some(0),
+        _ => return Ok(response),
+    };
+    response.status = StatusCode::OK;
+    for name in ["content-digest", "content-length", "content-md5", "transfer-encoding"] {
+        response.headers.remove(name);
+    }
+    response.headers.extend(total.map(|total| (header::CONTENT_LENGTH, HeaderValue::from(total))));
+    Ok(response)
+}
+
+fn is_personal(headers: &HeaderMap) -> bool {
+    let (directives, _) = Directives::governing(headers, true);
+    directives.no_store || directives.private.is_whole()
 }
 
 /// A field that the redirect lacks stays as the storage sent it, unless it belongs to the lifetime.

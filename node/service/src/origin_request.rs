@@ -43,10 +43,15 @@ impl Service {
         {
             headers.insert(header::AUTHORIZATION, value);
         }
-        let is_checked = is_cacheable && self.fetching.sharing == Some(Sharing::Checked);
-        if !self.settings.pool.follow_redirects.is_empty() && (is_checked || !self.fetching.kept.is_empty()) {
-            let words =
-                [&*self.fetching.kept, " ", if is_checked { redirects::CHECKED } else { "" }].concat();
+        let purpose = match self.fetching.sharing {
+            Some(Sharing::Checked) if is_cacheable => redirects::CHECKED,
+            Some(Sharing::Checked) if headers.contains_key(redirects::KEEP) => redirects::CHECK,
+            _ => "",
+        };
+        if !(self.settings.pool.follow_redirects.is_empty()
+            || (purpose.is_empty() && self.fetching.kept.is_empty()))
+        {
+            let words = [&*self.fetching.kept, " ", purpose].concat();
             headers.insert(
                 redirects::KEEP,
                 HeaderValue::from_str(words.trim()).expect("names are valid values"),

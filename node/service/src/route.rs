@@ -246,7 +246,7 @@ fn note_recipe(
     request: &mut RoutedRequest,
     decision: &mut Decision,
 ) -> Result<(), Box<Synthetic>> {
-    service.rules.move_tokens(&mut request.target);
+    decision.move_tokens(service, request);
     if let Some(visitor) = cx.visitor.filter(|_| cx.caller.is_function()) {
         // A function could not read a difference to a dictionary.
         request.fields.remove("available-dictionary");

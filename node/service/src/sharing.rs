@@ -1,13 +1,14 @@
 //! Responses to requests with `Authorization` that a rule declares shared.
 //!
-//! A request under `shared = "checked"` is routed as a bypass. Only the origin's answer to a HEAD with the visitor's own fields
-//! gives it a key, of which that answer's entity tag is a part. So whatever skips the check finds no object, and a login page
+//! A request under `shared = "checked"` is routed as a bypass. Only the origin's answer to a check with the visitor's own fields
+//! gives it a key, of which that answer's version is a part. So whatever skips the check finds no object, and a login page
 //! with the status 200 opens nothing but itself.
 
 use std::{borrow::Cow, sync::Arc};
 
 use http::{HeaderMap, Method, StatusCode, header};
-use starling_proto::cache::key::PrimaryKey;
+use starling_origin::redirects::FOLLOWED;
+use starling_proto::cache::{key::PrimaryKey, range::ContentRange};
 
 use crate::{
     Action, RoutedRequest, Service, key,
@@ -17,7 +18,15 @@ use crate::{
 
 /// The visitor's `Authorization` has this name until it leaves for the origin, so the cache takes it for no credential.
 pub const SHARED_AUTHORIZATION: &str = "starling-authorization";
-const CHECKED_PART: &[u8] = b"checked=";
+/// The parts of a key that hold a [`Version`].
+const CHECKED_PARTS: [&str; 6] = [
+    "checked.digest=",
+    "checked.commit=",
+    "checked.tag=",
+    "checked.date=",
+    "checked.bytes=",
+    "checked.followed=",
+];
 
 /// If rules disagree, the later variant holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,14 +56,18 @@ impl Decision {
 
     pub(crate) fn note_sharing(&mut self, rules: &Rules, request: &mut RoutedRequest) {
         match rules.sharing(&self.parts) {
-            None => {}
-            // The sharing ends with its rule.
-            Some((Sharing::Everybody, _)) => request.notes.named_parts.push(b"shared=everybody".to_vec()),
             Some((Sharing::Checked, position)) => {
                 self.awaits_access = self.bypassed_by.is_none();
                 self.bypassed_by.get_or_insert(position);
                 self.dependence.is_private = true;
             }
+            _ if self.checked_by.is_some() => {
+                self.bypassed_by = self.bypassed_by.or(self.checked_by);
+                self.dependence.is_private = true;
+            }
+            // The sharing ends with its rule.
+            Some((Sharing::Everybody, _)) => request.notes.named_parts.push(b"shared=everybody".to_vec()),
+            None => {}
         }
     }
 }
@@ -65,27 +78,85 @@ impl Service {
         self.fetching.sharing.is_some()
     }
 
-    /// The key that the origin's response to the HEAD opens to this request, if any.
+    /// The key that the origin's response to a check opens to this request, if any.
     pub fn checked_key(
         &self,
         request: &mut RoutedRequest,
         status: StatusCode,
         headers: &HeaderMap,
     ) -> Option<PrimaryKey> {
-        request.notes.named_parts.push(checked_part(headers).filter(|_| status == StatusCode::OK)?);
+        let version = Version::of(headers);
+        let [digest, commit, tag, date, bytes, _] = version.0.each_ref().map(Option::is_some);
+        // Pages for different visitors easily agree in date and length.
+        let is_page = headers
+            .get(header::CONTENT_TYPE)
+            .is_some_and(|value| value.as_bytes().to_ascii_lowercase().starts_with(b"text/html"));
+        let is_named = digest || commit || tag || (bytes && !is_page && (date || self.is_immutable));
+        (is_named && matches!(status.as_u16(), 200 | 206)).then_some(())?;
+        let parts = CHECKED_PARTS.iter().zip(version.0);
+        request
+            .notes
+            .named_parts
+            .extend(parts.filter_map(|(name, value)| Some([name.as_bytes(), &value?].concat())));
         Some(key::of(self, request))
     }
 
-    /// Whether a response is another than the one that the origin has admitted its request to. A derived object has a tag of
-    /// its own, and is judged by its original.
-    pub(crate) fn is_other_than_checked(&self, request: &RoutedRequest, headers: &HeaderMap) -> bool {
-        self.fetching.sharing == Some(Sharing::Checked)
-            && request.notes.recipe.is_none()
-            && checked_part(headers).is_none_or(|part| !request.notes.named_parts.contains(&part))
+    /// Whether a response may be a refusal of its visitor, or is another than the one that the origin has admitted it to. A 304
+    /// brings no body, and a derived object is judged by its original.
+    pub fn forbids_sharing(&self, request: &RoutedRequest, status: u16, headers: &HeaderMap) -> bool {
+        match (self.fetching.sharing, status) {
+            (None, _) | (_, 304) | (Some(Sharing::Everybody), 200..300) => false,
+            (Some(Sharing::Checked), 200 | 206) => {
+                request.notes.recipe.is_none()
+                    && !Version::checked_for(request).admits(&Version::of(headers), self.is_immutable)
+            }
+            _ => true,
+        }
     }
 }
 
-fn checked_part(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let etag = headers.get(header::ETAG).filter(|etag| !etag.is_empty())?;
-    Some([CHECKED_PART, etag.as_bytes()].concat())
+/// What a response says about its whole body, in the order of [`CHECKED_PARTS`].
+struct Version([Option<Vec<u8>>; 6]);
+
+impl Version {
+    /// It leaves out what may change while a better name of the body stays.
+    fn of(headers: &HeaderMap) -> Self {
+        let get = |name: &str| {
+            headers.get(name).filter(|value| !value.is_empty()).map(|value| value.as_bytes().to_vec())
+        };
+        let (digest, followed) =
+            (get("docker-content-digest").or_else(|| get("x-linked-etag")), get(FOLLOWED));
+        let commit = get("x-repo-commit").filter(|_| digest.is_none());
+        let tag = get("etag").filter(|_| digest.is_none() || followed.is_none());
+        let date = get("last-modified").filter(|_| digest.is_none() && tag.is_none());
+        let bytes = match headers.get(header::CONTENT_RANGE) {
+            _ if headers.contains_key(header::CONTENT_ENCODING) => None,
+            Some(range) => ContentRange::parse(range).and_then(|range| Some(range.total?.to_string().into())),
+            // Some servers give this length to each HEAD.
+            None => get("content-length").filter(|bytes| bytes != b"0"),
+        };
+        Self([digest, commit, tag, date, bytes, followed])
+    }
+
+    fn checked_for(request: &RoutedRequest) -> Self {
+        let parts = &request.notes.named_parts;
+        Self(
+            CHECKED_PARTS
+                .map(|name| parts.iter().find_map(|part| Some(part.strip_prefix(name.as_bytes())?.to_vec()))),
+        )
+    }
+
+    /// The best name that both have decides.
+    fn admits(&self, fetched: &Self, is_immutable: bool) -> bool {
+        let agrees = |at: usize| Some(self.0[at].as_ref()? == fetched.0[at].as_ref()?);
+        let [digest, commit, tag, date, bytes] = std::array::from_fn(agrees);
+        let ([names @ .., followed], [.., fetch_followed]) = (&self.0, &fetched.0);
+        digest.or(commit).unwrap_or_else(|| {
+            if followed != fetch_followed {
+                // The validators of an origin say nothing about those of its storage.
+                return bytes.unwrap_or(fetch_followed.is_some() && names.iter().any(Option::is_some));
+            }
+            tag == Some(true) || (bytes == Some(true) && (is_immutable || date == Some(true)))
+        })
+    }
 }

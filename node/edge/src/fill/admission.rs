@@ -134,7 +134,10 @@ impl Shared {
         reply: &Reply,
     ) -> Result<(), NoStoreReason> {
         match () {
-            () if service.forbids_storing(&self.protection.load(), request, head.status, &reply.headers) => {
+            () if service.forbids_sharing(request, reply.status.as_u16(), &reply.headers) => {
+                Err(NoStoreReason::Private)
+            }
+            () if service.is_unstored(&self.protection.load(), request, head.status, &reply.headers) => {
                 Err(NoStoreReason::Private)
             }
             () if reply.changes_key(service, request) => Err(NoStoreReason::SetCookie),

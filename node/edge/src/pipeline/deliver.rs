@@ -96,7 +96,8 @@ impl Exit<'_> {
             decision.waf_rule = inspected.close(delivery.status).or(decision.waf_rule.take());
         }
         if delivery.status.is_redirection() && delivery.result.outcome != Outcome::Answered {
-            relocate(request, decision, &mut delivery.fields);
+            let is_relocated = relocate(request, decision, &mut delivery.fields).is_some();
+            self.restore_tokens(decision, &mut delivery.fields, is_relocated);
         }
         // The edits apply once, to the function's own response.
         if let Some(service) = service.filter(|_| sender.caller.is_function()) {
@@ -124,6 +125,20 @@ impl Exit<'_> {
             Recipient::Client(entry) => self.send(delivery, decision, entry),
             Recipient::Parent(parent) => parent.receive(delivery, decision, is_own || is_replaced),
         }
+    }
+
+    /// A redirect within the site keeps the tokens of the client's path, unless the source has signed it.
+    #[inline(never)]
+    fn restore_tokens(&self, decision: &Decision, fields: &mut FieldList, is_relocated: bool) -> Option<()> {
+        let tokens = decision.path_tokens().filter(|_| !decision.signed.is_empty())?;
+        let location = str::from_utf8(fields.get("location")?).ok()?;
+        let site = format!("{}://{}", self.request.scheme.as_str(), self.request.authority);
+        let (site, to) = location.strip_prefix(&site).map_or(("", location), |to| (&*site, to));
+        to.strip_prefix('/').filter(|rest| !rest.starts_with(['/', '\\']))?;
+        let unsigned = self.service?.rules.unsigned(to);
+        (is_relocated || unsigned.is_none()).then_some(())?;
+        fields.set("location", [site, tokens, unsigned.as_deref().unwrap_or(to)].concat());
+        Some(())
     }
 
     /// Adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.

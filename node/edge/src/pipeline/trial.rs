@@ -104,7 +104,7 @@ impl Trial {
                 Finding::new(
                     "checked",
                     format!(
-                        "By the rule `{}`, this request uses the cache if the origin answers a HEAD with 200 and an `ETag`.",
+                        "By the rule `{}`, this request uses the cache if the origin admits it and names the version.",
                         name(rule)
                     ),
                     Some("Request the URL: `Cache-Status` has `fwd=bypass` if it does not."),

@@ -12,7 +12,7 @@ use starling_rules::{
 };
 
 use super::{Rule, Source, audience::Audience, names::Name};
-use crate::HeaderEdit;
+use crate::{HeaderEdit, sharing::Sharing};
 
 /// So many valid credentials of one rule need no second hash.
 const CREDENTIALS_MAX: usize = 1_024;
@@ -48,6 +48,8 @@ pub struct Compiled {
     pub(super) undoes_bypass: bool,
     /// It has a lifetime of zero, which counts as a bypass under other names.
     pub(super) forbids_reuse: bool,
+    /// It has `shared = "checked"`, which counts as a bypass where its lifetime does not apply.
+    pub(super) is_checked: bool,
     pub(super) has_lifetime: bool,
     /// It changes how the object is fetched, apart from its lifetime.
     pub(super) overrides: bool,
@@ -64,7 +66,7 @@ pub struct Compiled {
     pub(super) audience: Audience,
     /// What its condition and its actions read of the visitor.
     pub(super) input: Audience,
-    /// The same on all nodes whose rule has this name and condition. Its lowest bit is zero.
+    /// The same on all nodes whose rule has this name, condition, `replace` and `shared`. Its lowest bit is zero.
     pub(super) id: u64,
     /// Distinguishes the keys of its limit from those of others.
     pub(super) counter: u64,
@@ -117,6 +119,7 @@ impl Compiled {
         let forbids_reuse = rule.lifetime.as_ref().is_some_and(|line| {
             line.ttl_ms == 0 && (line.statuses.is_empty() || line.statuses.contains(&200))
         });
+        let is_checked = rule.shared == Some(Sharing::Checked);
         let is_conditional = !is_keyed || earlier.has_last_for_some;
         let splits_key = is_conditional && (overrides || has_lifetime || rule.filters_cookies());
         let edits_target = rule.rewrite.is_some() || rule.keep_query.is_some() || rule.drop_query.is_some();
@@ -183,10 +186,16 @@ impl Compiled {
             answers,
             guards,
             judges_names: rule.every_name
-                && (guards || has_checks || rule.bypass || forbids_reuse || !keyed.is_everybody()),
+                && (guards
+                    || has_checks
+                    || rule.bypass
+                    || forbids_reuse
+                    || is_checked
+                    || !keyed.is_everybody()),
             decides,
             undoes_bypass,
             forbids_reuse,
+            is_checked,
             has_lifetime,
             overrides,
             hides_authorization: rule.request_headers.iter().any(|edit| {

@@ -34,6 +34,8 @@ pub struct Decision {
     pub bypassed_by: Option<u32>,
     /// That holds only until the origin has admitted the visitor.
     pub(crate) awaits_access: bool,
+    /// A rule with `shared = "checked"` whose condition holds in any reading of any name.
+    pub(crate) checked_by: Option<u32>,
     /// The highest mode that rules leave to the firewall.
     pub waf: starling_firewall::Mode,
     /// What the firewall found.
@@ -73,6 +75,9 @@ pub(super) struct Learned {
     passed: Vec<Check>,
     identity: FieldList,
     proofs: usize,
+    is_restarted: bool,
+    /// The first segments of the client's path, if they were tokens.
+    path_tokens: Option<String>,
     /// Its places in limits on bytes.
     downloads: Vec<Download>,
     /// The name under which the source found the response.
@@ -136,6 +141,17 @@ impl Decision {
         self.dependence.is_private = true;
     }
 
+    pub(crate) fn move_tokens(&mut self, service: &Service, request: &mut Request) {
+        let tokens = service.rules.move_tokens(&mut request.target);
+        if !tokens.is_empty() {
+            self.learned.get_or_insert_default().path_tokens = Some(tokens);
+        }
+    }
+
+    pub fn path_tokens(&self) -> Option<&str> {
+        self.learned.as_ref()?.path_tokens.as_deref()
+    }
+
     pub fn hold(&mut self, download: Download) {
         self.learned.get_or_insert_default().downloads.push(download);
     }
@@ -152,7 +168,9 @@ impl Decision {
     /// Undoes the routing of a request whose checks are passed. It keeps what they have proven.
     pub fn restart(&mut self, request: &mut RoutedRequest) {
         let passed = self.checks.drain(..).filter(|check| !check.is_of_miss);
-        self.learned.get_or_insert_default().passed.extend(passed);
+        let learned = self.learned.get_or_insert_default();
+        learned.passed.extend(passed);
+        learned.is_restarted = true;
         *request = self.arrived(request).into();
         let Self { inspected, logged, mut dependence, trace, with_options, learned, .. } =
             std::mem::take(self);
@@ -202,7 +220,7 @@ impl Decision {
             if rules.reads_pass {
                 self.take_pass(cx, request);
             }
-            rules.move_tokens(&mut request.target);
+            self.move_tokens(service, request);
         }
         let mut pass = Pass::new(service, cx, self);
         if action.is_some() {
@@ -292,7 +310,10 @@ impl Decision {
     fn awaits_identity(&mut self, service: &Service, cx: &Context<'_>, request: &RoutedRequest) -> bool {
         let rules = &service.rules;
         let is_open = |check: &Check| !check.is_passed && matches!(check.kind, Kind::Forward(_));
-        if rules.reads_identity && self.learned.is_none() && !self.checks.iter().any(is_open) {
+        if rules.reads_identity
+            && self.learned.as_ref().is_none_or(|learned| !learned.is_restarted)
+            && !self.checks.iter().any(is_open)
+        {
             // A rule that lacked the identity may have ended the pass before the rule that supplies it.
             let mut blind = Self { has_pass: self.has_pass, ..Self::default() };
             let mut pass = Pass::new(service, cx, &mut blind);

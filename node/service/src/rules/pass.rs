@@ -280,6 +280,9 @@ impl<'a> Pass<'a> {
         if compiled.log_only {
             return;
         }
+        if compiled.is_checked && found.separates {
+            self.decision.checked_by = Some(position);
+        }
         if at.is_skipped_for_visitor && found.separates {
             at.bypassed_by =
                 at.bypassed_by.or((compiled.rule.bypass || compiled.forbids_reuse).then_some(position));
@@ -351,6 +354,9 @@ impl<'a> Pass<'a> {
             return self.answer(position, answer);
         }
         if found.separates {
+            if compiled.is_checked {
+                self.decision.checked_by = Some(position);
+            }
             at.bypassed_by = at.bypassed_by.or(rule.bypass.then_some(position));
             if role.name.is_some()
                 && compiled.forbids_reuse

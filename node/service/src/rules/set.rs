@@ -86,6 +86,10 @@ impl RuleSet {
             // A position would change with every rule that is inserted.
             let name = Some(rule.name()).filter(|name| !name.starts_with("rules[")).unwrap_or_default();
             let mut id = mix(mix(of_service, name.as_bytes()), rule.when.text().as_bytes()) & !1;
+            // The key promises these, so a peer that has others must not know the rule.
+            let texts = rule.replace.iter().flat_map(|one| [&one.text, &one.with]);
+            id = texts.fold(id, |id, text| mix(id, text.as_bytes()));
+            id = rule.shared.map_or(id, |sharing| mix(id, &[sharing as u8])) & !1;
             while set.by_id.contains_key(&id) {
                 id = mix(id, b"again") & !1;
             }
@@ -228,12 +232,15 @@ impl Rules {
     }
 
     /// Moves the tokens at the start of a path into its query, so that rules read the path of the file. None is left for a
-    /// second routing to find.
-    pub(crate) fn move_tokens(&self, target: &mut String) {
+    /// second routing to find. Returns what the path has lost.
+    pub(crate) fn move_tokens(&self, target: &mut String) -> String {
+        let mut tokens = String::new();
         while let Some(moved) = self.signatures.iter().find_map(|signatures| signatures.move_to_query(target))
         {
+            tokens.extend(["/", target.split('/').nth(1).unwrap_or_default()]);
             *target = moved;
         }
+        tokens
     }
 
     /// A target or URL without its signatures; `None` if it has none.
@@ -241,7 +248,7 @@ impl Rules {
         let path_at = url.match_indices('/').nth(if url.starts_with('/') { 0 } else { 2 });
         let (site, target) = url.split_at(path_at.map_or(0, |(at, _)| at));
         let mut moved = self.signatures.iter().find_map(|signatures| signatures.move_to_query(target));
-        moved.iter_mut().for_each(|target| self.move_tokens(target));
+        moved.iter_mut().for_each(|target| drop(self.move_tokens(target)));
         let strip = |known: Option<String>, signatures: &Signatures| {
             signatures.strip(known.as_deref().unwrap_or(target)).or(known)
         };
@@ -309,9 +316,19 @@ impl Service {
         status: u16,
         headers: &HeaderMap,
     ) -> bool {
-        if self.is_other_than_checked(request, headers) {
-            return true;
-        }
+        self.forbids_sharing(request, status, headers)
+            || self.is_unstored(protection, request, status, headers)
+    }
+
+    /// Whether a rule with `store = false` matches.
+    #[doc(hidden)]
+    pub fn is_unstored(
+        &self,
+        protection: &Protection,
+        request: &RoutedRequest,
+        status: u16,
+        headers: &HeaderMap,
+    ) -> bool {
         if self.rules.unstored.is_empty() {
             return false;
         }

@@ -40,7 +40,7 @@ async fn a_checked_response_reaches_only_whom_the_origin_admits_to_it() {
     assert!(hit.is_hit() && hit.text() == "sec" && hit.joined("cache-control").contains("private"));
     assert_eq!(Vec::from_iter(origin.requests().into_iter().map(|one| one.method)), ["HEAD", "GET", "HEAD"]);
     for field in
-        [("authorization", "Bearer eve"), ("if-none-match", "\"1\""), ("starling-note", "kchecked=\"1\"")]
+        [("authorization", "Bearer eve"), ("if-none-match", "\"1\""), ("starling-note", "kchecked.tag=\"1\"")]
     {
         assert_eq!(get(&node, "/a", &[field]).await.text(), "who are you?");
         node.send(request("HEAD", "/a", &[field])).await.expect_status(401);
@@ -78,6 +78,7 @@ async fn a_version_that_appears_after_the_check_is_not_stored_for_the_checked_on
 async fn a_file_keeps_the_listed_fields_and_the_lifetime_of_its_redirect() {
     let storage = TestOrigin::start(|request| match request.path() {
         "/lost" => Reply::new(403),
+        "/max-age=700" => Reply::new(200).header("cache-control", "private"),
         _ => Reply::file(request, "file".into(), "\"1\"")
             .header("age", "999")
             .header("cdn-cache-control", "max-age=9999"),
@@ -97,6 +98,7 @@ async fn a_file_keeps_the_listed_fields_and_the_lifetime_of_its_redirect() {
     for (target, is_hit, commit) in [
         ("/max-age=600", true, "7"),
         ("/max-age=0", false, "7"),
+        ("/max-age=700", false, "7"),
         ("/private", false, "7"),
         ("/lost", false, ""),
         ("/plain", true, ""),
@@ -197,6 +199,20 @@ async fn viewers_with_tokens_in_their_paths_share_one_object() {
     ] {
         assert_eq!(get(&node, &target.replace('T', &ann), &[]).await.status, 403, "{target}");
     }
+    for (from, to, right) in [
+        ("a", "/v/7/hd/i.m3u8?a", "/T/v/7/hd/i.m3u8?a"),
+        ("b", "http://www.example.org/v/7/b/", "http://www.example.org/T/v/7/b/"),
+        ("c", "//other.test/c", "//other.test/c"),
+        ("d", "http://www.example.org.test/d", "http://www.example.org.test/d"),
+    ] {
+        origin.answer(move |_| Reply::new(301).header("location", to).header("cache-control", "max-age=600"));
+        for token in [&ann, &bob] {
+            assert_eq!(
+                get(&node, &format!("/{token}/v/7/{from}"), &[]).await.joined("location"),
+                right.replace('T', token)
+            );
+        }
+    }
     node.purge(json!({ "service": "site", "urls": [format!("http://{HOST}/{ann}/v/7/1.ts?a=1")] })).await;
     assert!(!get(&node, &format!("/{bob}/v/7/1.ts?a=1"), &[]).await.is_hit());
 }
@@ -212,5 +228,132 @@ async fn tiles_and_video_are_stored_without_a_lifetime_and_fetched_without_cooki
             assert!(get(&node, &target.replace('N', "2"), &[]).await.is_hit(), "{target}");
         }
         assert!(origin.requests().iter().all(|request| request.header("cookie").is_none()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_other_name_of_a_checked_path_is_shared_with_everybody() {
+    let keys = r#"rules = [
+        { shared = "everybody" },
+        { when = 'has_key(http.request.headers, "x-last")', last = true },
+        { when = 'starts_with(http.request.uri.path, "/@corp/")', shared = "checked" },
+        { when = 'http.request.uri.path eq "/alias"', rewrite = "/@corp/a" },
+    ]"#;
+    let (origin, node) = site(keys).await;
+    origin.answer(for_members);
+    for (target, name) in
+        [("/@corp%2fa", "dnt"), ("//@corp/a", "dnt"), ("/alias", "dnt"), ("/@corp/a", "x-last")]
+    {
+        get(&node, target, &[ANN, (name, "1")]).await.expect_status(200);
+        assert_eq!(get(&node, target, &[(name, "1")]).await.status, 401, "{target}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_refusal_of_a_stranger_is_not_shared() {
+    let (origin, node) = site("rules = [{ shared = 'everybody' }]").await;
+    origin.answer(|request| match request.header("authorization") {
+        Some(_) => for_members(request),
+        None => Reply::new(request.path()[1..].parse().unwrap()).header("cache-control", "max-age=600"),
+    });
+    for target in ["/404", "/302"] {
+        get(&node, target, &[]).await;
+        get(&node, target, &[ANN]).await.expect_status(200);
+        assert!(get(&node, target, &[BOB]).await.is_hit());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn registries_and_hubs_are_cached_however_they_and_their_storage_answer_head() {
+    const DATE: &str = "Mon, 01 Jan 2024 00:00:00 GMT";
+    let storage = TestOrigin::start(|request| match request.path() {
+        path if path.contains("signed") && request.method == "HEAD" => Reply::new(403),
+        _ if request.header("if-modified-since").is_some() => Reply::new(304),
+        path if path.contains("plain") => Reply::new(200).header("last-modified", DATE).body("secret"),
+        _ => Reply::file(request, "secret".into(), "\"stored\""),
+    })
+    .await;
+    for (preset, end, digest) in [
+        ("registry", "blobs/sha256:ab", "docker-content-digest"),
+        ("registry", "blobs/sha256:ab", "x-other"),
+        ("huggingface", "resolve/main/a", "x-linked-etag"),
+        ("huggingface", "resolve/refs%2Fpr%2F1/a", "x-other"),
+    ] {
+        let (origin, node) =
+            site(&format!("preset = '{preset}'\norigin.follow_redirects = ['{}']", storage.address())).await;
+        let url = storage.url();
+        origin.answer(move |request| match (&*request.method, request.path().split('/').nth(2).unwrap()) {
+            ("HEAD", "drops") => Reply::drop_connection(),
+            ("HEAD", status @ ("401" | "405" | "501")) => Reply::new(status.parse().unwrap()),
+            _ if request.header("cookie").is_some() => {
+                Reply::new(200).header("content-type", "text/html").body("log in")
+            }
+            _ if request.header("authorization").is_none() => Reply::new(401),
+            ("HEAD", "tag") => Reply::new(200).header("etag", "\"own\"").header(digest, "ab").body("secret"),
+            ("HEAD", "length") => Reply::new(200).body("secret"),
+            ("HEAD", "nothing") => Reply::new(200),
+            _ => Reply::new(307).header("location", &format!("{url}{}", request.path())).header(digest, "ab"),
+        });
+        let bodies = || {
+            storage
+                .requests()
+                .iter()
+                .filter(|one| {
+                    one.method == "GET"
+                        && !(one.path().contains("signed") && one.joined("range") == "bytes=0-0")
+                })
+                .count()
+        };
+        for head in ["redirects", "tag", "length", "nothing", "401", "405", "501", "drops"] {
+            for kind in ["plain", "tagged", "signed", "signed-plain"] {
+                let target = format!("/v2/{head}/{kind}/{end}");
+                get(&node, &target, &[ANN, ("if-modified-since", DATE)]).await;
+                get(&node, &target, &[ANN, ("range", "bytes=1-2")]).await;
+                assert_eq!(get(&node, &target, &[ANN]).await.text(), "secret", "{target}");
+                let (before, hit) = (bodies(), get(&node, &target, &[BOB]).await);
+                assert_eq!(
+                    (hit.is_hit(), hit.text() == "secret", bodies()),
+                    (true, true, before),
+                    "{target} {digest}"
+                );
+                get(&node, &target, &[]).await.expect_status(401);
+                assert_eq!(get(&node, &target, &[("cookie", "a=b")]).await.text(), "log in");
+            }
+        }
+        let head = node.send(request("HEAD", &format!("/v2/redirects/signed/{end}"), &[ANN])).await;
+        assert!(head.status == 200 && head.joined("content-length") == "6");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_python_index_has_links_in_its_json_and_files_anywhere() {
+    let (origin, node) = site("preset = 'pypi'").await;
+    origin.answer(|_| {
+        Reply::new(200)
+            .header("content-type", "application/json")
+            .body("https://files.pythonhosted.org/packages/a")
+    });
+    assert_eq!(get(&node, "/pypi/a/json", &[]).await.text(), "/packages/a");
+    for target in ["/files/a.whl", "/a.tar.gz"] {
+        get(&node, target, &[]).await;
+        assert!(get(&node, target, &[]).await.is_hit(), "{target}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_with_other_replacements_does_not_answer_for_the_rule() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("x").header("content-type", "text/plain")).await;
+    let config = |with| {
+        let rule = format!("{{ replace = [{{ text = 'x', with = '{with}' }}] }}");
+        format!(
+            "[[services]]\nname = 'site'\nhosts = ['*']\norigins = ['{}']\nrules = [{rule}]",
+            origin.url()
+        )
+    };
+    let nodes = starling_tests::Mesh::builder().pop("eu", "lon", 2).patient();
+    let mesh = nodes.toml_of("lon-1", &config("new")).toml_of("lon-2", &config("old")).start().await;
+    mesh.converged().await;
+    for number in 0..20 {
+        assert_eq!(get(mesh.node("lon-1"), &format!("/{number}"), &[]).await.text(), "new");
     }
 }
