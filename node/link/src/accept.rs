@@ -128,9 +128,10 @@ impl Inner {
                 Err((id, why)) => return self.auth.log_rejection(address, id, &why),
             };
         drop(handshake);
-        // Other PoPs can fall back to QUIC. The rest is for that, for calls, and for this PoP.
+        // Other PoPs can fall back to QUIC. The rest is for that, for calls, for this PoP, and for peers that have few.
         let is_far = !hello.state.profile.ticket.claim.shares_pop(&self.auth.identity.ticket.claim);
-        if is_far && self.connections.is_over_half_full() {
+        let held = self.peers.get(id).map_or(0, |peer| peer.counters.connections_in.get() as usize);
+        if is_far && self.connections.is_over_half_full() && held >= self.fair_share() {
             return self.totals.connections_refused.add(1);
         }
         let Some(_permit) = self.permit(&self.connections, address) else { return };
@@ -206,27 +207,27 @@ impl Inner {
         let (mut samples, mut sample) = (clock::ticks(SAMPLE_EVERY), Sample::default());
         loop {
             tokio::select! {
-                            biased;
-                            Some(ended) = requests.join_next() => log_panic(ended),
-                            _ = samples.tick() => admitted.peer.path.lock().add(&mut sample, Sample::of_quic(&connection)),
-                            stream = connection.accept_bi() => match stream {
-                                Ok(stream) => {
-            // Quinn allocates for every stream that it allows, so the limit follows the use.
-            quic::allow_streams(&connection, requests.len(), self.settings.requests_max);
-                                    let framed = Framed::new(Transport::quic(stream));
-                                    let (link, admitted) = (self.clone(), admitted.clone());
-                                    requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
-                                }
-                                // The connection's requests end with it.
-                                Err(_) => break,
-                            },
-                            () = self.stopping.cancelled() => {
-                                while let Some(ended) = requests.join_next().await {
-                                    log_panic(ended);
-                                }
-                                return quic::close(&connection);
-                            }
-                        }
+                biased;
+                Some(ended) = requests.join_next() => log_panic(ended),
+                _ = samples.tick() => admitted.peer.path.lock().add(&mut sample, Sample::of_quic(&connection)),
+                stream = connection.accept_bi() => match stream {
+                    Ok(stream) => {
+                        // Quinn allocates for every stream that it allows, so the limit follows the use.
+                        quic::allow_streams(&connection, requests.len(), self.settings.requests_max);
+                        let framed = Framed::new(Transport::quic(stream));
+                        let (link, admitted) = (self.clone(), admitted.clone());
+                        requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
+                    }
+                    // The connection's requests end with it.
+                    Err(_) => break,
+                },
+                () = self.stopping.cancelled() => {
+                    while let Some(ended) = requests.join_next().await {
+                        log_panic(ended);
+                    }
+                    return quic::close(&connection);
+                }
+            }
         }
         while let Some(ended) = requests.join_next().await {
             log_panic(ended);

@@ -37,6 +37,14 @@ impl Brake {
         self.last.is_none_or(|(at, info)| now - at >= info.rtt.max(STEP_MIN))
     }
 
+    /// The bytes that each round trip has carried since the last step.
+    pub(super) fn in_flight(&self, info: Info, now: Instant) -> u32 {
+        self.last.map_or(0, |(at, last)| {
+            let bytes = f64::from(info.sent.wrapping_sub(last.sent)) * f64::from(info.segment_bytes);
+            (bytes * info.rtt.div_duration_f64(now - at)) as u32
+        })
+    }
+
     /// In bytes a second.
     pub(super) fn rate(&self) -> Option<u32> {
         self.limit.map(|limit| limit.rate as u32)

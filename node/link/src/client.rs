@@ -28,7 +28,7 @@ use super::{
     peers::PeerEntry,
     settings::{Carrier, Peer},
     slots::{Slot, Slots},
-    warm::SPARES,
+    warm::SPARES_IN_USE,
 };
 
 /// TCP backs off after repeated losses. While its peer answers pings, a connection gets this many silence timeouts.
@@ -114,7 +114,11 @@ impl InFlight {
                 Ok(Ok(None)) => break AskErrorKind::Broken,
                 Ok(Err(error)) => break error.into(),
                 Err(Silent::Connection) if silences < SILENCES_MAX => silences += 1,
-                Err(_) => break AskErrorKind::Silent,
+                Err(Silent::Connection) => {
+                    self.peer.shun_tcp();
+                    break AskErrorKind::Silent;
+                }
+                Err(Silent::Peer) => break AskErrorKind::Silent,
             }
         };
         Err(self.failed(kind))
@@ -336,7 +340,7 @@ impl Inner {
                 Ok(frame) if !outbound.measures_rtt => return Ok((framed, frame)),
                 Ok(frame) => {
                     if is_far_tcp && is_fresh {
-                        *peer.tcp.lock() = TcpState::Working;
+                        peer.tcp.lock().set(TcpState::Working);
                     }
                     let took = sent.elapsed();
                     peer.acks.lock().add(took);
@@ -350,6 +354,10 @@ impl Inner {
                 Err(kind @ AskErrorKind::NotAdmitted(_)) if is_far_tcp && may_fall_back => {
                     may_fall_back = false;
                     peer.tcp.lock().fail(&kind);
+                }
+                Err(AskErrorKind::Silent) if is_there && !may_be_stale && may_fall_back => {
+                    may_fall_back = false;
+                    peer.shun_tcp();
                 }
                 Err(AskErrorKind::Silent) if is_far_tcp => {
                     peer.doubt_tcp();
@@ -372,8 +380,9 @@ impl Inner {
             return self.quic_stream(peer, to.address, of).await;
         }
         let address = far_tcp.unwrap_or(to.address);
-        let idle = may_be_stale.then(|| peer.pool.take(address, self.settings.idle_timeout)).flatten();
-        if far_tcp.is_some() && peer.pool.len() < SPARES {
+        let may_reuse = may_be_stale && !(far_tcp.is_some() && peer.tcp.lock().is_stalled());
+        let idle = may_reuse.then(|| peer.pool.take(address, self.settings.idle_timeout)).flatten();
+        if far_tcp.is_some() && peer.pool.len() < SPARES_IN_USE {
             self.spare_taken.notify_one();
         }
         match idle {

@@ -93,8 +93,8 @@ impl Connections {
         }
     }
 
-    /// Picks the connection for a new stream, and takes a permit.
-    fn place(&self, of: Use) -> Option<(&Shared, OwnedSemaphorePermit)> {
+    /// Picks the connection for a new stream, and takes a permit. At most `own_max` fetches get one each.
+    fn place(&self, of: Use, own_max: usize) -> Option<(&Shared, OwnedSemaphorePermit)> {
         let new = || (0..self.wide_max).map(|_| Shared::new(OWN)).collect();
         let (own, shared): (&[Shared], _) = match of {
             Use::Call => (&[], &self.calls),
@@ -102,6 +102,7 @@ impl Connections {
             Use::Overflow => (&[], &self.overflow),
         };
         own.iter()
+            .take(own_max)
             .chain([shared])
             .find_map(|shared| Some((shared, shared.places.clone().try_acquire_owned().ok()?)))
     }
@@ -177,7 +178,7 @@ impl Inner {
         address: SocketAddr,
         of: Use,
     ) -> Result<(Framed, bool), AskErrorKind> {
-        let (shared, place) = peer.quic.place(of).ok_or(AskErrorKind::Full)?;
+        let (shared, place) = peer.quic.place(of, self.fair_share()).ok_or(AskErrorKind::Full)?;
         let within = self.settings.connect_timeout;
         let opened = timeout(within, async {
             let (connection, is_fresh) = self.quic_connection(peer, shared, address).await?;

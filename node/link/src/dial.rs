@@ -21,13 +21,21 @@ use super::{
 const READ_BYTES: usize = 64 << 10;
 /// Bounds the kernel memory for a slow reader. The socket becomes writable when less than half of this is unsent.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
+/// A connection is wide if it carries this much in a round trip: half of the send buffer that Linux allows by default.
+pub(super) const WIDE_BYTES: u32 = 2 << 20;
 
 /// Small frames leave at once, and little waits in the kernel.
 pub(super) fn prepare(stream: &TcpStream) {
     // Failing means that the peer is gone, which shows at once.
     let _ = stream.set_nodelay(true);
-    starling_base::tcp::bound_buffer_if_near(&stream);
-    let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    starling_base::tcp::bound_buffer_if_near(stream);
+    limit_unsent(stream, false);
+}
+
+/// A full socket takes more only when a third of its buffer is free. A connection that the buffer limits must then refill that
+/// third at once, although BBR sends it by and by.
+pub(super) fn limit_unsent(stream: &TcpStream, is_wide: bool) {
+    let _ = SockRef::from(stream).set_tcp_notsent_lowat(if is_wide { WIDE_BYTES } else { UNSENT_BYTES_MAX });
 }
 
 /// The peer's id from its certificate.

@@ -5,6 +5,7 @@
 //! | `Unknown` | dials, and takes QUIC after a few round trips |
 //! | `Working` | dials, and waits long enough for a lost SYN to be repeated |
 //! | `Failed` | takes QUIC at once, while [`warm`](super::warm) retries TCP |
+//! | `Stalled` | takes QUIC for some minutes, since a handshake would prove nothing |
 
 use std::{
     net::SocketAddr,
@@ -30,6 +31,7 @@ const HEAD_START: Duration = Duration::from_millis(200);
 const UNKNOWN_RTT: Duration = Duration::from_millis(100);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
+pub(super) const STALLED_FOR: Duration = Duration::from_secs(300);
 
 /// What has been silent for too long.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,28 +52,48 @@ pub(super) enum TcpState {
         /// The peer closed the connection after the handshake, as it does when it has too many.
         is_full: bool,
     },
+    /// Connections open but carry no body, as where large packets are lost.
+    Stalled {
+        until: Instant,
+    },
 }
 
 impl TcpState {
+    pub(super) fn is_stalled(self) -> bool {
+        matches!(self, Self::Stalled { until } if Instant::now() < until)
+    }
+
+    pub(super) fn set(&mut self, state: Self) {
+        if !self.is_stalled() {
+            *self = state;
+        }
+    }
+
     /// The pause before a retry is as long as the failure has lasted.
     pub(super) fn fail(&mut self, kind: &AskErrorKind) {
         let now = Instant::now();
         let since = if let Self::Failed { since, .. } = *self { since } else { now };
         let retry_at = now + (now - since).clamp(RETRY_MIN, RETRY_MAX);
-        *self = Self::Failed { since, retry_at, is_full: matches!(kind, AskErrorKind::NotAdmitted(_)) };
+        self.set(Self::Failed { since, retry_at, is_full: matches!(kind, AskErrorKind::NotAdmitted(_)) });
     }
 
     /// The QUIC connection that takes the place of TCP.
     pub(super) fn fallback(self) -> Option<Use> {
         match self {
             Self::Failed { is_full: true, .. } => Some(Use::Overflow),
-            Self::Failed { .. } => Some(Use::Fetch),
+            Self::Failed { .. } | Self::Stalled { .. } => Some(Use::Fetch),
             Self::Unknown | Self::Working => None,
         }
     }
 }
 
 impl Inner {
+    /// The connections that one node may always have at another. If all choose the same peer, they take a quarter of its limit.
+    pub(super) fn fair_share(&self) -> usize {
+        let members = self.view.get().map_or(1, |view| view.borrow().members.len().max(1));
+        self.settings.connections_max / 4 / members
+    }
+
     /// The TCP address of a peer that is addressed by QUIC.
     pub(super) fn tcp_address(&self, to: Peer) -> Option<SocketAddr> {
         let view = self.view.get().filter(|_| to.carrier == Carrier::Quic)?;

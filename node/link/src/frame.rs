@@ -30,7 +30,7 @@ use starling_base::tcp;
 use starling_proto::wire::{self, Message, WireError};
 use tokio::time::timeout;
 
-use super::{brake::Brake, error::AskErrorKind, path::Sample, peers::PeerEntry, transport::Transport};
+use super::{brake::Brake, dial, error::AskErrorKind, path::Sample, peers::PeerEntry, transport::Transport};
 
 /// Kind and length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -366,6 +366,7 @@ impl Framed {
                 && let Some(info) = tcp::info(socket)
             {
                 peer.path.lock().add(&mut self.sample, Sample::of_tcp(info));
+                dial::limit_unsent(socket, self.brake.in_flight(info, now) >= dial::WIDE_BYTES);
                 if self.brake.update(info, now) {
                     tcp::limit_rate(socket, self.brake.rate());
                 }

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use super::{
     ack::AckTimes,
     connections::Connections,
-    fallback::TcpState,
+    fallback::{STALLED_FOR, TcpState},
     metrics::Counters,
     path::{Path, PathStats},
     pool::Pool,
@@ -67,7 +67,13 @@ impl PeerEntry {
     /// Forgets what is known about TCP, after a connection has failed. The idle ones have probably failed too.
     pub(super) fn doubt_tcp(&self) {
         self.pool.clear();
-        *self.tcp.lock() = TcpState::Unknown;
+        self.tcp.lock().set(TcpState::Unknown);
+    }
+
+    /// Gives up TCP, which has been silent while QUIC worked.
+    pub(super) fn shun_tcp(&self) {
+        self.pool.clear();
+        *self.tcp.lock() = TcpState::Stalled { until: Instant::now() + STALLED_FOR };
     }
 
     pub(super) fn path_stats(&self) -> PathStats {

@@ -26,9 +26,11 @@ use super::{
 };
 
 const PLAN_EVERY: Duration = Duration::from_secs(1);
-/// Spare connections to a peer in use: enough for the blocks of one download.
+/// Spare connections to a peer in use: enough for the files of a cold page.
+pub(super) const SPARES_IN_USE: usize = 32;
+/// Spare connections to any other shield of a small mesh: enough for the blocks of one download.
 pub(super) const SPARES: usize = 8;
-/// Spare connections to any other shield: one is ready while the other is pinged.
+/// One is ready while the other is pinged.
 const SPARES_MIN: usize = 2;
 /// Spare connections to all peers.
 const SPARES_MAX: usize = 256;
@@ -86,9 +88,7 @@ impl Inner {
         }
         wanted.sort_unstable();
         let in_use = wanted.partition_point(|(Reverse(fetched), ..)| fetched.is_some());
-        // If all nodes choose the same peer, their spares take a quarter of its connections.
-        let share = self.settings.connections_max / 4 / view.members.len().max(1);
-        let spares = spares(in_use, wanted.len(), share.min(self.settings.requests_max));
+        let spares = spares(in_use, wanted.len(), self.fair_share().min(self.settings.requests_max));
         let target = |((_, _, id), spares)| Target {
             peer: self.peers.of(id),
             addresses: view.members[&id].profile.addresses,
@@ -107,7 +107,7 @@ impl Inner {
         });
         match opened.await.unwrap_or(Err(AskErrorKind::Silent)) {
             Ok(framed) => {
-                *peer.tcp.lock() = TcpState::Working;
+                peer.tcp.lock().set(TcpState::Working);
                 peer.pool.insert(Idle::unused(framed, addresses.mesh));
             }
             Err(kind) => {
@@ -145,8 +145,12 @@ impl Target {
         let (state, warming) = (*self.peer.tcp.lock(), self.peer.warming.load(Relaxed));
         match state {
             TcpState::Working => self.spares.saturating_sub(self.peer.pool.len() + warming),
-            TcpState::Failed { retry_at, .. } if Instant::now() < retry_at => 0,
-            TcpState::Failed { .. } | TcpState::Unknown => usize::from(warming == 0),
+            TcpState::Failed { retry_at: until, .. } | TcpState::Stalled { until }
+                if Instant::now() < until =>
+            {
+                0
+            }
+            _ => usize::from(warming == 0),
         }
     }
 }
@@ -156,8 +160,8 @@ impl Target {
 fn spares(in_use: usize, all: usize, each_max: usize) -> impl Iterator<Item = usize> {
     let mut left = SPARES_MAX;
     (0..all).map_while(move |nth| {
-        let even = if nth < in_use { SPARES_MAX / in_use } else { 2 * SPARES / all };
-        let spares = even.clamp(SPARES_MIN, SPARES).min(each_max).min(left);
+        let even = if nth < in_use { SPARES_MAX / in_use } else { (2 * SPARES / all).min(SPARES) };
+        let spares = even.clamp(SPARES_MIN, SPARES_IN_USE).min(each_max).min(left);
         left -= spares;
         (spares > 0 || nth < in_use).then_some(spares)
     })
@@ -170,7 +174,7 @@ mod tests {
     #[test]
     fn spares_go_to_peers_in_use_first_and_are_bounded() {
         assert!(spares(0, 2, 100).eq([8, 8]));
-        assert!(spares(2, 7, 100).eq([8, 8, 2, 2, 2, 2, 2]));
+        assert!(spares(2, 7, 100).eq([32, 32, 2, 2, 2, 2, 2]));
         assert!(spares(1, 5_000, 0).eq([0]));
         for in_use in [0, 10, 100, 1_000] {
             assert_eq!(spares(in_use, 1_000, 100).sum::<usize>(), SPARES_MAX);

@@ -123,6 +123,19 @@ async fn a_body_outlasts_a_silence_of_tcp_while_the_peer_answers_pings() {
 }
 
 #[tokio::test]
+async fn after_a_stalled_body_fetches_take_quic_although_handshakes_work() {
+    let pair =
+        Pair::start(Settings { silence_timeout: Duration::from_secs(2), ..roomy() }, Tcp::Passes).await;
+    pair.warm().await;
+    let mut body = pair.begin(1, 40 << 20).await.remove(0);
+    pair.firewall.send_replace(Tcp::IsDropped);
+    while body.next().await.expect("it breaks off").is_ok() {}
+    pair.firewall.send_replace(Tcp::Passes);
+    assert_eq!(pair.over_tcp(3).await, 0);
+    assert!(pair.peer().tcp.lock().is_stalled());
+}
+
+#[tokio::test]
 async fn the_first_fetch_and_one_beside_downloads_find_a_warm_connection() {
     let pair = Pair::start(roomy(), Tcp::Passes).await;
     pair.warm().await;
@@ -174,14 +187,16 @@ async fn fetches_take_quic_while_tcp_fails_and_then_return() {
 
 #[tokio::test]
 async fn downloads_of_other_pops_leave_connections_for_calls() {
-    let pair = Pair::start(Settings { connections_max: 8, ..roomy() }, Tcp::Passes).await;
-    eventually(|| pair.peer().pool.len() > 0).await;
-    let mut downloads = Vec::new();
-    for _ in 0..20 {
-        downloads.extend(pair.begin(1, 1_000).await);
+    for tcp in [Tcp::Passes, Tcp::IsRefused] {
+        let pair = Pair::start(Settings { connections_max: 8, ..roomy() }, tcp).await;
+        eventually(|| pair.peer().pool.len() > 0 || pair.peer().path_stats().is_fallback).await;
+        let mut downloads = Vec::new();
+        for _ in 0..20 {
+            downloads.extend(pair.begin(1, 1_000).await);
+        }
+        let reply = pair.edge.link.call(pair.shield.peer(Carrier::Quic), wire::Call::Ping, SOON).await;
+        assert_eq!(reply, Ok(wire::Reply::Pong), "{tcp:?}");
     }
-    let reply = pair.edge.link.call(pair.shield.peer(Carrier::Quic), wire::Call::Ping, SOON).await;
-    assert_eq!(reply, Ok(wire::Reply::Pong));
 }
 
 #[tokio::test]
