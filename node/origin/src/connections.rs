@@ -164,13 +164,17 @@ impl Connections {
         }
     }
 
-    /// Drops expired and closed connections. Called periodically.
+    /// Drops expired, closed and surplus connections. Called periodically.
     pub(super) fn prune(&self, now: Instant) {
         self.idle.lock().retain_mut(|connection| !connection.is_over(now));
         let is_over = |since: Instant| now.saturating_duration_since(since) >= self.keep_alive;
-        self.shared
-            .lock()
-            .retain(|shared| self.takes_requests(shared, now) && !shared.idle_since().is_some_and(is_over));
+        let (mut all, mut idle) = (self.shared.lock(), 0);
+        all.sort_by_cached_key(|shared| std::cmp::Reverse(shared.idle_since()));
+        all.retain(|shared| {
+            let since = shared.idle_since();
+            idle += usize::from(since.is_some());
+            self.takes_requests(shared, now) && !since.is_some_and(|since| is_over(since) || idle > IDLE_MAX)
+        });
     }
 
     /// Opens a connection if too few are ready for the next request. After a failure it waits for another response.

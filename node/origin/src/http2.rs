@@ -170,6 +170,7 @@ impl Shared {
     /// Whether a request may join those under way.
     pub(super) fn has_room(&self) -> bool {
         !self.is_reserved.load(Relaxed)
+            && !self.readers.is_paused()
             && self.readers.streams.load(Relaxed) < STREAMS_MAX.min(self.sender.current_max_send_streams())
     }
 
@@ -293,7 +294,7 @@ impl Http2 {
                 let field = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
                 // An upload needs the origin's window updates, and a gRPC server expects answers to its pings.
                 let is_grpc = field(CONTENT_TYPE).is_some_and(|value| value.starts_with("application/grpc"));
-                let is_download = self.upload.is_none() && !is_grpc;
+                let is_download = self.upload.is_none() && !is_grpc && !response.body().is_end_stream();
                 if is_download {
                     match field(CONTENT_LENGTH).and_then(|length| length.parse::<u64>().ok()) {
                         Some(LARGE_BYTES..) => self.set_large(),

@@ -75,6 +75,11 @@ impl Readers {
         Reader { stream, id, readers: self.clone() }
     }
 
+    /// A connection that is not read may have missed the origin's `GOAWAY`.
+    pub(super) fn is_paused(&self) -> bool {
+        self.state.lock().paused.is_some()
+    }
+
     fn resume(&self) {
         if let Some(task) = self.state.lock().paused.take() {
             task.wake();
