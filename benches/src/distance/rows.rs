@@ -180,8 +180,14 @@ fn of_visitors() -> Vec<Row> {
     let upload = |name, version| {
         row(name, Upload(version), 100.0, 0.0, RatioAtLeast(0.9)).against("HTTP/1.1", Upload(One))
     };
-    let memory = |kind, content| {
-        row(&format!("memory of 2,000 paused {kind} downloads, MiB"), Memory(content), 500.0, 0.0, None)
+    let memory = |kind, content, mib| {
+        row(
+            &format!("memory of 2,000 paused {kind} downloads, MiB"),
+            Memory(content),
+            500.0,
+            0.0,
+            AtMost(mib),
+        )
     };
     vec![
         row("hit over HTTP/2, 1 % loss, MB/s", Hit(Two), 500.0, 1.0, None).beside_nginx(),
@@ -194,8 +200,8 @@ fn of_visitors() -> Vec<Row> {
         row("upload over HTTP/1.1, MB/s", Upload(One), 100.0, 0.0, None).beside_nginx(),
         upload("upload over HTTP/2, MB/s", Two),
         upload("upload over HTTP/3, MB/s", Three),
-        memory("cached", Content::Cached).beside_nginx(),
-        memory("cold", Content::Cacheable),
-        memory("private", Content::Private).beside_nginx(),
+        memory("cached", Content::Cached, 250.0).beside_nginx(),
+        memory("cold", Content::Cacheable, 750.0),
+        memory("private", Content::Private, 750.0).beside_nginx(),
     ]
 }
