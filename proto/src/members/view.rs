@@ -73,6 +73,11 @@ impl Status {
 }
 
 impl Member {
+    /// Whether it may vote and hold promised copies. Any other node is a pure cache, which may vanish at any time.
+    pub fn is_durable(&self) -> bool {
+        self.profile.ticket.claim.may_shield
+    }
+
     /// Whether it stopped gracefully so long ago that it holds no lease.
     pub fn has_stopped(&self) -> bool {
         self.status == Status::Left && self.heard_ms == 0
