@@ -22,7 +22,8 @@ mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
-use starling_base::tasks::spawn_blocking;
+use futures_util::FutureExt;
+use starling_base::tasks::{Supervisor, named, spawn_blocking};
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -44,7 +45,6 @@ use crate::{
     clock::Clock,
     config::{self, Config},
     formats,
-    front::Drained,
     routing::{Announcers, Routing},
     services,
     store::Store,
@@ -67,7 +67,7 @@ pub struct Running {
     routing: Routing,
     analytics: Analytics,
     drain_timeout: Duration,
-    front: JoinHandle<Drained>,
+    front: JoinHandle<()>,
     stop_front: CancellationToken,
     admin: JoinHandle<()>,
     stop_admin: CancellationToken,
@@ -80,6 +80,10 @@ impl Running {
     }
 
     async fn start_from(config: Config, sources: Option<Started>) -> anyhow::Result<Self> {
+        Supervisor::default().scope(Self::open(config, sources)).await
+    }
+
+    async fn open(config: Config, sources: Option<Started>) -> anyhow::Result<Self> {
         let clock = Clock::start();
         let access_log = AccessLog::open(&config.log.access)?;
         formats::check(&config.store.dir)?;
@@ -157,7 +161,7 @@ impl Running {
             let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());
             mesh.start(unstarted, local, core.on_fetch(), calls.into_handler());
             if let Some(roster) = core.roster.clone() {
-                mesh.spawn_while_member(roster.run());
+                mesh.keep_while_member("roster", roster.run());
             }
         }
 
@@ -166,9 +170,12 @@ impl Running {
         admin.use_tokens(core.tokens.clone());
         core.edge.answer_challenges(Box::new(move |token| acme.answer_to(token)));
         let (stop_front, stop_admin) = (CancellationToken::new(), CancellationToken::new());
+        let front = front.run(core.edge.clone(), stop_front.clone());
+        let front = front.map(|drained| tracing::info!(?drained, "all client connections are closed"));
+        let admin = admin.run(admin_state, stop_admin.clone());
         Ok(Self {
-            front: core.tasks.spawn(front.run(core.edge.clone(), stop_front.clone())),
-            admin: core.tasks.spawn(admin.run(admin_state, stop_admin.clone())),
+            front: core.tasks.spawn(named("client listeners", &stop_front, front.boxed())),
+            admin: core.tasks.spawn(named("admin API", &stop_admin, admin.boxed())),
             drain_timeout: config.front.limits.drain_timeout,
             core,
             addresses,
@@ -210,10 +217,8 @@ impl Running {
             mesh.leave().await;
         }
         self.stop_front.cancel();
-        match self.front.await {
-            Ok(drained) => tracing::info!(?drained, "all client connections are closed"),
-            Err(error) => tracing::error!(%error, "the task of the client listeners failed"),
-        }
+        // The task reports its own failure.
+        let _ = self.front.await;
         self.routing.end();
         core.functions.drain(FUNCTIONS_TIMEOUT).await;
         core.stop.cancel();

@@ -104,9 +104,13 @@ impl CertificateManager {
         };
         let (hosts, following) = hosts(services);
         if self.orders {
-            tasks.start_until(stop, following);
+            tasks.keep_until("certificate hosts", stop, following);
         }
-        tasks.start(self.orderer.among(exchange).run(Channels { hosts, files }, stop.child_token()));
+        tasks.keep(
+            "certificates",
+            stop,
+            self.orderer.among(exchange).run(Channels { hosts, files }, stop.child_token()),
+        );
         Arc::new(api)
     }
 }

@@ -12,6 +12,7 @@ pub mod metrics;
 pub mod output;
 pub mod pem;
 pub mod per_core;
+pub mod problem;
 pub mod records;
 pub mod secret;
 pub mod sigv4;

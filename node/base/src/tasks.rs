@@ -1,10 +1,19 @@
 //! Starts tasks through a box, so that tokio's code for a task is compiled once and not again for each kind of work.
+//!
+//! A task that must run until it is stopped has a name. If it returns or panics earlier, its node's [`Supervisor`] reports that.
 
-use std::any::Any;
+use std::{any::Any, collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc};
 
 use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use crate::problem::Problem;
+
+tokio::task_local! {
+    static SUPERVISOR: Supervisor;
+}
 
 /// An owner of tasks whose results nobody reads.
 pub trait Tasks: Sized {
@@ -18,6 +27,16 @@ pub trait Tasks: Sized {
     fn start_until(self, stop: &CancellationToken, task: impl Future + Send + 'static) {
         self.start_boxed(until(stop, Box::pin(task.map(drop))));
     }
+
+    /// Like [`start_until`](Self::start_until), for a task whose earlier end is a problem.
+    fn keep_until(self, name: &'static str, stop: &CancellationToken, task: impl Future + Send + 'static) {
+        self.start_boxed(named(name, stop, until(stop, Box::pin(task.map(drop)))));
+    }
+
+    /// Starts a task that watches `stop` itself, and whose earlier end is a problem.
+    fn keep(self, name: &'static str, stop: &CancellationToken, task: impl Future + Send + 'static) {
+        self.start_boxed(named(name, stop, Box::pin(task.map(drop))));
+    }
 }
 
 impl Tasks for &TaskTracker {
@@ -30,6 +49,55 @@ impl Tasks for &mut JoinSet<()> {
     fn start_boxed(self, task: BoxFuture<'static, ()>) {
         self.spawn(task);
     }
+}
+
+/// The named tasks of one node that ended early. It covers those that start in its scope, and those that they start.
+#[derive(Clone, Default)]
+pub struct Supervisor(Arc<Mutex<BTreeMap<&'static str, Vec<CancellationToken>>>>);
+
+impl Supervisor {
+    /// The supervisor of the calling task. Outside any scope, it is a new one.
+    pub fn current() -> Self {
+        SUPERVISOR.try_with(Self::clone).unwrap_or_default()
+    }
+
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        SUPERVISOR.scope(self, work)
+    }
+
+    pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        SUPERVISOR.sync_scope(self.clone(), work)
+    }
+
+    /// A task is no longer missed once it would have been stopped, as when a reload replaces it.
+    pub fn diagnosis(&self) -> Vec<Problem> {
+        let problem = |name| {
+            let remedy = "restart the node, and report the error in its log";
+            Problem::failure("TaskEnded", format!("the background task `{name}` has ended"), remedy)
+        };
+        let ended = self.0.lock();
+        let missed = ended.iter().filter(|(_, stops)| stops.iter().any(|stop| !stop.is_cancelled()));
+        missed.map(|(name, _)| problem(*name)).collect()
+    }
+}
+
+/// Reports a task that ends before `stop` is cancelled.
+pub fn named(
+    name: &'static str,
+    stop: &CancellationToken,
+    task: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    let (supervisor, stop) = (Supervisor::current(), stop.clone());
+    Box::pin(supervisor.clone().scope(async move {
+        let has_panicked = AssertUnwindSafe(task).catch_unwind().await.is_err();
+        if !stop.is_cancelled() {
+            tracing::error!(task = name, has_panicked, "a background task has ended early");
+            let mut ended = supervisor.0.lock();
+            let stops = ended.entry(name).or_default();
+            stops.retain(|stop| !stop.is_cancelled());
+            stops.push(stop);
+        }
+    }))
 }
 
 fn until(stop: &CancellationToken, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
@@ -66,6 +134,27 @@ mod tests {
         stop.cancel();
         tasks.wait().await;
         assert_eq!(dropped.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    }
+
+    #[tokio::test]
+    async fn a_named_task_that_ends_early_is_a_problem_of_its_own_node() {
+        let (tasks, stop, stopped) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
+        let (own, other) = (Supervisor::default(), Supervisor::default());
+        let (inner, inner_stop) = (tasks.clone(), stop.clone());
+        own.enter(|| {
+            tasks.keep_until("parent", &stop, async move {
+                inner.keep("child", &inner_stop, async { panic!("expected") });
+            });
+        });
+        other.enter(|| tasks.keep_until("sound", &stopped, pending::<()>()));
+        stopped.cancel();
+        tasks.close();
+        tasks.wait().await;
+        let texts: Vec<_> = own.diagnosis().into_iter().map(|problem| problem.text).collect();
+        assert_eq!(texts, ["child", "parent"].map(|name| format!("the background task `{name}` has ended")));
+        assert_eq!(other.diagnosis(), []);
+        stop.cancel();
+        assert_eq!(own.diagnosis(), []);
     }
 
     #[tokio::test]

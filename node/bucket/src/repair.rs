@@ -13,6 +13,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::tasks::Tasks;
 use tokio::time::Instant;
 
 use super::{
@@ -67,7 +68,7 @@ pub(super) struct Reachable {
 impl Buckets {
     /// Starts the task that repairs and collects.
     pub fn start(&self) {
-        self.0.spawn(self.clone().maintain());
+        self.0.parts.tasks.keep_until("bucket repair", &self.0.parts.stop, self.clone().maintain());
     }
 
     async fn maintain(self) {

@@ -74,7 +74,7 @@ impl Forwarder {
                 target: Arc::clone(&target),
                 requests: Arc::clone(&requests),
             };
-            parts.tasks.start_until(&stop, sender.run(since));
+            parts.tasks.keep_until("purge forwarding", &stop, sender.run(since));
             running.push(Running { target, requests, _stop: stop.drop_guard() });
         }
     }

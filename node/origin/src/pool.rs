@@ -276,13 +276,13 @@ impl Pool {
     /// Starts the background tasks: health checks, if configured, and pruning and warming of idle connections.
     pub fn spawn_health_checks(&self, tracker: &TaskTracker, stop: CancellationToken) {
         if self.0.redirects.is_some() {
-            tracker.start_until(&stop, prune_redirects(self.clone()));
+            tracker.keep_until("redirect connections", &stop, prune_redirects(self.clone()));
         }
         for member in &self.0.members {
-            tracker.start_until(&stop, prune(member.clone()));
+            tracker.keep_until("origin connections", &stop, prune(member.clone()));
             if let Some(health) = self.0.health.clone() {
                 let host = self.0.host_header.as_ref().map(|h| h.as_str().to_owned());
-                tracker.start_until(&stop, watch(member.clone(), host, health));
+                tracker.keep_until("health checks", &stop, watch(member.clone(), host, health));
             }
         }
     }

@@ -119,7 +119,7 @@ impl Prefetcher {
             parts,
         }));
         let Parts { tasks, stop, .. } = &this.0.parts;
-        tasks.start_until(stop, Arc::clone(&this.0).run());
+        tasks.keep_until("prefetch", stop, Arc::clone(&this.0).run());
         this
     }
 

@@ -85,7 +85,7 @@ impl Relays {
         let (detours, with_relays, counters) = Default::default();
         let this = Arc::new(Inner { parts, detours, with_relays, permits, counters });
         if this.parts.settings.enabled {
-            this.spawn(Arc::clone(&this).watch_shields());
+            this.parts.tasks.keep_until("relays", &this.parts.stop, Arc::clone(&this).watch_shields());
         }
         Self(this)
     }

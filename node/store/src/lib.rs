@@ -137,16 +137,16 @@ impl Store {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         if let (Some(disk), Some(queue)) = (disk, queue) {
             let disk_writer = DiskWriter::new(tiers.clone(), disk, index, startup.oldest_segment);
-            tasks.start(disk_writer.run(queue, stop.clone()));
+            tasks.keep("disk writer", &stop, disk_writer.run(queue, stop.clone()));
         }
         let purges = Arc::new(purges);
         tiers.memory.leave(purges.bytes());
         let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.start(sweeper.run(now, stop.clone()));
+        tasks.keep("sweeper", &stop, sweeper.run(now, stop.clone()));
         let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.start(recovery.run(stop.clone()));
+        tasks.keep("index recovery", &stop, recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
-        tasks.start_until(&stop, files.clone().expire());
+        tasks.keep_until("hot files", &stop, files.clone().expire());
         let (writing, surveying) = Default::default();
         Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing, surveying, tasks, stop })))
     }

@@ -98,9 +98,9 @@ impl Telemetry {
     /// Starts its tasks. Alerts and followers end with `stop`; logs and spans are sent until [`close`](Self::close).
     pub fn start(&self, peers: Peers, observe: alerts::Observe, stop: CancellationToken) -> Following {
         let shared = Arc::clone(&self.0);
-        self.0.tasks.start(async move { shared.exporter.run(&shared.stop).await });
+        self.0.tasks.keep("spans", &self.0.stop, async move { shared.exporter.run(&shared.stop).await });
         let (shared, mesh) = (Arc::clone(&self.0), peers.clone());
-        self.0.tasks.start_until(&stop, async move {
+        self.0.tasks.keep_until("alerts", &stop, async move {
             tokio::join!(shared.tails.expire(), shared.alerts.run(&mesh, observe));
         });
         Following::new(self.clone(), peers, stop)

@@ -143,7 +143,7 @@ impl Speaker {
         let (session, state) = Session::new(settings, peer.clone(), self.wanted.clone(), bfd);
         let (stop, ended) = (self.stop.child_token(), CancellationToken::new());
         let (stopped, ending) = (stop.clone(), ended.clone().drop_guard());
-        self.tasks.start(async move {
+        self.tasks.keep("BGP session", &stop, async move {
             if let Some(earlier) = earlier {
                 earlier.cancelled().await;
             }

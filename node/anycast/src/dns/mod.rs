@@ -190,18 +190,16 @@ impl Server {
         let mut tasks = JoinSet::new();
         for Sockets { tcp, udp, .. } in self.sockets {
             for socket in udp {
-                tasks.start(udp::serve(socket, self.answerer.clone(), shutdown.clone()));
+                tasks.keep(
+                    "DNS over UDP",
+                    &shutdown,
+                    udp::serve(socket, self.answerer.clone(), shutdown.clone()),
+                );
             }
-            tasks.start(tcp::serve(tcp, self.answerer.clone(), shutdown.clone()));
+            tasks.keep("DNS over TCP", &shutdown, tcp::serve(tcp, self.answerer.clone(), shutdown.clone()));
         }
-        tasks.start(follow(self.weights, self.answerer, shutdown));
-        while let Some(ended) = tasks.join_next().await {
-            if let Err(error) = ended
-                && error.is_panic()
-            {
-                tracing::error!(%error, "a task of the DNS server panicked");
-            }
-        }
+        tasks.keep("DNS weights", &shutdown, follow(self.weights, self.answerer, shutdown.clone()));
+        while tasks.join_next().await.is_some() {}
     }
 }
 
@@ -214,7 +212,7 @@ async fn follow(
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            changed = weights.changed() => if changed.is_err() { return },
+            Ok(()) = weights.changed() => {}
         }
         let now = weights.borrow_and_update().clone();
         answerer.responder.set_weights(&now);

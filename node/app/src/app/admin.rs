@@ -132,6 +132,7 @@ impl Deps<'_> {
                 is_settled() && firewall.is_current(&records) && functions.is_current()
             }),
             applied: Arc::clone(&self.reload.applied),
+            tasks: starling_base::tasks::Supervisor::current(),
             was_ready: false.into(),
         }
     }

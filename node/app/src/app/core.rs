@@ -203,7 +203,7 @@ impl Core {
         edge.observe_purges(audit.purge_observer(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
         edge.firewall().catch_up(&records).await;
-        tasks.start_until(&stop, edge.firewall().clone().follow(records.clone()));
+        tasks.keep_until("WAF sets", &stop, edge.firewall().clone().follow(records.clone()));
         let parts_of_functions = functions::Parts {
             settings: config.functions.clone(),
             pop: node.pop.clone(),
@@ -248,7 +248,7 @@ impl Core {
 
     pub(super) fn start_health(&self, config: &Config, routes: Option<Routes>) -> ReadLocal {
         let queue_delay = QueueDelay::default();
-        self.tasks.start(queue_delay.clone().run(self.stop.child_token()));
+        self.tasks.keep("queue delay", &self.stop, queue_delay.clone().run(self.stop.child_token()));
         let stats = NodeStats {
             edge: self.edge.clone(),
             store: self.store.clone(),
@@ -302,7 +302,7 @@ impl Core {
             peers: analytics::Peers::new(Arc::clone(view), self.link()),
             clock: self.clock,
         });
-        self.tasks.start_until(&self.stop, analytics.clone().run());
+        self.tasks.keep_until("analytics", &self.stop, analytics.clone().run());
         analytics
     }
 
@@ -326,16 +326,20 @@ impl Core {
         let (store, trust) = (self.store.clone(), self.trust.clone());
         let forget =
             limits::forget_deletions(store, reconciler.of_file(), trust, self.clock, lifetime_max_ms);
-        self.tasks.start_until(&self.stop, forget);
+        self.tasks.keep_until("old deletions", &self.stop, forget);
         reconciler.serve_staged(&self.labels.region, &self.labels.pop);
-        self.tasks.start(reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()));
+        self.tasks.keep(
+            "services",
+            &self.stop,
+            reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()),
+        );
     }
 
     /// Starts the audit log, and the watch over staged changes.
     pub(super) fn start_changes(&self, admin: &AdminState) {
-        self.tasks.start_until(&self.stop, self.audit.clone().run());
-        self.tasks.start_until(&self.stop, admin.clone().copy_audit());
-        self.tasks.start_until(&self.stop, admin.clone().watch_staged());
+        self.tasks.keep_until("audit log", &self.stop, self.audit.clone().run());
+        self.tasks.keep_until("audit copies", &self.stop, admin.clone().copy_audit());
+        self.tasks.keep_until("staged changes", &self.stop, admin.clone().watch_staged());
     }
 
     /// Starts what keeps lists and functions current. The node of the first rank does their periodic work.
@@ -345,8 +349,8 @@ impl Core {
             view.members.range(..view.me).filter(|(_, member)| member.status.is_in_ring()).count()
         };
         let functions = self.functions.clone().run(Box::new(rank.clone()));
-        self.tasks.start_until(&self.stop, functions);
-        self.tasks.start_until(&self.stop, self.lists.clone().run(rank));
+        self.tasks.keep_until("functions", &self.stop, functions);
+        self.tasks.keep_until("lists", &self.stop, self.lists.clone().run(rank));
     }
 
     /// Hands each fetch of a peer to the module that answers it.

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use starling_base::tasks::spawn_blocking;
+use starling_base::tasks::{Supervisor, spawn_blocking};
 
 use super::{applied::Applied, core::Core, listeners::Listeners};
 use crate::{
@@ -43,6 +43,8 @@ pub struct Reload {
     forwarder: Forwarder,
     routes: Reloader,
     pub applied: Arc<Applied>,
+    /// It covers the tasks that a reload starts.
+    tasks: Supervisor,
     /// It serialises reloads.
     turn: Mutex<()>,
 }
@@ -103,6 +105,7 @@ impl Reload {
             forwarder: forwarder.clone(),
             routes: routing.reloader(),
             applied: Arc::new(applied.unwrap_or_default()),
+            tasks: Supervisor::current(),
             turn: Mutex::default(),
         }
     }
@@ -110,7 +113,7 @@ impl Reload {
     /// Reloads on a blocking thread, and reports the result to the log and the service manager.
     pub async fn run(self: Arc<Self>) -> Result<Vec<String>, String> {
         service_manager::reloading();
-        let reloaded = spawn_blocking(move || self.apply()).await;
+        let reloaded = spawn_blocking(move || self.tasks.enter(|| self.apply())).await;
         let reloaded = reloaded.unwrap_or_else(|error| Err(format!("the reload task failed: {error}")));
         match &reloaded {
             Ok(notes) => {

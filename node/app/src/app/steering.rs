@@ -25,7 +25,7 @@ pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: 
     names.inspect(|names| names.share_with(Box::new(Chooser(core.edge.clone()))));
     let (edge, view, analytics, clock) = (core.edge.clone(), Arc::clone(view), analytics.clone(), core.clock);
     let mut driver = Driver::new(edge.steering().clone(), core.tasks.clone());
-    core.tasks.start_until(&core.stop, async move {
+    core.tasks.keep_until("steering", &core.stop, async move {
         let (speeds, needs_speeds) = (Mutex::new(Default::default()), Mutex::new(false));
         // A slow query must not hold up a failover.
         let measure = async {

@@ -149,11 +149,16 @@ impl Mesh {
             Prober { link: link.clone(), view: gossip.view(), ping_timeout: settings.link.ack_timeout };
         let (shields, update_shields) = shields(region, store);
         let link_tasks = TaskGroup::default();
-        link_tasks.spawn_until_stopped(update_shields);
-        link_tasks.spawn_until_stopped(adapters::pass_greetings(events.greetings, greeting_sender));
-        link_tasks.spawn_until_stopped(adapters::pass_reports(events.reports, report_sender));
-        link_tasks.spawn_until_stopped(prober.clone().run(probes));
-        let (stop_serving, gossip_tasks, group_tasks) = Default::default();
+        link_tasks.spawn_until_stopped("shields", update_shields);
+        link_tasks
+            .spawn_until_stopped("greetings", adapters::pass_greetings(events.greetings, greeting_sender));
+        link_tasks.spawn_until_stopped("link reports", adapters::pass_reports(events.reports, report_sender));
+        let (stop_serving, gossip_tasks, group_tasks): (_, TaskGroup, _) = Default::default();
+        link_tasks.tasks.keep(
+            "probes",
+            &gossip_tasks.stop,
+            link_tasks.stop.clone().run_until_cancelled_owned(prober.clone().run(probes)),
+        );
         let mesh = Self {
             link,
             gossip,
@@ -180,22 +185,31 @@ impl Mesh {
     ) {
         let Unstarted { gossip, fetches, mut calls } = unstarted;
         let (link, group) = (self.link.clone(), self.replication.group.clone());
-        self.link_tasks.spawn(|stop| async move { link.run(stop).await });
-        self.gossip_tasks.spawn(|stop| gossip.run(local, stop));
-        self.group_tasks.spawn(|stop| async move { group.run(stop).await });
+        self.link_tasks.spawn("link", |stop| async move { link.run(stop).await });
+        self.gossip_tasks.spawn("gossip", |stop| gossip.run(local, stop));
+        self.group_tasks.spawn("Raft", |stop| async move { group.run(stop).await });
         self.replication.start(&self.link_tasks.tasks, &self.link_tasks.stop);
-        self.link_tasks.spawn_until_stopped(async move {
+        self.link_tasks.spawn_until_stopped("calls of peers", async move {
             while let Some(call) = calls.recv().await {
                 on_call(call);
             }
         });
         let serve = self.replication.replicator.clone().catch_up(fetches, on_fetch);
-        self.link_tasks.tasks.start_until(&self.stop_serving, serve);
+        self.link_tasks.tasks.keep_until("fetches of peers", &self.stop_serving, serve);
     }
 
     /// Runs a task until the node leaves.
     pub fn spawn_while_member(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.gossip_tasks.spawn_until_stopped(task);
+        self.gossip_tasks.tasks.start_until(&self.gossip_tasks.stop, task);
+    }
+
+    /// The same for a task whose earlier end is a problem.
+    pub(crate) fn keep_while_member(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.gossip_tasks.spawn_until_stopped(name, task);
     }
 
     /// Hands leadership over, then tells the peers to take this node out of the ring. The node still answers them.
@@ -229,12 +243,16 @@ struct TaskGroup {
 }
 
 impl TaskGroup {
-    fn spawn<F: Future<Output: Send> + Send + 'static>(&self, task: impl FnOnce(CancellationToken) -> F) {
-        self.tasks.start(task(self.stop.clone()));
+    fn spawn<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        name: &'static str,
+        task: impl FnOnce(CancellationToken) -> F,
+    ) {
+        self.tasks.keep(name, &self.stop, task(self.stop.clone()));
     }
 
-    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.start_until(&self.stop, task);
+    fn spawn_until_stopped(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.keep_until(name, &self.stop, task);
     }
 
     async fn stop(&self) {

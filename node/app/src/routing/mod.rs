@@ -163,7 +163,7 @@ impl Announcers {
                 weights: self.weights,
                 catalog: deps.catalog,
             };
-            tasks.start(Driver::new(parts, mailbox).run(stop.clone()));
+            tasks.keep("routes", &stop, Driver::new(parts, mailbox).run(stop.clone()));
             let drain_watcher = DrainWatcher {
                 routes: routes.clone(),
                 draining: deps.draining,
@@ -172,11 +172,11 @@ impl Announcers {
                 pause: timing.sidecar_poll.max(CONVERGENCE),
                 mesh: deps.mesh,
             };
-            tasks.start_until(&stop, drain_watcher.run());
+            tasks.keep_until("drains", &stop, drain_watcher.run());
             routes
         });
         if let Some(server) = self.dns {
-            tasks.start(server.run(stop.clone()));
+            tasks.keep("DNS", &stop, server.run(stop.clone()));
         }
         Routing {
             routes,

@@ -71,6 +71,7 @@ pub struct Reporter {
     pub functions: crate::functions::Functions,
     pub are_services_settled: Box<dyn Fn() -> bool + Send + Sync>,
     pub applied: Arc<crate::app::Applied>,
+    pub tasks: starling_base::tasks::Supervisor,
     pub was_ready: AtomicBool,
 }
 

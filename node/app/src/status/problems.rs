@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use starling_base::problem::Problem;
 use starling_proto::{NodeId, members::View};
 
 use super::Reporter;
@@ -16,6 +17,13 @@ use crate::{
 };
 
 impl Reporter {
+    /// The problems that modules report.
+    fn of_modules(&self) -> Vec<Problem> {
+        let mut problems = self.tasks.diagnosis();
+        problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
+        problems
+    }
+
     pub(super) fn problems(&self, store: &Stats) -> Vec<String> {
         let mut problems: Vec<_> = store.disk_problem.iter().chain(&store.index_problem).cloned().collect();
         if let Some(mesh) = &self.mesh {
@@ -24,7 +32,7 @@ impl Reporter {
                 format!("this node is out of the group of region {region}, and tries again: {problem}")
             }));
         }
-        problems.extend(self.roster.iter().flat_map(RosterManager::problems).map(|problem| problem.text));
+        problems.extend(Problem::lines(self.of_modules()));
         problems.extend(self.buckets.problems());
         problems.extend(self.relays.iter().flat_map(crate::relay::Relays::problems));
         problems.extend(self.applied.pending());

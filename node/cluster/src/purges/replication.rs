@@ -96,7 +96,7 @@ impl Replication {
 
     /// Replicates and renews leases until `stop`. The caller runs the group, because the group must stop earlier.
     pub fn start(&self, tasks: &TaskTracker, stop: &CancellationToken) {
-        tasks.start(self.replicator.clone().run(self.group.status(), stop.clone()));
-        tasks.start(self.leases.clone().run(Arc::new(self.clone()), stop.clone()));
+        tasks.keep("replication", stop, self.replicator.clone().run(self.group.status(), stop.clone()));
+        tasks.keep("leases", stop, self.leases.clone().run(Arc::new(self.clone()), stop.clone()));
     }
 }

@@ -9,6 +9,7 @@
 mod commands;
 mod maintain;
 mod problems;
+mod released;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,7 +27,7 @@ use tokio::{
 
 pub use self::{
     commands::{CommandError, RegionReport, RegionState},
-    problems::Problem,
+    released::Problem,
 };
 use crate::{
     gossip::Gossip,
@@ -57,7 +58,7 @@ struct Inner {
     /// Since when this node has seen each absent member in its present status.
     absent: Mutex<BTreeMap<NodeId, (Status, Instant)>>,
     /// The problems of the last tick, and when each began.
-    problems: Mutex<Vec<(Problem, Instant)>>,
+    problems: Mutex<Vec<(starling_base::problem::Problem, Instant)>>,
 }
 
 impl RosterManager {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use starling_base::metrics::{By, Collector, Scrape, expose};
+use starling_base::{
+    metrics::{By, Collector, Scrape, expose},
+    problem::Problem,
+};
 use starling_link::{Carrier, Peer};
 use starling_proto::{
     NodeId,
@@ -29,18 +32,8 @@ const CLOCKS_DIFFER: &str = "ClocksDiffer";
 const KINDS: [&str; 6] =
     [NODE_DOWN, NODE_UNREACHABLE, NODE_ISOLATED, REGION_UNAVAILABLE, FILES_DIFFER, CLOCKS_DIFFER];
 
-#[derive(Clone, Debug)]
-pub struct Problem {
-    /// The name of its alert.
-    pub kind: &'static str,
-    /// The alert's label, such as `("node", "lon-1")`.
-    pub subject: Option<(&'static str, String)>,
-    /// The state and its remedy.
-    pub text: String,
-}
-
 impl RosterManager {
-    pub fn problems(&self) -> Vec<Problem> {
+    pub fn diagnosis(&self) -> Vec<Problem> {
         let problems = self.0.problems.lock();
         problems
             .iter()
@@ -60,7 +53,7 @@ impl RosterManager {
         found.extend(self.of_clocks(&view).await);
         let mut problems = self.0.problems.lock();
         let with_start = |new: Problem| {
-            let known = problems.iter().find(|(old, _)| (old.kind, &old.subject) == (new.kind, &new.subject));
+            let known = problems.iter().find(|(old, _)| (old.code, &old.subject) == (new.code, &new.subject));
             let since = known.map_or_else(Instant::now, |(_, since)| *since);
             (new, since)
         };
@@ -75,44 +68,56 @@ impl RosterManager {
         let absent: Vec<NodeId> = voters.iter().filter(is_absent).copied().collect();
         let waiting =
             replication.group.status().borrow().problem.clone().filter(|_| *region == settings.region);
-        let why = if !has_live_node(view, region.as_str()) {
-            format!("none of its nodes is alive: start one, or run `starling regions retire {region}`")
+        let unfenced = format!("region {region} grants no lease, so {} is unfenced", view.name_of(&view.me));
+        let because =
+            |why: &str, remedy| Problem::failure(REGION_UNAVAILABLE, format!("{unfenced}: {why}"), remedy);
+        let recover = format!("run `starling regions recover {region}`");
+        let problem = if !has_live_node(view, region.as_str()) {
+            because(
+                "none of its nodes is alive",
+                format!("start one, or run `starling regions retire {region}`"),
+            )
         } else if !absent.is_empty() && 2 * absent.len() >= voters.len() {
-            let names = names(view, &absent);
-            format!(
-                "it has no quorum without {names}: start them, or run `starling regions recover {region}`"
+            because(
+                &format!("it has no quorum without {}", names(view, &absent)),
+                format!("start them, or {recover}"),
             )
         } else if let Some(waiting) = waiting {
-            waiting
-        } else {
-            format!(
-                "it has no leader that this node reaches: look for closed ports in `starling status` at its nodes; if its \
-                 voters have lost their disks, run `starling regions recover {region}`"
+            because(
+                &waiting,
+                "start the other nodes of the region, and see `starling status` there".to_owned(),
             )
+            .terse()
+        } else {
+            let remedy = format!(
+                "look for closed ports in `starling status` at its nodes; if its voters have lost their disks, {recover}"
+            );
+            because("it has no leader that this node reaches", remedy)
         };
-        let text =
-            format!("region {region} grants no lease, so {} is unfenced: {why}", view.name_of(&view.me));
-        Problem { kind: REGION_UNAVAILABLE, subject: Some(("region", region.to_string())), text }
+        problem.about("region", region.as_str()).in_check("nodes")
     }
 
     fn isolation(&self, view: &View, roster: &Roster) -> Option<Problem> {
         let Parts { replication, gossip, seeds, .. } = &self.0.parts;
         let (name, is_alone) = (view.name_of(&view.me), view.reachable().next().is_none());
-        let text = if roster.revoked.contains(&view.me) {
-            format!("the ticket of {name} is revoked: give it a new key and ticket")
+        let (text, remedy) = if roster.revoked.contains(&view.me) {
+            (format!("the ticket of {name} is revoked"), "give it a new key and ticket".to_owned())
         } else if is_alone && !replication.trust.is_caught_up() {
             let seeds = if seeds.is_empty() { "none".to_owned() } else { seeds.join(", ") };
-            format!(
-                "{name} reaches no other node, so it revalidates its cache: check its peers ({seeds}), their TCP ports and \
-                 the tickets; its log has the errors"
+            (
+                format!("{name} reaches no other node, so it revalidates its cache"),
+                format!("check its peers ({seeds}), their TCP ports and the tickets; its log has the errors"),
             )
         } else if !is_alone && !gossip.is_connected() {
             let address = view.members.get(&view.me)?.profile.addresses.mesh;
-            format!("{name} has no gossip connection: open UDP {address}, and the same port of its peers")
+            (
+                format!("{name} has no gossip connection"),
+                format!("open UDP {address}, and the same port of its peers"),
+            )
         } else {
             return None;
         };
-        Some(Problem { kind: NODE_ISOLATED, subject: Some(("node", name)), text })
+        Some(Problem::failure(NODE_ISOLATED, text, remedy).about("node", name).in_check("nodes"))
     }
 
     async fn of_clocks(&self, view: &View) -> Option<Problem> {
@@ -124,11 +129,13 @@ impl RosterManager {
         // In a large mesh the next comparison with one of them may be far off.
         replicator.compare(nodes[rand::random_range(0..nodes.len())]).await;
         let text = format!(
-            "the clock of {} differs by up to {seconds} s from that of {}: set the wrong one, for example by NTP",
+            "the clock of {} differs by up to {seconds} s from that of {}",
             view.name_of(&view.me),
             names(view, &nodes)
         );
-        Some(Problem { kind: CLOCKS_DIFFER, subject: None, text })
+        Some(
+            Problem::warning(CLOCKS_DIFFER, text, "set the wrong one, for example by NTP").in_check("clocks"),
+        )
     }
 }
 
@@ -137,23 +144,19 @@ fn of_nodes(view: &View, status: Status) -> impl Iterator<Item = Problem> {
     let members = view.members.iter().filter(move |(_, member)| member.status == status);
     members.take(LISTED_MAX).filter_map(move |(id, member)| {
         let (name, claim) = (member.profile.name(), &member.profile.ticket.claim);
-        let (kind, text) = if status == Status::Dead {
+        let problem = if status == Status::Dead {
             let place = format!("{}/{}, {}", claim.region, claim.pop, member.profile.addresses.mesh);
             let remedy =
                 format!("start it, replace it under the same name, or run `starling peers remove {name}`");
-            (NODE_DOWN, format!("the node {name} ({place}) is dead: {remedy}"))
+            Problem::failure(NODE_DOWN, format!("the node {name} ({place}) is dead"), remedy)
         } else {
             let Peer { address, carrier, .. } = Peer::of(view, *id)?;
             let (protocol, me) =
                 (if carrier == Carrier::Tcp { "TCP" } else { "UDP" }, view.name_of(&view.me));
-            (
-                NODE_UNREACHABLE,
-                format!(
-                    "the node {name} does not answer {me} at {protocol} {address}: if it runs, open that port"
-                ),
-            )
+            let text = format!("the node {name} does not answer {me} at {protocol} {address}");
+            Problem::failure(NODE_UNREACHABLE, text, "if it runs, open that port")
         };
-        Some(Problem { kind, subject: Some(("node", name.to_owned())), text })
+        Some(problem.about("node", name).in_check("nodes"))
     })
 }
 
@@ -165,11 +168,12 @@ fn of_files(view: &View, roster: &Roster) -> Option<Problem> {
         return None;
     }
     let text = format!(
-        "the services in the configuration of {} differ from those of {}: give all nodes the same, and run `starling reload`",
+        "the services in the configuration of {} differ from those of {}",
         view.name_of(&view.me),
         names(view, &others)
     );
-    Some(Problem { kind: FILES_DIFFER, subject: None, text })
+    let remedy = "give all nodes the same, and run `starling reload`";
+    Some(Problem::warning(FILES_DIFFER, text, remedy).in_check("configuration"))
 }
 
 fn names(view: &View, nodes: &[NodeId]) -> String {
@@ -181,8 +185,8 @@ fn names(view: &View, nodes: &[NodeId]) -> String {
 
 impl Collector for RosterManager {
     fn collect(&self, out: &mut Scrape) {
-        let problems = self.problems();
-        let counts = KINDS.map(|kind| (kind, problems.iter().filter(|problem| problem.kind == kind).count()));
+        let problems = self.diagnosis();
+        let counts = KINDS.map(|kind| (kind, problems.iter().filter(|problem| problem.code == kind).count()));
         expose! { out;
             /// Problems of the mesh that this node reports, by the name of their alert.
             gauge starling_mesh_problems = By("kind", counts);
