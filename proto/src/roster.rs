@@ -16,13 +16,13 @@ use std::{
 use crate::{
     NodeId,
     members::{Addresses, Member, Profile, Status},
-    purge::{Catalog, Record, Region},
+    purge::{Catalog, Record, Region, kinds},
     ticket::{Claim, Ticket},
 };
 
-pub const NODE: &str = "node";
-pub const REVOKED: &str = "revoked";
-pub const RETIRED: &str = "retired";
+pub const NODE: &str = kinds::NODE.name;
+pub const REVOKED: &str = kinds::REVOKED.name;
+pub const RETIRED: &str = kinds::RETIRED.name;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {

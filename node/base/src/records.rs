@@ -1,15 +1,22 @@
 //! Reads and sets the records of the catalog: keyed values that the regions' logs bring to every node.
 
-use std::sync::Arc;
+mod follower;
+mod retries;
+
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
-    purge::{Catalog, Change, EntryId, Hlc, Purge, Record, ServiceChange},
+    purge::{
+        Catalog, Change, EntryId, Hlc, Purge, Record, ServiceChange, Writer,
+        kinds::{self, Unit},
+    },
 };
 use tokio::sync::watch;
 
+pub use self::{follower::Follower, retries::Retries};
 use crate::clock::Clock;
 
 /// Commits a change, and returns when this node has applied it.
@@ -18,7 +25,7 @@ pub type Commit = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, Commi
 /// Why a change is not known to be committed. The texts are messages for the operator.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CommitError {
-    /// It exceeds a limit. Nothing was written, and a retry does not help.
+    /// It exceeds a limit, or [is stale](Self::is_stale). Nothing was written, and the same change would fail again.
     #[error("{0}")]
     Refused(String),
     /// No region has a quorum. Nothing was written.
@@ -35,6 +42,13 @@ pub enum CommitError {
     Unavailable(String),
 }
 
+impl CommitError {
+    /// Whether the record is no longer at the version from which the change began.
+    pub fn is_stale(&self) -> bool {
+        matches!(self, Self::Refused(why) if Catalog::is_stale(why))
+    }
+}
+
 /// A cheap handle to the records of all kinds.
 #[derive(Clone)]
 pub struct Records {
@@ -43,13 +57,24 @@ pub struct Records {
     clock: Clock,
     /// The time of the last change from this node, which may not be applied yet.
     last: Arc<Mutex<Hlc>>,
+    /// The writers that have no change in progress, and none with an unknown outcome.
+    writers: Arc<Mutex<BTreeSet<Writer>>>,
+    followers: Arc<Mutex<Vec<Follower>>>,
     commit: Commit,
 }
 
 impl Records {
     /// The records of `catalog`, changed in the name of the node `me`.
     pub fn new(catalog: watch::Receiver<Arc<Catalog>>, me: NodeId, clock: Clock, commit: Commit) -> Self {
-        Self { catalog, me, clock, last: Arc::default(), commit }
+        Self {
+            catalog,
+            me,
+            clock,
+            last: Arc::default(),
+            writers: Arc::default(),
+            followers: Arc::default(),
+            commit,
+        }
     }
 
     /// The catalog now. It is at least as new as any stamp that was taken before this call.
@@ -62,8 +87,21 @@ impl Records {
         self.catalog.clone()
     }
 
-    /// Sets or deletes a record, with a purge in the same entry. It wins over everything that this node has applied, and is
-    /// applied here when this returns.
+    /// Makes a follower count for [`Self::is_followed`].
+    pub fn register(&self, follower: &Follower) {
+        self.followers.lock().push(follower.clone());
+    }
+
+    /// Whether the reader of every kind has put the catalog into effect.
+    pub fn is_followed(&self) -> bool {
+        let (catalog, followers) = (self.catalog(), self.followers.lock());
+        let has_follower = |reader| followers.iter().any(|follower| follower.reader == reader);
+        kinds::ALL.iter().filter_map(|kind| kind.reader).all(has_follower)
+            && followers.iter().all(|follower| follower.is_at(&catalog))
+    }
+
+    /// Sets or deletes a record whatever its value is, with a purge in the same entry. It is applied here when this returns.
+    /// A value that depends on the former one needs [`Self::edit`].
     pub async fn set(
         &self,
         kind: &str,
@@ -71,36 +109,86 @@ impl Records {
         value: Option<String>,
         purge: Option<Purge>,
     ) -> Result<EntryId, CommitError> {
-        if kind.is_empty() || kind.contains('/') || key.is_empty() {
-            return Err(CommitError::Refused(format!("{kind:?} and {key:?} do not name a record")));
+        if kinds::of(kind).unit == Unit::Latest {
+            let record = Record { kind: kind.to_owned(), key: key.to_owned(), at: self.now(), value };
+            return self.submit(Change::Record(record, purge)).await;
         }
-        let within = |what: &str, found: usize, limit: usize| match found <= limit {
-            true => Ok(()),
-            false => Err(CommitError::Refused(format!(
-                "{kind} {key:?}: {found} {what} exceed the limit of {limit}"
-            ))),
-        };
-        within("bytes", value.as_ref().map_or(0, String::len), Record::VALUE_BYTES_MAX)?;
-        within("selectors", purge.as_ref().map_or(0, |purge| purge.selectors.len()), Purge::SELECTORS_MAX)?;
-        let catalog = self.catalog();
-        let at = {
-            let mut last = self.last.lock();
-            *last = catalog.latest().max(*last).next(self.me, self.clock.wall_ms());
-            *last
-        };
-        let change = Change::Record(Record { kind: kind.to_owned(), key: key.to_owned(), at, value }, purge);
-        within("bytes with its purge", change.text_bytes(), Change::TEXT_BYTES_MAX)?;
-        catalog.admits(&change).map_err(CommitError::Refused)?;
-        (self.commit)(change).await
+        let mut retries = Retries::start();
+        loop {
+            match self.write(&self.catalog(), kind, key, value.clone(), purge.clone()).await {
+                Ok(id) => return Ok(id),
+                Err(error) => retries.after(error).await?,
+            }
+        }
     }
 
-    /// Commits a service or record from a backup with its original time, unless the catalog has a later one. Returns
-    /// whether it did.
-    pub async fn restore(&self, saved: ServiceChange) -> Result<bool, CommitError> {
-        if !self.catalog().lacks(&saved) {
-            return Ok(false);
+    /// Writes the value that `edit` makes from the catalog, and begins again if the record changes meanwhile.
+    pub async fn edit<E: From<CommitError>>(
+        &self,
+        kind: &str,
+        key: &str,
+        mut edit: impl FnMut(&Catalog) -> Result<Option<String>, E>,
+    ) -> Result<EntryId, E> {
+        let mut retries = Retries::start();
+        loop {
+            let basis = self.catalog();
+            let value = edit(&basis)?;
+            match self.replace(&basis, kind, key, value).await {
+                Ok(id) => return Ok(id),
+                Err(error) => retries.after(error).await?,
+            }
         }
-        (self.commit)(saved.into()).await.map(|_| true)
+    }
+
+    /// Sets or deletes a service or record if it is still as in `basis`. Otherwise the error [is stale](CommitError::is_stale).
+    pub async fn replace(
+        &self,
+        basis: &Catalog,
+        kind: &str,
+        key: &str,
+        value: Option<String>,
+    ) -> Result<EntryId, CommitError> {
+        self.write(basis, kind, key, value, None).await
+    }
+
+    /// Merges a service or record from a backup by its original time. Returns whether that changed anything.
+    pub async fn restore(&self, saved: ServiceChange) -> Result<bool, CommitError> {
+        let mut retries = Retries::start();
+        'merge: loop {
+            let changes = self.catalog().restoring(&saved);
+            let is_new = !changes.is_empty();
+            for change in changes {
+                if let Err(error) = (self.commit)(change).await {
+                    retries.after(error).await?;
+                    continue 'merge;
+                }
+            }
+            return Ok(is_new);
+        }
+    }
+
+    /// Commits a change that has its time already.
+    pub async fn submit(&self, change: Change) -> Result<EntryId, CommitError> {
+        let catalog = self.catalog();
+        if let Change::Record(Record { kind, key, value, .. }, purge) = &change {
+            if kind.is_empty() || kind.contains('/') || key.is_empty() {
+                return Err(CommitError::Refused(format!("{kind:?} and {key:?} do not name a record")));
+            }
+            // A merge may have made the value longer than a write could.
+            let bytes_max = Record::VALUE_BYTES_MAX.max(catalog.value(kind, key).map_or(0, str::len));
+            for (what, found, limit) in [
+                ("bytes", value.as_ref().map_or(0, String::len), bytes_max),
+                ("selectors", purge.as_ref().map_or(0, |purge| purge.selectors.len()), Purge::SELECTORS_MAX),
+                ("bytes with its purge", change.text_bytes(), Change::TEXT_BYTES_MAX),
+            ] {
+                if found > limit {
+                    let why = format!("{kind} {key:?}: {found} {what} exceed the limit of {limit}");
+                    return Err(CommitError::Refused(why));
+                }
+            }
+        }
+        catalog.admits(&change).map_err(CommitError::Refused)?;
+        (self.commit)(change).await
     }
 
     /// Records that are applied at once and stored nowhere, for tests.
@@ -114,5 +202,36 @@ impl Records {
             Box::pin(async move { Ok(entry.id()) })
         });
         Self::new(catalog, NodeId::default(), Clock::start(), commit)
+    }
+
+    async fn write(
+        &self,
+        basis: &Catalog,
+        kind: &str,
+        key: &str,
+        value: Option<String>,
+        purge: Option<Purge>,
+    ) -> Result<EntryId, CommitError> {
+        let writer = self.writers.lock().pop_first().unwrap_or_else(|| Writer::new(rand::random()));
+        // This comes second, so that the change knows all that its writer has done.
+        let outcome = if self.catalog().version(kind, key) == basis.version(kind, key) {
+            match basis.edit(kind, key, value, writer, self.now()) {
+                Change::Record(record, _) => self.submit(Change::Record(record, purge)).await,
+                service => self.submit(service).await,
+            }
+        } else {
+            Err(CommitError::Refused(Catalog::stale(kind, key)))
+        };
+        if !matches!(outcome, Err(CommitError::Unknown(_) | CommitError::NotDurable(_))) {
+            self.writers.lock().insert(writer);
+        }
+        outcome
+    }
+
+    /// A time after all that this node has applied or proposed.
+    fn now(&self) -> Hlc {
+        let mut last = self.last.lock();
+        *last = self.catalog().latest().max(*last).next(self.me, self.clock.wall_ms());
+        *last
     }
 }

@@ -1,17 +1,33 @@
 //! The logs' state other than purges: each region's shields, and the services and records set at run time.
 //!
 //! Each region's changes arrive in log order, but any region may change a service. The last writer by a hybrid logical
-//! clock wins, so nodes converge however the logs interleave (Kulkarni et al., "Logical Physical Clocks", 2014).
+//! clock wins, so nodes converge however the logs interleave (Kulkarni et al., "Logical Physical Clocks", 2014). Two
+//! changes that did not know of each other merge in the unit of their [kind](super::kinds), and what loses is a [`Conflict`].
 
+mod conflict;
+mod edit;
+mod horizon;
+mod lineage;
 mod table;
+mod units;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use self::table::{Item, SERVICES, Table};
-use super::{Change, Entry, Record, Region, Version};
+pub use self::{conflict::Conflict, lineage::Writer};
+use self::{
+    horizon::Horizon,
+    table::{Item, SERVICES, Table},
+};
+use super::{
+    Change, Entry, Record, Region, Version,
+    kinds::{self, Unit},
+};
 use crate::{NodeId, UnixMs};
+
+/// An upper bound on what an item takes in a message beside its key and value. It also bounds their number there.
+const ITEM_BYTES: usize = 84;
 
 /// A time of a hybrid logical clock. Times are ordered; no two are the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -20,7 +36,7 @@ pub struct Hlc {
     pub ms: UnixMs,
     /// Orders events within one millisecond.
     pub count: u32,
-    /// The node that issued the timestamp.
+    /// The node that issued the timestamp, or the lineage of a conditional change.
     pub node: NodeId,
 }
 
@@ -108,10 +124,7 @@ impl<'a> Usage<'a> {
 
     fn of(kind: &'a str, table: Option<&Table>) -> Self {
         let (names, text_bytes) = table.map_or((0, 0), |table| (table.items.len(), table.text_bytes));
-        match kind {
-            SERVICES => Self { kind: "service", names, text_bytes, text_bytes_max: Catalog::TEXT_BYTES_MAX },
-            _ => Self { kind, names, text_bytes, text_bytes_max: Catalog::RECORDS_BYTES_MAX },
-        }
+        Self { kind, names, text_bytes, text_bytes_max: kinds::of(kind).bytes_max }
     }
 }
 
@@ -126,14 +139,28 @@ impl Catalog {
     /// The same limit for the keys and values of each kind of records.
     pub const RECORDS_BYTES_MAX: usize = 2 << 20;
 
+    /// The limit on [`Self::bytes`]. A message holds 16 MiB, which leaves room for partitions and for the mesh's own records.
+    pub const BYTES_MAX: usize = 12 << 20;
+
+    /// What all kinds together take in a message, at most.
+    pub fn bytes(&self) -> usize {
+        self.usage().map(|usage| usage.text_bytes + usage.names * ITEM_BYTES).sum()
+    }
+
+    /// Whether old deletions of some kind are to be forgotten.
+    pub fn is_crowded(&self) -> bool {
+        self.is_half_full() || self.usage().any(|usage| usage.is_crowded())
+    }
+
     /// Checks that this change fits the limits. One that adds no size always does, so an oversized catalog can shrink.
     /// The error is for operators and names the limit.
     pub fn room_for(&self, name: &str, definition: Option<&str>) -> Result<(), String> {
         self.room_in(SERVICES, name, definition)
     }
 
-    /// The same for any change.
+    /// The same for any change. A conditional one must also have begun from this catalog's version.
     pub fn admits(&self, change: &Change) -> Result<(), String> {
+        self.check_version(change)?;
         match change {
             Change::Service(change) => self.room_for(&change.name, change.definition.as_deref()),
             Change::Record(record, _) => self.room_in(&record.kind, &record.key, record.value.as_deref()),
@@ -165,27 +192,31 @@ impl Catalog {
 
     /// Merges all that another catalog has [`encoded`](Self::encoded). Returns whether anything changed.
     pub fn merge(&mut self, encoded: &[ServiceChange]) -> bool {
-        let mut theirs: BTreeMap<String, (Vec<Item>, UnixMs)> = BTreeMap::new();
+        let mut theirs: BTreeMap<String, (Vec<Item>, Horizon)> = BTreeMap::new();
         for change in encoded {
             self.latest = self.latest.max(change.at);
-            if let Some(kind) = Table::decode_horizon(change) {
-                theirs.entry(kind.to_owned()).or_default().1 = change.at.ms;
+            if let Some(kind) = Horizon::kind_of(change) {
+                theirs.entry(kind.to_owned()).or_default().1 = Horizon::decode(change)
+                    .unwrap_or_else(|| self.unnamed_horizon(kind, change.at.ms, encoded));
             } else {
                 let item = Item::decode(change);
                 theirs.entry(item.kind().to_owned()).or_default().0.push(item);
             }
         }
-        let mut is_new = false;
-        for (kind, (items, horizon_ms)) in theirs {
-            is_new |= self.tables.entry(kind).or_default().merge(items, horizon_ms);
+        let (mut is_new, mut lost) = (false, Vec::new());
+        for (kind, (items, horizon)) in theirs {
+            is_new |= self.tables.entry(kind).or_default().merge(items, &horizon, &mut lost);
         }
-        is_new
+        self.note(lost) || is_new
     }
 
     /// A hash of all services and records. Nodes whose digests differ [`merge`](Self::merge) their catalogs.
     pub fn digest(&self) -> u64 {
         let tables = self.tables.iter().filter(|(_, table)| table.digest() != 0);
-        table::hash(&tables.map(|(kind, table)| (kind, table.digest())).collect::<Vec<_>>())
+        let digests = tables.map(|(kind, table)| (if kind == SERVICES { "" } else { kind }, table.digest()));
+        let mut digests = Vec::from_iter(digests);
+        digests.sort_unstable();
+        table::hash(&digests)
     }
 
     /// Whether this change of a service or record is later than what the catalog has.
@@ -197,11 +228,13 @@ impl Catalog {
     /// Forgets deletions from before a time in each kind that is half full, except those of the services to `keep`. The caller
     /// must have applied every region's changes up to that time. Returns whether anything was forgotten.
     pub fn forget_deletions(&mut self, before_ms: UnixMs, keep: impl Fn(&str) -> bool) -> bool {
-        let mut is_new = false;
+        let items = self.tables.values().flat_map(|table| table.items.values());
+        let nodes = items.flat_map(|item| item.nodes()).collect();
+        let (mut is_new, is_half_full) = (false, self.is_half_full());
         for (kind, table) in &mut self.tables {
-            if Usage::of(kind, Some(table)).is_crowded() {
-                is_new |= table.forget(before_ms, |name| kind == SERVICES && keep(name));
-                self.latest = self.latest.max(Hlc { ms: table.horizon_ms, ..Hlc::default() });
+            if is_half_full || Usage::of(kind, Some(table)).is_crowded() {
+                is_new |= table.forget(before_ms, |name| kind == SERVICES && keep(name), &nodes);
+                self.latest = self.latest.max(Hlc { ms: table.horizon.ms, ..Hlc::default() });
             }
         }
         is_new
@@ -217,7 +250,7 @@ impl Catalog {
     /// All services and records, as they are sent and stored.
     pub fn encoded(&self) -> impl Iterator<Item = ServiceChange> {
         self.tables.iter().flat_map(|(kind, table)| {
-            table.items.values().map(|item| item.encode()).chain(table.encode_horizon(kind))
+            table.items.values().map(|item| item.encode()).chain(table.horizon.encode(kind))
         })
     }
 
@@ -225,7 +258,7 @@ impl Catalog {
     pub fn encoded_since(&self, earlier: &Self) -> (Vec<ServiceChange>, Vec<String>) {
         let (mut written, mut removed) = (Vec::new(), Vec::new());
         for (kind, table) in &self.tables {
-            written.extend(table.encode_horizon(kind));
+            written.extend(table.horizon.encode(kind));
             for name in self.changed_records(earlier, kind) {
                 match self.item(kind, name) {
                     Some(item) => written.push(item.encode()),
@@ -268,6 +301,21 @@ impl Catalog {
         self.item(kind, key)?.record()
     }
 
+    /// The value of a service or record, unless it is deleted.
+    pub fn value(&self, kind: &str, key: &str) -> Option<&str> {
+        self.item(kind, key)?.value()
+    }
+
+    /// The time of the last change of a service or record, which may be its deletion.
+    pub fn version(&self, kind: &str, key: &str) -> Option<Hlc> {
+        self.item(kind, key).map(Item::at)
+    }
+
+    /// The value for a record that names this one. It outlasts a deletion, which may not have known of that record.
+    pub fn named(&self, kind: &str, key: &str) -> Option<&str> {
+        self.value(kind, key).or_else(|| self.value(kinds::KEPT.name, &format!("{kind}/{key}")))
+    }
+
     /// The keys of a kind that were set, deleted or forgotten since an earlier state of this catalog.
     pub fn changed_records<'a>(&'a self, earlier: &'a Self, kind: &str) -> Vec<&'a str> {
         match (self.tables.get(kind), earlier.tables.get(kind)) {
@@ -292,7 +340,31 @@ impl Catalog {
 
     fn set(&mut self, item: Item) -> bool {
         self.latest = self.latest.max(item.at());
-        self.tables.entry(item.kind().to_owned()).or_default().set(item)
+        let mut lost = Vec::new();
+        let is_new = self.tables.entry(item.kind().to_owned()).or_default().set(item, &mut lost);
+        self.note(lost) || is_new
+    }
+
+    /// Keeps the records of conflicts, as far as there is room.
+    fn note(&mut self, lost: Vec<Item>) -> bool {
+        let mut is_new = false;
+        for item in lost {
+            is_new |= self.room_in(item.kind(), item.name(), item.value()).is_ok() && self.set(item);
+        }
+        is_new
+    }
+
+    /// The horizon of an earlier release speaks for the writers in its catalog, unless it only repeats this node's.
+    fn unnamed_horizon(&self, kind: &str, ms: UnixMs, encoded: &[ServiceChange]) -> Horizon {
+        if self.tables.get(kind).is_some_and(|table| table.horizon.ms >= ms) {
+            return Horizon::default();
+        }
+        let items = encoded.iter().filter(|change| Horizon::kind_of(change).is_none()).map(Item::decode);
+        Horizon::new(ms, items.flat_map(|item| item.nodes().chain(item.writers())))
+    }
+
+    fn is_half_full(&self) -> bool {
+        self.bytes() >= Self::BYTES_MAX / 2
     }
 
     fn room_in(&self, kind: &str, name: &str, value: Option<&str>) -> Result<(), String> {
@@ -309,6 +381,16 @@ impl Catalog {
             return Err(format!(
                 "the {kind}s of the mesh would take {whole} bytes of names and definitions; the limit \
                  is {text_bytes_max}"
+            ));
+        }
+        // A full catalog must still take its nodes and the heads of its buckets.
+        let is_reserved = !kinds::of(kind).is_portable && kinds::of(kind).unit == Unit::Latest;
+        let limit = Self::BYTES_MAX + if is_reserved { Self::RECORDS_BYTES_MAX } else { 0 };
+        let growth = before.map_or(after + ITEM_BYTES, |before| after.saturating_sub(before));
+        if growth > 0 && self.bytes() + growth > limit {
+            return Err(format!(
+                "the records of all kinds would take {} bytes, and the limit is {limit}: see `starling records`",
+                self.bytes() + growth
             ));
         }
         Ok(())

@@ -7,12 +7,13 @@
 
 mod catalog;
 mod entry;
+pub mod kinds;
 mod record;
 mod replica;
 mod table;
 mod versions;
 
-pub use catalog::{Base, Catalog, Hlc, ServiceChange, Shield, Shields, Usage};
+pub use catalog::{Base, Catalog, Conflict, Hlc, ServiceChange, Shield, Shields, Usage, Writer};
 pub use entry::{Batch, Change, Entry, EntryId, EntryIdError, Mode, Purge, Selector};
 pub use record::Record;
 pub use replica::{Input, Output, Replica, ReplicaSettings};

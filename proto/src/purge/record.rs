@@ -12,7 +12,7 @@
 //!
 //! Readers skip letters that they do not know. A deletion without a purge has no definition.
 
-use super::{Hlc, Mode, Purge, Selector, ServiceChange};
+use super::{Hlc, Mode, Purge, Selector, ServiceChange, kinds::SERVICE};
 
 const HEADER: &str = "record 1\n";
 
@@ -73,8 +73,10 @@ impl Record {
 
     /// None if the change is not a record.
     pub(super) fn decode(change: &ServiceChange) -> Option<(Self, Option<Purge>)> {
-        let (kind, key) =
-            change.name.split_once('/').filter(|(kind, key)| !kind.is_empty() && !key.is_empty())?;
+        let (kind, key) = change
+            .name
+            .split_once('/')
+            .filter(|(kind, key)| !["", SERVICE.name].contains(kind) && !key.is_empty())?;
         let mut rest = change.definition.as_deref().unwrap_or(HEADER).strip_prefix(HEADER)?;
         let (mut value, mut purged, mut selectors) = (None, None, Vec::new());
         while !rest.is_empty() {

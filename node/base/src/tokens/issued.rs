@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
 use starling_proto::{
     UnixMs,
-    purge::{EntryId, Record},
+    purge::{Catalog, EntryId, Record, kinds},
 };
 
 use super::{Scope, Token, TokenSecret};
@@ -20,15 +20,13 @@ use crate::{
 
 /// The start of every issued token.
 pub const PREFIX: &str = "stl_";
-const KIND: &str = "token";
+const KIND: &str = kinds::TOKEN.name;
 
 /// A cheap handle to the issued tokens of the mesh.
 #[derive(Clone)]
 pub struct IssuedTokens {
     records: Records,
     secret: Option<ClusterSecret>,
-    /// Held from the check that a name is free until it is taken.
-    issuing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Why no token was issued.
@@ -60,7 +58,7 @@ struct Stored {
 impl IssuedTokens {
     /// Without a secret, tokens are stored as hashes only and cannot sign.
     pub fn new(records: Records, secret: Option<ClusterSecret>) -> Self {
-        Self { records, secret, issuing: Arc::default() }
+        Self { records, secret }
     }
 
     /// Issues a token. Returns its text, and the entry that brings it to all nodes.
@@ -81,10 +79,6 @@ impl IssuedTokens {
         services: Option<Vec<String>>,
         expires_ms: Option<UnixMs>,
     ) -> Result<(String, EntryId), IssueError> {
-        let _issuing = self.issuing.lock().await;
-        if self.exists(name) && !self.get(name).is_some_and(|token| token.is_expired()) {
-            return Err(IssueError::Exists);
-        }
         let text = format!("{PREFIX}{name}_{:032x}{:016x}", rand::random::<u128>(), rand::random::<u64>());
         let hash = blake3::hash(text.as_bytes());
         let sealed = self.secret.as_ref().and_then(|secret| secret.seal(KIND, text.as_bytes()));
@@ -96,8 +90,15 @@ impl IssuedTokens {
             expires_ms,
         };
         let value = serde_json::to_string(&stored).expect("strings and lists are JSON");
-        let id = self.records.set(KIND, name, Some(value), None).await?;
-        // Another node may have issued this name at the same time, and won.
+        let is_taken = |record: &Record| {
+            record.value.is_some() && !self.read(record).is_some_and(|token| token.is_expired())
+        };
+        let take = |catalog: &Catalog| match catalog.record(KIND, name).is_some_and(is_taken) {
+            true => Err(IssueError::Exists),
+            false => Ok(Some(value.clone())),
+        };
+        let id = self.records.edit(KIND, name, take).await?;
+        // Another log may have taken this name at the same time, and won.
         self.get(name).filter(|token| token.hash == hash).map(|_| (text, id)).ok_or(IssueError::Exists)
     }
 
@@ -127,10 +128,6 @@ impl IssuedTokens {
     /// The token that a text claims to be. The caller compares the hashes.
     pub(super) fn named_in(&self, presented: &[u8]) -> Option<Arc<Token>> {
         self.get(str::from_utf8(presented).ok()?.strip_prefix(PREFIX)?.rsplit_once('_')?.0)
-    }
-
-    fn exists(&self, name: &str) -> bool {
-        self.records.catalog().record(KIND, name).is_some_and(|record| record.value.is_some())
     }
 
     fn read(&self, record: &Record) -> Option<Token> {

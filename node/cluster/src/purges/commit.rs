@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_base::channels::seen;
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Change, EntryId, Region, Stamp},
+    purge::{Catalog, Change, EntryId, Region, Stamp},
     wire::Committed,
 };
 use tokio::time::{Instant, timeout_at};
@@ -92,6 +92,10 @@ impl Purges {
         let count = match &outcome {
             Ok((_, None)) => &counters.committed,
             Ok((_, Some(_))) => &counters.committed_elsewhere,
+            // Its author begins again, or reports it.
+            Err(Failure::Refused(why)) if Catalog::is_stale(why) => {
+                return Err(Failure::Refused(why.clone()));
+            }
             Err(Failure::Unknown(_)) => &counters.unknown,
             Err(_) => &counters.failed,
         };
@@ -110,6 +114,7 @@ impl Purges {
         if let Some((version, at_ms)) = store.find(&region, key) {
             return Ok(Committed { id: EntryId { region, version }, at_ms, fence_ms: 0 });
         }
+        store.catalog().borrow().admits(&change).map_err(Failure::Refused)?;
         let written = store.write(change, key, at_ms).await;
         let entry = written.map_err(|error| {
             Failure::NotDurable(format!("{} could not write it down: {error}", self.0.parts.name))

@@ -141,6 +141,12 @@ impl Leases {
         Reply::Leases(leases)
     }
 
+    /// Whether that region had a quorum that this node reached, within the time of a lease.
+    pub(super) fn has(&self, region: &Region) -> bool {
+        let applied = self.0.parts.stamps.borrow().clone();
+        self.0.fence.lock().ends_ms(region, &applied) > Some(self.0.parts.clock.up_ms())
+    }
+
     /// For how long the node may trust its cache without asking again, in milliseconds; 0 when it may not.
     pub fn remaining_ms(&self) -> u64 {
         self.0.until_ms.load(Relaxed).saturating_sub(self.0.parts.clock.up_ms())

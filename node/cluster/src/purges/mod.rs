@@ -4,7 +4,7 @@
 //!
 //! | step | file | what happens |
 //! | --- | --- | --- |
-//! | 1 commit | `commit`, `propose`, `apply` | A region's Raft group commits the entry, and its members apply it to their stores. |
+//! | 1 commit | `commit`, `order`, `propose`, `apply` | A region's Raft group commits the entry, and its members apply it to their stores. |
 //! | 2 replicate | `replicate` | One task on each node decides which nodes to push to and which to pull from. |
 //! | 3 push | `push` | The leader sends the entry to every PoP, where a node relays it to the others. |
 //! | 4 catch up | `catch_up`, `converge` | A node pulls the entries that it missed, and merges a catalog that differs. |
@@ -28,6 +28,7 @@ mod commit;
 mod converge;
 mod lease;
 mod metrics;
+mod order;
 mod propose;
 mod push;
 mod receipt;

@@ -38,6 +38,11 @@ pub trait Proposer: Send + Sync + 'static {
         true
     }
 
+    /// Whom to ask first for a conditional change. `None` is the local region.
+    fn ordering(&self) -> Vec<Option<NodeId>> {
+        Vec::new()
+    }
+
     /// Nodes of other regions: one of each, the nearest first, then a second of each.
     fn others(&self) -> Vec<NodeId>;
     /// Asks a node of another region.
@@ -109,6 +114,11 @@ pub async fn commit(
         let others: Vec<NodeId> = proposer.others().into_iter().take(others_max).collect();
         let mut tries: Vec<_> = std::iter::once(None).chain(others.into_iter().map(Some)).collect();
         tries.rotate_left(usize::from(!proposer.may_have_quorum()));
+        if pending.regions == Regions::Any && pending.change.is_conditional() {
+            let first = proposer.ordering();
+            tries.retain(|whom| !first.contains(whom));
+            tries.splice(..0, first);
+        }
         let count = tries.len();
         for (tried, whom) in tries.into_iter().enumerate() {
             let left = pending.left();
@@ -221,6 +231,10 @@ impl Proposer for Replication {
         let is_live =
             |voter: &&NodeId| view.members.get(voter).is_some_and(|member| member.status.is_in_ring());
         voters.is_empty() || 2 * voters.iter().filter(is_live).count() > voters.len()
+    }
+
+    fn ordering(&self) -> Vec<Option<NodeId>> {
+        self.ordering_nodes()
     }
 
     fn others(&self) -> Vec<NodeId> {

@@ -1,16 +1,19 @@
 //! The services, or the records of one kind: the last change of each name.
 //!
 //! A deletion stays as a tombstone, because the log of another region may still bring an earlier change of that name. A table
-//! that is half full forgets old tombstones and moves its *horizon* past them. The horizon then stands for all of them: a name
-//! that was set before it, and that the table does not list, is deleted.
+//! that is half full forgets old tombstones and moves its [`Horizon`] past them.
 
 use std::{cmp::Ordering, collections::HashSet, sync::Arc};
 
-use super::{Hlc, Record, ServiceChange};
-use crate::{CowMap, UnixMs};
+use super::{
+    Change, Hlc, Record, ServiceChange,
+    conflict::reconcile,
+    horizon::Horizon,
+    lineage::{Lineage, Writer},
+};
+use crate::{CowMap, UnixMs, purge::kinds};
 
-/// The kind under which services are kept.
-pub(super) const SERVICES: &str = "";
+pub(super) const SERVICES: &str = kinds::SERVICE.name;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item {
@@ -22,13 +25,28 @@ pub(super) enum Item {
 pub(super) struct Table {
     pub items: CowMap<Arc<Item>>,
     pub text_bytes: usize,
-    /// 0 until a tombstone is forgotten.
-    pub horizon_ms: UnixMs,
+    pub horizon: Arc<Horizon>,
     /// The XOR of the items' hashes.
     digest: u64,
 }
 
+impl From<Item> for Change {
+    fn from(item: Item) -> Self {
+        match item {
+            Item::Service(change) => Self::Service(change),
+            Item::Record(record) => Self::Record(record, None),
+        }
+    }
+}
+
 impl Item {
+    pub fn new(kind: &str, key: &str, at: Hlc, value: Option<String>) -> Self {
+        match kind {
+            SERVICES => Self::Service(ServiceChange { name: key.to_owned(), at, definition: value }),
+            _ => Self::Record(Record { kind: kind.to_owned(), key: key.to_owned(), at, value }),
+        }
+    }
+
     pub fn decode(change: &ServiceChange) -> Self {
         Record::decode(change)
             .map_or_else(|| Self::Service(change.clone()), |(record, _)| Self::Record(record))
@@ -79,6 +97,22 @@ impl Item {
         self.parts().0
     }
 
+    pub fn value(&self) -> Option<&str> {
+        self.parts().2
+    }
+
+    /// The nodes that this item shows the catalog to have seen, as writers of plain changes.
+    pub fn nodes(&self) -> impl Iterator<Item = Writer> + use<> {
+        let member = (self.kind() == kinds::NODE.name).then(|| self.name().parse().ok()).flatten();
+        let author = Lineage::of(self.at()).is_none().then_some(self.at().node);
+        member.into_iter().chain(author).map(Writer::of_node)
+    }
+
+    /// The writers in its lineage.
+    pub fn writers(&self) -> Vec<Writer> {
+        Lineage::of(self.at()).unwrap_or_default().writers().collect()
+    }
+
     fn is_deleted(&self) -> bool {
         self.parts().2.is_none()
     }
@@ -92,46 +126,59 @@ impl Item {
 }
 
 impl Table {
-    /// Returns whether the item won.
-    pub fn set(&mut self, item: Item) -> bool {
-        let wins = match self.items.get(item.name()) {
-            Some(known) => item.rank(known).is_gt(),
-            None => item.is_deleted() || item.at().ms >= self.horizon_ms,
+    /// Returns whether the table changed. It adds the records of conflicts to `lost`.
+    pub fn set(&mut self, item: Item, lost: &mut Vec<Item>) -> bool {
+        let next = match self.items.get(item.name()) {
+            Some(known) => {
+                let wins = item.rank(known).is_gt();
+                let (earlier, later) = if wins { (&**known, &item) } else { (&item, &**known) };
+                let merged = if self.may_forget(earlier) { None } else { reconcile(earlier, later, lost) };
+                merged.or(wins.then_some(item))
+            }
+            None => (item.is_deleted() || !self.horizon.covers(item.at())).then_some(item),
         };
-        if wins {
-            self.insert(item);
-        }
-        wins
+        next.map(|item| self.insert(item)).is_some()
+    }
+
+    /// The item of this name, unless other nodes may have forgotten it.
+    pub fn remembered(&self, name: &str) -> Option<&Item> {
+        self.items.get(name).map(|item| &**item).filter(|item| !self.may_forget(item))
+    }
+
+    fn may_forget(&self, item: &Item) -> bool {
+        item.is_deleted() && item.at().ms < self.horizon.ms
     }
 
     /// Tables with the same effect have the same digest.
     pub fn digest(&self) -> u64 {
-        self.digest ^ self.horizon_ms
+        self.digest ^ self.horizon.ms
     }
 
     fn insert(&mut self, item: Item) {
         let item = Arc::new(item);
         self.text_bytes += item.text_bytes();
-        self.digest ^= item.hash(self.horizon_ms);
+        self.digest ^= item.hash(self.horizon.ms);
         if let Some(old) = self.items.insert(item.name(), Arc::clone(&item)) {
             self.text_bytes -= old.text_bytes();
-            self.digest ^= old.hash(self.horizon_ms);
+            self.digest ^= old.hash(self.horizon.ms);
         }
     }
 
-    fn raise_horizon(&mut self, horizon_ms: UnixMs) {
-        if horizon_ms > self.horizon_ms {
-            self.horizon_ms = horizon_ms;
-            self.digest = self.items.values().fold(0, |digest, item| digest ^ item.hash(horizon_ms));
+    /// Returns whether it moved.
+    fn raise_horizon(&mut self, other: &Horizon) -> bool {
+        let horizon = Arc::new(self.horizon.join(other));
+        if horizon.ms > self.horizon.ms {
+            self.digest = self.items.values().fold(0, |digest, item| digest ^ item.hash(horizon.ms));
         }
+        std::mem::replace(&mut self.horizon, horizon) != self.horizon
     }
 
     /// Merges the whole table of another node. Returns whether anything changed.
-    pub fn merge(&mut self, items: Vec<Item>, horizon_ms: UnixMs) -> bool {
+    pub fn merge(&mut self, items: Vec<Item>, horizon: &Horizon, lost: &mut Vec<Item>) -> bool {
         let listed: HashSet<&str> = items.iter().map(Item::name).collect();
         let is_gone =
-            |item: &Item| item.at().ms < horizon_ms && !item.is_deleted() && !listed.contains(item.name());
-        let mut is_new = self.remove(is_gone).is_some() || horizon_ms > self.horizon_ms;
+            |item: &Item| !item.is_deleted() && !listed.contains(item.name()) && horizon.covers(item.at());
+        let mut is_new = !self.remove(is_gone).is_empty();
         for item in items {
             // Two epochs of a log can give one generation of a bucket two values. All nodes must choose the same.
             let wins_tie = |known: &Arc<Item>| item.rank(known).is_eq() && item.parts() > known.parts();
@@ -139,41 +186,35 @@ impl Table {
                 self.insert(item);
                 is_new = true;
             } else {
-                is_new |= self.set(item);
+                is_new |= self.set(item, lost);
             }
         }
-        self.raise_horizon(horizon_ms);
-        is_new
+        self.raise_horizon(horizon) || is_new
     }
 
-    /// Forgets tombstones from before a time, except those to `keep`. Returns whether there were any.
-    pub fn forget(&mut self, before_ms: UnixMs, keep: impl Fn(&str) -> bool) -> bool {
-        let latest_ms =
-            self.remove(|item| item.is_deleted() && item.at().ms < before_ms && !keep(item.name()));
-        self.raise_horizon(latest_ms.map_or(0, |ms| ms + 1));
-        latest_ms.is_some()
+    /// Forgets tombstones from before a time, except those to `keep`. Returns whether there were any. The plain changes that
+    /// they deleted may be from any of the `nodes`.
+    pub fn forget(
+        &mut self,
+        before_ms: UnixMs,
+        keep: impl Fn(&str) -> bool,
+        nodes: &HashSet<Writer>,
+    ) -> bool {
+        let gone = self.remove(|item| item.is_deleted() && item.at().ms < before_ms && !keep(item.name()));
+        let Some(latest_ms) = gone.iter().map(|item| item.at().ms).max() else { return false };
+        let writers = gone.iter().flat_map(|item| item.writers()).chain(nodes.iter().copied());
+        self.raise_horizon(&Horizon::new(latest_ms + 1, writers));
+        true
     }
 
-    /// Returns the time of the latest item that was removed.
-    fn remove(&mut self, is_gone: impl Fn(&Item) -> bool) -> Option<UnixMs> {
+    fn remove(&mut self, is_gone: impl Fn(&Item) -> bool) -> Vec<Arc<Item>> {
         let gone: Vec<_> = self.items.values().filter(|item| is_gone(item)).cloned().collect();
         for item in &gone {
             self.items.remove(item.name());
             self.text_bytes -= item.text_bytes();
-            self.digest ^= item.hash(self.horizon_ms);
+            self.digest ^= item.hash(self.horizon.ms);
         }
-        gone.iter().map(|item| item.at().ms).max()
-    }
-
-    /// The horizon travels as the deletion of `kind/`, a name that neither a service nor a record can have.
-    pub fn encode_horizon(&self, kind: &str) -> Option<ServiceChange> {
-        let at = Hlc { ms: self.horizon_ms, ..Hlc::default() };
-        (at.ms > 0).then(|| ServiceChange { name: format!("{kind}/"), at, definition: None })
-    }
-
-    /// The kind whose horizon this is.
-    pub fn decode_horizon(change: &ServiceChange) -> Option<&str> {
-        change.name.strip_suffix('/').filter(|kind| !kind.contains('/'))
+        gone
     }
 }
 
