@@ -5,6 +5,7 @@ pub mod admin;
 pub mod audit;
 pub mod invites;
 pub mod lists;
+mod references;
 pub mod services;
 
 pub use starling_analytics as analytics;

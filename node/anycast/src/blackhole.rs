@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
 use starling_proto::{
     UnixMs,
-    purge::Catalog,
+    purge::{Catalog, kinds},
     traffic::{Advert, Attributes, Community, LargeCommunity, PopName},
 };
 
 /// The kind of the records, whose keys are addresses. The reason of such a route begins with it too.
-pub const KIND: &str = "blackhole";
+pub const KIND: &str = kinds::BLACKHOLE.name;
 /// A node announces no more.
 pub const BLACKHOLES_MAX: usize = 64;
 

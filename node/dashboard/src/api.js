@@ -22,8 +22,9 @@ const refusal = ({ status }, answer) =>
 
 /** A body that is a string is sent as `type`, any other as JSON. An error has a `status` if the node answered. */
 export async function request(method, path, body, options = {}) {
-  const { type = 'application/json', timeout = 30_000, isChange = method !== 'GET' } = options;
+  const { type = 'application/json', timeout = 30_000, isChange = method !== 'GET', etag } = options;
   const headers = headersFor(body === undefined ? undefined : type);
+  if (etag) headers.set('if-match', `"${etag}"`);
   const content = typeof body === 'string' ? body : JSON.stringify(body);
   let response, answer;
   try {

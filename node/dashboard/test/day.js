@@ -21,6 +21,7 @@ await withPage(async (page) => {
     addAService,
     rollBackAService,
     stageAChange,
+    editDuringAnotherChange,
     rollBackARelease,
     issueAToken,
     readTheAuditLog,
@@ -223,6 +224,25 @@ async function rollBackAService(page) {
   await card(page, 'Versions')
     .getByRole('row', { name: /3 current rollback to 1.*token operator/ })
     .waitFor();
+}
+
+async function editDuringAnotherChange(page) {
+  const dialog = page.getByRole('dialog');
+  const other = (body) =>
+    page.evaluate(async (body) => {
+      const headers = {
+        authorization: `Bearer ${sessionStorage.getItem('starling-token')}`,
+        'content-type': 'application/toml',
+      };
+      return (await fetch('v1/services/blog', { method: 'PUT', headers, body })).text();
+    }, body);
+  await button(page, 'Edit blog').click();
+  await other(`# from somebody else\n${await dialog.getByLabel('Definition').inputValue()}`);
+  await button(dialog, 'Save on all nodes').click();
+  await dialog.getByText('Nothing was saved').waitFor();
+  assert.match(await dialog.getByLabel('Conflicting version').inputValue(), /from somebody else/);
+  await button(dialog, 'Save on all nodes').click();
+  await dialog.waitFor({ state: 'detached' });
 }
 
 async function stageAChange(page) {

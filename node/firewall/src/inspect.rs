@@ -13,8 +13,10 @@ use parking_lot::Mutex;
 use starling_base::{
     handler::{Request, RequestBody},
     metrics::Counter,
+    records::Follower,
     tasks::spawn_blocking,
 };
+use starling_proto::purge::kinds::Reader;
 use starling_waf::{self as waf, Inspection, Limit};
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -35,6 +37,7 @@ pub struct Firewall(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub stored: ArcSwap<Stored>,
+    pub follower: Follower,
     pub loading: Mutex<()>,
     pub counters: Counters,
     /// One permit for each byte of the bodies.
@@ -86,6 +89,7 @@ impl Default for Firewall {
     fn default() -> Self {
         Self(Arc::new(Shared {
             stored: ArcSwap::default(),
+            follower: Follower::new(Reader::Firewall),
             loading: Mutex::default(),
             counters: Counters::default(),
             room: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),

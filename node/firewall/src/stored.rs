@@ -5,20 +5,24 @@
 //! | `waf-set` | `NAME` | a `.tar.gz` archive in Base64 |
 //! | `waf-exclusion` | `SERVICE/ID` | an [`Exclusion`] in JSON |
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use starling_base::{records::Records, tasks::spawn_blocking};
-use starling_proto::purge::Catalog;
+use starling_base::{problem::Problem, records::Records, tasks::spawn_blocking};
+use starling_proto::purge::{Catalog, kinds};
+use tokio::sync::watch;
 
 use crate::{Exclusion, Files, Firewall, Set, Settings};
 
-pub const SETS: &str = "waf-set";
-pub const EXCLUSIONS: &str = "waf-exclusion";
+pub const SETS: &str = kinds::WAF_SET.name;
+pub const EXCLUSIONS: &str = kinds::WAF_EXCLUSION.name;
 
 #[derive(Clone, Default)]
 pub(crate) struct Stored {
-    /// The catalog that all this follows.
-    catalog: Arc<Catalog>,
+    /// The sets that this node's services name. A deletion does not take those away.
+    named: BTreeSet<String>,
     sets: BTreeMap<String, Arc<Set>>,
     /// Why the latest version of a set is not in use.
     failures: BTreeMap<String, String>,
@@ -29,27 +33,43 @@ pub(crate) struct Stored {
 impl Firewall {
     /// Follows the catalog until it is dropped.
     pub async fn follow(self, records: Records) {
+        records.register(&self.0.follower);
         let mut catalog = records.watch();
         loop {
             self.catch_up(&records).await;
-            if catalog.changed().await.is_err() {
-                return;
-            }
+            self.0.follower.outdated(&mut catalog).await;
         }
     }
 
     /// Returns when requests see all that the catalog has now.
     pub async fn catch_up(&self, records: &Records) {
         if !self.is_current(records) {
-            let (firewall, records) = (self.clone(), records.clone());
-            // A panic is reported by the runtime, and leaves all as it was.
-            let _ = spawn_blocking(move || firewall.load(&records)).await;
+            self.reload(None, records.watch()).await;
+        }
+    }
+
+    /// Compiles the sets that the next services name, so that none of them takes effect without its set.
+    pub async fn require(&self, named: BTreeSet<String>, catalog: watch::Receiver<Arc<Catalog>>) {
+        if named != self.0.stored.load().named {
+            self.reload(Some(named), catalog).await;
         }
     }
 
     pub fn is_current(&self, records: &Records) -> bool {
-        let (now, stored) = (records.catalog(), self.0.stored.load());
-        [SETS, EXCLUSIONS].iter().all(|kind| now.changed_records(&stored.catalog, kind).is_empty())
+        self.0.follower.is_at(&records.catalog())
+    }
+
+    /// A problem for each set whose deletion is not in effect.
+    pub fn kept_sets(&self) -> Vec<Problem> {
+        let (catalog, stored) = (self.0.follower.settled(), self.0.stored.load());
+        let is_kept =
+            |name: &&String| catalog.value(SETS, name).is_none() && catalog.named(SETS, name).is_some();
+        let problem = |name: &String| {
+            let text = format!("the WAF rules {name} were deleted, and stay because a service names them");
+            let remedy = "change the service, or confirm them with `starling waf rules set`";
+            Problem::warning("DeletedButNamed", text, remedy).about("record", format!("{SETS}/{name}"))
+        };
+        stored.named.iter().filter(is_kept).map(problem).collect()
     }
 
     /// The set that a service uses.
@@ -87,13 +107,26 @@ impl Firewall {
         failed.chain(lacking).collect()
     }
 
-    fn load(&self, records: &Records) {
+    async fn reload(&self, named: Option<BTreeSet<String>>, catalog: watch::Receiver<Arc<Catalog>>) {
+        let firewall = self.clone();
+        // A panic is reported by the runtime, and leaves all as it was.
+        let _ = spawn_blocking(move || firewall.load(named, &catalog)).await;
+    }
+
+    fn load(&self, named: Option<BTreeSet<String>>, catalog: &watch::Receiver<Arc<Catalog>>) {
         let _loading = self.0.loading.lock();
-        let (catalog, mut stored) = (records.catalog(), Stored::clone(&self.0.stored.load()));
-        let earlier = std::mem::replace(&mut stored.catalog, Arc::clone(&catalog));
-        for name in catalog.changed_records(&earlier, SETS) {
+        let (catalog, earlier) = (Arc::clone(&catalog.borrow()), self.0.follower.settled());
+        let before = self.0.stored.load_full();
+        let mut stored =
+            Stored { named: named.unwrap_or_else(|| before.named.clone()), ..Stored::clone(&before) };
+        let mut names = &stored.named | &before.named;
+        names.extend(catalog.changed_records(&earlier, SETS).into_iter().map(str::to_owned));
+        for name in &names {
+            let value = stored.archive(&catalog, name);
+            if value == before.archive(&earlier, name) {
+                continue;
+            }
             stored.failures.remove(name);
-            let value = catalog.record(SETS, name).and_then(|record| record.value.as_deref());
             match value.map(|value| Files::of_record(value)?.compile()) {
                 None => drop(stored.sets.remove(name)),
                 Some(Ok(set)) => drop(stored.sets.insert(name.to_owned(), set)),
@@ -114,6 +147,13 @@ impl Firewall {
             }
         }
         self.0.stored.store(Arc::new(stored));
+        self.0.follower.settle(catalog);
+    }
+}
+
+impl Stored {
+    fn archive<'a>(&self, catalog: &'a Catalog, name: &str) -> Option<&'a str> {
+        if self.named.contains(name) { catalog.named(SETS, name) } else { catalog.value(SETS, name) }
     }
 }
 

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use starling_cluster::purges::ForwardState;
-use starling_proto::purge::{Catalog, EntryId, Versions};
+use starling_proto::purge::{Catalog, EntryId, Versions, kinds};
 
 /// The kind of the records, whose keys are the names of CDNs.
-pub const KIND: &str = "forward";
+pub const KIND: &str = kinds::FORWARD.name;
 const REJECTED_MAX: usize = 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

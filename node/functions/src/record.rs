@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_bucket::BucketSettings;
-use starling_proto::purge::Catalog;
+use starling_proto::purge::{Catalog, kinds};
 
-pub const KIND: &str = "function";
+pub const KIND: &str = kinds::FUNCTION.name;
 const BUCKET_SUFFIX: &str = "+functions";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     clock::{Clock, unix_ms},
     metrics::Counter,
-    records::Records,
+    records::{Follower, Records},
     tasks::spawn_blocking,
 };
 use starling_bucket::{Bucket, Buckets};
 use starling_edge::{Edge, function};
-use starling_proto::purge::Catalog;
+use starling_proto::purge::{Catalog, kinds::Reader};
 use starling_rules::Condition;
 use starling_store::Store;
 use tokio::{
@@ -61,6 +61,7 @@ pub struct Parts {
 pub struct Inner {
     pub host: Arc<Host>,
     pub edge: Edge,
+    follower: Follower,
     table: Mutex<Table>,
     programs: Interned<blake3::Hash, Program>,
     slots: Interned<(String, Language), Slot>,
@@ -86,7 +87,6 @@ pub struct Host {
 
 #[derive(Default)]
 struct Table {
-    catalog: Arc<Catalog>,
     /// By the key of the record.
     functions: BTreeMap<String, Deployed>,
 }
@@ -142,12 +142,23 @@ pub struct NodeStatus {
 impl Functions {
     /// The edge knows all functions when this returns, so that no request passes one that would refuse it.
     pub fn new(parts: Parts, edge: Edge) -> Self {
+        let follower = Follower::new(Reader::Functions);
+        parts.records.register(&follower);
         let (calls, loads, workers, worker_bytes, worker_failures, values, outbound) = Default::default();
         let host =
             Arc::new(Host { parts, calls, loads, workers, worker_bytes, worker_failures, values, outbound });
         let (table, programs, slots, counters, last_program, writing) = Default::default();
-        let functions =
-            Self(Arc::new(Inner { host, edge, table, programs, slots, counters, last_program, writing }));
+        let functions = Self(Arc::new(Inner {
+            host,
+            edge,
+            follower,
+            table,
+            programs,
+            slots,
+            counters,
+            last_program,
+            writing,
+        }));
         functions.catch_up();
         functions
     }
@@ -172,7 +183,7 @@ impl Functions {
 
     /// Whether requests see all functions that the catalog has.
     pub fn is_current(&self) -> bool {
-        self.catalog().changed_records(&self.0.table.lock().catalog, KIND).is_empty()
+        self.0.follower.is_at(&self.catalog())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -299,7 +310,7 @@ impl Functions {
 
     fn catch_up(&self) {
         let table = &mut *self.0.table.lock();
-        let (earlier, catalog) = (std::mem::replace(&mut table.catalog, self.catalog()), &table.catalog);
+        let (earlier, catalog) = (self.0.follower.settled(), &self.catalog());
         let changed = catalog.changed_records(&earlier, KIND);
         for key in &changed {
             let serving = table.functions.remove(*key).map(|deployed| deployed.serving);
@@ -325,6 +336,7 @@ impl Functions {
             selected.values_mut().for_each(|functions| functions.sort_by_key(|(when, _)| when.is_none()));
             self.0.edge.set_functions(selected);
         }
+        self.0.follower.settle(Arc::clone(catalog));
     }
 
     /// A function that this release cannot read takes all requests, and fails.

@@ -66,7 +66,8 @@ pub const STAGED: Kind =
 pub const LIST: Kind = portable("list", "list entries from commands", Unit::Lines).read_by(Reader::Lists);
 pub const BAN: Kind = portable("ban", "list entries from limits", Unit::Lines).read_by(Reader::Lists);
 pub const FEED: Kind = portable("feed", "list entries from URLs", Unit::Latest).read_by(Reader::Lists);
-pub const FEED_SOURCE: Kind = portable("feed-source", "the URLs of a list", Unit::Whole);
+pub const FEED_SOURCE: Kind =
+    portable("feed-source", "the URLs of a list", Unit::Whole).read_by(Reader::Lists);
 pub const WAF_SET: Kind = portable("waf-set", "a set of WAF rules", Unit::Whole).read_by(Reader::Firewall);
 pub const WAF_EXCLUSION: Kind =
     portable("waf-exclusion", "a WAF exclusion", Unit::Whole).read_by(Reader::Firewall).naming(OF_SERVICE);

@@ -123,10 +123,9 @@ async fn set(
     let id =
         records.set(KIND, &address.to_string(), Some(serde_json::json!(blackhole).to_string()), None).await?;
     // Each new blackhole removes an ended one, so they do not pile up.
-    if let Some((ended, _)) =
-        Blackhole::all(&records.catalog()).iter().find(|(_, one)| one.until_ms <= now_ms)
-    {
-        let _ = records.set(KIND, &ended.to_string(), None, None).await;
+    let catalog = records.catalog();
+    if let Some((ended, _)) = Blackhole::all(&catalog).iter().find(|(_, one)| one.until_ms <= now_ms) {
+        let _ = records.replace(&catalog, KIND, &ended.to_string(), None).await;
     }
     api.applied(id).await;
     let deadline = Instant::now() + ANNOUNCE_TIMEOUT;

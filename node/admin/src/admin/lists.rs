@@ -14,9 +14,10 @@ use starling_rules::list;
 
 use super::{
     Answer, Api, ApiError,
+    conditions::{ETag, IfMatch},
     extract::{JsonBody, Params, json_within},
 };
-use crate::lists::{Feed, Lists, Origin, without_query};
+use crate::lists::{Entry, Feed, Lists, Origin, without_query};
 
 const BODY_BYTES_MAX: usize = 8 << 20;
 /// The time to read a body, or to fetch the URLs of a list and commit it.
@@ -105,20 +106,21 @@ pub(super) async fn show(
     State(api): State<Api>,
     Path(name): Path<String>,
     Params(page): Params<Page>,
-) -> Answer<Json<ListEntries>> {
+) -> Answer<(ETag, Json<ListEntries>)> {
     let all = known(&api, &name)?.entries(&name);
-    let total = all.len();
+    let (total, tag) = (all.len(), tag_of(&all));
     let entries = all.into_iter().take(page.limit.unwrap_or(total)).map(|entry| ListEntry {
         entry: entry.text,
         source: entry.origin.as_str().to_owned(),
         expires_at: entry.expires.map(timestamp),
     });
-    Ok(Json(ListEntries { entries: entries.collect(), total }))
+    Ok((tag, Json(ListEntries { entries: entries.collect(), total })))
 }
 
 pub(super) async fn edit(
     State(api): State<Api>,
     Path(name): Path<String>,
+    condition: IfMatch,
     request: Request,
 ) -> Answer<Json<ListChange>> {
     let edit: ListEdit = json_within(request, BODY_BYTES_MAX, CHANGE_TIMEOUT).await?;
@@ -136,21 +138,41 @@ pub(super) async fn edit(
     }
     // Times are shown with four digits for the year.
     let expires = edit.expires_in_ms.map(|ms| unix_ms() + ms.min(100 * 365 * 86_400_000));
-    change(&api, name, |lists, name| async move { lists.change(&name, add, expires, remove).await }).await
+    change(
+        &api,
+        name,
+        condition,
+        |lists, name| async move { lists.change(&name, add, expires, remove).await },
+    )
+    .await
 }
 
 pub(super) async fn follow(
     State(api): State<Api>,
     Path(name): Path<String>,
+    condition: IfMatch,
     JsonBody(feed): JsonBody<Feed>,
 ) -> Answer<Json<ListChange>> {
     feed.check().map_err(|why| ApiError::field("urls", why))?;
-    change(&api, name, |lists, name| async move { lists.follow(&name, &feed).await }).await
+    change(&api, name, condition, |lists, name| async move { lists.follow(&name, &feed).await }).await
 }
 
-pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<ListChange>> {
+pub(super) async fn delete(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    condition: IfMatch,
+) -> Answer<Json<ListChange>> {
     known(&api, &name)?;
-    change(&api, name, |lists, name| async move { lists.delete(&name).await }).await
+    change(&api, name, condition, |lists, name| async move { lists.delete(&name).await }).await
+}
+
+/// Only the entries from commands count, since the others come and go by themselves.
+fn tag_of(entries: &[Entry]) -> ETag {
+    let added = entries.iter().filter(|entry| entry.origin == Origin::Command);
+    let mut lines: Vec<_> =
+        added.map(|entry| format!("{} {}\n", entry.text, entry.expires.unwrap_or(0))).collect();
+    lines.sort_unstable();
+    ETag::of(Some(&lines.concat()))
 }
 
 fn known<'a>(api: &'a Api, name: &str) -> Answer<&'a Lists> {
@@ -165,10 +187,14 @@ fn known<'a>(api: &'a Api, name: &str) -> Answer<&'a Lists> {
 async fn change<F: Future<Output = Result<Option<EntryId>, CommitError>> + Send + 'static>(
     api: &Api,
     name: String,
+    condition: IfMatch,
     operation: impl FnOnce(Lists, String) -> F,
 ) -> Answer<Json<ListChange>> {
     list::check_name(&name).map_err(|why| ApiError::field("name", why))?;
     let lists = api.state.lists()?;
+    if condition.is_given() {
+        condition.check(&tag_of(&lists.entries(&name)))?;
+    }
     let id = api.state.operations.run(CHANGE_TIMEOUT, operation(lists.clone(), name.clone())).await?;
     let (complete, missing) = match &id {
         Some(id) => api.applied(id.clone()).await,

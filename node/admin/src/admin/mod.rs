@@ -13,6 +13,7 @@ mod backup;
 mod blackholes;
 mod buckets;
 mod certificates;
+mod conditions;
 mod connections;
 mod dashboard;
 mod doctor;
@@ -29,6 +30,7 @@ mod overview;
 mod paths;
 mod plan;
 mod purge;
+mod records;
 mod roster;
 mod router;
 mod routes;
@@ -86,6 +88,7 @@ pub use purge::{
     names::target_url,
     preview::{NodePreview, OriginLoad, PurgePreview},
 };
+pub use records::{RecordConflict, RecordKind, RecordMetrics, RecordsReport};
 pub use roster::{Recovery, Regions};
 pub use rules::{RulesReport, TrialRequest, without_rules};
 pub use services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus};

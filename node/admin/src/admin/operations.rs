@@ -4,14 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use http::StatusCode;
-use starling_base::records::CommitError;
-use starling_proto::purge::EntryId;
+use starling_base::records::{CommitError, Retries};
+use starling_proto::purge::{Catalog, EntryId};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, PurgeRequest, TargetUrl,
-    WARM_TIMEOUT, Wait, WarmResult, audit,
+    WARM_TIMEOUT, Wait, WarmResult, audit, conditions::IfMatch,
 };
 use crate::{
     audit::describe_purge,
@@ -35,6 +35,16 @@ pub(super) const SET_TIMEOUT: Duration = Duration::from_secs(10);
 pub trait Control: Send + Sync {
     /// Commits a validated definition in TOML. `None` deletes the service.
     fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError>;
+
+    /// The same if the service is still as in `basis`. The default does not check that.
+    fn replace_service(
+        &self,
+        _basis: Arc<Catalog>,
+        name: String,
+        definition: Option<String>,
+    ) -> Operation<EntryId, CommitError> {
+        self.set_service(name, definition)
+    }
 
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>>;
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus>;
@@ -90,20 +100,34 @@ impl Api {
         name: String,
         definition: Option<String>,
         cause: Cause,
+        condition: IfMatch,
     ) -> Answer<(EntryId, Option<u64>)> {
         let state = self.state.clone();
         let change = async move {
             let _turn = state.editor.turn(&name).await;
-            let before = state.records.catalog().service(&name).cloned();
-            let id = state.control.set_service(name.clone(), definition.clone()).await?;
+            let mut retries = Retries::start();
+            let (id, before) = loop {
+                let basis = state.records.catalog();
+                if let Err(refusal) = condition.check(&state.service_tag(&basis, &name)) {
+                    return Ok(Err(refusal));
+                }
+                let before = basis.service(&name).cloned();
+                match state.control.replace_service(basis, name.clone(), definition.clone()).await {
+                    Ok(id) => break (id, before),
+                    Err(error) => retries.after(error).await?,
+                }
+            };
             let catalog = state.records.catalog();
             // A concurrent change may have won already, and is recorded by its own node.
             let Some(now) = catalog.service(&name).filter(|now| now.definition == definition) else {
-                return Ok((id, None));
+                return Ok(Ok((id, None)));
             };
-            Ok((id, history::record(&state.records, (state.view)().me, before.as_ref(), now, cause).await))
+            Ok(Ok((
+                id,
+                history::record(&state.records, (state.view)().me, before.as_ref(), now, cause).await,
+            )))
         };
-        self.state.operations.commit(SET_TIMEOUT, change).await
+        self.state.operations.commit(SET_TIMEOUT, change).await?
     }
 
     pub async fn warm(&self, urls: Vec<TargetUrl>) -> Answer<Vec<WarmResult>> {
@@ -184,7 +208,7 @@ impl Operations {
 /// The handler has validated the request, so a refusal is not the client's fault.
 fn after_validation(error: CommitError) -> ApiError {
     match error {
-        CommitError::Refused(why) => ControlError::Failed(why).into(),
+        CommitError::Refused(why) if !Catalog::is_stale(&why) => ControlError::Failed(why).into(),
         other => other.into(),
     }
 }
@@ -202,6 +226,9 @@ impl From<ControlError> for ApiError {
 impl From<CommitError> for ApiError {
     fn from(error: CommitError) -> Self {
         match error {
+            CommitError::Refused(why) if Catalog::is_stale(&why) => {
+                Self::new(StatusCode::CONFLICT, "conflict", why)
+            }
             CommitError::Refused(why) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why),
             CommitError::NoQuorum(why) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "no-quorum", why),
             CommitError::NotDurable(why) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "not-durable", why),

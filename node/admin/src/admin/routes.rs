@@ -36,6 +36,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         traffic(),
         super::blackholes::routes(),
         catalog(),
+        super::records::routes(),
         changes::routes(),
         protection::routes(),
         waf::routes(),

@@ -24,6 +24,7 @@ use starling_proto::{
 use super::{
     AdminState, Answer, Api, ApiError,
     auth::Permit,
+    conditions::{ETag, IfMatch},
     extract::{JsonBody, Params},
     overview::Relayed,
     services::{self, Changed},
@@ -43,6 +44,15 @@ pub struct RulesReport {
     pub missing: Vec<String>,
     /// The TOML of the rules for all services, if they were set at run time and the token may change them.
     pub definition: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "RulesReport")]
+pub(super) struct TaggedRules {
+    #[serde(flatten)]
+    report: RulesReport,
+    /// The value for `If-Match` in a change of the rules for all services, if the token may change them.
+    etag: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -109,7 +119,7 @@ pub(super) async fn list(
     Extension(permit): Extension<Permit>,
     Params(selection): Params<Selection>,
     headers: HeaderMap,
-) -> Answer<Json<RulesReport>> {
+) -> Answer<(ETag, Json<TaggedRules>)> {
     let (view, state) = ((api.state.view)(), &api.state);
     let others = view.members.iter().filter(|(id, member)| member.status == Status::Alive || **id == view.me);
     let view = &view;
@@ -140,7 +150,9 @@ pub(super) async fn list(
         rule.when.retain(|_| may_set);
     }
     let definition = state.services.borrow().shared.as_ref().and_then(|shared| shared.definition.clone());
-    Ok(Json(RulesReport { rules, missing, definition: definition.filter(|_| may_set) }))
+    let etag = services::shown_tag(definition.as_deref()).0.filter(|_| may_set);
+    let report = RulesReport { rules, missing, definition: definition.filter(|_| may_set) };
+    Ok((ETag(etag.clone()), Json(TaggedRules { report, etag })))
 }
 
 pub(super) async fn explain(
@@ -151,12 +163,12 @@ pub(super) async fn explain(
     explanation.map(Json).ok_or_else(|| ApiError::field("url", "no service has its host"))
 }
 
-pub(super) async fn put(State(api): State<Api>, request: Request) -> Answer<Changed> {
-    services::set(&api, ALL.to_owned(), services::definition(request).await?, StatusCode::OK).await
+pub(super) async fn put(State(api): State<Api>, condition: IfMatch, request: Request) -> Answer<Changed> {
+    services::set(&api, ALL.to_owned(), services::definition(request).await?, condition, StatusCode::OK).await
 }
 
-pub(super) async fn reset(State(api): State<Api>) -> Answer<Changed> {
-    services::change(&api, ALL.to_owned(), Some(FROM_FILE.to_owned()), StatusCode::OK).await
+pub(super) async fn reset(State(api): State<Api>, condition: IfMatch) -> Answer<Changed> {
+    services::change(&api, ALL.to_owned(), Some(FROM_FILE.to_owned()), condition, StatusCode::OK).await
 }
 
 /// The keys of rules and the presets that 0.3.0 lacks. It would keep serving the definition before, without the new guards.

@@ -14,10 +14,13 @@ use http::{HeaderMap, Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::tokens::Scope;
+use starling_edge::ALL;
+use starling_proto::purge::Catalog;
 
 use super::{
-    Answer, Api, ApiError, ServiceSource, ServiceView, audit,
+    AdminState, Answer, Api, ApiError, ServiceSource, ServiceView, audit,
     auth::Permit,
+    conditions::{ETag, IfMatch},
     extract::{Empty, JsonBody, body_of, demand_type, json},
 };
 use crate::services::{
@@ -39,7 +42,6 @@ pub use self::{
 };
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Service")]
 pub struct ServiceStatus {
     pub name: String,
     /// The list is empty if this node does not serve the service.
@@ -60,6 +62,16 @@ pub struct ServiceStatus {
     pub problem: Option<String>,
 }
 
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Service")]
+pub(super) struct TaggedService {
+    #[serde(flatten)]
+    status: ServiceStatus,
+    /// The value for `If-Match` in a change that begins from `definition`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etag: Option<String>,
+}
+
 /// The result of a change of a service.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceSet {
@@ -75,10 +87,28 @@ pub struct ServiceSet {
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ServiceList {
-    services: Vec<ServiceStatus>,
+    services: Vec<TaggedService>,
 }
 
 pub(super) type Changed = (StatusCode, Json<ServiceSet>);
+
+impl AdminState {
+    /// The definition as the catalog would have it. A service that does not exist has none.
+    fn definition<'a>(&self, catalog: &'a Catalog, name: &str) -> Option<&'a str> {
+        let definition =
+            catalog.service(name).map_or(Some(FROM_FILE), |change| change.definition.as_deref())?;
+        (definition != FROM_FILE || name == ALL || self.editor.of_file(name).is_some()).then_some(definition)
+    }
+
+    pub(super) fn service_tag(&self, catalog: &Catalog, name: &str) -> ETag {
+        ETag::of(self.definition(catalog, name))
+    }
+}
+
+/// The tag of a definition that this node shows, which may lag behind its catalog.
+pub(super) fn shown_tag(definition: Option<&str>) -> ETag {
+    ETag::of(definition.or(Some(FROM_FILE)))
+}
 
 pub(super) async fn list(
     State(api): State<Api>,
@@ -96,74 +126,97 @@ pub(super) async fn show(
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
     headers: HeaderMap,
-) -> Answer<Json<ServiceStatus>> {
+) -> Answer<(ETag, Json<TaggedService>)> {
     permit.demand(&name)?;
     let service = find(&api, &name).ok_or_else(|| none(&name))?;
     let with_definition = may_set(&api, &headers);
     let is_of_file = with_definition && service.source == ServiceSource::File;
-    Ok(Json(ServiceStatus {
-        file_definition: file_definition(&api, &name).filter(|_| is_of_file),
-        version: history::of(&api.state.records.catalog(), &name).1,
-        ..status(&service, with_definition)
-    }))
+    let mut shown = status(&service, with_definition);
+    shown.status.file_definition = file_definition(&api, &name).filter(|_| is_of_file);
+    shown.status.version = history::of(&api.state.records.catalog(), &name).1;
+    if shown.status.file_definition.is_some() {
+        shown.etag = shown_tag(None).0;
+    }
+    Ok((ETag(shown.etag.clone()), Json(shown)))
 }
 
 pub(super) async fn create(State(api): State<Api>, request: Request<Body>) -> Answer<Changed> {
     let definition = definition(request).await?;
     let name = name_of(&definition)?;
+    let message = format!("there is a service {name:?} already; PUT /v1/services/{name} changes it");
+    let exists = ApiError::new(StatusCode::CONFLICT, "exists", message);
     if find(&api, &name).is_some() {
-        let message = format!("there is a service {name:?} already; PUT /v1/services/{name} changes it");
-        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+        return Err(exists);
     }
-    set(&api, name, definition, StatusCode::CREATED).await
+    let created = set(&api, name, definition, IfMatch::any_of([ETag(None)]), StatusCode::CREATED).await;
+    created.map_err(|error| if error.status == StatusCode::PRECONDITION_FAILED { exists } else { error })
 }
 
 pub(super) async fn put(
     State(api): State<Api>,
     Path(name): Path<String>,
+    condition: IfMatch,
     request: Request<Body>,
 ) -> Answer<Changed> {
     let definition = definition(request).await?;
     let is_new = find(&api, &name).is_none();
-    set(&api, name, definition, if is_new { StatusCode::CREATED } else { StatusCode::OK }).await
+    set(&api, name, definition, condition, if is_new { StatusCode::CREATED } else { StatusCode::OK }).await
 }
 
-pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Changed> {
+pub(super) async fn delete(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    condition: IfMatch,
+) -> Answer<Changed> {
     find(&api, &name).ok_or_else(|| none(&name))?;
-    change(&api, name, None, StatusCode::OK).await
+    change(&api, name, None, condition, StatusCode::OK).await
 }
 
 pub(super) async fn reset(
     State(api): State<Api>,
     Path(name): Path<String>,
+    condition: IfMatch,
     _: JsonBody<Empty>,
 ) -> Answer<Changed> {
     api.state.records.catalog().service(&name).ok_or_else(|| none(&name))?;
-    change(&api, name, Some(FROM_FILE.to_owned()), StatusCode::OK).await
+    change(&api, name, Some(FROM_FILE.to_owned()), condition, StatusCode::OK).await
 }
 
 pub(super) fn may_set(api: &Api, headers: &HeaderMap) -> bool {
     api.authorizer.check(headers, Scope::Admin).is_ok_and(|permit| permit.services.is_none())
 }
 
-pub(super) async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
+pub(super) async fn set(
+    api: &Api,
+    name: String,
+    definition: String,
+    condition: IfMatch,
+    done: StatusCode,
+) -> Answer<Changed> {
     check(api, &name, &definition).await?;
-    change(api, name, Some(definition), done).await
+    change(api, name, Some(definition), condition, done).await
 }
 
 pub(super) async fn change(
     api: &Api,
     name: String,
     definition: Option<String>,
+    condition: IfMatch,
     done: StatusCode,
 ) -> Answer<Changed> {
     let cause = Cause::of(audit::current().author, definition.as_deref());
-    Ok((done, Json(commit(api, name, definition, cause).await?)))
+    Ok((done, Json(commit(api, name, definition, cause, condition).await?)))
 }
 
-async fn commit(api: &Api, name: String, definition: Option<String>, cause: Cause) -> Answer<ServiceSet> {
+async fn commit(
+    api: &Api,
+    name: String,
+    definition: Option<String>,
+    cause: Cause,
+    condition: IfMatch,
+) -> Answer<ServiceSet> {
     let restores = cause.restores.map(|number| format!(", as version {number}")).unwrap_or_default();
-    let (id, version) = api.set_service(name.clone(), definition, cause).await?;
+    let (id, version) = api.set_service(name.clone(), definition, cause, condition).await?;
     audit::note(
         Some(&name),
         version.map_or_else(|| id.to_string(), |number| format!("version {number}{restores}")),
@@ -195,8 +248,8 @@ fn none(name: &str) -> ApiError {
 }
 
 /// Definitions may hold secrets, such as a header that authenticates the node to an origin.
-fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
-    ServiceStatus {
+fn status(service: &ServiceView, with_definition: bool) -> TaggedService {
+    let status = ServiceStatus {
         name: service.name.clone(),
         hosts: service.hosts.clone(),
         origins: service.origins.clone(),
@@ -205,7 +258,8 @@ fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
         file_definition: None,
         version: None,
         problem: service.problem.clone(),
-    }
+    };
+    TaggedService { etag: ETag::of(status.definition.as_deref()).0, status }
 }
 
 /// Reads the body, and converts JSON to TOML.

@@ -13,7 +13,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{records::CommitError, tasks::spawn_blocking};
 use starling_firewall::{EXCLUSIONS, Exclusion, Files, Firewall, SETS, Set};
-use starling_proto::settings::formats::{NAME_RULE, is_name};
+use starling_proto::{
+    purge::kinds::SERVICE,
+    settings::formats::{NAME_RULE, is_name},
+};
 
 pub use self::matches::{WafMatches, WafSuggestions};
 use super::{
@@ -22,7 +25,7 @@ use super::{
     extract::{JsonBody, body_within, demand_type},
     overview::Relayed,
 };
-use crate::analytics::Missing;
+use crate::{analytics::Missing, references};
 
 pub(super) const ARCHIVE: &str = "application/gzip";
 const ARCHIVE_BYTES_MAX: usize = 16 << 20;
@@ -112,6 +115,8 @@ pub(super) async fn show(
         let (catalog, mut compiled) = (api.state.records.catalog(), firewall.sets());
         let stored = catalog.records(SETS).filter(|record| record.value.is_some());
         sets.extend(stored.map(|record| describe(&record.key, compiled.remove(&record.key))));
+        // The rest is deleted, and stays for the services that name it.
+        sets.extend(compiled.into_iter().map(|(name, set)| describe(&name, Some(set))));
     }
     let (mut services, mut exclusions) = (Vec::new(), Vec::new());
     for (name, settings) in all.firewalls().filter(|(name, _)| permit.covers(name)) {
@@ -175,6 +180,7 @@ pub(super) async fn delete_set(State(api): State<Api>, Path(name): Path<String>)
             format!("the service {service} uses this set"),
         ));
     }
+    references::keep(&api.state.records, SETS, &name).await?;
     commit(&api, None, format!("deleted {name}"), SETS, vec![(name, None)]).await
 }
 
@@ -219,18 +225,19 @@ pub(super) async fn remove_exclusion(
 
 /// Refuses a definition that names a set which the mesh lacks, since a slip would close the service.
 pub(super) fn demand_set(state: &AdminState, definition: &str) -> Answer<()> {
-    let table: toml::Table = definition.parse().unwrap_or_default();
-    match table.get("waf").and_then(|waf| waf.get("rules")?.as_str()) {
-        Some(name) if is_name(name) && !has(state, SETS, name) => Err(ApiError::field(
+    let is_kept = |name: &str| state.firewall().is_ok_and(|firewall| firewall.sets().contains_key(name));
+    let mut named = references::of(SERVICE.name, "", definition).into_iter();
+    match named.find(|(kind, name)| !has(state, kind, name) && !is_kept(name)) {
+        Some((_, name)) => Err(ApiError::field(
             "waf.rules",
             format!("the mesh has no set {name:?}: `starling waf rules set` gives it one"),
         )),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 
 fn has(state: &AdminState, kind: &str, key: &str) -> bool {
-    state.records.catalog().record(kind, key).is_some_and(|record| record.value.is_some())
+    state.records.catalog().value(kind, key).is_some()
 }
 
 /// Writes records, and waits until all nodes use them.

@@ -81,7 +81,7 @@ impl Lists {
     pub async fn follow(&self, name: &str, feed: &Feed) -> Result<Option<EntryId>, CommitError> {
         self.refresh(name, feed).await?;
         self.note(name, None);
-        self.write(vec![(SOURCE, name.to_owned(), serde_json::to_string(feed).ok())]).await
+        self.0.records.set(SOURCE, name, serde_json::to_string(feed).ok(), None).await.map(Some)
     }
 
     /// `rank` is the number of live nodes that come before this one.
@@ -127,7 +127,11 @@ impl Lists {
             add.extend(entries.into_iter().map(|entry| (entry, FOR_EVER)));
         }
         self.commit(name, Change { origin: Origin::Url, add, remove: Default::default() }).await?;
-        self.write(vec![(Origin::Url.kind(), format!("{name}/fetched"), Some(feed.mark()))]).await
+        self.0
+            .records
+            .set(Origin::Url.kind(), &format!("{name}/fetched"), Some(feed.mark()), None)
+            .await
+            .map(Some)
     }
 }
 

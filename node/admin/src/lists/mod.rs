@@ -24,15 +24,14 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::{
-    channels::seen,
     clock::unix_ms,
-    records::{CommitError, Records},
+    records::{CommitError, Follower, Records, Retries},
     tasks::spawn_blocking,
 };
 use starling_edge::Edge;
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Catalog, EntryId},
+    purge::{Catalog, EntryId, kinds::Reader},
 };
 use starling_rules::{facts::CRAWLERS, geo::Geo, list};
 use tokio::{
@@ -52,8 +51,6 @@ const BANS_EVERY: Duration = Duration::from_millis(250);
 /// Entries leave at most this late.
 const EXPIRE_EVERY_MS: u64 = 250;
 const GEO_CHECK_EVERY: Duration = Duration::from_secs(2);
-/// The longest wait for a committed change to reach the local edge.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cheap handle.
 #[derive(Clone)]
@@ -64,8 +61,7 @@ struct Inner {
     records: Records,
     me: NodeId,
     settings: watch::Sender<Arc<Settings>>,
-    /// The catalog whose lists the edge has.
-    settled: watch::Sender<Arc<Catalog>>,
+    follower: Follower,
     built: Mutex<Built>,
     /// Changes from this node follow each other, since they share its segments.
     writing: tokio::sync::Mutex<()>,
@@ -87,13 +83,15 @@ pub struct Entry {
 impl Lists {
     /// The edge has all lists when this returns, so that no request passes a rule that would refuse it.
     pub fn new(edge: Edge, records: Records, me: NodeId, settings: Settings) -> Self {
-        let (settled, built, writing, problems) = Default::default();
+        let (built, writing, problems) = Default::default();
+        let follower = Follower::new(Reader::Lists);
+        records.register(&follower);
         let lists = Self(Arc::new(Inner {
             edge,
             records,
             me,
             settings: watch::Sender::default(),
-            settled,
+            follower,
             built,
             writing,
             problems,
@@ -146,7 +144,9 @@ impl Lists {
                 origin,
                 expires: (until != FOR_EVER).then_some(until),
             };
-            all.extend(segments::entries(&catalog, origin, name, unix_ms()).map(entry));
+            let mut stored = Vec::from_iter(segments::entries(&catalog, origin, name, unix_ms()));
+            stored.sort_unstable_by_key(|&(text, until)| (std::cmp::Reverse(until), text));
+            all.extend(stored.into_iter().map(entry));
         }
         all
     }
@@ -165,8 +165,8 @@ impl Lists {
 
     /// Deletes all that the mesh has of a list.
     pub async fn delete(&self, name: &str) -> Result<Option<EntryId>, CommitError> {
-        let _writing = self.0.writing.lock().await;
-        self.write(segments::deletions(&self.0.records.catalog(), name)).await
+        let name = name.to_owned();
+        self.write(move |catalog| Ok(segments::deletions(catalog, &name))).await
     }
 
     /// Lines for `problems` in the status.
@@ -201,26 +201,35 @@ impl Lists {
     }
 
     async fn commit(&self, name: &str, change: Change) -> Result<Option<EntryId>, CommitError> {
-        let _writing = self.0.writing.lock().await;
-        let (catalog, name, me) = (self.0.records.catalog(), name.to_owned(), self.0.me);
-        let writes = spawn_blocking(move || segments::plan(&catalog, &name, me, change, unix_ms())).await;
-        self.write(
-            writes
-                .map_err(|error| CommitError::Unavailable(error.to_string()))?
-                .map_err(CommitError::Refused)?,
-        )
-        .await
+        let (name, me) = (name.to_owned(), self.0.me);
+        self.write(move |catalog| segments::plan(catalog, &name, me, change.clone(), unix_ms())).await
     }
 
-    async fn write(&self, writes: Vec<segments::Write>) -> Result<Option<EntryId>, CommitError> {
-        let mut last = None;
-        for (kind, key, value) in writes {
-            last = Some(self.0.records.set(kind, &key, value, None).await?);
+    /// Writes the segments of a plan, and plans the rest again if another node changes one of them meanwhile.
+    async fn write(
+        &self,
+        plan: impl Fn(&Catalog) -> Result<Vec<segments::Write>, String> + Send + Sync + 'static,
+    ) -> Result<Option<EntryId>, CommitError> {
+        let _writing = self.0.writing.lock().await;
+        let (records, plan, mut retries, mut last) =
+            (&self.0.records, Arc::new(plan), Retries::start(), None);
+        'plan: loop {
+            let (basis, plan) = (records.catalog(), Arc::clone(&plan));
+            let planned = spawn_blocking(move || (plan(&basis), basis)).await;
+            let (writes, basis) = planned.map_err(|error| CommitError::Unavailable(error.to_string()))?;
+            for (kind, key, value) in writes.map_err(CommitError::Refused)? {
+                match records.replace(&basis, kind, &key, value).await {
+                    Ok(id) => last = Some((id, kind, key)),
+                    Err(error) => {
+                        retries.after(error).await?;
+                        continue 'plan;
+                    }
+                }
+            }
+            let Some((id, kind, key)) = last else { return Ok(None) };
+            self.0.follower.reach(&records.catalog(), kind, &key).await;
+            return Ok(Some(id));
         }
-        let (latest, mut settled) = (self.0.records.catalog().latest(), self.0.settled.subscribe());
-        // It is committed, whether or not the edge has it yet.
-        let _ = timeout(SETTLE_TIMEOUT, seen(&mut settled, |catalog| catalog.latest() >= latest)).await;
-        Ok(last)
     }
 
     async fn follow_catalog(&self) {
@@ -232,12 +241,7 @@ impl Lists {
             // The machine's clock may be set meanwhile.
             let pause =
                 Duration::from_millis(expires.saturating_sub(unix_ms()).clamp(EXPIRE_EVERY_MS, 60_000));
-            if let Ok(Err(_)) = timeout(pause, catalog.changed()).await {
-                return;
-            }
-            let now = Arc::clone(&catalog.borrow_and_update());
-            if expires > unix_ms() && segments::changed(&now, &self.0.settled.borrow()).is_empty() {
-                self.0.settled.send_replace(now);
+            if timeout(pause, self.0.follower.outdated(&mut catalog)).await.is_err() && expires > unix_ms() {
                 continue;
             }
             let lists = self.clone();
@@ -250,7 +254,7 @@ impl Lists {
     fn rebuild(&self) {
         let mut built = self.0.built.lock();
         let (catalog, now) = (self.0.records.catalog(), unix_ms());
-        let mut due: BTreeSet<_> = segments::changed(&catalog, &self.0.settled.borrow().clone());
+        let mut due: BTreeSet<_> = segments::changed(&catalog, &self.0.follower.settled());
         due.extend(built.0.iter().filter(|(_, (_, expires))| *expires <= now).map(|(part, _)| part.clone()));
         for (name, origin) in due {
             let mut expires = FOR_EVER;
@@ -268,7 +272,7 @@ impl Lists {
             .iter()
             .for_each(|((name, _), (set, _))| lists.0.entry(name.clone()).or_default().push(Arc::clone(set)));
         self.0.edge.set_lists(&lists);
-        self.0.settled.send_replace(catalog);
+        self.0.follower.settle(catalog);
     }
 
     async fn commit_bans(&self) {

@@ -7,7 +7,7 @@
 //! | `feed` | `LIST/NUMBER` | from URLs, spread by their hash |
 //!
 //! A value has one entry a line. A line `@TIME` gives the following ones their expiry, in Unix milliseconds. A node adds only
-//! to its own segments, so concurrent additions cannot overwrite each other. It reuses their keys, so the catalog does not
+//! to its own segments, so concurrent additions do not wait for each other. It reuses their keys, so the catalog does not
 //! fill up with deleted names. Each kind has its own room, so a flood of bans cannot keep an operator from adding an entry.
 
 use std::{
@@ -15,11 +15,14 @@ use std::{
     fmt::Write as _,
 };
 
-use starling_proto::{NodeId, UnixMs, purge::Catalog};
+use starling_proto::{
+    NodeId, UnixMs,
+    purge::{Catalog, kinds},
+};
 
 pub(super) const FOR_EVER: UnixMs = UnixMs::MAX;
 /// The kind of the record that names the URLs of a list.
-pub(super) const SOURCE: &str = "feed-source";
+pub(super) const SOURCE: &str = kinds::FEED_SOURCE.name;
 
 /// A segment is written whole, so it grows beyond the first size only for one large addition.
 const SEGMENT_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=200 << 10;
@@ -34,6 +37,7 @@ pub enum Origin {
     Url,
 }
 
+#[derive(Clone)]
 pub(super) struct Change {
     pub origin: Origin,
     /// With [`Origin::Url`], these replace all earlier entries.
@@ -54,7 +58,7 @@ impl Origin {
     }
 
     pub(super) fn kind(self) -> &'static str {
-        ["", "list", "ban", "feed"][self as usize]
+        ["", kinds::LIST.name, kinds::BAN.name, kinds::FEED.name][self as usize]
     }
 }
 
@@ -100,7 +104,8 @@ pub(super) fn plan(
     let mut segments: BTreeMap<(Origin, String), Segment> = BTreeMap::new();
     // A command can also lift a ban.
     for origin in [origin].into_iter().chain((origin == Origin::Command).then_some(Origin::Limit)) {
-        for (key, text) in stored(catalog, origin, list) {
+        // In one order, so that two nodes that renew an entry never remove each other's copy.
+        for (key, text) in BTreeMap::from_iter(stored(catalog, origin, list)) {
             let mut segment: Segment =
                 parse(text, now).map(|(entry, until)| (entry.to_owned(), until)).collect();
             let length = segment.len();
@@ -142,13 +147,20 @@ pub(super) fn plan(
             }
         }
     }
-    let current = |kind, key: &str| catalog.record(kind, key).and_then(|record| record.value.as_deref());
+    // The catalog orders the lines in its own way, and adds one.
+    let current = |kind: &str, key: &str| {
+        let text = catalog.value(kind, key)?;
+        Some(
+            written(parse(text, 0).map(|(entry, until)| (entry.to_owned(), until)).collect())
+                .unwrap_or_default(),
+        )
+    };
     let mut writes: Vec<Write> =
         segments.into_iter().map(|((origin, key), segment)| (origin.kind(), key, written(segment))).collect();
-    writes.retain(|(kind, key, value)| current(kind, key) != value.as_deref());
+    writes.retain(|(kind, key, value)| current(kind, key) != *value);
     let length = |key: &str, value: Option<&str>| (key.len() + value.map_or(0, str::len)) as i64;
     let growth = |(kind, key, value): &Write| {
-        length(key, value.as_deref()) - current(kind, key).map_or(0, |text| length(key, Some(text)))
+        length(key, value.as_deref()) - current(kind, key).map_or(0, |text| length(key, Some(&text)))
     };
     let used =
         catalog.usage().find(|usage| usage.kind == origin.kind()).map_or(0, |usage| usage.text_bytes) as i64;
@@ -162,7 +174,7 @@ pub(super) fn plan(
         ));
     }
     // An entry that moves is never in no segment.
-    writes.sort_by_key(|write| std::cmp::Reverse(growth(write)));
+    writes.sort_by_cached_key(|write| std::cmp::Reverse(growth(write)));
     Ok(writes)
 }
 

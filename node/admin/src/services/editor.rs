@@ -6,12 +6,12 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use starling_base::channels::seen;
+use starling_base::records::Follower;
 use starling_edge::{Service, ServiceSettings};
-use starling_proto::purge::{Catalog, ServiceChange};
+use starling_proto::purge::{Catalog, ServiceChange, kinds::SERVICE};
 use tokio::sync::{Notify, watch};
 
-use super::{FROM_FILE, Reconciler, SETTLE_TIMEOUT, registry::Registry, staging::STAGED};
+use super::{FROM_FILE, Reconciler, registry::Registry, staging::STAGED};
 
 /// Services share so many locks.
 pub(super) const TURNS: usize = 64;
@@ -24,7 +24,7 @@ pub type Edit = (String, Option<String>);
 pub struct Editor {
     registry: Arc<Mutex<Registry>>,
     catalog: watch::Receiver<Arc<Catalog>>,
-    settled: watch::Receiver<Arc<Catalog>>,
+    follower: Follower,
     changed: Arc<Notify>,
     turns: Arc<[tokio::sync::Mutex<()>]>,
 }
@@ -34,7 +34,7 @@ impl Reconciler {
         Editor {
             registry: Arc::clone(&self.registry),
             catalog: self.catalog.clone(),
-            settled: self.settled.subscribe(),
+            follower: self.follower.clone(),
             changed: Arc::clone(&self.file_changed),
             turns: Arc::clone(&self.turns),
         }
@@ -127,16 +127,10 @@ impl Editor {
 
     /// Waits briefly until the edge follows what the catalog has now for this service.
     pub async fn settle(&self, name: &str) {
-        let times = |catalog: &Catalog| {
-            (
-                catalog.service(name).map(|change| change.at),
-                catalog.record(STAGED, name).map(|record| record.at),
-            )
-        };
-        let wanted = times(&self.catalog.borrow());
-        let is_served = |catalog: &Arc<Catalog>| times(catalog).0 >= wanted.0 && times(catalog).1 >= wanted.1;
-        // The change is committed either way.
-        let _ = tokio::time::timeout(SETTLE_TIMEOUT, seen(&mut self.settled.clone(), is_served)).await;
+        let catalog = Arc::clone(&self.catalog.borrow());
+        for kind in [SERVICE.name, STAGED] {
+            self.follower.reach(&catalog, kind, name).await;
+        }
     }
 
     fn hosts_after(&self, (name, definition): &Edit) -> Result<Vec<String>, String> {

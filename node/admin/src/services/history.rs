@@ -16,14 +16,14 @@ use starling_base::{
 };
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Catalog, Hlc, Record, ServiceChange},
+    purge::{Catalog, Hlc, Record, ServiceChange, kinds},
 };
 
 use super::FROM_FILE;
 use crate::audit::Author;
 
 /// The kind of the records. It has its own room in the catalog, apart from that of the definitions.
-pub const VERSION: &str = "version";
+pub const VERSION: &str = kinds::VERSION.name;
 const VERSIONS_MAX: usize = 20;
 /// The rest of the kind's room is left for tombstones and concurrent writers.
 const BYTES_MAX: usize = Catalog::RECORDS_BYTES_MAX / 4 * 3;

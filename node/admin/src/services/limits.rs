@@ -45,7 +45,7 @@ pub async fn forget_deletions(
 ) {
     let kept_ms = lifetime_max_ms.max(30 * DAY_MS).saturating_add(DAY_MS);
     loop {
-        let is_crowded = store.catalog().borrow().usage().any(|usage| usage.is_crowded());
+        let is_crowded = store.catalog().borrow().is_crowded();
         // A node that lacks old changes of some region would take them for deleted.
         if is_crowded && trust.is_caught_up() && trust.is_fenced(clock.up_ms()) {
             // Without its deletion, a service of the file would be served again.

@@ -22,21 +22,22 @@ mod views;
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
-    time::Duration,
 };
 
 use parking_lot::Mutex;
 use starling_base::{
-    channels::seen,
     clock::Clock,
-    records::{Commit, CommitError},
+    records::{Commit, CommitError, Follower, Records},
     tasks::spawn_blocking,
 };
 use starling_edge::{ALL, Edge, Service, ServiceSettings, Services, ServicesError};
 use starling_origin::Pool;
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Catalog, Change, EntryId, Hlc, ServiceChange},
+    purge::{
+        Catalog, EntryId, Hlc, ServiceChange,
+        kinds::{Reader, SERVICE},
+    },
 };
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -45,9 +46,6 @@ pub use self::editor::{Edit, Editor};
 use self::registry::{Listed, Parse, Registry};
 pub(crate) use self::views::id_of;
 pub use self::views::{ServiceSource, ServiceView, ServiceViews};
-
-/// The longest wait for a committed change to reach the local edge before the caller gets its response.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This definition stands for that of each node's file. Earlier releases cannot parse it, and use the file after a restart.
 pub(crate) const FROM_FILE: &str = "from_file = true\n";
@@ -60,8 +58,7 @@ pub struct Reconciler {
     registry: Arc<Mutex<Registry>>,
     catalog: watch::Receiver<Arc<Catalog>>,
     views: watch::Sender<Arc<ServiceViews>>,
-    /// The catalog that the edge currently reflects.
-    settled: watch::Sender<Arc<Catalog>>,
+    follower: Follower,
     /// Notified after a change of the registry that does not come from the catalog, such as a reload.
     file_changed: Arc<Notify>,
     turns: Arc<[tokio::sync::Mutex<()>]>,
@@ -102,13 +99,8 @@ impl FileServices {
 
 /// Sets services for the whole mesh.
 pub struct Setter {
-    catalog: watch::Receiver<Arc<Catalog>>,
-    settled: watch::Receiver<Arc<Catalog>>,
-    me: NodeId,
-    clock: Clock,
-    /// The time of this node's last change. The next one is later, even if this one is not applied yet.
-    last: Mutex<Hlc>,
-    propose: Commit,
+    records: Records,
+    follower: Follower,
 }
 
 /// Returns the initial services and their reconciler.
@@ -125,9 +117,10 @@ pub fn begin(
     of_file.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let Update { services, views, catalog: known, .. } =
         update(&registry, &catalog, &Services::build(of_file)?, ServiceViews::default());
-    let (views, settled) = (watch::Sender::new(Arc::new(views)), watch::Sender::new(known));
+    let (views, follower) = (watch::Sender::new(Arc::new(views)), Follower::new(Reader::Services));
+    follower.settle(known);
     let turns = (0..editor::TURNS).map(|_| Default::default()).collect();
-    Ok((services, Reconciler { registry, catalog, views, settled, file_changed: Arc::default(), turns }))
+    Ok((services, Reconciler { registry, catalog, views, follower, file_changed: Arc::default(), turns }))
 }
 
 impl Reconciler {
@@ -137,8 +130,12 @@ impl Reconciler {
 
     /// Returns a check of whether the edge serves all services of the catalog.
     pub fn is_settled(&self) -> impl Fn() -> bool + Send + Sync + use<> {
-        let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
-        move || !differs(&catalog.borrow(), &settled.borrow())
+        let (catalog, follower) = (self.catalog.clone(), self.follower.clone());
+        move || follower.is_at(&catalog.borrow())
+    }
+
+    pub fn follower(&self) -> &Follower {
+        &self.follower
     }
 
     pub fn of_file(&self) -> FileServices {
@@ -161,8 +158,10 @@ impl Reconciler {
 
     /// Returns a setter whose changes carry `me` as their author.
     pub fn setter(&self, me: NodeId, clock: Clock, propose: Commit) -> Setter {
-        let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
-        Setter { catalog, settled, me, clock, last: Mutex::default(), propose }
+        Setter {
+            records: Records::new(self.catalog.clone(), me, clock, propose),
+            follower: self.follower.clone(),
+        }
     }
 
     /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
@@ -171,18 +170,10 @@ impl Reconciler {
         let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
         edge.services().iter().for_each(|service| checks.follow(&service.name, Some(service)));
         loop {
-            let (is_followed, is_of_file) = tokio::select! {
+            tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.file_changed.notified() => (true, true),
-                changed = self.catalog.changed() => (changed.is_ok(), false),
-            };
-            if !is_followed {
-                // The store is closed: nothing will change any more.
-                return stop.cancelled().await;
-            }
-            let catalog = Arc::clone(&self.catalog.borrow_and_update());
-            if !is_of_file && !differs(&catalog, &self.settled.borrow()) {
-                continue;
+                () = self.file_changed.notified() => {}
+                () = self.follower.outdated(&mut self.catalog) => {}
             }
             let (registry, catalog, services) =
                 (Arc::clone(&self.registry), self.catalog.clone(), edge.services());
@@ -191,19 +182,16 @@ impl Reconciler {
             match spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
                 Ok(Update { services, views, names, catalog }) => {
                     names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
+                    let sets = services.firewalls().map(|(_, waf)| waf.rules.clone()).collect();
+                    edge.firewall().require(sets, self.catalog.clone()).await;
                     edge.set_services(services);
                     self.views.send_replace(Arc::new(views));
-                    self.settled.send_replace(catalog);
+                    self.follower.settle(catalog);
                 }
                 Err(error) => tracing::error!(%error, "the services stay as they were"),
             }
         }
     }
-}
-
-/// Whether the edge must follow the difference of two catalogs.
-fn differs(now: &Catalog, earlier: &Catalog) -> bool {
-    !now.changed_services(earlier).is_empty() || !now.changed_records(earlier, staging::STAGED).is_empty()
 }
 
 /// The services after a change.
@@ -304,24 +292,26 @@ impl Setter {
     /// Sets or deletes a service, and returns the entry's id. It waits briefly for the local edge, so that the next
     /// request sees the change.
     pub async fn set(&self, name: String, definition: Option<String>) -> Result<EntryId, CommitError> {
-        let change = {
-            let mut last = self.last.lock();
-            let catalog = Arc::clone(&self.catalog.borrow());
-            // Deleting a service of the file also adds a name to the catalog.
-            catalog.room_for(&name, definition.as_deref()).map_err(CommitError::Refused)?;
-            let known = catalog.latest().max(*last);
-            let change = service_change(known, self.me, self.clock.now_ms(), name, definition);
-            *last = change.at;
-            change
-        };
-        let (name, at) = (change.name.clone(), change.at);
-        let id = (self.propose)(Change::Service(change)).await?;
-        let mut settled = self.settled.clone();
-        let is_served = |catalog: &Arc<Catalog>| catalog.service(&name).is_some_and(|change| change.at >= at);
-        if tokio::time::timeout(SETTLE_TIMEOUT, seen(&mut settled, is_served)).await.is_err() {
+        let id = self.records.set(SERVICE.name, &name, definition, None).await?;
+        Ok(self.settle(&name, id).await)
+    }
+
+    /// The same if the service is still as in `basis`.
+    pub async fn replace(
+        &self,
+        basis: &Catalog,
+        name: &str,
+        definition: Option<String>,
+    ) -> Result<EntryId, CommitError> {
+        let id = self.records.replace(basis, SERVICE.name, name, definition).await?;
+        Ok(self.settle(name, id).await)
+    }
+
+    async fn settle(&self, name: &str, id: EntryId) -> EntryId {
+        if !self.follower.reach(&self.records.catalog(), SERVICE.name, name).await {
             tracing::warn!(service = name, entry = %id, "a service that was set has not reached this node yet");
         }
-        Ok(id)
+        id
     }
 }
 

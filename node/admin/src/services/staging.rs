@@ -15,14 +15,14 @@ use starling_base::{
 };
 use starling_proto::{
     UnixMs,
-    purge::{Catalog, Hlc, Record},
+    purge::{Catalog, Hlc, Record, kinds},
 };
 
 use super::{history::change_id, outcomes::Outcomes};
 use crate::audit::Author;
 
 /// The kind of the records. The key is the name of the service.
-pub const STAGED: &str = "staged";
+pub const STAGED: &str = kinds::STAGED.name;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StagedRecord {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     acme::Acme,
-    admin::{AdminState, Operations, TargetUrl},
+    admin::{AdminState, Operations, RecordMetrics, TargetUrl},
     analytics::Analytics,
     certificates::CertificateManager,
     config::Config,
@@ -97,9 +97,7 @@ impl Deps<'_> {
 
     fn reporter(&self) -> Reporter {
         let Self { config, core, .. } = *self;
-        let (is_settled, firewall, records) =
-            (self.reconciler.is_settled(), core.edge.firewall().clone(), core.records.clone());
-        let functions = core.functions.clone();
+        core.records.register(self.reconciler.follower());
         Reporter {
             labels: core.labels.clone(),
             clock: core.clock,
@@ -128,9 +126,7 @@ impl Deps<'_> {
             file: self.reconciler.of_file(),
             lists: core.lists.clone(),
             functions: core.functions.clone(),
-            are_services_settled: Box::new(move || {
-                is_settled() && firewall.is_current(&records) && functions.is_current()
-            }),
+            records: core.records.clone(),
             applied: Arc::clone(&self.reload.applied),
             tasks: starling_base::tasks::Supervisor::current(),
             was_ready: false.into(),
@@ -156,6 +152,7 @@ impl Deps<'_> {
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
         metrics.register(core.audit.clone());
+        metrics.register(RecordMetrics::new(core.records.clone()));
         metrics.register(StagedMetrics(core.records.clone()));
         metrics.register(listeners.front.counters());
         listeners.certificates().into_iter().for_each(|set| metrics.register(set));

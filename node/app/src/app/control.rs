@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use starling_proto::purge::EntryId;
+use starling_proto::purge::{Catalog, EntryId};
 use tokio::sync::watch;
 
 use super::reload::Reload;
@@ -30,6 +30,16 @@ impl Control for NodeControl {
     fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError> {
         let services = Arc::clone(&self.services);
         async move { services.set(name, definition).await }.boxed()
+    }
+
+    fn replace_service(
+        &self,
+        basis: Arc<Catalog>,
+        name: String,
+        definition: Option<String>,
+    ) -> Operation<EntryId, CommitError> {
+        let services = Arc::clone(&self.services);
+        async move { services.replace(&basis, &name, definition).await }.boxed()
     }
 
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {

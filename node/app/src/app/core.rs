@@ -202,6 +202,8 @@ impl Core {
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
         edge.observe_purges(audit.purge_observer(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
+        let sets = edge.services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
+        edge.firewall().require(sets, records.watch()).await;
         edge.firewall().catch_up(&records).await;
         tasks.keep_until("WAF sets", &stop, edge.firewall().clone().follow(records.clone()));
         let parts_of_functions = functions::Parts {

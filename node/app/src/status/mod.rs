@@ -69,7 +69,7 @@ pub struct Reporter {
     pub file: FileServices,
     pub lists: crate::lists::Lists,
     pub functions: crate::functions::Functions,
-    pub are_services_settled: Box<dyn Fn() -> bool + Send + Sync>,
+    pub records: crate::records::Records,
     pub applied: Arc<crate::app::Applied>,
     pub tasks: starling_base::tasks::Supervisor,
     pub was_ready: AtomicBool,
@@ -166,7 +166,7 @@ impl Reporter {
     fn has_started(&self) -> bool {
         let Some(mesh) = self.mesh.as_ref().filter(|_| !self.was_ready.load(Relaxed)) else { return true };
         let has_certificates = self.acme.has_compared() || mesh.view.borrow().reachable().next().is_none();
-        let is_ready = (self.trust.is_caught_up() && (self.are_services_settled)() && has_certificates)
+        let is_ready = (self.trust.is_caught_up() && self.records.is_followed() && has_certificates)
             || (self.clock.up_ms() > ISOLATED_READY_MS && !self.store.stamp().is_empty());
         self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
     }

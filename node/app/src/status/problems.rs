@@ -20,6 +20,8 @@ impl Reporter {
     /// The problems that modules report.
     fn of_modules(&self) -> Vec<Problem> {
         let mut problems = self.tasks.diagnosis();
+        problems.extend(crate::admin::RecordsReport::diagnosis(&self.records.catalog()));
+        problems.extend(self.edge.firewall().kept_sets());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems
     }

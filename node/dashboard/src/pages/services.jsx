@@ -136,11 +136,20 @@ function Add({ onClose }) {
   );
 }
 
-function Edit({ name, definition, pops, onClose }) {
+function Edit({ name, definition, etag: opened, pops, onClose }) {
   const [pop, setPop] = useState('');
+  // The version that somebody else has saved meanwhile. Once it is shown, the next save may replace it.
+  const [newer, setNewer] = useState();
   async function save({ definition }) {
-    if (!pop) return request('PUT', pathOf(name), definition, { type: 'application/toml' });
-    await request('POST', `${pathOf(name)}/staged`, { definition, pop });
+    const etag = newer?.etag ?? opened;
+    try {
+      if (!pop) return await request('PUT', pathOf(name), definition, { type: 'application/toml', etag });
+      await request('POST', `${pathOf(name)}/staged`, { definition, pop }, { etag });
+    } catch (error) {
+      if (error.status !== 412) throw error;
+      setNewer(await request('GET', pathOf(name)));
+      throw new Error(`Nothing was saved, because somebody else has changed ${name} meanwhile.`);
+    }
     navigate({ name });
   }
   return (
@@ -158,6 +167,16 @@ function Edit({ name, definition, pops, onClose }) {
         defaultValue={definition}
         hint="This is one [[services]] table in TOML. A change of the cache key turns stored objects into misses."
       />
+      {newer && (
+        <Field
+          label="Conflicting version"
+          as="textarea"
+          rows="8"
+          readOnly
+          value={newer.definition ?? newer.file_definition}
+          hint="This is in effect now. Copy what should stay into your text, because the next save replaces it."
+        />
+      )}
       {pops.length > 1 && (
         <Field
           label="Where"
@@ -175,14 +194,14 @@ function Edit({ name, definition, pops, onClose }) {
   );
 }
 
-function Delete({ name, hosts, source, recent, onClose }) {
+function Delete({ name, hosts, source, etag, recent, onClose }) {
   const requests = recent?.services.find((service) => service.name === name)?.requests;
   return (
     <Dialog
       title={`Delete ${name}?`}
       action="Delete on all nodes"
       isDangerous
-      onSubmit={() => request('DELETE', pathOf(name))}
+      onSubmit={() => request('DELETE', pathOf(name), undefined, { etag })}
       onClose={onClose}
     >
       <p>

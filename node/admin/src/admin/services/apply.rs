@@ -20,7 +20,13 @@ use super::{
     versions::between,
 };
 use crate::{
-    admin::{Answer, Api, ApiError, audit, extract::json_within, rules::demand_enforcement, waf::demand_set},
+    admin::{
+        Answer, Api, ApiError, audit,
+        conditions::{ETag, IfMatch},
+        extract::json_within,
+        rules::demand_enforcement,
+        waf::demand_set,
+    },
     audit::AuditEntry,
     services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
 };
@@ -80,7 +86,7 @@ pub(in crate::admin) async fn apply(State(api): State<Api>, request: Request) ->
     };
     let (mut planned, mut records) = (Vec::new(), Vec::new());
     for (name, definition) in edits {
-        let mut old = current(&api, &catalog, &name);
+        let mut old = api.state.definition(&catalog, &name).map(str::to_owned);
         let action = match (definition.as_deref(), &template) {
             (Some(_), _) if old == definition => {
                 old = StagedRecord::running(&catalog, &name).and_then(|record| record.definition);
@@ -107,7 +113,7 @@ pub(in crate::admin) async fn apply(State(api): State<Api>, request: Request) ->
     }
     if !dry_run {
         staged::add_baselines(&api, &mut records).await?;
-        execute(&api, &mut planned, records).await?;
+        execute(&api, &catalog, &mut planned, records).await?;
     }
     Ok(Json(ApplyReport {
         dry_run,
@@ -142,7 +148,7 @@ async fn check(
         }
     }
     for (name, definition) in services {
-        if current(api, catalog, &name).as_ref() == Some(&definition)
+        if api.state.definition(catalog, &name) == Some(&*definition)
             && StagedRecord::running(catalog, &name).is_none()
         {
             unchanged.push(name);
@@ -160,6 +166,7 @@ async fn check(
 
 async fn execute(
     api: &Api,
+    basis: &Catalog,
     planned: &mut [(AppliedChange, Option<String>)],
     records: Vec<StagedRecord>,
 ) -> Answer<()> {
@@ -177,7 +184,11 @@ async fn execute(
             Some(record) => staged::begin(api, record).await.map(|()| None),
             None => {
                 let cause = Cause::of(request.author.clone(), definition.as_deref());
-                commit(api, change.name.clone(), definition.take(), cause).await.map(|set| set.version)
+                // The report's diff must hold, unless another run has made the same change.
+                let tags = [api.state.service_tag(basis, &change.name), ETag::of(definition.as_deref())];
+                commit(api, change.name.clone(), definition.take(), cause, IfMatch::any_of(tags))
+                    .await
+                    .map(|set| set.version)
             }
         };
         if let Ok(Some(version)) = outcome {
@@ -193,10 +204,4 @@ async fn execute(
         })?;
     }
     Ok(())
-}
-
-/// The definition as the catalog would have it. A service that does not exist has none.
-fn current(api: &Api, catalog: &Catalog, name: &str) -> Option<String> {
-    let definition = catalog.service(name).map_or(Some(FROM_FILE), |change| change.definition.as_deref())?;
-    (definition != FROM_FILE || api.state.editor.of_file(name).is_some()).then(|| definition.to_owned())
 }

@@ -9,14 +9,16 @@ use axum::{
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{access_log::timestamp, clock::unix_ms};
+use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
 use starling_edge::ALL;
+use starling_proto::purge::Catalog;
 
 use super::{check, invalid, watch::PopReport};
 use crate::{
     admin::{
         Answer, Api, ApiError, audit,
         auth::Permit,
+        conditions::IfMatch,
         extract::{Empty, JsonBody},
         operations::SET_TIMEOUT,
     },
@@ -113,11 +115,14 @@ pub(in crate::admin) async fn show(
 pub(in crate::admin) async fn create(
     State(api): State<Api>,
     Path(name): Path<String>,
+    condition: IfMatch,
     JsonBody(NewStagedChange { definition, pop, duration_ms, manual }): JsonBody<NewStagedChange>,
 ) -> Answer<(StatusCode, Json<StagedStatus>)> {
     check(&api, &name, &definition).await?;
     let template = Staging { pop, duration_ms, manual }.template(&api).await?;
-    if let Some(mut record) = prepare(&api, &template, name.clone(), definition)? {
+    let record = prepare(&api, &template, name.clone(), definition)?;
+    condition.check(&api.state.service_tag(&api.state.records.catalog(), &name))?;
+    if let Some(mut record) = record {
         add_baselines(&api, std::slice::from_mut(&mut record)).await?;
         begin(&api, record).await?;
     }
@@ -254,7 +259,14 @@ pub(super) async fn begin(api: &Api, record: StagedRecord) -> Answer<()> {
     audit::note(Some(&record.name), format!("staged on {}", record.pop));
     let (state, record) = (api.state.clone(), StagedRecord { started_ms: unix_ms(), ..record });
     let commit = async move {
-        let id = state.records.set(STAGED, &record.name, Some(record.encode()), None).await;
+        let stage = |catalog: &Catalog| {
+            let base = catalog.service(&record.name).map(|change| change_id(change.at));
+            match base == record.base && StagedRecord::running(catalog, &record.name).is_none() {
+                true => Ok(Some(record.encode())),
+                false => Err(CommitError::Refused(Catalog::stale("service", &record.name))),
+            }
+        };
+        let id = state.records.edit(STAGED, &record.name, stage).await;
         state.editor.settle(&record.name).await;
         id
     };

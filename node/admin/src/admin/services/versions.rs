@@ -14,6 +14,7 @@ use crate::{
     admin::{
         Answer, Api, ApiError, audit,
         auth::Permit,
+        conditions::IfMatch,
         extract::{JsonBody, Params},
     },
     audit::Author,
@@ -117,8 +118,11 @@ pub(in crate::admin) async fn compare(
 pub(in crate::admin) async fn roll_back(
     State(api): State<Api>,
     Path(name): Path<String>,
+    condition: IfMatch,
     JsonBody(ServiceRollback { version }): JsonBody<ServiceRollback>,
 ) -> Answer<Json<ServiceSet>> {
+    let tag = api.state.service_tag(&api.state.records.catalog(), &name);
+    condition.check(&tag)?;
     let versions = versions(&api, &name)?;
     let conflict = |message: String| ApiError::new(StatusCode::CONFLICT, "no-version", message);
     let wanted = match version {
@@ -149,7 +153,7 @@ pub(in crate::admin) async fn roll_back(
         action: VersionAction::Rollback,
         restores: Some(wanted.version),
     };
-    commit(&api, name, Some(definition), cause).await.map(Json)
+    commit(&api, name, Some(definition), cause, IfMatch::any_of([tag])).await.map(Json)
 }
 
 /// Compares two definitions as the catalog has them. The file's has lost its layout, so the other one loses its own too.

@@ -11,7 +11,11 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use starling_base::{channels::seen, clock::unix_ms, records::CommitError};
+use starling_base::{
+    channels::seen,
+    clock::unix_ms,
+    records::{CommitError, Retries},
+};
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -84,7 +88,7 @@ impl AdminState {
                 if let Some(old) = ended.iter().find(|record| record.at.ms + ENDED_KEPT_MS < unix_ms())
                     && is_first
                     && self.is_up_to_date()
-                    && self.records.set(STAGED, &old.name, None, None).await.is_ok()
+                    && self.records.replace(&catalog, STAGED, &old.name, None).await.is_ok()
                 {
                     continue;
                 }
@@ -169,6 +173,22 @@ impl AdminState {
         reason: String,
     ) -> Result<Option<EntryId>, CommitError> {
         let _turn = self.editor.turn(&record.name).await;
+        let mut retries = Retries::start();
+        loop {
+            match self.try_to_end(record.clone(), state, reason.clone()).await {
+                Ok(id) => return Ok(id),
+                Err(error) => retries.after(error).await?,
+            }
+        }
+    }
+
+    async fn try_to_end(
+        &self,
+        record: StagedRecord,
+        state: StagedState,
+        reason: String,
+    ) -> Result<Option<EntryId>, CommitError> {
+        let basis = self.records.catalog();
         let latest =
             || StagedRecord::of(&self.records.catalog(), &record.name).filter(|now| now.at == record.at);
         if state == StagedState::Promoted {
@@ -180,7 +200,7 @@ impl AdminState {
             let before = self.records.catalog().service(&record.name).cloned();
             if latest().is_some_and(|now| now.is_running()) {
                 self.check_promotion(&record).await?;
-                self.records.restore(change.clone()).await?;
+                self.records.submit(change.clone().into()).await?;
             }
             if latest().is_some_and(|now| now.state == StagedState::Promoted) {
                 let cause =
@@ -194,7 +214,7 @@ impl AdminState {
             return Ok(None);
         }
         let ended = StagedRecord { state, reason: Some(reason), definition: None, ..record };
-        let id = self.records.set(STAGED, &ended.name, Some(ended.encode()), None).await?;
+        let id = self.records.replace(&basis, STAGED, &ended.name, Some(ended.encode())).await?;
         self.editor.settle(&ended.name).await;
         Ok(Some(id))
     }
