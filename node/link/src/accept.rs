@@ -277,7 +277,12 @@ impl Inner {
     }
 
     /// Answers one request. An error closes the connection.
-    async fn answer(&self, framed: &mut Framed, admitted: &Admitted, request: Frame) -> Result<(), Cut> {
+    async fn answer(
+        self: &Arc<Self>,
+        framed: &mut Framed,
+        admitted: &Admitted,
+        request: Frame,
+    ) -> Result<(), Cut> {
         let Admitted { peer, address, .. } = admitted;
         if self.auth.is_expired(peer.admitted_ms.load(Relaxed)) || self.auth.is_revoked(peer.id) {
             return Err(Cut::Expired);

@@ -238,6 +238,7 @@ impl Inner {
             wire::Call::Analytics(_)
                 | wire::Call::Admin(_)
                 | wire::Call::Catalog
+                | wire::Call::Detour { .. }
                 | wire::Call::Telemetry(_)
                 | wire::Call::Lookups(_)
                 | wire::Call::FullLookups(_)
@@ -452,5 +453,6 @@ fn protocol_of(call: &wire::Call) -> u8 {
         wire::Call::FullLookups(_) => 5,
         wire::Call::Compare(..) | wire::Call::Catalog => 6,
         wire::Call::Counts(_) => 7,
+        wire::Call::Detour { .. } => 8,
     }
 }

@@ -9,6 +9,7 @@
 //! | [`server`] | sends keep-alives and responses |
 //! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
+//! | [`detour`] | calls through a third node, around a bad path |
 //! | [`fallback`] | the choice between TCP and QUIC for a fetch from another PoP |
 //! | [`quic`], [`connections`], [`window`] | the socket of QUIC; connections to peers over it, and their windows |
 //! | [`auth`] | greetings and admission |
@@ -26,6 +27,7 @@ mod auth;
 mod brake;
 mod client;
 mod connections;
+mod detour;
 mod dial;
 mod error;
 mod events;
@@ -97,6 +99,7 @@ struct Inner {
     senders: EventSenders,
     joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
+    detours: detour::Detours,
     view: OnceLock<watch::Receiver<Arc<View>>>,
     spare_taken: Notify,
     tls: tls::Configs,
@@ -146,6 +149,7 @@ impl Link {
             senders,
             joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
+            detours: detour::Detours::default(),
             view: OnceLock::new(),
             spare_taken: Notify::new(),
             tls,
@@ -225,10 +229,10 @@ impl Link {
         entry.acks.lock().usual()
     }
 
-    /// Makes a call. `timeout` includes connecting.
+    /// Makes a call. `timeout` includes connecting. A call to a suspect node goes through a third one.
     #[starling_base::boxed]
     pub async fn call(&self, to: Peer, call: wire::Call, timeout: Duration) -> Result<wire::Reply, AskError> {
-        self.0.call(to, &call, timeout).await
+        self.0.call_by_any_path(to, &call, timeout).await
     }
 
     /// Exchanges identities and member lists over TCP with the node at this address, which must match `expected` if

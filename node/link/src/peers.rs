@@ -59,6 +59,8 @@ pub(super) struct PeerEntry {
     /// When it last answered the ping of a late fetch.
     pub(super) pinged: tokio::sync::Mutex<Option<Instant>>,
     pub(super) path: Mutex<Path>,
+    /// The detours to it that have failed. Each makes the next one take another third node.
+    pub(super) detour: AtomicUsize,
     /// Milliseconds since the link started.
     seen_ms: AtomicU64,
 }
@@ -123,6 +125,7 @@ impl Peers {
             tcp: Mutex::default(),
             fetched: Mutex::default(),
             warming: AtomicUsize::new(0),
+            detour: AtomicUsize::new(0),
             pinged: tokio::sync::Mutex::default(),
             path: Mutex::default(),
             seen_ms: AtomicU64::new(now_ms),

@@ -6,10 +6,13 @@
 //! A handler must therefore bound every wait for an origin, a peer or the disk. It must drop its sender when it gives
 //! up, so that the requester fails over.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use starling_proto::wire::{self, Refusal};
+use starling_proto::{
+    NodeId,
+    wire::{self, Refusal},
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
@@ -190,28 +193,39 @@ impl Inner {
 
     /// Dispatches a call and sends its reply.
     pub(super) async fn answer_call(
-        &self,
+        self: &Arc<Self>,
         framed: &mut Framed,
         peer: &PeerEntry,
         call: wire::Call,
     ) -> Result<(), FrameError> {
         let stall = self.limits.stall_timeout;
-        let (reply, replied) = oneshot::channel();
-        let handed = self.senders.calls.try_send(IncomingCall { from: peer.id, call, reply });
-        let reply = match handed {
-            Ok(()) => tokio::select! {
-                biased;
-                reply = replied => reply.unwrap_or(wire::Reply::Refused(Refusal::NotServed)),
-                () = framed.gone() => return Err(gone(framed)),
-            },
-            Err(mpsc::error::TrySendError::Full(_)) => wire::Reply::Refused(Refusal::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => wire::Reply::Refused(Refusal::Draining),
+        let answer = async {
+            match call {
+                wire::Call::Detour { .. } => Box::pin(self.answer_detour(peer.id, call)).await,
+                call => self.dispatch(peer.id, call).await,
+            }
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = answer => reply,
+            () = framed.gone() => return Err(gone(framed)),
         };
         if let Err(error) = framed.put(Kind::Reply, &reply) {
             let refused = wire::Reply::Refused(Refusal::Failed(format!("the reply is {error}")));
             framed.put(Kind::Reply, &refused).expect("it is short");
         }
         framed.flush(stall).await
+    }
+
+    /// Hands a call to the rest of the node.
+    pub(super) async fn dispatch(&self, from: NodeId, call: wire::Call) -> wire::Reply {
+        let (reply, replied) = oneshot::channel();
+        let handed = self.senders.calls.try_send(IncomingCall { from, call, reply });
+        match handed {
+            Ok(()) => replied.await.unwrap_or(wire::Reply::Refused(Refusal::NotServed)),
+            Err(mpsc::error::TrySendError::Full(_)) => wire::Reply::Refused(Refusal::Busy),
+            Err(mpsc::error::TrySendError::Closed(_)) => wire::Reply::Refused(Refusal::Draining),
+        }
     }
 }
 

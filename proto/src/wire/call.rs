@@ -68,6 +68,14 @@ pub enum Call {
     Catalog,
     /// Counts of rate limits for their owner, in the encoding of `rules`. It needs `starling-link/7`.
     Counts(Bytes),
+    /// An encoded call that travels through a third node, which waits `timeout_ms` for the reply. It needs
+    /// `starling-link/8`.
+    Detour {
+        from: NodeId,
+        to: NodeId,
+        timeout_ms: u32,
+        call: Bytes,
+    },
 }
 
 /// The reply to a [`Call`].
@@ -107,6 +115,8 @@ pub enum Reply {
     Catalog(Versions, Vec<ServiceChange>),
     /// The answer to [`Call::Counts`].
     Counts(Bytes),
+    /// A [`Call::Detour`] was passed on and may have arrived, but no reply came.
+    Lost,
 }
 
 /// How a node differs from the one that asks it.

@@ -59,6 +59,10 @@ fn every_kind_of_message_is_written_as_it_always_was() {
     is_written_as(&Reply::Certificates(Bytes::from_static(b"ab")), &[VERSION, 10, 2, b'a', b'b']);
     is_written_as(&Call::Compare(Default::default(), 7), &[VERSION, 15, 0, 7]);
     is_written_as(&Call::Catalog, &[VERSION, 16]);
+    let [from, to] = [1, 2].map(|byte| crate::NodeId::from_bytes([byte; 32]));
+    let detour = Call::Detour { from, to, timeout_ms: 9, call: Bytes::from_static(b"a") };
+    is_written_as(&detour, &[&[VERSION, 18][..], &[1; 32], &[2; 32], &[9, 1, b'a']].concat());
+    is_written_as(&Reply::Lost, &[VERSION, 18]);
     is_written_as(&Call::Counts(Default::default()), &[VERSION, 17, 0]);
     let compared = super::Comparison {
         batches: vec![],
