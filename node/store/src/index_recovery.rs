@@ -55,8 +55,8 @@ pub(super) fn problem(index: &Index) -> Option<String> {
     let reopening =
         failure.reopening.map(|why| format!("; the last attempt failed: {why}")).unwrap_or_default();
     Some(format!(
-        "the index {} cannot be written: {}; no purge is applied here until it can: strict services \
-         revalidate their objects, and other services may serve purged ones; new objects are kept in \
+        "the index {} cannot be written: {}; until it can, a lone node refuses purges and changes, and a \
+         node of a mesh applies them in memory; new objects are kept in \
          memory only; the index is reopened when the disk recovers{reopening}",
         index.path().display(),
         failure.error

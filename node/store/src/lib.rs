@@ -42,6 +42,7 @@ mod pinned;
 mod purges;
 mod recent_entries;
 mod record;
+mod reserve;
 mod settings;
 mod stall;
 mod stripe;
@@ -51,6 +52,7 @@ mod sweeper;
 mod tests;
 mod tiers;
 mod transit;
+mod unwritten;
 
 use std::{
     fs::File,
@@ -87,6 +89,7 @@ use hot_files::HotFiles;
 use index::{Index, StartupState, Tuning};
 use index_recovery::IndexRecovery;
 use purges::Purges;
+use reserve::Reserve;
 use stall::DiskHealth;
 use sweeper::Sweeper;
 use tiers::Tiers;
@@ -109,6 +112,7 @@ struct Inner {
     purges: Arc<Purges>,
     files: Arc<HotFiles>,
     health: Arc<DiskHealth>,
+    reserve: Arc<Reserve>,
     /// Serialises log writes without blocking a thread per waiter.
     writing: Arc<tokio::sync::Mutex<()>>,
     surveying: Arc<tokio::sync::Mutex<()>>,
@@ -121,7 +125,11 @@ impl Store {
     #[starling_base::boxed]
     pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
         let dir = settings.dir.clone();
-        let opened = spawn_blocking(move || Opened::open(settings, now)).await;
+        let open = move || {
+            Reserve::new(&settings.dir).check(false);
+            Opened::open(settings, now)
+        };
+        let opened = spawn_blocking(open).await;
         let Opened { settings, index, startup, purges, segments } = match opened {
             Ok(opened) => opened?,
             Err(error) => {
@@ -147,8 +155,10 @@ impl Store {
         tasks.keep("index recovery", &stop, recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
         tasks.keep_until("hot files", &stop, files.clone().expire());
+        let reserve = Arc::new(Reserve::new(&dir));
+        tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
         let (writing, surveying) = Default::default();
-        Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing, surveying, tasks, stop })))
+        Ok(Self(Arc::new(Inner { tiers, purges, files, health, reserve, writing, surveying, tasks, stop })))
     }
 
     /// The variants of `key`, if memory has them. No IO, no waiting; hard-purged ones are left out.
@@ -375,6 +385,12 @@ impl Store {
     /// dropped.
     pub async fn write(&self, change: Change, key: u128, at_ms: UnixMs) -> Result<Entry, StoreError> {
         self.step(move |purges, index| purges.write(index, change, key, at_ms)).await
+    }
+
+    /// Declares that batches and merged catalogs are durable on other nodes. From now on they take effect in memory while
+    /// the index cannot be written, and the store holds a reserve of space for the logs.
+    pub fn replicate(&self) {
+        self.0.purges.is_replica.store(true, Relaxed);
     }
 
     /// Applies a batch's new entries like [`write`](Self::write), with one sync. Returns whether any were new. A later

@@ -58,7 +58,7 @@ impl Collector for Store {
             gauge starling_disk_write_queue_bytes = stats.write_queue_bytes;
             /// 1 while the disk of the data directory does not respond.
             gauge starling_disk_stalled = stats.disk_problem.is_some();
-            /// 1 while the index cannot be written. The node applies no purges during that time.
+            /// 1 while the index cannot be written. A node of a mesh applies purges in memory meanwhile.
             gauge starling_index_failing = stats.index_problem.is_some();
             /// Times that the index was reopened after a failed write.
             counter starling_index_reopened_total = stats.index_reopened;
@@ -105,6 +105,11 @@ pub struct Stats {
 impl Store {
     pub fn counters(&self) -> &Counters {
         &self.0.tiers.counters
+    }
+
+    /// A message for the operator while the disk has almost no free space, even if no write has failed yet.
+    pub fn space_problem(&self) -> Option<String> {
+        self.0.reserve.problem()
     }
 
     pub fn stats(&self) -> Stats {

@@ -2,7 +2,8 @@
 //! in log order. A standalone node writes its region's log itself.
 //!
 //! An entry is on disk before it is in the table, and in the table before it is acknowledged. The stamp that
-//! fetches take is swapped last, so a stamp never claims a purge that lookups do not know yet.
+//! fetches take is swapped last, so a stamp never claims a purge that lookups do not know yet. Only a replica
+//! whose index has failed goes on without the disk: see [`Unwritten`].
 //!
 //! Invariants:
 //! - Only the latest epoch of a region's log is applied and served.
@@ -11,7 +12,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -32,6 +33,7 @@ use super::{
     pinned::PinnedEntries,
     recent_entries::RecentEntries,
     settings::Settings,
+    unwritten::Unwritten,
 };
 
 const BATCH_ENTRIES_MAX: usize = 1024;
@@ -59,6 +61,9 @@ pub(super) struct Purges {
     /// Serialises log writes. Holds the epoch of the log that this node started, if any.
     writing: Mutex<Option<u64>>,
     pinned: Mutex<PinnedEntries>,
+    /// Whether the logs are durable on other nodes.
+    pub is_replica: AtomicBool,
+    unwritten: Mutex<Unwritten>,
     /// Selectors that have left the table since the marks on disk were last compared with it.
     left_table: Counter,
     pub merged: Counter,
@@ -105,6 +110,8 @@ impl Purges {
             recent: RwLock::new(recent),
             writing: Mutex::new(startup.own),
             pinned: Mutex::new(startup.pinned.clone()),
+            is_replica: AtomicBool::new(false),
+            unwritten: Mutex::default(),
             left_table,
             merged,
             dropped: Counter::default(),
@@ -305,18 +312,18 @@ impl Purges {
         let before = self.catalog.borrow().clone();
         let mut after = Catalog::clone(&before);
         if edit(&mut after) {
-            index.replace_catalog(&before, &after).map_err(StoreError::NotDurable)?;
+            index.replace_catalog(&before, &after).or_else(|error| self.defer(index, error, &[]))?;
             self.catalog.send_replace(Arc::new(after));
         }
         Ok(())
     }
 
     /// Reopens a failed index and restores the applied state; blocks. Nothing is applied, swept or read meanwhile.
-    /// After an error, nothing is applied until a retry succeeds.
     pub fn reopen(&self, index: &Index) -> Result<(), IndexError> {
         let own = self.writing.lock();
         let pinned = self.pinned.lock();
-        let floors = self.table.read().floors().clone();
+        let mut unwritten = self.unwritten.lock();
+        let floors = unwritten.floors(self.table.read().floors().clone());
         let (applied, catalog) = (self.stamp(), self.catalog.borrow().clone());
         let known = AppliedState {
             applied: &applied,
@@ -325,7 +332,18 @@ impl Purges {
             catalog: &catalog,
             pinned: &pinned,
         };
-        index.reopen(&known)
+        index.reopen(&known, unwritten.written.as_ref().unwrap_or(&applied), &unwritten.entries)?;
+        unwritten.clear();
+        Ok(())
+    }
+
+    /// Leaves a failed write to [`reopen`](Self::reopen), if this is a replica. The caller must hold the write lock.
+    fn defer(&self, index: &Index, error: IndexError, entries: &[Entry]) -> Result<(), StoreError> {
+        if !self.is_replica.load(Ordering::Relaxed) || index.failure().borrow().is_none() {
+            return Err(StoreError::NotDurable(error));
+        }
+        self.unwritten.lock().add(self.stamp(), entries);
+        Ok(())
     }
 
     #[cfg(test)]
@@ -390,12 +408,12 @@ impl Purges {
         let floors = (base.is_some() || is_reborn).then(|| {
             let mut floors = self.table.read().floors().clone();
             floors.set(region.clone(), after);
-            floors
+            self.unwritten.lock().floors(floors)
         });
         let (before, catalog) = (self.catalog.borrow().clone(), self.catalog_after(advance));
         index
             .advance(advance, &applied, floors.as_ref(), catalog.as_ref().map(|after| (&*before, after)))
-            .map_err(StoreError::NotDurable)?;
+            .or_else(|error| self.defer(index, error, entries))?;
         self.take_in(advance);
         if let Some(catalog) = catalog {
             self.catalog.send_replace(Arc::new(catalog));

@@ -43,6 +43,7 @@ impl Replication {
         gossip: &Gossip,
         clock: Clock,
     ) -> Result<Self, OpenError> {
+        store.replicate();
         let (region, view) = (settings.region.clone(), gossip.view());
         let (trust, counters) = (Trust::default(), Arc::<Counters>::default());
         let (roster_sender, roster) = watch::channel(Arc::default());

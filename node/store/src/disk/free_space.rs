@@ -44,14 +44,19 @@ impl FreeSpace {
 
     /// Measures the space; blocks. If the query fails, assumes enough and leaves detection to the next write.
     pub fn now(&self) -> Space {
-        let Ok(disk) = statvfs(&self.dir) else { return Space::Free(u64::MAX) };
+        self.bytes().map_or(Space::Free(u64::MAX), |(all, free)| Space::of(all, free))
+    }
+
+    /// The size of the file system, and what is free of it; blocks.
+    pub fn bytes(&self) -> Option<(u64, u64)> {
+        let disk = statvfs(&self.dir).ok()?;
         #[allow(clippy::useless_conversion, reason = "their width differs from system to system")]
         let [all, free, unit] =
             [disk.blocks().into(), disk.blocks_available().into(), disk.fragment_size().into()];
         let free = u64::saturating_mul(free, unit);
         #[cfg(test)]
         let free = free.saturating_sub(self.taken.load(std::sync::atomic::Ordering::Relaxed));
-        Space::of(u64::saturating_mul(all, unit), free)
+        Some((u64::saturating_mul(all, unit), free))
     }
 
     /// Makes the file system release deleted files now, which some defer until their next commit. Blocks.

@@ -21,7 +21,7 @@ use super::{
     body::Body, index::Index, memory::SliceBuf, object::Object, record::SliceLocation, settings::Settings,
     stall::DiskHealth,
 };
-use free_space::FreeSpace;
+pub(super) use free_space::FreeSpace;
 use read_pool::ReadPool;
 use sketch::Sketch;
 pub(super) use writer::DiskWriter;

@@ -111,10 +111,7 @@ impl Index {
         catalog: Option<(&Catalog, &Catalog)>,
     ) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
-        for entry in advance.entries {
-            let name = entry_name(&entry.region, entry.version);
-            batch.put_cf(db.family(PURGES), name, codec::encode(entry)?);
-        }
+        put_entries(db, &mut batch, advance.entries)?;
         batch.put_cf(db.family(META), APPLIED, codec::encode(applied)?);
         if let Some(floors) = floors {
             batch.put_cf(db.family(META), FLOORS, codec::encode(floors)?);
@@ -138,7 +135,13 @@ impl Index {
 
     /// Reopens a failed index and makes it match the applied state exactly. A corrupt one starts empty, and its entries
     /// count as skipped. On error it stays closed or unchanged, and the caller should retry.
-    pub fn reopen(&self, known: &AppliedState<'_>) -> Result<(), IndexError> {
+    /// The logs were `written` up to there, and the `unwritten` entries follow.
+    pub fn reopen(
+        &self,
+        known: &AppliedState<'_>,
+        written: &Versions,
+        unwritten: &[Entry],
+    ) -> Result<(), IndexError> {
         self.handle.reopen(|db, is_empty| {
             let mut checkpoint = self.checkpoint.lock();
             // The number of rolled-back entries is unknown, so the next start recounts.
@@ -146,7 +149,8 @@ impl Index {
                 Checkpoint { entries: is_empty.then_some(0), ..checkpoint.after(true, |entries| entries) };
             let mut batch = WriteBatch::default();
             if !is_empty {
-                take_back(db, &mut batch, known.applied)?;
+                take_back(db, &mut batch, written)?;
+                put_entries(db, &mut batch, unwritten)?;
                 put_known(db, &mut batch, known)?;
             } else {
                 put_known(db, &mut batch, &AppliedState { floors: known.applied, ..*known })?;
@@ -295,6 +299,13 @@ fn take_back(db: &Opened, batch: &mut WriteBatch, applied: &Versions) -> Result<
     }
     for prefix in [SERVICE, SHIELDS] {
         batch.delete_range_cf(db.family(META), prefix.to_vec(), past(prefix));
+    }
+    Ok(())
+}
+
+fn put_entries(db: &Opened, batch: &mut WriteBatch, entries: &[Entry]) -> Result<(), IndexError> {
+    for entry in entries {
+        batch.put_cf(db.family(PURGES), entry_name(&entry.region, entry.version), codec::encode(entry)?);
     }
     Ok(())
 }
