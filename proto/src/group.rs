@@ -3,13 +3,18 @@
 //! One change at a time, each decided anew from what is seen. Invariants:
 //! - The number of voters is odd unless fewer are there, and at most `voters_max`.
 //! - An unresponsive voter is replaced by a caught-up learner, or kept, since shrinking the group would leave fewer
-//!   copies of acknowledged entries. Only a voter that left gracefully goes without a replacement, and only after a
-//!   delay, so that a rolling restart cannot leave a single voter.
+//!   copies of acknowledged entries. Voters that left gracefully go without a replacement, down to three: a single one
+//!   after a delay, since it may only restart, and several at once.
+//! - Three voters become one only if one is removed, or if one that stops would take the quorum along.
 //! - A majority of the new voters is alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::NodeId;
+
+/// The last node waits this long before it takes the only vote. If the whole region is stopping, three voters stay, and
+/// any two of them can start it again.
+pub const ALONE_AFTER_MS: u64 = 1_000;
 
 /// How a node of the region fares, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +23,9 @@ pub enum Liveness {
     Alive,
     /// Dead or unknown for this many milliseconds.
     Silent(u64),
-    /// Left gracefully this many milliseconds ago.
+    /// It asked this many milliseconds ago to be relieved of its vote, and still answers.
+    Stopping(u64),
+    /// Left gracefully this many milliseconds ago. `u64::MAX` means that it was removed.
     Left(u64),
 }
 
@@ -64,7 +71,7 @@ pub fn next_change(
 ) -> Option<Step> {
     let is_there = |node: &NodeId| seen.get(node).is_some_and(|seen| seen.liveness == Liveness::Alive);
     let is_gone = |node: &NodeId| match seen.get(node).map(|seen| seen.liveness) {
-        Some(Liveness::Alive) => false,
+        Some(Liveness::Alive | Liveness::Stopping(_)) => false,
         Some(Liveness::Silent(for_ms)) => for_ms >= bounds.replace_after_ms,
         Some(Liveness::Left(_)) | None => true,
     };
@@ -88,15 +95,21 @@ fn next_voters(
     bounds: Bounds,
 ) -> BTreeSet<NodeId> {
     let liveness = |node: &NodeId| seen.get(node).map_or(Liveness::Left(u64::MAX), |seen| seen.liveness);
-    let has_left = |node: &NodeId| {
-        *node != me && matches!(liveness(node), Liveness::Left(for_ms) if for_ms >= bounds.release_after_ms)
+    let left_ms = |node: &NodeId| match liveness(node) {
+        _ if *node == me => None,
+        Liveness::Stopping(_) => Some(0),
+        Liveness::Left(for_ms) => Some(for_ms),
+        Liveness::Alive | Liveness::Silent(_) => None,
     };
+    let are_several = voters.iter().filter_map(left_ms).count() > 1;
+    let has_left =
+        |node: &NodeId| left_ms(node).is_some_and(|for_ms| are_several || for_ms >= bounds.release_after_ms);
     let is_lost = |node: &NodeId| {
         *node != me
             && match liveness(node) {
                 Liveness::Alive => false,
                 Liveness::Silent(for_ms) => for_ms >= bounds.replace_after_ms,
-                Liveness::Left(_) => true,
+                Liveness::Stopping(_) | Liveness::Left(_) => true,
             }
     };
     let sound: Vec<NodeId> = voters.iter().copied().filter(|node| !is_lost(node)).collect();
@@ -105,20 +118,30 @@ fn next_voters(
         .copied()
         .filter(|node| seen.get(node).is_some_and(|seen| seen.liveness == Liveness::Alive && seen.caught_up));
     let candidates: Vec<NodeId> = sound.iter().copied().chain(ready).collect();
-    let stayed = voters.iter().filter(|node| !has_left(node)).count();
+    let mut kept: Vec<NodeId> =
+        voters.iter().copied().filter(|node| left_ms(node) != Some(u64::MAX)).collect();
+    // The node that left last is the likeliest to return.
+    kept.sort_by_key(left_ms);
+    let stayed = kept.iter().filter(|node| !has_left(node)).count().max(kept.len().min(3));
     let is_present = |node: &&NodeId| **node == me || liveness(node) == Liveness::Alive;
     // Only live nodes make the group grow, and unresponsive voters are not removed without a replacement.
     let count = odd(candidates.iter().filter(is_present).count().min(bounds.voters_max))
         .max(odd(stayed.min(bounds.voters_max)));
     let pop = |node: &NodeId| seen.get(node).map_or("", |seen| seen.pop.as_str());
-    let mut chosen = spread(&candidates, count, |node| (*node != me, !voters.contains(node)), pop);
-    for silent in voters.iter().filter(|node| is_lost(node) && !has_left(node)) {
-        if chosen.len() < count {
-            chosen.insert(*silent);
-        }
-    }
-    let present = chosen.iter().filter(is_present).count();
-    if present * 2 > chosen.len() { chosen } else { voters.clone() }
+    let choose = |candidates: &[NodeId], count: usize| {
+        let mut chosen = spread(candidates, count, |node| (*node != me, !voters.contains(node)), pop);
+        let missing = count - chosen.len();
+        chosen.extend(kept.iter().filter(|node| !candidates.contains(node)).take(missing));
+        (chosen.iter().filter(is_present).count() * 2 > chosen.len()).then_some(chosen)
+    };
+    let shrink = || {
+        let is_waiting =
+            |node: &NodeId| matches!(liveness(node), Liveness::Stopping(for_ms) if for_ms >= ALONE_AFTER_MS);
+        voters.iter().find(|node| **node != me && is_waiting(node))?;
+        let present: Vec<NodeId> = candidates.iter().filter(is_present).copied().collect();
+        choose(&present, count.min(odd(2 * present.len())))
+    };
+    choose(&candidates, count).or_else(shrink).unwrap_or_else(|| voters.clone())
 }
 
 /// Returns the initial voters among `founders`.
@@ -253,22 +276,42 @@ mod tests {
         assert_eq!((voters, learners), (ids(&[1, 3, 5]), ids(&[4])));
     }
 
-    /// A rolling restart once left a region of three with one voter, and then with none.
-    #[test]
-    fn a_departed_member_is_removed_only_after_a_delay() {
-        let mut seen = region(&[(1, "a"), (2, "a"), (3, "a")]);
-        let (mut voters, mut learners) = (ids(&[1, 2, 3]), BTreeSet::new());
-        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Left(59_999);
-        assert_eq!(settle(&mut voters, &mut learners, &seen, id(1)), 0, "it may only be started anew");
-        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Left(60_000);
+    /// The voters after these nodes of a region of `nodes` fare so. At first, the lowest five ids at most vote.
+    fn voters_after(nodes: u8, absent: &[(u8, Liveness)]) -> BTreeSet<NodeId> {
+        let mut seen: BTreeMap<_, _> = (1..=nodes).map(|number| (id(number), there("a"))).collect();
+        let (mut voters, mut learners) = (ids(&[1]), BTreeSet::new());
         settle(&mut voters, &mut learners, &seen, id(1));
-        assert_eq!((voters, learners), (ids(&[1]), ids(&[2])));
+        for (number, liveness) in absent {
+            seen.get_mut(&id(*number)).unwrap().liveness = *liveness;
+        }
+        settle(&mut voters, &mut learners, &seen, id(1));
+        voters
+    }
+
+    #[test]
+    fn a_departed_voter_of_five_goes_after_a_delay_and_one_of_three_only_when_it_is_removed() {
+        assert_eq!(voters_after(5, &[(3, Liveness::Left(59_999))]).len(), 5, "it may only restart");
+        assert_eq!(voters_after(5, &[(3, Liveness::Left(60_000))]), ids(&[1, 2, 4]));
+        assert_eq!(voters_after(3, &[(3, Liveness::Left(86_400_000))]), ids(&[1, 2, 3]));
+        assert_eq!(voters_after(3, &[(3, Liveness::Left(u64::MAX))]), ids(&[1]));
+    }
+
+    #[test]
+    fn voters_that_stop_leave_a_quorum_behind() {
+        let (now, waiting) = (Liveness::Stopping(0), Liveness::Stopping(ALONE_AFTER_MS));
+        assert_eq!(voters_after(6, &[(3, now), (4, now), (5, now)]), ids(&[1, 2, 6]));
+        assert_eq!(voters_after(5, &[(3, now), (4, now), (5, now)]), ids(&[1, 2, 3]));
+        assert_eq!(voters_after(3, &[(3, waiting)]), ids(&[1, 2, 3]));
+        assert_eq!(voters_after(3, &[(2, now), (3, now)]), ids(&[1, 2, 3]), "the third may stop too");
+        assert_eq!(voters_after(3, &[(2, waiting), (3, now)]), ids(&[1]));
+        assert_eq!(voters_after(3, &[(2, waiting), (3, Liveness::Silent(0))]), ids(&[1]));
     }
 
     fn liveness() -> impl Strategy<Value = Liveness> {
         prop_oneof![
             4 => Just(Liveness::Alive),
             2 => (0..10_000u64).prop_map(Liveness::Silent),
+            1 => (0..2_000u64).prop_map(Liveness::Stopping),
             1 => (0..100_000u64).prop_map(Liveness::Left),
         ]
     }

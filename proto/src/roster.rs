@@ -115,9 +115,23 @@ impl Roster {
     /// Whether the log of this region can get no further entries, unless one of its nodes returns. That holds for a
     /// retired region, for one whose voters have all moved to other regions, and for the log of a standalone node.
     pub fn is_closed(&self, region: &Region) -> bool {
-        let has_nodes = || self.nodes.values().any(|node| node.claim.region == region.as_str());
+        let has_nodes = || self.nodes_of(region).any(|node| self.may_vote(node));
         let have_moved = || self.voters_of(region).iter().all(|voter| self.nodes.contains_key(voter));
         self.retired.contains(region) || (!has_nodes() && have_moved())
+    }
+
+    /// Whether the region has nodes, but none that could keep a log.
+    pub fn has_only_caches(&self, region: &Region) -> bool {
+        self.nodes_of(region).next().is_some() && !self.nodes_of(region).any(|node| self.may_vote(node))
+    }
+
+    /// A voter that gets the ticket of a pure cache keeps its vote until a durable node takes it.
+    pub fn may_vote(&self, node: &Expected) -> bool {
+        node.claim.may_shield || self.voters_of(&Region::new(&node.claim.region)).contains(&node.claim.node)
+    }
+
+    fn nodes_of<'a>(&'a self, region: &'a Region) -> impl Iterator<Item = &'a Expected> {
+        self.nodes.values().filter(move |node| node.claim.region == region.as_str())
     }
 
     pub fn voters_of(&self, region: &Region) -> &[NodeId] {
@@ -195,6 +209,16 @@ mod tests {
         roster.retired.insert(Region::new("us"));
         roster.revoked.insert(id(4));
         assert_eq!(listed(&roster, "z"), ["a"]);
+    }
+
+    #[test]
+    fn a_pure_cache_keeps_a_log_open_only_while_it_votes() {
+        let (mut cache, us) = (node(1, "a", "us"), Region::new("us"));
+        cache.claim.may_shield = false;
+        let mut roster = roster(&[cache]);
+        assert!(roster.is_closed(&us) && roster.has_only_caches(&us));
+        roster.voters.insert(us.clone(), vec![id(1)]);
+        assert!(!roster.is_closed(&us) && !roster.has_only_caches(&us));
     }
 
     #[test]

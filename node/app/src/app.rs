@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! build:  store → listeners → mesh (open) → purges → buckets → edge → routing → admin → mesh (start) → serve
-//! drain:  not ready → routes → accepted purges → Raft leadership → gossip → front → edge → Raft → link → store → admin → logs
+//! drain:  not ready → routes, vote → accepted purges → gossip → front → edge → Raft → link → store → admin → logs
 //! ```
 
 mod admin;
@@ -22,7 +22,7 @@ mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::OptionFuture};
 use starling_base::tasks::{Supervisor, named, spawn_blocking};
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -201,7 +201,7 @@ impl Running {
 
     /// The longest that [`stop`](Self::stop) takes.
     fn stop_limit(&self) -> Duration {
-        self.routing.stop_limit() + 2 * self.drain_timeout + END_LIMIT
+        self.routing.stop_limit().max(crate::region::RESIGN_TIMEOUT) + 2 * self.drain_timeout + END_LIMIT
     }
 
     /// Drains and stops the node. Requests get the drain timeout to finish, and no task outlives this call.
@@ -209,7 +209,8 @@ impl Running {
         let core = self.core;
         tracing::info!("draining");
         core.draining.send_replace(true);
-        self.routing.leave().await;
+        let resign = OptionFuture::from(core.mesh.as_ref().map(|mesh| mesh.replication.group.resign()));
+        tokio::join!(self.routing.leave(), resign);
         core.ending.send_replace(true);
         core.telemetry.step_down();
         core.purges.close().await;

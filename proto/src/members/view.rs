@@ -78,6 +78,11 @@ impl Member {
         self.profile.ticket.claim.may_shield
     }
 
+    /// Whether the mesh counts on it. Nobody misses a pure cache that has died or stopped.
+    pub fn is_expected(&self) -> bool {
+        self.is_durable() || self.status.is_in_ring()
+    }
+
     /// Whether it stopped gracefully so long ago that it holds no lease.
     pub fn has_stopped(&self) -> bool {
         self.status == Status::Left && self.heard_ms == 0

@@ -123,23 +123,25 @@ impl AckTracker {
     }
 
     async fn by_leader(&self, id: &EntryId, wait: Duration) -> Option<Receipt> {
-        let Parts { ack_log, view, status, region, .. } = &self.0.parts;
+        let Parts { ack_log, replicator, view, status, region, .. } = &self.0.parts;
         let (me, leader) = (view.borrow().me, status.borrow().leader);
-        let receipt = if id.region != *region {
-            let nodes = view.borrow().nearest(|claim| claim.region == id.region.as_str());
-            let mut receipt = None;
-            for node in nodes.into_iter().take(ASKED_MAX) {
+        let mut receipt = None;
+        if id.region == *region && leader == Some(me) {
+            receipt = ack_log.when_complete(id.version, Instant::now() + wait).await;
+        } else {
+            let voters = replicator.0.parts.roster.borrow().voters_of(&id.region).to_vec();
+            let mut nodes = view.borrow().nearest(|claim| claim.region == id.region.as_str());
+            nodes.sort_by_key(|node| (Some(*node) != leader, !voters.contains(node)));
+            // In its own region only the leader answers a node. One outside the group must look for it.
+            let count = if id.region == *region { voters.len().max(1) } else { ASKED_MAX };
+            let give_up = Instant::now() + wait + 2 * CALL_TIMEOUT;
+            for node in nodes.into_iter().take(count) {
                 receipt = self.ask(node, id, wait).await;
-                if receipt.is_some() {
+                if receipt.is_some() || Instant::now() >= give_up {
                     break;
                 }
             }
-            receipt
-        } else if leader == Some(me) {
-            ack_log.when_complete(id.version, Instant::now() + wait).await
-        } else {
-            self.ask(leader?, id, wait).await
-        };
+        }
         let count = if receipt.is_some() {
             &self.0.parts.counters.from_leader
         } else {

@@ -116,9 +116,9 @@ impl Replicator {
         }
     }
 
-    /// Whether another node has all of this node's entries and records.
+    /// Whether another durable node has all of this node's entries and records.
     pub(crate) async fn is_held_elsewhere(&self) -> bool {
-        let nodes = self.0.parts.view.borrow().nearest(|_| true);
+        let nodes = self.0.parts.view.borrow().nearest(|claim| claim.may_shield);
         for node in nodes.into_iter().take(WITNESSES_MAX) {
             if self
                 .anti_entropy(node)

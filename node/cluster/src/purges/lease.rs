@@ -23,7 +23,7 @@ use starling_link::Peer;
 use starling_proto::{
     NodeId,
     fence::{Fence, named},
-    members::{Status, View},
+    members::{Member, Status, View},
     purge::{Region, Stamp, Version},
     roster::Roster,
     wire::{Call, Lease, Reply},
@@ -234,8 +234,8 @@ impl Leases {
         if nodes.is_empty() {
             return false;
         }
-        // In its own region only the leader answers a node.
-        let voters = self.0.parts.roster.borrow().voters_of(own).to_vec();
+        // In its own region only the leader answers a node, and a pure cache knows no leader.
+        let voters = self.0.parts.roster.borrow().voters_of(&region).to_vec();
         nodes.sort_by_key(|node| !voters.contains(node));
         // The nearest nodes may all be partitioned from their region, so failed nodes go last.
         let failed = self.0.failed.lock().get(&region).copied().unwrap_or_default();
@@ -290,8 +290,13 @@ impl Leases {
         // The roster says nothing about a region whose log has not arrived.
         let is_known = |region: &Region| applied.get(region).is_some() || roster.retired.contains(region);
         regions.retain(|region| !(is_known(region) && roster.is_closed(region)));
-        regions.insert(region.clone());
-        for member in view.borrow().members.values() {
+        // Pure caches keep no log, but an earlier release names their region.
+        regions.retain(|region| is_known(region) || !roster.has_only_caches(region));
+        let view = view.borrow();
+        if view.members.get(&view.me).is_none_or(Member::is_durable) {
+            regions.insert(region.clone());
+        }
+        for member in view.members.values().filter(|member| member.is_durable()) {
             let claimed = &member.profile.ticket.claim.region;
             if !regions.iter().any(|region| region.as_str() == claimed) {
                 regions.insert(Region::new(claimed));

@@ -226,11 +226,7 @@ impl Proposer for Replication {
     }
 
     fn may_have_quorum(&self) -> bool {
-        let voters = self.group.status().borrow().voters.clone();
-        let view = self.view.borrow();
-        let is_live =
-            |voter: &&NodeId| view.members.get(voter).is_some_and(|member| member.status.is_in_ring());
-        voters.is_empty() || 2 * voters.iter().filter(is_live).count() > voters.len()
+        self.group.may_have_quorum()
     }
 
     fn ordering(&self) -> Vec<Option<NodeId>> {
@@ -238,7 +234,11 @@ impl Proposer for Replication {
     }
 
     fn others(&self) -> Vec<NodeId> {
-        self.view.borrow().nearest_per_region()
+        let view = self.view.borrow();
+        let mut nodes = view.nearest_per_region();
+        // A cache can only forward the proposal, and a suspect node may use up the time.
+        nodes.sort_by_key(|node| (view.members[node].status, !view.members[node].is_durable()));
+        nodes
     }
 
     fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {

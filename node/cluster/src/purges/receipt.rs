@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use starling_base::access_log::timestamp;
 use starling_proto::{
-    NodeId,
+    NodeId, UnixMs,
     members::{Status, View},
-    purge::EntryId,
+    purge::{EntryId, Version},
     wire::{Committed, Receipt},
 };
 use tokio::time::{Instant, sleep_until};
@@ -70,7 +70,7 @@ impl Purges {
         fenced_at: Option<Instant>,
         asks_leader: bool,
     ) -> PurgeReceipt {
-        let id = &commit.committed.id;
+        let id = &self.in_effect_from(&commit.committed.id, commit.committed.at_ms);
         let Some(Replication { acks, view, .. }) = &self.0.parts.replication else {
             return self.receipt_alone(commit);
         };
@@ -90,7 +90,7 @@ impl Purges {
             receipt = acks.known(id, since());
         }
         let is_fenced = all_have(&receipt) || fenced_at.is_some_and(|at| at <= Instant::now());
-        let is_here = commit.applied_after_ms.is_some() || self.is_applied(id);
+        let is_here = commit.applied_after_ms.is_some() || self.is_applied(&commit.committed.id);
         let complete = is_here
             && match wait {
                 Wait::Accepted | Wait::Committed => true,
@@ -98,6 +98,17 @@ impl Purges {
                 Wait::Fenced => is_fenced,
             };
         self.with_names(commit, receipt, complete, is_fenced)
+    }
+
+    /// The position from which an entry is in effect. Nodes report only their present epoch, in which they revalidate all
+    /// that they fetched earlier (P6). That covers an entry from before the epoch began, which is the epoch's number.
+    fn in_effect_from(&self, id: &EntryId, at_ms: UnixMs) -> EntryId {
+        let epoch = self.0.parts.store.stamp().get(&id.region).map_or(0, |at| at.epoch);
+        let is_covered = epoch > id.version.epoch && (1..epoch).contains(&at_ms);
+        EntryId {
+            region: id.region.clone(),
+            version: if is_covered { Version { epoch, index: 1 } } else { id.version },
+        }
     }
 
     fn receipt_alone(&self, commit: &Commit) -> PurgeReceipt {
@@ -153,7 +164,9 @@ impl Purges {
         if let (Some(id), Some(acknowledged), Some(replication)) =
             (&purge.id, purge.acknowledged, &self.0.parts.replication)
         {
-            let known = replication.acks.known(id, millis(acknowledged.elapsed()));
+            let since_ms = millis(acknowledged.elapsed());
+            let id = self.in_effect_from(id, self.0.parts.clock.wall_ms().saturating_sub(since_ms));
+            let known = replication.acks.known(&id, since_ms);
             let view = replication.view.borrow();
             let before = std::mem::take(&mut purge.receipt.applied);
             let is_told = |name: &String| before.iter().any(|told| told.node == *name);

@@ -15,7 +15,10 @@
 //! - The roster follows the catalog before the node counts as caught up.
 //! - A push is relayed once, inside the PoP, so it cannot loop.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use parking_lot::Mutex;
 use starling_base::{
@@ -25,7 +28,7 @@ use starling_base::{
 use starling_link::Link;
 use starling_proto::{
     NodeId,
-    members::View,
+    members::{Status, View},
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
     roster::Roster,
     wire::{Call, Reach, Refusal, Reply},
@@ -51,6 +54,8 @@ pub(super) const ROUNDS_MAX: usize = 64;
 const LOGS_MAX: usize = 2_048;
 /// The limit of queued position reports. Peers repeat dropped ones.
 const REPORTS_MAX: usize = 4_096;
+/// A member that starts looks for its peers this long, before it serves what it last knew. Its disk may be an old one.
+const SEEK_PEERS_MS: u64 = 10_000;
 
 /// Earlier releases mark a log that they ignore with this position in [`Call::Missing`].
 const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
@@ -79,6 +84,7 @@ pub(super) struct Inner {
     pub me: NodeId,
     pub convergence: Convergence,
     own: Region,
+    was_caught_up: AtomicBool,
     replica: Mutex<Replica>,
     report: mpsc::Sender<Input>,
     reports: Mutex<Option<mpsc::Receiver<Input>>>,
@@ -101,6 +107,7 @@ impl Replicator {
             parts,
             me,
             own,
+            was_caught_up: AtomicBool::new(false),
             replica,
             report,
             reports,
@@ -273,12 +280,30 @@ impl Replicator {
         let _ = self.0.report.try_send(input);
     }
 
-    /// Guarantee P4. Only a node that is the whole mesh, by its configuration and its roster, waits for no peer.
+    /// Guarantee P4: a node catches up when it starts, and when it meets peers again without a lease. While it reaches
+    /// none, it has nothing to catch up with, and the fence alone decides.
     pub fn is_caught_up(&self) -> bool {
-        let Parts { store, view, has_peers, roster, .. } = &self.0.parts;
-        if self.0.replica.lock().is_caught_up() {
+        let Parts { view, roster, clock, trust, .. } = &self.0.parts;
+        let is_level = self.0.replica.lock().is_caught_up();
+        if is_level {
+            self.0.was_caught_up.store(true, Relaxed);
             return true;
         }
+        let is_alone = view.borrow().reachable().all(|(_, member)| member.status != Status::Alive);
+        // A node that has lost its disk knows no other.
+        if is_alone
+            && clock.up_ms() >= SEEK_PEERS_MS
+            && roster.borrow().nodes.keys().any(|id| *id != self.0.me)
+        {
+            self.0.was_caught_up.store(true, Relaxed);
+        }
+        (self.0.was_caught_up.load(Relaxed) && (is_alone || trust.is_fenced(clock.up_ms())))
+            || self.is_whole_mesh()
+    }
+
+    /// Whether the mesh has no other node, by this one's configuration and roster.
+    fn is_whole_mesh(&self) -> bool {
+        let Parts { store, view, has_peers, roster, .. } = &self.0.parts;
         let (roster, me, own) = (Arc::clone(&roster.borrow()), self.0.me, &self.0.own);
         let had_peers =
             !(roster.removed.is_empty() && roster.retired.is_empty() && roster.revoked.is_empty());

@@ -82,6 +82,9 @@ impl Member {
     async fn handle(self: &Arc<Self>, running: &Running, from: NodeId, request: Request) -> Response {
         let response = match request {
             Request::State => Ok(Response::State(self.state_here(running))),
+            Request::Standing => Ok(Response::Standing(self.standing_here(running))),
+            Request::Stop if running.leads() && self.note_stopping(from) => Ok(Response::Yes),
+            Request::Stop => Ok(Response::Later),
             Request::Promise(promise) => self.promise(running, from, promise).await.map(|()| Response::Yes),
             Request::Append(group_id, rpc) => match self.admit(running, group_id).await {
                 Ok(()) => self.append(running, group_id, rpc).await.map(Response::Append),
@@ -132,7 +135,10 @@ impl Member {
                 self.abandon(group_id);
                 Ok(Response::Yes)
             }
-            Request::Elect(_) if self.is_leaving() => Err("the node is leaving too".to_owned()),
+            Request::Elect(_) if self.is_leaving() || self.is_stopping.load(Relaxed) => {
+                Err("the node is leaving too".to_owned())
+            }
+            Request::Elect(_) if self.yields_leadership() => Err("other nodes cannot call it".to_owned()),
             Request::Elect(group_id) => match self.admit(running, group_id).await {
                 Ok(()) => self.campaign(running).await.map(|()| Response::Yes),
                 Err(response) => Ok(response),

@@ -39,7 +39,7 @@ impl Member {
         let me = self.settings.me;
         let now = Instant::now();
         let ungrouped_since = *self.ungrouped_since.lock().get_or_insert(now);
-        if !self.is_free(running, forming).await {
+        if !self.is_durable() || !self.is_free(running, forming).await {
             return;
         }
         let live = self.live();

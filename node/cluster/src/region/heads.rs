@@ -9,7 +9,6 @@ use std::{
 };
 
 use starling_proto::{
-    NodeId,
     purge::Version,
     wire::{Call, Reply},
 };
@@ -52,9 +51,7 @@ impl Member {
         if !may_forward {
             return None;
         }
-        let leader = running.and_then(|running| running.metrics().current_leader);
-        let to =
-            leader.filter(|leader: &NodeId| *leader != self.settings.me).or_else(|| self.another(0, 0))?;
+        let to = self.heard_leader().or_else(|| self.another(0, 0))?;
         match self.wire.call(to, Call::Head, limit).await {
             Ok(Reply::Head(Some(lease))) if lease.region == self.settings.region => Some(lease.head),
             _ => None,
@@ -77,6 +74,7 @@ mod tests {
     use std::sync::Arc;
 
     use futures_util::{FutureExt, future::join_all};
+    use starling_proto::NodeId;
     use tokio::sync::Semaphore;
 
     use super::*;

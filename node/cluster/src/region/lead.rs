@@ -62,8 +62,9 @@ struct Changing {
 impl Member {
     /// Begins one change at most, and none while another is under way.
     pub async fn lead(&self, running: &Running, leading: &mut Leading) {
-        if self.log.is_stalled() {
-            // A leader acknowledges only what it has applied.
+        running.raft.runtime_config().elect(false);
+        // A leader acknowledges only what it has applied, and gets proposals only if it can be called.
+        if self.log.is_stalled() || self.yields_leadership() {
             self.step_down().await;
         }
         if let Some(changing) = leading.changing.take() {
@@ -93,7 +94,7 @@ impl Member {
         }
         leading.outdated_since = None;
         leading.known_head = self.known_head();
-        if leading.changed.is_some_and(|changed| changed.elapsed() < PAUSE) {
+        if leading.changed.is_some_and(|changed| changed.elapsed() < PAUSE) && !self.is_awaited() {
             return;
         }
         leading.changed = Some(Instant::now());
@@ -106,23 +107,30 @@ impl Member {
         }
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         let learners: BTreeSet<NodeId> = membership.learner_ids().collect();
-        let seen = self.seen(&metrics, leading);
+        if self.is_awaited() {
+            self.find_stopping(&voters).await;
+        }
+        let mut seen = self.seen(&metrics, leading);
         let bounds = Bounds {
             voters_max: self.settings.voters_max,
             learners_max: LEARNERS_MAX,
             replace_after_ms: millis(self.tuning.replace_after),
             release_after_ms: millis(RELEASE_AFTER),
         };
-        let step = match self.successor(&voters, &learners, &seen) {
-            Some(node) if voters.contains(&node) => {
-                // As the leader, the successor makes the number of voters odd again.
-                self.step_down().await;
-                None
-            }
-            Some(node) => Some(Step::SetVoters([self.settings.me, node].into())),
-            None => next_change(self.settings.me, &voters, &learners, &seen, bounds),
+        if self.successor(&voters, &learners, &seen).is_some_and(|node| voters.contains(&node)) {
+            // As the leader, the successor makes the number of voters odd again.
+            return self.step_down().await;
+        }
+        let next = |seen: &BTreeMap<NodeId, Observed>| match self.successor(&voters, &learners, seen) {
+            Some(node) => Some(Step::SetVoters(voters.iter().copied().chain([node]).collect())),
+            // The whole region is stopping, and keeps its voters for the next start.
+            None if self.is_last_to_stop(seen) && voters.len() % 2 == 1 => None,
+            None => next_change(self.settings.me, &voters, &learners, seen, bounds),
         };
-        let Some(step) = step else { return };
+        if matches!(next(&seen), Some(Step::SetVoters(new)) if !new.is_subset(&voters)) {
+            self.confirm(&learners, &mut seen).await;
+        }
+        let Some(step) = next(&seen) else { return self.let_go(&seen) };
         tracing::info!(region = %self.settings.region, ?step, "the group changes");
         let change = match step {
             Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
@@ -134,27 +142,6 @@ impl Member {
             }
         };
         self.change(running, leading, change, false);
-    }
-
-    /// The node that takes over if the only voter drains: at first a learner, and then the second voter.
-    fn successor(
-        &self,
-        voters: &BTreeSet<NodeId>,
-        learners: &BTreeSet<NodeId>,
-        seen: &BTreeMap<NodeId, Observed>,
-    ) -> Option<NodeId> {
-        let view = self.view.borrow();
-        let drains = view.members.get(&view.me).is_some_and(|me| me.health.draining);
-        let is_fit = |node: &NodeId| {
-            seen.get(node).is_some_and(|seen| seen.caught_up)
-                && view.members.get(node).is_some_and(|member| !member.passed_over)
-        };
-        let candidates = match voters.len() {
-            1 => learners,
-            2 => voters,
-            _ => return None,
-        };
-        candidates.iter().copied().find(|node| drains && *node != view.me && is_fit(node))
     }
 
     /// The quorum's log lacks applied entries, so it was rolled back. A new epoch keeps new entries distinct from the
@@ -221,6 +208,7 @@ impl Member {
             .map(|(id, member_info)| (*id, member_info.pop.clone()));
         let mut all: BTreeMap<NodeId, String> = members.collect();
         all.extend(known.iter().map(|(id, node)| (*id, node.profile.ticket.claim.pop.clone())));
+        let stopping = self.stopping_for();
         let seen = all.into_iter().map(|(id, pop)| {
             let status = known.get(&id).map(|node| node.status);
             let liveness = match status {
@@ -239,12 +227,12 @@ impl Member {
                 Liveness::Alive => {
                     leading.silent.remove(&id);
                     self.released.lock().remove(&id);
-                    liveness
+                    stopping.get(&id).map_or(liveness, |time| Liveness::Stopping(millis(*time)))
                 }
                 _ if self.released.lock().contains(&id) || self.is_removed(&id) => Liveness::Left(u64::MAX),
                 _ => liveness,
             };
-            (id, Observed { pop, liveness, caught_up: has(&id) })
+            (id, Observed { pop, liveness, caught_up: has(&id) && status == Some(Status::Alive) })
         });
         seen.collect()
     }
@@ -254,16 +242,18 @@ impl Member {
         leading.silent.clear();
         self.released.lock().clear();
         leading.changing = None;
+        self.stopping.lock().clear();
         leading.known_head = None;
         let known = self.known_head();
         let lacks = self.lacks(known, metrics);
         let may_campaign = !running.is_newcomer.load(Relaxed)
-            && !self.is_leaving()
+            && !self.yields_leadership()
             && !self.log.is_stalled()
-            && (!lacks || self.is_lost.load(Relaxed));
+            && (!lacks || self.is_lost.load(Relaxed))
+            && self.is_election_due(running, metrics.membership_config.membership()).await
+            && !self.is_leaving();
         running.raft.runtime_config().elect(may_campaign);
-        let is_heard = running.led.lock().is_some_and(|led| led.elapsed() < self.settings.election);
-        if metrics.current_leader.is_some() && is_heard {
+        if metrics.current_leader.is_some() && running.is_led(self.settings.election) {
             self.is_lost.store(false, Relaxed);
             leading.leaderless_since = None;
             if let Some(leader) = metrics.current_leader.filter(|_| lacks) {

@@ -38,6 +38,7 @@ use super::{
     machine::Machine,
     network::Network,
     pieces::Incoming,
+    stopping::Stopping,
     storage::LogStore,
     types::{Entry, MemberInfo, Metrics, Raft, end, id_and_epoch, version},
     wire::{Promise, Wire},
@@ -110,6 +111,11 @@ pub(super) struct Member {
     pub is_lacking: AtomicBool,
     /// A leaving node does not campaign, or it could win back the leadership that it transferred.
     pub leaving: AtomicU32,
+    /// This node is shutting down.
+    pub is_stopping: AtomicBool,
+    /// The members that this node, as their leader, knows to be shutting down.
+    pub stopping: Mutex<HashMap<NodeId, Stopping>>,
+    pub unreached_by: Mutex<Vec<NodeId>>,
     /// Writes share this lock, and a transfer of leadership holds it alone.
     pub writing: Arc<tokio::sync::RwLock<()>>,
     /// A write holds the lock of its key until its outcome is known.
@@ -219,6 +225,15 @@ impl Member {
         may.map(|(id, node)| (*id, node.clone())).collect()
     }
 
+    pub fn is_durable(&self) -> bool {
+        self.view.borrow().members.get(&self.settings.me).is_none_or(Node::is_durable)
+    }
+
+    /// A node that the view lacks counts as dead.
+    pub fn status_of(&self, node: &NodeId) -> Status {
+        self.view.borrow().members.get(node).map_or(Status::Dead, |member| member.status)
+    }
+
     /// The live ones among them, including this node.
     pub fn live(&self) -> Vec<(NodeId, Node)> {
         let mut region = self.region();
@@ -271,6 +286,7 @@ impl Member {
 
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) {
         self.tasks.start_until(&stop, Arc::clone(self).listen());
+        self.tasks.start_until(&stop, Arc::clone(self).check_reach());
         let mut pause = self.tuning.retry;
         loop {
             let since = Instant::now();
@@ -409,6 +425,8 @@ impl Member {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
             max_in_snapshot_log_to_keep: keep,
             purge_batch_size: 64.min(keep.max(1)),
+            // The periodic work allows each campaign.
+            enable_elect: false,
             ..Config::default()
         }
     }

@@ -8,6 +8,7 @@
 //! | [`member`] | runs Raft, and restarts it after a failure |
 //! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
 //! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
+//! | [`elections`], [`stopping`] | who may campaign and lead; the hand-over of votes |
 //! | [`release`], [`recover`] | removal of members; a new group from survivors |
 //! | [`types`] | the openraft types |
 //! | [`disk`], [`storage`], [`syncing`], [`machine`] | RocksDB, the log store, group commit, the state machine |
@@ -16,6 +17,7 @@
 mod calls;
 mod codec;
 mod disk;
+mod elections;
 mod form;
 mod heads;
 mod lead;
@@ -28,6 +30,7 @@ mod propose;
 mod recover;
 mod release;
 mod settings;
+mod stopping;
 mod storage;
 mod syncing;
 #[cfg(test)]
@@ -60,6 +63,9 @@ use self::{
 
 /// Another voter gets this long to take over from a leader that drains.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node that stops waits this long for others to take its vote.
+pub const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The group's interface to this node's logs. Errors are messages for the operator.
 pub trait Log: Send + Sync + 'static {
@@ -159,6 +165,9 @@ impl Group {
             is_lost: false.into(),
             is_lacking: false.into(),
             leaving: 0.into(),
+            is_stopping: false.into(),
+            stopping: Mutex::default(),
+            unreached_by: Mutex::default(),
             writing: Arc::default(),
             key_locks: Mutex::default(),
             proposal_permits: Semaphore::new(PROPOSALS_MAX),
@@ -228,6 +237,22 @@ impl Group {
     #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
         self.0.answer(from, call).await
+    }
+
+    /// Hands leadership and vote over to nodes that stay, within [`RESIGN_TIMEOUT`]. The node must stop afterwards.
+    #[starling_base::boxed]
+    pub async fn resign(&self) {
+        self.0.resign().await;
+    }
+
+    /// The peers that this node can call, but that cannot call it. It is empty if one of those asked can.
+    pub fn unreached_by(&self) -> Vec<NodeId> {
+        self.0.unreached_by.lock().clone()
+    }
+
+    /// Whether the region has a group or can form one, and most of its voters may work.
+    pub(crate) fn may_have_quorum(&self) -> bool {
+        self.0.may_have_quorum()
     }
 
     /// Hands leadership over, if this node has it, before it leaves. To be called before `run` is stopped.

@@ -13,6 +13,7 @@ use openraft::error::{ClientWriteError, RaftError};
 use starling_base::{channels::seen, tasks::Tasks};
 use starling_proto::{
     NodeId, UnixMs,
+    members::Status,
     purge::{Change, EntryId, Version},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
@@ -62,6 +63,9 @@ impl Member {
         if proposal.key == CATALOG {
             return Err(NotCommitted::Refused("the proposal has no key".to_owned()));
         }
+        if self.has_only_caches() {
+            return Err(self.no_quorum("it has only pure caches, which keep no log".to_owned()));
+        }
         let Ok(_permit) = self.proposal_permits.try_acquire() else {
             // The requester may retry elsewhere or later.
             return Err(self.no_quorum(format!("{PROPOSALS_MAX} proposals wait here already")));
@@ -83,6 +87,7 @@ impl Member {
             let is_led = running.is_some_and(|running| running.metrics().current_leader.is_some());
             let left = deadline.saturating_duration_since(Instant::now());
             if left <= PAUSE || (!may_forward && !leads) {
+                let why = self.absent_majority().unwrap_or(why);
                 return Err(match (self.failure(), may_be_written) {
                     // An earlier attempt may have left it in the log, here or elsewhere.
                     (Some(failure), true) => NotCommitted::Unknown(format!(
@@ -99,6 +104,40 @@ impl Member {
             sleep(pause.min(left / 2)).await;
             pause = (2 * pause).min(PAUSE_MAX);
         }
+    }
+
+    fn has_only_caches(&self) -> bool {
+        !self.is_durable() && self.voters().is_empty() && self.region().is_empty()
+    }
+
+    pub fn may_have_quorum(&self) -> bool {
+        let has_failed = self.failure().is_some();
+        let works = |voter: &NodeId| {
+            self.status_of(voter).is_in_ring() && !(has_failed && *voter == self.settings.me)
+        };
+        !self.has_only_caches() && (self.voters().is_empty() || self.most_voters(works))
+    }
+
+    /// Names the voters without which there is no quorum, and the remedy.
+    fn absent_majority(&self) -> Option<String> {
+        let (voters, region) = (self.voters(), &self.settings.region);
+        let describe = |voter: &NodeId| {
+            let state = match self.status_of(voter) {
+                Status::Alive => return None,
+                Status::Suspect => "does not answer",
+                Status::Dead => "is dead",
+                Status::Left => "has stopped",
+            };
+            Some(format!("the voter {} {state}", self.view.borrow().name_of(voter)))
+        };
+        let absent: Vec<String> = voters.iter().filter_map(describe).collect();
+        let them = if absent.len() == 1 { "it" } else { "them" };
+        (!absent.is_empty() && 2 * absent.len() >= voters.len()).then(|| {
+            format!(
+                "{}: start {them}, or run `starling regions recover {region}` if that is impossible",
+                absent.join(", ")
+            )
+        })
     }
 
     /// Why this node's disk cannot be used now.
@@ -126,9 +165,7 @@ impl Member {
             return not("too many proposals of this node are under way to others");
         };
         // The leader may have changed meanwhile.
-        let leader = self.running().and_then(|running| running.metrics().current_leader);
-        let leader = leader.filter(|leader| *leader != self.settings.me);
-        let Some(to) = leader.or_else(|| self.another(attempts, proposal.key)) else {
+        let Some(to) = self.heard_leader().or_else(|| self.another(attempts, proposal.key)) else {
             return not("no other node of the region is there, and this one does not lead it");
         };
         let left = deadline.saturating_duration_since(Instant::now());
@@ -142,7 +179,10 @@ impl Member {
                 Attempt::Not { may_be_written: !is_unwritten(&error), why: error.to_string() }
             }
             Ok(_) => not("the peer sent an unexpected reply"),
-            Err(lost) => Attempt::Not { may_be_written: lost.may_have_arrived, why: format!("{to}: {lost}") },
+            Err(lost) => Attempt::Not {
+                may_be_written: lost.may_have_arrived,
+                why: format!("{}: {lost}", self.view.borrow().name_of(&to)),
+            },
         }
     }
 
@@ -161,11 +201,14 @@ impl Member {
         let voters = self.voters();
         let mut others: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
         others.retain(|id| *id != self.settings.me);
+        // The link reaches a suspect voter through a third node.
+        let suspects = voters.iter().copied().filter(|voter| self.status_of(voter) == Status::Suspect);
         // Voters come first. A non-leader refuses at once, and the next attempt moves on.
         others.sort_by_key(|id| !voters.contains(id));
         let voting = others.iter().filter(|id| voters.contains(id)).count();
         let first = usize::try_from(key % voting.max(1) as u128).unwrap_or_default();
         others[..voting].rotate_left(first);
+        others.splice(voting..voting, suspects);
         others.get(attempts.checked_rem(others.len())?).copied()
     }
 
@@ -331,6 +374,7 @@ impl Member {
         let mut successors: Vec<_> =
             successors.map(|(id, reached)| (reached.map(|reached| reached.index), *id)).collect();
         successors.sort_unstable_by(|a, b| b.cmp(a));
+        successors.sort_by_cached_key(|(_, id)| self.status_of(id));
         for (_, successor) in successors {
             let left = deadline.saturating_duration_since(Instant::now());
             // A successor that is also leaving refuses.

@@ -76,6 +76,9 @@ impl Member {
     /// The group needs this node until all other voters have the whole log.
     pub(super) async fn need(&self) -> Option<String> {
         let (me, region) = (self.settings.me, &self.settings.region);
+        if !self.is_durable() && !self.voters().contains(&me) {
+            return None;
+        }
         let Some(head) = self.head(ASK_TIMEOUT, true).await else {
             return Some(format!("region {region} has no leader with a quorum"));
         };

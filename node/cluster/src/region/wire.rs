@@ -42,6 +42,10 @@ pub(super) enum Request {
     Release(u64, NodeId),
     /// An operator has given up the group with this id, and all earlier ones.
     Abandon(u64),
+    /// Queries the member's [`Standing`]. Earlier releases refuse this and the following.
+    Standing,
+    /// To the leader: the sender is stopping, and waits until the group can do without it.
+    Stop,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +62,17 @@ pub(super) enum Response {
     Superseded(u64),
     /// The bytes of the entries received so far.
     Held(u64),
+    Standing(Standing),
+    /// The request should be repeated.
+    Later,
+}
+
+/// The response to [`Request::Standing`].
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Standing {
+    /// It hears a leader, or leads a majority.
+    pub is_led: bool,
+    pub is_stopping: bool,
 }
 
 /// The response to [`Request::State`].

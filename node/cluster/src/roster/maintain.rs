@@ -15,6 +15,8 @@ use super::{Parts, RosterManager, TICK, has_live_node};
 
 /// The interval until the node is enrolled.
 const FIRST_TICK: Duration = Duration::from_millis(100);
+/// A dead pure cache leaves the roster this long after its leases have expired.
+const CACHE_ABSENT_MAX: Duration = Duration::from_secs(30);
 
 impl RosterManager {
     pub(super) async fn maintain(&self) {
@@ -25,7 +27,7 @@ impl RosterManager {
             let is_enrolled = self.roster().nodes.contains_key(&self.view().me);
             sleep(if is_enrolled { TICK } else { FIRST_TICK }).await;
             let has_leader = replication.group.status().borrow().leader.is_some();
-            let has_region = has_leader || replication.leases.remaining_ms() > 0;
+            let has_region = has_leader || replication.leases.held().into_values().any(|is_held| is_held);
             if !replication.trust.is_caught_up() || !has_region {
                 continue;
             }
@@ -41,7 +43,7 @@ impl RosterManager {
         }
     }
 
-    /// Writes this node's record if it is missing or outdated. A node also reopens its retired region.
+    /// Writes this node's record if it is missing or outdated. A durable node also reopens its retired region.
     async fn enrol(&self) -> Result<(), CommitError> {
         let Parts { records, services, settings, .. } = &self.0.parts;
         let (view, roster) = (self.view(), self.roster());
@@ -59,7 +61,7 @@ impl RosterManager {
         if roster.revoked.contains(&view.me) {
             return Ok(());
         }
-        if roster.retired.contains(&settings.region) {
+        if me.is_durable() && roster.retired.contains(&settings.region) {
             records.set(RETIRED, settings.region.as_str(), None, None).await?;
         }
         if roster.nodes.get(&view.me) != Some(&own) {
@@ -99,7 +101,9 @@ impl RosterManager {
         };
         let absent_for = self.absent_for(&id).unwrap_or_default();
         let has_left = member.status == Status::Left && (node.has_left || absent_for > settings.fence + TICK);
-        (absent_for < settings.absent_max).then(|| Expected { has_left, ..node.clone() })
+        let has_vanished =
+            !roster.may_vote(node) && (has_left || absent_for > settings.fence + CACHE_ABSENT_MAX);
+        (absent_for < settings.absent_max && !has_vanished).then(|| Expected { has_left, ..node.clone() })
     }
 
     pub(super) async fn write(&self, id: NodeId, node: Option<Expected>) -> Result<(), CommitError> {

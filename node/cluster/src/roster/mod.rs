@@ -101,9 +101,9 @@ impl RosterManager {
     }
 }
 
-/// Whether a live node belongs to the region.
+/// Whether a live durable node belongs to the region.
 fn has_live_node(view: &View, region: &str) -> bool {
-    view.members
-        .values()
-        .any(|member| member.status.is_in_ring() && member.profile.ticket.claim.region == region)
+    view.members.values().any(|member| {
+        member.status.is_in_ring() && member.is_durable() && member.profile.ticket.claim.region == region
+    })
 }

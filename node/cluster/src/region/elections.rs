@@ -1,0 +1,127 @@
+//! Who may campaign and lead. These checks only hold openraft's elections back, so they cannot affect its safety.
+//!
+//! A node campaigns once a majority hears no leader (pre-vote, Ongaro 2014, section 9.6). Raft itself needs only the
+//! leader's outgoing connections, but proposals and leases need incoming ones. So a node that its peers cannot call leaves
+//! the leadership to them.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use starling_proto::{
+    NodeId,
+    members::Status,
+    wire::{Call, Reply},
+};
+use tokio::time::sleep;
+
+use super::{
+    member::{Member, Running},
+    types::Membership,
+    wire::{Request, Response, Standing, ask},
+};
+
+/// The pause between two checks whether peers can call this node.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// It includes the peer's ping.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The peers that one check asks.
+const ASKED_MAX: usize = 3;
+
+impl Running {
+    /// Whether this node has heard a leader within this time, or a majority as the leader.
+    pub fn is_led(&self, within: Duration) -> bool {
+        let silence = match self.leads() {
+            true => self.metrics().millis_since_quorum_ack.map(Duration::from_millis),
+            false => self.led.lock().map(|led| led.elapsed()),
+        };
+        silence.is_some_and(|silence| silence < within)
+    }
+}
+
+impl Member {
+    /// The other node that leads. Raft would name the last one for as long as no other reaches this node.
+    pub fn heard_leader(&self) -> Option<NodeId> {
+        let running = self.running().filter(|running| running.is_led(self.settings.election))?;
+        let leader = running.metrics().current_leader;
+        leader.filter(|leader| *leader != self.settings.me && self.status_of(leader) != Status::Left)
+    }
+
+    /// Whether a majority hears no leader. It is known before the election timeout ends.
+    pub async fn is_election_due(&self, running: &Running, membership: &Membership) -> bool {
+        let me = self.settings.me;
+        if running.is_led(self.settings.election / 2) || membership.voter_ids().all(|voter| voter != me) {
+            return false;
+        }
+        let others: Vec<NodeId> = membership.voter_ids().filter(|voter| *voter != me).collect();
+        let mut asked: FuturesUnordered<_> =
+            others.into_iter().map(|voter| async move { (voter, self.standing(voter).await) }).collect();
+        let mut leaderless = BTreeSet::from([me]);
+        let configs = membership.get_joint_config();
+        while configs.iter().any(|voters| 2 * voters.intersection(&leaderless).count() <= voters.len()) {
+            let Some((voter, standing)) = asked.next().await else { return false };
+            leaderless.extend(standing.filter(|standing| !standing.is_led).map(|_| voter));
+        }
+        true
+    }
+
+    /// `None` if the node does not answer. An earlier release has no objections.
+    pub async fn standing(&self, node: NodeId) -> Option<Standing> {
+        match ask(&*self.wire, node, &Request::Standing, self.settings.election / 2).await.ok()? {
+            Response::Standing(standing) => Some(standing),
+            _ => Some(Standing::default()),
+        }
+    }
+
+    pub fn standing_here(&self, running: &Running) -> Standing {
+        // This time is shorter than the requester's, since a dead leader's last messages arrive at different times.
+        Standing {
+            is_led: running.is_led(self.settings.election / 3),
+            is_stopping: self.is_stopping.load(Relaxed),
+        }
+    }
+
+    /// Whether peers cannot call this node, and enough voters are alive to elect another.
+    pub fn yields_leadership(&self) -> bool {
+        let is_unreached = !self.unreached_by.lock().is_empty();
+        is_unreached
+            && self.most_voters(|voter| *voter != self.settings.me && self.status_of(voter) == Status::Alive)
+    }
+
+    pub fn most_voters(&self, holds: impl Fn(&NodeId) -> bool) -> bool {
+        let voters = self.voters();
+        2 * voters.iter().filter(|voter| holds(voter)).count() > voters.len()
+    }
+
+    /// Keeps `unreached_by` current. One failed check proves nothing, since a peer may not know this node yet.
+    pub async fn check_reach(self: Arc<Self>) {
+        let mut has_failed = false;
+        loop {
+            sleep(CHECK_EVERY).await;
+            let peers = self.peers_that_cannot_call().await;
+            let is_repeated = std::mem::replace(&mut has_failed, !peers.is_empty());
+            *self.unreached_by.lock() = if is_repeated { peers } else { Vec::new() };
+        }
+    }
+
+    /// One peer that can call is enough, because the others call through it.
+    async fn peers_that_cannot_call(&self) -> Vec<NodeId> {
+        let (mut peers, voters) = (self.view.borrow().nearest(|_| true), self.voters());
+        peers.retain(|peer| self.status_of(peer) == Status::Alive);
+        if voters.contains(&self.settings.me) {
+            peers.sort_by_key(|peer| !voters.contains(peer));
+        }
+        let mut failed = Vec::new();
+        for peer in peers.into_iter().take(ASKED_MAX) {
+            match self.wire.call(peer, Call::PingFor(self.settings.me), CHECK_TIMEOUT).await {
+                Ok(Reply::PongOf(_, true)) => return Vec::new(),
+                Ok(Reply::PongOf(_, false)) => failed.push(peer),
+                _ => {}
+            }
+        }
+        failed
+    }
+}
