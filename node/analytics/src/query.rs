@@ -113,7 +113,7 @@ impl Analytics {
         }
         best.retain(|_, (_, summary)| summary.weight() > 0);
         let mut coverage = Coverage { answered: asked.len(), ..Coverage::default() };
-        for (id, member) in &view.members {
+        for (id, member) in view.expected() {
             if !asked.contains(id) && !best.contains_key(id) && filter.allows_source(&member.into()) {
                 let reason = failures
                     .remove(id)

@@ -211,7 +211,7 @@ impl Peers for ByLink {
 
     fn away(&self) -> Vec<String> {
         let view = Arc::clone(&self.view.borrow());
-        let away = view.members.iter().filter(|(_, member)| member.status >= Status::Dead);
+        let away = view.expected().filter(|(_, member)| member.status >= Status::Dead);
         away.map(|(id, _)| view.name_of(id)).collect()
     }
 

@@ -72,7 +72,7 @@ pub struct AdmitOptions {
     /// The node's data directory on this machine; a missing node key is created there
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Never use the node as a shield
+    /// Make the node a pure cache: no shield, no vote and no promised copy
     #[arg(long)]
     pub no_shield: bool,
     /// The ticket's lifetime, such as 90d, or `never`

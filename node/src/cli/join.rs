@@ -50,7 +50,7 @@ pub struct JoinOptions {
     pub token: String,
     #[command(flatten)]
     pub machine: MachineOptions,
-    /// Never use the node as a shield
+    /// Make the node a pure cache: no shield, no vote and no promised copy
     #[arg(long)]
     pub no_shield: bool,
 }

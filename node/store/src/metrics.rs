@@ -107,8 +107,8 @@ impl Store {
         &self.0.tiers.counters
     }
 
-    /// A message for the operator while the disk has almost no free space, even if no write has failed yet.
-    pub fn space_problem(&self) -> Option<String> {
+    /// Reports a disk that has almost no free space, even if no write has failed yet.
+    pub fn space_problem(&self) -> Option<starling_base::problem::Problem> {
         self.0.reserve.problem()
     }
 

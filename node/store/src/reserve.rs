@@ -14,7 +14,7 @@ use std::{
 };
 
 use nix::fcntl::{FallocateFlags, fallocate};
-use starling_base::{clock, tasks::spawn_blocking};
+use starling_base::{clock, problem::Problem, tasks::spawn_blocking};
 
 use super::{disk::FreeSpace, purges::Purges};
 
@@ -59,7 +59,11 @@ impl Reserve {
         }
     }
 
-    pub fn problem(&self) -> Option<String> {
-        self.is_full.load(Relaxed).then(|| format!("the disk of {} is full", self.dir.display()))
+    pub fn problem(&self) -> Option<Problem> {
+        self.is_full.load(Relaxed).then(|| {
+            let text = format!("the disk of {} is full", self.dir.display());
+            Problem::failure("DiskFull", text, "delete other files there, or enlarge the disk")
+                .in_check("disk")
+        })
     }
 }

@@ -110,6 +110,11 @@ impl View {
         self.members.get(node).map_or_else(|| node.to_string(), |member| member.profile.name().to_owned())
     }
 
+    /// The members that the mesh [counts on](Member::is_expected).
+    pub fn expected(&self) -> impl Iterator<Item = (&NodeId, &Member)> {
+        self.members.iter().filter(|(id, member)| **id == self.me || member.is_expected())
+    }
+
     /// The members with this name or id.
     pub fn named<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Member)> {
         self.members

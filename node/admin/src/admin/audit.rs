@@ -112,8 +112,9 @@ pub(super) async fn list(
         }
         None
     };
-    let mut missing =
-        Vec::from_iter(Peers::each(view.members.keys().copied().collect(), ask).await.into_iter().flatten());
+    let mut missing = Vec::from_iter(
+        Peers::each(view.expected().map(|(id, _)| *id).collect(), ask).await.into_iter().flatten(),
+    );
     missing.sort();
     let entries = std::mem::take(&mut *found.lock()).into_values().rev().collect();
     Ok(Json(AuditReport { entries, missing }))

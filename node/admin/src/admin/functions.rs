@@ -223,7 +223,7 @@ async fn settle(
     version.inspect(|version| audit::note(None, format!("function {name}, version {version}")));
     api.applied(changed.id.clone()).await;
     let (answers, mut missing) =
-        api.state.ask_all::<BTreeMap<String, NodeStatus>>(Relayed::Functions(Some(key.clone()))).await;
+        api.state.ask_present::<BTreeMap<String, NodeStatus>>(Relayed::Functions(Some(key.clone()))).await;
     let mut nodes = Vec::new();
     for (node, mut all) in answers {
         let (runs, problem) = all.remove(&key).map(|status| (status.version, status.problem)).unzip();

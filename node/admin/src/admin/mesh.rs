@@ -27,6 +27,16 @@ pub struct PeersReport {
     pub peers: Vec<PeerStatus>,
 }
 
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "{T}")]
+pub(super) struct WithCaches<T> {
+    #[serde(flatten)]
+    report: T,
+    /// The ids of the pure caches. All other nodes are durable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    caches: Vec<String>,
+}
+
 /// A node as another sees it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Peer")]
@@ -156,7 +166,7 @@ pub(super) async fn ring(
     Ok(Json(ring_report(&(api.state.view)(), key)))
 }
 
-pub(super) async fn peers(State(api): State<Api>) -> Json<WithPaths<PeersReport>> {
+pub(super) async fn peers(State(api): State<Api>) -> Json<WithPaths<WithCaches<PeersReport>>> {
     let view = &*(api.state.view)();
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));
@@ -194,6 +204,8 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<WithPaths<PeersReport>
         (is_far(peer), peer.region.clone(), peer.pop.clone(), peer.node.clone(), peer.id.clone())
     });
     let report = PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers };
+    let caches = view.members.iter().filter(|(_, member)| !member.is_durable());
+    let report = WithCaches { report, caches: caches.map(|(id, _)| id.to_string()).collect() };
     Json(WithPaths { report, paths: api.state.paths() })
 }
 

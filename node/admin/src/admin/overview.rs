@@ -71,6 +71,8 @@ struct MeshNode {
     region: String,
     pop: String,
     state: PeerState,
+    /// It is false for a pure cache.
+    durable: bool,
     #[serde(rename = "self")]
     is_self: bool,
     ticket_ends_at: Option<String>,
@@ -96,7 +98,7 @@ pub(super) struct RecentPurges {
 
 pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
     let view = (api.state.view)();
-    let ids = view.members.keys().copied().collect();
+    let ids = view.expected().map(|(id, _)| *id).collect();
     let mut nodes = Peers::each(ids, |id| describe(&api.state, &view, id)).await;
     nodes.sort_by(|a, b| (&a.region, &a.pop, &a.node).cmp(&(&b.region, &b.pop, &b.node)));
     Json(MeshNodes { nodes })
@@ -118,6 +120,7 @@ async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
         region: claim.region.clone(),
         pop: claim.pop.clone(),
         state: liveness,
+        durable: member.is_durable(),
         is_self: id == view.me,
         ticket_ends_at: (claim.expires_ms != u64::MAX).then(|| timestamp(claim.expires_ms)),
         error: report.as_ref().err().cloned(),
@@ -190,16 +193,35 @@ impl AdminState {
         &self,
         request: Relayed,
     ) -> (Vec<(Claim, T)>, Vec<Missing>) {
+        self.ask_members(request, false).await
+    }
+
+    /// The same after a change. As for a purge, suspect nodes count, and absent ones catch up when they return.
+    pub(super) async fn ask_present<T: DeserializeOwned>(
+        &self,
+        request: Relayed,
+    ) -> (Vec<(Claim, T)>, Vec<Missing>) {
+        self.ask_members(request, true).await
+    }
+
+    async fn ask_members<T: DeserializeOwned>(
+        &self,
+        request: Relayed,
+        only_present: bool,
+    ) -> (Vec<(Claim, T)>, Vec<Missing>) {
         let (view, request) = (&*(self.view)(), &request);
         let ask = |id| async move {
             let member = &view.members[&id];
-            let answer = match member.status == Status::Alive || id == view.me {
+            let answer = match only_present || member.status == Status::Alive || id == view.me {
                 true => self.relay(view, id, request.clone(), CACHE_TIMEOUT).await,
                 false => Err(self.absence(&id, member)),
             };
             (id != view.me, member.profile.ticket.claim.clone(), answer)
         };
-        let mut all = Peers::each(view.members.keys().copied().collect(), ask).await;
+        let members = view
+            .expected()
+            .filter(|(id, member)| !only_present || member.status.is_in_ring() || **id == view.me);
+        let mut all = Peers::each(members.map(|(id, _)| *id).collect(), ask).await;
         all.sort_by(|one, other| (one.0, &one.1.name).cmp(&(other.0, &other.1.name)));
         let (mut answers, mut missing) = (Vec::new(), Vec::new());
         for (_, claim, answer) in all {

@@ -227,7 +227,7 @@ fn below_level(level: u8, view: &View, catalog: &Catalog) -> Vec<NodeId> {
     let lacks =
         |id: &&NodeId| **id != view.me && roster.nodes.get(*id).is_none_or(|node| node.rules_level < level);
     let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
-    view.members.keys().filter(lacks).filter(is_member).copied().collect()
+    view.expected().map(|(id, _)| id).filter(lacks).filter(is_member).copied().collect()
 }
 
 #[cfg(test)]

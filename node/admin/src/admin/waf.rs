@@ -259,7 +259,7 @@ async fn commit(
         last.ok_or_else(|| CommitError::Refused("there is nothing to change".to_owned()))
     };
     let (_, behind) = api.applied(api.state.operations.run(CHANGE_TIMEOUT, write).await?).await;
-    let (answers, mut missing) = api.state.ask_all::<Vec<(String, String)>>(Relayed::WafSettle).await;
+    let (answers, mut missing) = api.state.ask_present::<Vec<(String, String)>>(Relayed::WafSettle).await;
     for (node, failures) in answers {
         let failure = failures.into_iter().find(|(name, _)| keys.contains(name)).map(|(_, why)| why);
         let reason =

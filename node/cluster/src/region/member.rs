@@ -286,7 +286,7 @@ impl Member {
 
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) {
         self.tasks.start_until(&stop, Arc::clone(self).listen());
-        self.tasks.start_until(&stop, Arc::clone(self).check_reach());
+        self.tasks.keep_until("check of reach", &stop, Arc::clone(self).check_reach());
         let mut pause = self.tuning.retry;
         loop {
             let since = Instant::now();

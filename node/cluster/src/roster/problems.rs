@@ -9,7 +9,7 @@ use starling_base::{
 use starling_link::{Carrier, Peer};
 use starling_proto::{
     NodeId,
-    members::{Status, View},
+    members::{Addresses, Status, View},
     purge::Region,
     roster::Roster,
 };
@@ -74,7 +74,11 @@ impl RosterManager {
         let recover = format!("run `starling regions recover {region}`");
         let problem = if !has_live_node(view, region.as_str()) {
             because(
-                "none of its nodes is alive",
+                if view.members.values().any(|member| !member.is_durable()) {
+                    "none of its durable nodes is alive"
+                } else {
+                    "none of its nodes is alive"
+                },
                 format!("start one, or run `starling regions retire {region}`"),
             )
         } else if !absent.is_empty() && 2 * absent.len() >= voters.len() {
@@ -100,13 +104,25 @@ impl RosterManager {
     fn isolation(&self, view: &View, roster: &Roster) -> Option<Problem> {
         let Parts { replication, gossip, seeds, .. } = &self.0.parts;
         let (name, is_alone) = (view.name_of(&view.me), view.reachable().next().is_none());
+        let is_caught_up = replication.trust.is_caught_up();
+        let misses_any = view.expected().any(|(_, member)| member.status == Status::Dead);
+        let unreached_by = replication.group.unreached_by();
         let (text, remedy) = if roster.revoked.contains(&view.me) {
             (format!("the ticket of {name} is revoked"), "give it a new key and ticket".to_owned())
-        } else if is_alone && !replication.trust.is_caught_up() {
+        } else if is_alone && (!is_caught_up || misses_any) {
+            let effect = if is_caught_up { "serves what it last knew" } else { "revalidates its cache" };
             let seeds = if seeds.is_empty() { "none".to_owned() } else { seeds.join(", ") };
             (
-                format!("{name} reaches no other node, so it revalidates its cache"),
+                format!("{name} reaches no other node, so it {effect}"),
                 format!("check its peers ({seeds}), their TCP ports and the tickets; its log has the errors"),
+            )
+        } else if !unreached_by.is_empty() {
+            let Addresses { mesh, link_quic } = view.members.get(&view.me)?.profile.addresses;
+            (
+                format!("{name} reaches {}, but cannot be called from there", names(view, &unreached_by)),
+                format!(
+                    "open TCP and UDP {mesh} and UDP {link_quic}; if that is no longer its address, restart it or correct `node.advertise`"
+                ),
             )
         } else if !is_alone && !gossip.is_connected() {
             let address = view.members.get(&view.me)?.profile.addresses.mesh;
@@ -141,7 +157,7 @@ impl RosterManager {
 
 /// A node stays suspect only while others reach it and this node does not.
 fn of_nodes(view: &View, status: Status) -> impl Iterator<Item = Problem> {
-    let members = view.members.iter().filter(move |(_, member)| member.status == status);
+    let members = view.expected().filter(move |(_, member)| member.status == status);
     members.take(LISTED_MAX).filter_map(move |(id, member)| {
         let (name, claim) = (member.profile.name(), &member.profile.ticket.claim);
         let problem = if status == Status::Dead {

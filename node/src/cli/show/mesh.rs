@@ -18,7 +18,10 @@ use crate::{
 pub(in crate::cli) fn peers(answer: &Value) -> String {
     read(answer, |report: PeersReport| {
         let paths = paths(answer);
-        let row = |node: &PeerStatus| peer(node, paths.iter().find(|path| path.id == node.id));
+        let caches: Vec<String> = serde_json::from_value(answer["caches"].clone()).unwrap_or_default();
+        let row = |node: &PeerStatus| {
+            peer(node, caches.contains(&node.id), paths.iter().find(|path| path.id == node.id))
+        };
         let rows: Vec<_> = report.peers.iter().map(row).collect();
         let columns = [
             Column::Left("NODE"),
@@ -68,7 +71,7 @@ fn loss(path: &PathStatus) -> String {
     format!("{:.1} %", 100.0 * path.loss_ratio)
 }
 
-fn peer(peer: &PeerStatus, path: Option<&PathStatus>) -> [String; 14] {
+fn peer(peer: &PeerStatus, is_cache: bool, path: Option<&PathStatus>) -> [String; 14] {
     let none = || "-".to_owned();
     let status = match (peer.status, peer.passed_over) {
         (PeerState::Alive, true) => "alive, passed over",
@@ -79,7 +82,7 @@ fn peer(peer: &PeerStatus, path: Option<&PathStatus>) -> [String; 14] {
     [
         format!("{}{}", peer.node, if peer.is_self { " *" } else { "" }),
         format!("{}/{}", peer.region, peer.pop),
-        status.to_owned(),
+        format!("{status}{}", if is_cache { ", cache" } else { "" }),
         if peer.in_ring { "yes" } else { "-" }.to_owned(),
         peer.address.map_or_else(none, |address| address.to_string()),
         if peer.is_self { none() } else { ago(peer.heard_ms_ago) },

@@ -244,6 +244,35 @@ async fn a_refused_entry_is_removed_when_the_index_is_reopened() {
     assert_eq!(steps_in(&store).await, 2);
 }
 
+#[tokio::test]
+async fn a_replica_applies_in_memory_and_writes_when_the_index_is_reopened() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    store.replicate();
+    store.apply(step(1)).await.expect("applies");
+    store.0.tiers.index.fail(false);
+    for number in 2..=3 {
+        assert!(store.apply(step(number)).await.expect("applies"));
+        assert_eq!(steps_in(&store).await, number);
+    }
+    store.0.purges.reopen(&store.0.tiers.index).expect("the disk is well");
+    assert_eq!(steps_in(&reopen(store, dir.path()).await).await, 3);
+}
+
+#[tokio::test]
+async fn a_purge_that_memory_could_not_keep_for_the_disk_still_counts_after_a_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    store.replicate();
+    put(&store, "object", &content(1, 9_000)).await;
+    store.0.tiers.index.fail(false);
+    let changes = vec![purge_url("object"), purge_url(&"long".repeat(5 << 20))];
+    store.apply(batch_of("us", 7, 0, None, changes)).await.expect("applies");
+    store.0.purges.reopen(&store.0.tiers.index).expect("the disk is well");
+    let store = reopen(store, dir.path()).await;
+    assert!(find(&store, "object").await.is_none_or(|object| store.purged(&object) != Purged::No));
+}
+
 /// Nothing may be built on a log whose end is gone.
 #[tokio::test]
 async fn an_index_that_lost_what_was_acknowledged_is_not_used_until_the_next_start() {

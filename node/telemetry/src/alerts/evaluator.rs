@@ -97,7 +97,7 @@ impl<'a> Evaluator<'a> {
         reports.insert(view.me, Ok(self.alerts.report(&survey)));
         self.copies.clear();
         let mut inputs = Vec::new();
-        for (&id, member) in view.members.iter().filter(|(_, member)| member.status != Status::Left) {
+        for (&id, member) in view.expected().filter(|(_, member)| member.status != Status::Left) {
             let observation = match reports.remove(&id) {
                 Some(Ok(Report { observation, history })) => {
                     self.copies

@@ -71,7 +71,7 @@ pub(super) async fn diagnose(
     let hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
     let request = ExaminationRequest { service, addresses: hosts.addresses(), details };
     let (view, request) = (&*view, &request);
-    let mut outcomes = Peers::each(view.members.keys().copied().collect(), |id| async move {
+    let mut outcomes = Peers::each(view.expected().map(|(id, _)| *id).collect(), |id| async move {
         let late = |_| Outcome::Failed("the time for all nodes ran out".to_owned());
         (&view.members[&id], timeout_at(deadline, ask(state, view, id, request)).await.unwrap_or_else(late))
     })
