@@ -2,6 +2,7 @@
 
 use std::{
     net::IpAddr,
+    process::Command,
     sync::atomic::{AtomicUsize, Ordering},
 };
 
@@ -45,6 +46,18 @@ impl Net {
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         let (IpAddr::V4(from), IpAddr::V4(to)) = (from, to) else { panic!("the network is IPv4 only") };
         self.guard.net().state.cut_now(&[from], &[to]).expect("the path can be cut");
+    }
+
+    /// Drops what arrives at this TCP port of a node. Its own connections keep working.
+    pub fn close_port(&self, node: IpAddr, tcp: u16) {
+        crate::require("nftables");
+        let place =
+            self.guard.net().places.values().find(|place| place.address == node).expect("it is a node");
+        let rules = format!(
+            "add table ip test; add chain ip test in {{ type filter hook input priority 0; }}; add rule ip test in tcp dport {tcp} drop"
+        );
+        let status = Command::new("ip").args(["netns", "exec", &place.namespace, "nft", &rules]).status();
+        assert!(status.is_ok_and(|status| status.success()), "nft {rules}");
     }
 
     pub fn heal(&self) {

@@ -26,6 +26,7 @@ pub struct MeshBuilder {
     net: Option<Arc<Net>>,
     token: Option<String>,
     shim: Option<PathBuf>,
+    caches: Vec<String>,
 }
 
 /// One node of the mesh. It keeps its addresses across restarts.
@@ -52,6 +53,12 @@ impl MeshBuilder {
         };
         self.member(name, region, pop, peer.as_deref());
         self
+    }
+
+    /// Adds a pure cache. Such a mesh needs a cluster key.
+    pub fn cache(mut self, name: &str, region: &str, pop: &str) -> Self {
+        self.caches.push(name.to_owned());
+        self.node(name, region, pop)
     }
 
     /// `count` nodes of one PoP: `POP-1`, `POP-2` and so on.
@@ -175,7 +182,11 @@ impl MeshBuilder {
         let peers: Vec<SocketAddr> = member.peers.iter().map(|peer| self.member_of(peer).node.mesh).collect();
         if let Some(cluster) = &self.cluster {
             let (key, ticket) = (cluster.public_key(), dir.path().join("node.ticket"));
-            cluster.admit(member.node.admission(), &dir.path().join("data"), &ticket).await;
+            let (admission, data) = (member.node.admission(), dir.path().join("data"));
+            match self.caches.contains(&member.node.name) {
+                true => cluster.admit_cache(admission, &data, &ticket).await,
+                false => cluster.admit(admission, &data, &ticket).await,
+            }
             node = node.args(&["--cluster-key-pub", &key.display().to_string()]);
             node = node.args(&["--ticket", &ticket.display().to_string()]);
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use starling_testbed::cluster::{Admission, create_cluster_key};
 use tempfile::TempDir;
 
-use crate::binary;
+use crate::{binary, starling};
 
 /// A cluster that admits only nodes with its tickets.
 pub struct Cluster {
@@ -30,5 +30,18 @@ impl Cluster {
     /// is written to `out`.
     pub async fn admit(&self, admission: Admission<'_>, data: &Path, out: &Path) {
         admission.issue(&binary(), self.dir.path(), data, out).expect("the ticket can be issued");
+    }
+
+    /// The same for a pure cache.
+    pub async fn admit_cache(&self, admission: Admission<'_>, data: &Path, out: &Path) {
+        let Admission { name, region, pop, expires } = admission;
+        let [key, data, out] =
+            [&*self.dir.path().join("cluster.key"), data, out].map(|path| path.display().to_string());
+        let node = ["cluster", "admit", "--no-shield", "--name", name, "--region", region, "--pop", pop];
+        let output = starling(
+            &[&node[..], &["--expires", expires, "--key", &key, "--data", &data, "--out", &out]].concat(),
+        )
+        .await;
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
 }

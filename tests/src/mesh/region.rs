@@ -70,6 +70,12 @@ impl Mesh {
         }
     }
 
+    /// Sends `SIGTERM` to these nodes at once, and waits until they are gone.
+    pub async fn stop_together(&mut self, names: &[String]) {
+        let nodes = self.nodes.iter_mut().filter(|(name, _)| names.contains(name));
+        futures_util::future::join_all(nodes.map(|(_, node)| node.stop())).await;
+    }
+
     /// Starts all nodes that were started before and do not run, at once.
     pub async fn restart_all(&mut self) {
         let nodes = self.nodes.values_mut().filter(|node| !node.is_running());

@@ -131,3 +131,42 @@ async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed
     mesh.converged().await;
     all_answer(&mesh, "/a", version).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn purges_and_leases_go_around_a_bad_path_and_the_leader_stays() {
+    for pops in [["lon", "lon", "lon"], ["lon", "ams", "fra"]] {
+        let (net, versioned, builder) = cuttable().await;
+        let builder = builder.node("n1", "eu", pops[0]).node("n2", "eu", pops[1]).node("n3", "eu", pops[2]);
+        let mesh = builder.origin(versioned.origin.url()).start().await;
+        let leader = mesh.led("eu", 3).await;
+        mesh.converged().await;
+        let follower = if leader == "n1" { "n2" } else { "n1" };
+        net.cut(mesh.http_address(&leader).ip(), mesh.http_address(follower).ip());
+        all_purge(&mesh).await;
+        // By then, the leases from before the cut have expired.
+        roster::has_problem(mesh.node(follower), "does not answer").await;
+        all_purge(&mesh).await;
+        mesh.converged().await;
+        assert_eq!(mesh.led("eu", 3).await, leader);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_be_called_gives_up_leading_deposes_nobody_and_says_so() {
+    let (net, versioned, builder) = cuttable().await;
+    let mut mesh = builder.pop("eu", "lon", 3).origin(versioned.origin.url()).start().await;
+    let closed = mesh.led("eu", 3).await;
+    mesh.converged().await;
+    let (address, other) = (mesh.mesh_address(&closed), mesh.others_of_pop(&closed).remove(0));
+    net.close_port(address.ip(), address.port());
+    purge_news(mesh.node(&other), "committed").await;
+    let before = mesh.node(&other).admin_json("/v1/status").await["group"].take();
+    assert_ne!(before["leader"], json!(closed));
+
+    mesh.restart(&closed).await;
+    roster::has_problem(mesh.node(&closed), "cannot be called").await;
+    all_purge(&mesh).await;
+    mesh.converged().await;
+    let after = mesh.node(&other).admin_json("/v1/status").await["group"].take();
+    assert_eq!((&after["leader"], &after["term"]), (&before["leader"], &before["term"]));
+}

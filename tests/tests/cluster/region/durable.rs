@@ -88,18 +88,17 @@ async fn a_node_reports_its_failed_disk_and_catches_up_when_it_recovers() {
     let (leader, pid) = (mesh.node(&leader), node.pid());
     fs::write(node.dir().join("fault"), "disk failing").expect("it can be written");
     let index = node.data().join("index").display().to_string();
-    let told = starling_tests::until("the node says that its disk fails", async || {
+    starling_tests::until("the node says that its disk fails", async || {
         purge_news(leader, "committed").await;
         let status = status(node).await;
         let problems = status["problems"].to_string();
-        let says = [index.as_str(), "Input/output error", "no purge is applied here"];
-        if says.iter().all(|part| problems.contains(part)) { Ok(status) } else { Err(status.to_string()) }
+        let says = [index.as_str(), "Input/output error", "applies them in memory"];
+        if says.iter().all(|part| problems.contains(part)) { Ok(()) } else { Err(status.to_string()) }
     })
     .await;
     let version = versioned.next();
-    purge_news(leader, "committed").await;
-    assert_eq!(version_at(leader, "/a").await, version);
-    assert_eq!(status(node).await["versions"], told["versions"], "nothing is applied that is not durable");
+    purge_news(leader, "applied").await;
+    all_answer(&mesh, "/a", version).await;
     assert_eq!(node.metrics().await.get("starling_index_failing", &[]), Some(1.0));
     node.admin_get("/readyz").await.expect_status(200);
     version_at(node, "/a").await;

@@ -3,10 +3,12 @@
 //! Partition tests need root.
 
 mod apart;
+mod away;
 mod doctor;
 mod durable;
 mod everything;
 mod forming;
+mod full_disk;
 mod hanging;
 mod leader;
 mod machines;
@@ -96,6 +98,14 @@ async fn purge_at(node: &Node, arguments: &[&str]) -> (Option<i32>, Value) {
 /// Purges all that carries the tag `news`, through the API of this node; returns the receipt.
 async fn purge_news(node: &Node, wait: &str) -> Value {
     node.purge(json!({ "tags": ["news"], "wait": wait, "timeout_ms": 30_000 })).await
+}
+
+/// A purge at each running node reaches all of them.
+async fn all_purge(mesh: &Mesh) {
+    for node in mesh.running() {
+        let receipt = purge_news(node, "applied").await;
+        assert_eq!((&receipt["complete"], applied(&receipt)), (&json!(true), mesh.names()), "{receipt}");
+    }
 }
 
 /// Fetches a purge's receipt from a node, with `wait` as the query.

@@ -43,6 +43,33 @@ async fn a_leader_that_comes_back_with_the_disk_of_yesterday_takes_no_purge_back
     each_purge_is_applied(&versioned, &mesh, &epoch).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_of_a_former_epoch_misses_no_node_of_the_next() {
+    let versioned = VersionedOrigin::start().await;
+    let mut mesh =
+        Mesh::builder().origin(versioned.origin.url()).pop("eu", "lon", 1).pop("us", "nyc", 1).start().await;
+    mesh.converged().await;
+    let (kept, log) = (tempfile::tempdir().expect("a directory"), mesh.node("lon-1").data().join("region"));
+    mesh.freeze("lon-1").await;
+    copy(&log, kept.path());
+    mesh.thaw("lon-1").await;
+    let mut receipt = Value::Null;
+    for _ in 0..5 {
+        receipt = purge_news(mesh.node("lon-1"), "applied").await;
+    }
+    let epoch = mesh.group_at("lon-1").await.epoch;
+    mesh.kill9("lon-1").await;
+    fs::remove_dir_all(&log).expect("it is there");
+    copy(kept.path(), &log);
+    mesh.restart("lon-1").await;
+    mesh.converged().await;
+    assert_ne!(mesh.group_at("lon-1").await.epoch, epoch);
+    for node in mesh.running() {
+        let receipt = receipt_at(node, receipt["id"].as_str().expect("an id"), "wait=applied").await;
+        assert_eq!((&receipt["complete"], applied(&receipt)), (&json!(true), mesh.names()), "{receipt}");
+    }
+}
+
 /// A purge at each running node, after which all of them have the new version.
 async fn each_purge_is_applied(versioned: &VersionedOrigin, mesh: &Mesh, epoch: &str) {
     for node in mesh.running() {

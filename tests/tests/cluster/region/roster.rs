@@ -21,7 +21,7 @@ pub(super) async fn has_problem(node: &Node, text: &str) {
     problems_are(node, |problems| problems.contains(text)).await;
 }
 
-async fn problems_are(node: &Node, is_right: impl Fn(&str) -> bool) {
+pub(super) async fn problems_are(node: &Node, is_right: impl Fn(&str) -> bool) {
     until("the problems are as expected", async || {
         let problems = node.admin_json("/v1/status").await["problems"].to_string();
         if is_right(&problems) { Ok(()) } else { Err(problems) }
@@ -29,7 +29,7 @@ async fn problems_are(node: &Node, is_right: impl Fn(&str) -> bool) {
     .await;
 }
 
-async fn all_enrolled(mesh: &Mesh) {
+pub(super) async fn all_enrolled(mesh: &Mesh) {
     for node in mesh.running() {
         until("the node has enrolled itself", async || {
             let count = node.metrics().await.sum_where("starling_proposals_total");

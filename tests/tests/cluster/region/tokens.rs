@@ -4,14 +4,14 @@ use starling_tests::send;
 
 use super::*;
 
-const ROOT: &str = "the-token-of-the-operator";
+pub(super) const ROOT: &str = "the-token-of-the-operator";
 
 async fn call(node: &Node, token: &str, method: &str, path: &str, body: Value) -> u16 {
     let request = Request::new(method, path).header("authorization", &format!("Bearer {token}"));
     send(node.admin(), request.header("content-type", "application/json").body(body.to_string())).await.status
 }
 
-async fn tokens(node: &Node, arguments: &[&str]) -> String {
+pub(super) async fn tokens(node: &Node, arguments: &[&str]) -> String {
     let output =
         starling(&[&["tokens"], arguments, &["--admin", &node.admin_url(), "--token", ROOT]].concat()).await;
     assert_eq!(output.code, Some(0), "{arguments:?}: {}", output.stderr);
@@ -19,7 +19,7 @@ async fn tokens(node: &Node, arguments: &[&str]) -> String {
 }
 
 /// Purges through both listeners of each node.
-async fn assert_purges(mesh: &Mesh, token: &str, status: u16) {
+pub(super) async fn assert_purges(mesh: &Mesh, token: &str, status: u16) {
     for node in mesh.running() {
         let by_api = call(node, token, "POST", "/v1/purge", json!({ "tags": ["news"] })).await;
         let by_method = node.send(Request::new("PURGE", "/a").header("fastly-key", token)).await.status;
