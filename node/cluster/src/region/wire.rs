@@ -155,3 +155,17 @@ pub(super) async fn ask(
         other => Err(unfit(format!("{to} answered {other:?}"))),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_keep_their_numbers() {
+        let standing = Response::Standing(Standing { is_led: true, is_stopping: false });
+        assert_eq!(codec::encode(&Request::Standing).unwrap()[1..], [10]);
+        assert_eq!(codec::encode(&Request::Stop).unwrap()[1..], [11]);
+        assert_eq!(codec::encode(&standing).unwrap()[1..], [8, 1, 0]);
+        assert_eq!(codec::encode(&Response::Later).unwrap()[1..], [9]);
+    }
+}
