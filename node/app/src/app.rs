@@ -212,6 +212,7 @@ impl Running {
         let resign = OptionFuture::from(core.mesh.as_ref().map(|mesh| mesh.replication.group.resign()));
         tokio::join!(self.routing.leave(), resign);
         core.ending.send_replace(true);
+        core.buckets.hand_over().await;
         core.telemetry.step_down();
         core.purges.close().await;
         if let Some(mesh) = &core.mesh {

@@ -13,19 +13,18 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use starling_proto::{
-    NodeId,
-    purge::{Change, EntryId, Mode, Purge, Selector},
-};
+use starling_proto::purge::{Change, EntryId, Mode, Purge, Selector};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
+use tokio_util::task::TaskTracker;
 
 use super::{
     Bucket, BucketError, Condition, File,
     file::is_asset,
     head::{Head, Space},
+    merge::Source,
     rules, site,
     tree::{Edits, Tree},
 };
@@ -33,6 +32,8 @@ use super::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A change that was not committed is tried again for this long, which covers an election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
+/// A home that has had no leader for this long is not just holding an election.
+const MOVE_AFTER: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Changes of one bucket that wait for the next commit.
 const WAITING_MAX: usize = 1_024;
@@ -51,10 +52,14 @@ pub(super) enum Operation {
     Rollback(u64),
     Clear,
     MoveHome,
-    /// Gives a bucket without releases those of this head, which is JSON.
+    /// Gives a bucket without releases those of this head, which is JSON. Code and keys of functions are merged.
     Restore(String),
     /// Deletes the files of these keys that still have these entity tags.
     DeleteUnchanged(Vec<(String, String)>),
+    /// Moves the home to the committer's region, if it is still this one.
+    TakeOver(String),
+    /// Brings in the writes of this head, which is JSON.
+    Merge(String),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,7 +78,25 @@ pub(super) struct Committed {
 
 /// The changes that wait, by bucket. A bucket has an entry for as long as a task commits for it.
 #[derive(Default)]
-pub(super) struct Queues(Mutex<HashMap<Arc<str>, Vec<Waiting>>>);
+pub(super) struct Queues {
+    waiting: Mutex<HashMap<Arc<str>, Vec<Waiting>>>,
+    /// Each change holds a token until it has its outcome.
+    changes: TaskTracker,
+    last: Mutex<Option<EntryId>>,
+}
+
+impl Queues {
+    /// Refuses further changes, finishes the others, and returns the last entry that this node has committed.
+    pub async fn close(&self) -> Option<EntryId> {
+        self.changes.close();
+        self.changes.wait().await;
+        self.last.lock().take()
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.changes.is_closed()
+    }
+}
 
 struct Waiting {
     proposal: Proposal,
@@ -88,53 +111,51 @@ impl Bucket {
     #[starling_base::boxed]
     pub(super) async fn commit(&self, operation: Operation, confirmed: Instant) -> Outcome {
         let expires = confirmed + self.shared.parts.settings.gc_grace / 2;
-        let retry_until = expires.min(Instant::now() + RETRY_FOR);
-        loop {
-            let attempt = async {
-                let leader = self.committer(&operation).await?;
-                let valid_for = expires.saturating_duration_since(Instant::now());
-                let proposal =
-                    Proposal { operation: operation.clone(), copies: self.settings.copies, valid_for };
-                self.commit_at(leader, proposal).await
-            };
-            match attempt.boxed().await {
-                Err(BucketError::Unavailable(_)) if Instant::now() + RETRY_PAUSE < retry_until => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-                outcome => return outcome,
-            }
-        }
-    }
-
-    async fn committer(&self, operation: &Operation) -> Result<NodeId, BucketError> {
-        let head = self.current_head().await?;
-        let (topology, me) = (self.shared.topology(), self.me());
-        let home = match (operation, &head) {
-            (Operation::MoveHome, _) => &me.region,
-            (_, Some(head)) if !self.shared.is_closed(&head.home) => &head.home,
-            _ => topology.first_region(),
+        let (began, mut unknown) = (Instant::now(), None);
+        let propose = |node, operation| {
+            let valid_for = expires.saturating_duration_since(Instant::now());
+            self.commit_at(node, Proposal { operation, copies: self.settings.copies, valid_for })
         };
-        let mut nodes: Vec<_> =
-            topology.live.iter().enumerate().filter(|(_, node)| node.region == home).collect();
-        nodes.sort_by_key(|(at, node)| (node.id != me.id, topology.suspects.contains(at)));
-        for (_, node) in nodes.into_iter().take(3) {
-            if let Ok(Some(leader)) = self.leader_at(node.id).await {
-                return Ok(leader);
+        // A second attempt at a conditional write could fail because of the first.
+        let is_repeatable = match &operation {
+            Operation::Put(.., condition) => *condition == Condition::Always,
+            other => !matches!(other, Operation::Restore(_)),
+        };
+        loop {
+            let is_last = began.elapsed() >= RETRY_FOR;
+            let attempt = async {
+                let (node, former) = self.committer(&operation, began.elapsed() >= MOVE_AFTER).await?;
+                if let Some(former) = former {
+                    let moved = propose(node, Operation::TakeOver(former)).await;
+                    moved.map_err(|error| BucketError::Unavailable(error.to_string()))?;
+                }
+                propose(node, operation.clone()).await
+            };
+            let error = match attempt.boxed().await {
+                Err(error @ BucketError::Unknown(_)) if is_repeatable => unknown.insert(error).clone(),
+                Err(error @ BucketError::Unavailable(_)) => error,
+                outcome => return outcome.map_err(|error| unknown.unwrap_or(error)),
+            };
+            let is_over = is_last || began.elapsed() >= TIMEOUT || Instant::now() + RETRY_PAUSE >= expires;
+            if is_over
+                || self.shared.queues.is_closed()
+                || (unknown.is_some() && self.shared.parts.mesh.is_none())
+            {
+                return Err(unknown.unwrap_or(error));
             }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
-        if self.shared.parts.mesh.is_none() {
-            return Ok(me.id);
-        }
-        Err(BucketError::Unavailable(format!(
-            "the bucket's home region {home} has no leader that can be reached"
-        )))
     }
 
     /// Has this node commit a proposal with the next batch.
     pub(super) async fn enqueue(&self, proposal: Proposal) -> Outcome {
+        let _under_way = self.shared.queues.changes.token();
+        if self.shared.queues.is_closed() {
+            return Err(self.shared.stopping());
+        }
         let (reply, outcome) = oneshot::channel();
         {
-            let mut queues = self.shared.queues.0.lock();
+            let mut queues = self.shared.queues.waiting.lock();
             let queue = queues.entry(Arc::clone(&self.name)).or_insert_with(|| {
                 self.shared.spawn(self.clone().drain_queue());
                 Vec::new()
@@ -178,7 +199,7 @@ impl Bucket {
     }
 
     fn next_batch(&self) -> Option<Vec<Waiting>> {
-        let mut queues = self.shared.queues.0.lock();
+        let mut queues = self.shared.queues.waiting.lock();
         let mut batch = std::mem::take(queues.get_mut(&self.name)?);
         // A requester that has given up may have sent a later change, which this one must not overwrite.
         batch.retain(|waiting| !waiting.reply.is_closed());
@@ -191,18 +212,22 @@ impl Bucket {
 
     async fn commit_batch(&self, batch: &[Waiting], deadline: Instant) -> Result<Vec<Outcome>, BucketError> {
         self.reconcile_if_alone().await?;
+        // The home may have moved while this node was down.
+        self.shared.caught_up().await;
         loop {
             let parts = &self.shared.parts;
             let new = || Head::new(&self.me().region, parts.mesh.is_none(), parts.clock.wall_ms());
             let old = self.head()?.unwrap_or_else(new);
-            let mut draft = Draft { bucket: self, head: old.clone(), edits: BTreeMap::new() };
+            let mut head = old.clone();
+            let at_ms = head.begin(self.shared.writer, parts.clock.now_ms());
+            let mut draft = Draft { bucket: self, head, at_ms, edits: BTreeMap::new(), has_merged: false };
             let mut releases = Vec::new();
             let prepare = async {
                 for waiting in batch {
                     releases.push(draft.apply(&waiting.proposal.operation).await?);
                 }
                 draft.flush().await?;
-                Ok::<_, BucketError>(self.purge_between(&old, &draft.head).await)
+                Ok::<_, BucketError>(self.purge_between(&old, &draft.head, draft.has_merged).await)
             };
             let purge = timeout_at(deadline, prepare).await.map_err(|_| too_late())??;
             if releases.iter().all(Result::is_err) {
@@ -217,9 +242,8 @@ impl Bucket {
             let id = self.shared.parts.host.commit(change, deadline).await?;
             match self.head().ok().flatten().and_then(|now| now.descends_from(head.generation, commit)) {
                 Some(true) => {
-                    self.reconcile_if_alone()
-                        .await
-                        .map_err(|error| BucketError::Unknown(error.to_string()))?;
+                    *self.shared.queues.last.lock() = Some(id.clone());
+                    self.save(&head).await.map_err(|error| BucketError::Unknown(error.to_string()))?;
                     let committed = |release: Option<u64>| Committed {
                         id: id.clone(),
                         release: release.unwrap_or(head.current),
@@ -234,10 +258,10 @@ impl Bucket {
         }
     }
 
-    async fn purge_between(&self, old: &Head, new: &Head) -> Option<Purge> {
+    async fn purge_between(&self, old: &Head, new: &Head, has_merged: bool) -> Option<Purge> {
         let (before, after) = (old.tree(Space::Live), new.tree(Space::Live));
         // Responses from before the first release may have no tags, and a former home may have served other files.
-        let is_tagged = (old.current != 0 || before == after) && old.home == new.home;
+        let is_tagged = (old.current != 0 || before == after) && old.home == new.home && !has_merged;
         let selectors = match self.changed_keys(before, after, Purge::SELECTORS_MAX - 1).await {
             Ok(Some(keys)) if is_tagged && !keys.iter().any(|key| rules::FILES.contains(&key.as_str())) => {
                 let previous =
@@ -255,7 +279,10 @@ impl Bucket {
 struct Draft<'a> {
     bucket: &'a Bucket,
     head: Head,
+    /// The time of its commit.
+    at_ms: u64,
     edits: BTreeMap<Space, Edits>,
+    has_merged: bool,
 }
 
 impl Draft<'_> {
@@ -273,6 +300,7 @@ impl Draft<'_> {
     ) -> Result<Result<Option<u64>, BucketError>, BucketError> {
         let parts = &self.bucket.shared.parts;
         if matches!(operation, Operation::MoveHome)
+            || matches!(operation, Operation::TakeOver(former) if *former == self.head.home)
             || parts.mesh.is_none()
             || self.bucket.shared.is_closed(&self.head.home)
         {
@@ -282,14 +310,15 @@ impl Draft<'_> {
             return Ok(Err(BucketError::Unavailable(format!("the bucket's home is now {}", self.head.home))));
         }
         match operation {
-            Operation::Create | Operation::MoveHome => {}
+            Operation::Create | Operation::MoveHome | Operation::TakeOver(_) => {}
             Operation::Put(space, key, file, condition) => {
                 if !condition.holds(self.current(*space, key).await?.as_ref()) {
                     return Ok(Err(BucketError::Precondition(format!(
                         "the condition does not hold for {key:?}"
                     ))));
                 }
-                self.edits.entry(*space).or_default().insert(key.clone(), Some(File::clone(file)));
+                let file = File { modified_ms: self.at_ms, ..File::clone(file) };
+                self.edits.entry(*space).or_default().insert(key.clone(), Some(file));
             }
             Operation::Delete(space, keys) => {
                 // A deleted asset must not come back from the previous release.
@@ -307,7 +336,8 @@ impl Draft<'_> {
             }
             Operation::Release { tree, message, kept } => {
                 self.flush().await?;
-                self.head.add_release(*tree, message.clone(), parts.clock.now_ms(), *kept);
+                self.head.add_release(*tree, message.clone(), self.at_ms, *kept);
+                self.head.note_switch(self.at_ms);
                 return Ok(Ok(Some(self.head.current)));
             }
             Operation::Rollback(number) => {
@@ -316,7 +346,12 @@ impl Draft<'_> {
                     return Ok(Err(error));
                 }
                 self.head.switch_to(*number);
+                self.head.note_switch(self.at_ms);
                 return Ok(Ok(Some(*number)));
+            }
+            Operation::Merge(fork) => return self.merge(fork, Source::Node).await,
+            Operation::Restore(saved) if self.bucket.holds_functions() && self.head.current != 0 => {
+                return self.merge(saved, Source::Backup).await;
             }
             Operation::Restore(saved) => {
                 self.flush().await?;
@@ -324,9 +359,11 @@ impl Draft<'_> {
                     return Ok(Err(BucketError::Precondition("the bucket has releases already".to_owned())));
                 }
                 self.head.restore(Head::parse(saved)?);
+                self.head.note_switch(self.at_ms);
             }
             Operation::Clear => {
                 self.edits.clear();
+                self.head.note_switch(self.at_ms);
                 self.head.releases.clear();
                 (self.head.current, self.head.staging) = (0, Tree::default());
             }
@@ -334,10 +371,28 @@ impl Draft<'_> {
         Ok(Ok(None))
     }
 
+    /// A head that cannot be read does not fail the writes beside it.
+    async fn merge(
+        &mut self,
+        other: &str,
+        source: Source,
+    ) -> Result<Result<Option<u64>, BucketError>, BucketError> {
+        self.flush().await?;
+        let (other, mut head) = (Head::parse(other)?, self.head.clone());
+        if !head.contains(&other) {
+            if let Err(error) = self.bucket.merge(&mut head, &other, source, self.at_ms).await {
+                return Ok(Err(error));
+            }
+            (self.head, self.has_merged) = (head, true);
+        }
+        Ok(Ok(None))
+    }
+
     async fn flush(&mut self) -> Result<(), BucketError> {
         for (space, edits) in std::mem::take(&mut self.edits) {
+            edits.keys().filter(|_| space == Space::Live).for_each(|key| self.head.note_write(key));
             let (tree, _) = self.bucket.edit(self.head.tree(space), edits).await?;
-            self.head.set_tree(space, tree, self.bucket.shared.parts.clock.now_ms());
+            self.head.set_tree(space, tree, self.at_ms);
         }
         Ok(())
     }

@@ -1,10 +1,21 @@
 //! A whole bucket in a backup: its head, and the blocks that the head names.
 
+use std::io;
+
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BlockId, Bucket, BucketError, Receipt, commit::Operation, head::Head, tree::Tree};
+use super::{
+    BlockId, Bucket, BucketError, Condition, Receipt, codec,
+    commit::Operation,
+    head::{Head, Space},
+    tree::{Child, Entry, Tree},
+};
+
+/// Files that are restored at a time. The leader commits them together.
+const RESTORING_MAX: usize = 32;
 
 /// All that the kept releases of a bucket consist of.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -12,6 +23,19 @@ pub struct Inventory {
     /// An opaque text that names the releases.
     pub head: String,
     pub blocks: Vec<BlockId>,
+}
+
+impl Inventory {
+    /// The keys of the release that was served, from the blocks that `read` returns.
+    pub fn keys(&self, read: impl Fn(BlockId) -> io::Result<Vec<u8>>) -> io::Result<Vec<String>> {
+        let (head, mut keys) = (Head::parse(&self.head).map_err(io::Error::other)?, Vec::new());
+        let Some(root) = head.tree(Space::Live).root else { return Ok(keys) };
+        for child in codec::decode::<Vec<Child>>(&read(root)?).map_err(io::Error::other)? {
+            let leaf: Vec<Entry> = codec::decode(&read(child.id)?).map_err(io::Error::other)?;
+            keys.extend(leaf.into_iter().map(|(key, _)| key));
+        }
+        Ok(keys)
+    }
 }
 
 impl Bucket {
@@ -33,12 +57,44 @@ impl Bucket {
         Ok(self.load(id).await?.bytes)
     }
 
-    /// Gives a bucket without releases those of an [`Inventory`], whose blocks have been uploaded.
+    /// Gives a bucket without releases those of an [`Inventory`], whose blocks have been uploaded. A bucket of functions
+    /// gets the code and the keys that it has never had.
     #[starling_base::boxed]
     pub async fn restore(&self, head: String) -> Result<Receipt, BucketError> {
-        let reachable = self.reachable(&Head::parse(&head)?, |_| true).await;
+        let saved = Head::parse(&head)?;
+        if self.current_head().await?.is_some_and(|now| now.current != 0 && now.contains(&saved)) {
+            return Err(BucketError::Precondition("the bucket has had all writes of the backup".to_owned()));
+        }
+        self.write_saved(&saved, Operation::Restore(head)).await
+    }
+
+    /// Makes a new release of the one that an [`Inventory`] served.
+    #[starling_base::boxed]
+    pub async fn restore_release(&self, head: &str) -> Result<Receipt, BucketError> {
+        let (saved, kept) = (Head::parse(head)?, self.settings.releases_kept);
+        let (tree, message) = (saved.tree(Space::Live), "restored from a backup".to_owned());
+        self.write_saved(&saved, Operation::Release { tree, message, kept }).await
+    }
+
+    /// Overwrites these keys with their files in an [`Inventory`], and returns the last receipt. An error may leave some
+    /// of them written.
+    #[starling_base::boxed]
+    pub async fn restore_files(&self, head: &str, keys: Vec<String>) -> Result<Receipt, BucketError> {
+        let tree = Head::parse(head)?.tree(Space::Live);
+        let writes = stream::iter(keys).map(|key| async move {
+            let absent = || BucketError::Invalid(format!("the backup has no file {key:?}"));
+            self.put(&key, self.find(tree, &key).await?.ok_or_else(absent)?, Condition::Always).await
+        });
+        let (mut writes, mut last) = (writes.buffer_unordered(RESTORING_MAX).boxed(), None);
+        while let Some(receipt) = writes.try_next().await? {
+            last = Some(receipt);
+        }
+        last.ok_or_else(|| BucketError::Invalid("no file is named".to_owned()))
+    }
+
+    async fn write_saved(&self, saved: &Head, operation: Operation) -> Result<Receipt, BucketError> {
+        let reachable = self.reachable(saved, |_| true).await;
         reachable.error.map_or(Ok(()), Err)?;
-        self.write(Operation::Restore(head), Vec::from_iter(reachable.data), &Vec::from_iter(reachable.index))
-            .await
+        self.write(operation, Vec::from_iter(reachable.data), &Vec::from_iter(reachable.index)).await
     }
 }

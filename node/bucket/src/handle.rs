@@ -84,6 +84,13 @@ impl Bucket {
         self.find(self.tree().await?, key).await
     }
 
+    /// The file of a key in a kept release.
+    #[starling_base::boxed]
+    pub async fn get_in(&self, release: u64, key: &str) -> Result<Option<File>, BucketError> {
+        let head = self.current_head().await?.unwrap_or_default();
+        self.find(head.rollback_target(Some(release))?.tree, key).await
+    }
+
     /// Up to `limit` files whose keys start with `prefix` and are greater than `after`, in byte order.
     #[starling_base::boxed]
     pub async fn list(
@@ -178,9 +185,15 @@ impl Bucket {
         Head::of(&catalog, &self.name)
     }
 
-    /// Returns the head, or fails if this node knows that it may be behind.
+    /// The head that this node last knew. A node that has just started first waits a while for its peers.
     pub(super) async fn current_head(&self) -> Result<Option<Head>, BucketError> {
-        if self.shared.caught_up().await { self.head() } else { Err(self.behind()) }
+        let is_known = self.shared.caught_up().await || !self.shared.parts.stamps.borrow().is_empty();
+        if is_known { self.head() } else { Err(self.behind()) }
+    }
+
+    /// Whether it has the code and the keys of a service's functions.
+    pub(super) fn holds_functions(&self) -> bool {
+        self.name.ends_with(super::FUNCTIONS_SUFFIX)
     }
 
     pub(super) async fn tree(&self) -> Result<Tree, BucketError> {

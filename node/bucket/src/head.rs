@@ -10,11 +10,12 @@ use starling_proto::{
     purge::{Catalog, Hlc, Record},
 };
 
-use super::{BucketError, codec, tree::Tree};
+use super::{BucketError, codec, lineage::Lineage, tree::Tree};
 
-const KIND: &str = Record::BUCKET;
+pub(super) const KIND: &str = Record::BUCKET;
 const FORMAT: u32 = 1;
 const COMMITS_KEPT: usize = 8;
+const CONFLICTS_KEPT: usize = 5;
 /// A new home skips this many generations, so that its heads win over those that the old home still writes.
 const MOVE_GENERATIONS: u64 = 1 << 24;
 
@@ -23,7 +24,7 @@ pub(super) struct Head {
     format: u32,
     /// It tells apart buckets of one name that were created independently. The catalog keeps the lowest.
     #[serde(default)]
-    history: u64,
+    pub history: u64,
     pub generation: u64,
     /// The region whose log orders the writes.
     pub home: String,
@@ -41,6 +42,8 @@ pub(super) struct Head {
     pub staging: Tree,
     /// Random ids of the last commits, the newest first. A proposer finds out from them whether it won.
     commits: Vec<u64>,
+    #[serde(default)]
+    pub lineage: Lineage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +52,17 @@ pub(super) struct Release {
     pub tree: Tree,
     pub created_ms: u64,
     pub message: String,
+    /// It is set in a release that a merge has made of the writes that lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conflict: Option<Conflict>,
+}
+
+/// What was written twice and has not been written since. A settled conflict is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Conflict {
+    pub keys: Vec<String>,
+    /// The keys that are not named. A whole release counts as one.
+    pub more: usize,
 }
 
 /// The two key spaces of a bucket.
@@ -87,6 +101,7 @@ impl Head {
     /// Makes this the next generation, and returns its record.
     pub fn advance(&mut self, bucket: &str, commit: u64) -> Record {
         self.generation += 1;
+        self.end();
         self.commits.insert(0, commit);
         self.commits.truncate(COMMITS_KEPT);
         self.record(bucket)
@@ -121,15 +136,44 @@ impl Head {
     pub fn move_home(&mut self, region: &str) {
         if self.home != region {
             region.clone_into(&mut self.home);
-            self.generation += MOVE_GENERATIONS;
+            self.skip_to(self.generation + MOVE_GENERATIONS);
+        }
+    }
+
+    pub fn skip_to(&mut self, generation: u64) {
+        if generation > self.generation {
+            self.generation = generation;
             self.commits.clear();
         }
     }
 
     /// Takes the releases of a head from a backup.
     pub fn restore(&mut self, saved: Self) {
+        self.absorb(&saved);
         (self.current, self.latest, self.releases) =
             (saved.current, self.latest.max(saved.latest), saved.releases);
+    }
+
+    /// Adds a release that is not served.
+    pub fn keep_loser(&mut self, tree: Tree, conflict: Conflict, created_ms: u64) {
+        let losers = self.releases.iter().filter(|r| r.conflict.is_some() && r.number != self.current);
+        if let Some(oldest) = losers.map(|release| release.number).nth_back(CONFLICTS_KEPT - 1) {
+            self.releases.retain(|release| release.number != oldest);
+        }
+        self.latest += 1;
+        let (message, conflict) = ("writes that lost a conflict".to_owned(), Some(conflict));
+        self.releases.push(Release { number: self.latest, tree, created_ms, message, conflict });
+    }
+
+    /// Notes that a key was written, which settles its conflicts.
+    pub fn note_write(&mut self, key: &str) {
+        self.conflicts().for_each(|conflict| conflict.keys.retain(|other| other != key));
+    }
+
+    /// Notes that all files were replaced, which settles all conflicts.
+    pub fn note_switch(&mut self, at_ms: u64) {
+        self.lineage.switched_ms = at_ms;
+        self.conflicts().for_each(|conflict| *conflict = Conflict::default());
     }
 
     pub fn tree(&self, space: Space) -> Tree {
@@ -164,7 +208,7 @@ impl Head {
         if tree != self.tree(Space::Live) {
             self.latest += 1;
             self.switch_to(self.latest);
-            self.releases.push(Release { number: self.latest, tree, created_ms, message });
+            self.releases.push(Release { number: self.latest, tree, created_ms, message, conflict: None });
         }
         // The release that was served until now goes last: after a rollback it is the one that is known to work.
         self.releases.sort_by_key(|r| (r.number == self.current, r.number == previous, r.number));
@@ -176,7 +220,7 @@ impl Head {
     pub fn rollback_target(&self, number: Option<u64>) -> Result<&Release, BucketError> {
         let found = match number {
             Some(number) => self.release(number),
-            None => self.releases.iter().rfind(|release| release.number < self.current),
+            None => self.releases.iter().rfind(|r| r.number < self.current && r.conflict.is_none()),
         };
         found.ok_or_else(|| {
             let kept: Vec<u64> = self.releases.iter().map(|release| release.number).collect();
@@ -186,7 +230,11 @@ impl Head {
         })
     }
 
-    fn release(&self, number: u64) -> Option<&Release> {
+    fn conflicts(&mut self) -> impl Iterator<Item = &mut Conflict> {
+        self.releases.iter_mut().filter_map(|release| release.conflict.as_mut())
+    }
+
+    pub fn release(&self, number: u64) -> Option<&Release> {
         self.releases.iter().find(|release| release.number == number)
     }
 }

@@ -20,7 +20,9 @@
 //! | `placement`, `replicas` | which nodes hold a block, and how it gets there |
 //! | `rpc` | requests between nodes |
 //! | `disk` | the blocks of this node |
-//! | `backup` | the copy of the head beside them |
+//! | `home` | the region and the node that commit |
+//! | `backup`, `lineage`, `merge` | copies of heads; which writes a head contains; joining two heads |
+//! | `problems` | lost blocks and conflicts, for the status |
 //! | `repair` | re-replication and garbage collection |
 //! | `handover`, `export` | the blocks of a node that is taken away; a whole bucket in a backup |
 //! | `site`, `rules` | a bucket as a web site; `_redirects` and `_headers` |
@@ -39,8 +41,12 @@ mod file;
 mod handle;
 mod handover;
 mod head;
+mod home;
+mod lineage;
+mod merge;
 mod metrics;
 mod placement;
+mod problems;
 mod releases;
 mod repair;
 mod replicas;
@@ -52,7 +58,12 @@ mod site;
 mod tests;
 mod tree;
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -74,6 +85,7 @@ pub use self::{
     export::Inventory,
     file::{Condition, File, check_key, content_type},
     handle::{Bucket, Holder, Progress, Receipt},
+    handover::HAND_OVER_TIMEOUT,
     placement::Member,
     releases::{Changes, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary},
     repair::Copies,
@@ -82,6 +94,9 @@ pub use self::{
     site::{Lookup, SiteRequest, SiteResponse},
 };
 use self::{disk::Disk, placement::Topology};
+
+/// Ends the name of the bucket that has the code and the keys of a service's functions.
+pub const FUNCTIONS_SUFFIX: &str = "+functions";
 
 /// Requests wait this long for a node that has started, or returned, to catch up with the logs.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -149,8 +164,11 @@ struct Shared {
     counters: metrics::Counters,
     /// When a request first found this node behind the logs.
     behind_since: Mutex<Option<Instant>>,
-    /// Why the last repair pass of a bucket failed.
-    failures: Mutex<BTreeMap<String, String>>,
+    health: Mutex<BTreeMap<String, problems::Health>>,
+    /// Names this process in the lineage of heads.
+    writer: u64,
+    /// It is set from the start of the hand-over. The node's copies then no longer count.
+    is_leaving: AtomicBool,
 }
 
 impl Buckets {
@@ -167,7 +185,9 @@ impl Buckets {
             queues: commit::Queues::default(),
             counters: metrics::Counters::default(),
             behind_since: Mutex::default(),
-            failures: Mutex::default(),
+            health: Mutex::default(),
+            writer: rand::random::<u32>().into(),
+            is_leaving: AtomicBool::new(false),
             parts,
         }))
     }
@@ -195,14 +215,10 @@ impl Buckets {
         Bucket { shared: Arc::clone(&self.0), name: service.into(), settings, space: head::Space::Live }
     }
 
-    /// The buckets that cannot be repaired, for the operator.
-    pub fn problems(&self) -> Vec<String> {
-        self.0
-            .failures
-            .lock()
-            .iter()
-            .map(|(name, why)| format!("the bucket of {name} is not repaired: {why}"))
-            .collect()
+    /// Whether this node hears from all durable nodes, so that none is making changes apart from it.
+    pub fn is_mesh_whole(&self) -> bool {
+        let (parts, topology) = (&self.0.parts, self.0.topology());
+        parts.trust.is_fenced(parts.clock.up_ms()) && topology.down.is_empty() && topology.suspects.is_empty()
     }
 
     /// Whether this node has caught up with the logs. It waits if the node has only just fallen behind.

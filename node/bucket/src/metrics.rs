@@ -18,6 +18,8 @@ impl Collector for Buckets {
         expose! { out;
             /// Size of the pushed content on this node's disk.
             gauge starling_bucket_disk_bytes = self.0.disk.used_bytes();
+            /// Blocks of which no live node has a copy. In a mesh of more than eight durable nodes only leaders count them.
+            gauge starling_bucket_lost_blocks = self.0.health.lock().values().map(|health| health.lost).sum::<u64>();
             /// Blocks on disk that did not match their hash.
             counter starling_bucket_damaged_blocks_total = self.0.disk.damaged();
         }

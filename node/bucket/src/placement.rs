@@ -2,7 +2,7 @@
 //!
 //! Every node computes the same holders from the same members, so no table of locations is kept.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use starling_proto::{
     NodeId,
@@ -24,9 +24,14 @@ pub struct Member {
 /// The mesh at one moment. Nodes are referred to by their position in `live`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Topology {
+    /// The durable nodes that run.
     pub live: Vec<Member>,
-    /// The nodes that are dead or have left.
+    /// The durable nodes that are dead, and may just be cut off.
     pub down: Vec<Member>,
+    /// The durable nodes that have stopped gracefully. They do not count towards the size of the mesh.
+    pub left: Vec<Member>,
+    /// Pure caches get no copies. They are read last, since they may have blocks from before they were caches.
+    pub caches: Vec<Member>,
     /// Live nodes that do not answer at present. They are chosen last.
     pub suspects: BTreeSet<usize>,
     /// A node that has restarted may have lost its disk: this makes the topology differ from the one before.
@@ -48,13 +53,20 @@ impl Topology {
 
     pub fn of(view: &View, voters: usize) -> Self {
         let mut topology = Self { voters, ..Self::default() };
+        let has_durable = view.members.values().any(|known| known.is_durable());
         for (id, known) in &view.members {
             let claim = &known.profile.ticket.claim;
             let (name, region, pop) =
                 (known.profile.name().to_owned(), claim.region.clone(), claim.pop.clone());
             let member = Member { id: *id, name, region, pop };
-            if !known.status.is_in_ring() && *id != view.me {
-                topology.down.push(member);
+            let is_live = known.status.is_in_ring() || *id == view.me;
+            if has_durable && !known.is_durable() {
+                topology.caches.extend(is_live.then_some(member));
+                continue;
+            }
+            if !is_live {
+                if known.status == Status::Left { &mut topology.left } else { &mut topology.down }
+                    .push(member);
                 continue;
             }
             if known.status != Status::Alive {
@@ -70,15 +82,47 @@ impl Topology {
         Self { suspects: BTreeSet::new(), ..self }
     }
 
-    /// The copies that an acknowledgement needs. A small mesh lowers the number; an outage does not.
+    pub fn without(mut self, node: NodeId) -> Self {
+        if let Some(gone) = self.live.iter().position(|live| live.id == node) {
+            self.live.remove(gone);
+            self.suspects.remove(&gone);
+            self.suspects = self.suspects.iter().map(|at| at - usize::from(*at > gone)).collect();
+        }
+        self
+    }
+
+    /// The copies that each block should have. A small mesh lowers the number; an outage does not.
+    pub fn promised(&self, copies: usize) -> usize {
+        let voters = self.voters.saturating_sub(self.left.len());
+        copies.min(voters.max(self.live.len() + self.down.len())).max(1)
+    }
+
+    /// The copies that an acknowledgement needs: a majority of the promised ones.
     pub fn required(&self, copies: usize) -> usize {
-        copies.min(self.voters.max(self.live.len() + self.down.len()))
+        self.promised(copies) / 2 + 1
+    }
+
+    /// The copies that a write needs, and those that it tries to make. It waits for a suspect only if it must.
+    pub fn written(&self, copies: usize) -> RangeInclusive<usize> {
+        let required = self.required(copies);
+        required..=copies.min(self.live.len() - self.suspects.len()).max(required)
     }
 
     /// The copies that repair maintains: at least one in each region.
     pub fn desired(&self, copies: usize) -> usize {
-        let regions: BTreeSet<&str> = self.live.iter().map(|node| node.region.as_str()).collect();
-        self.required(copies).max(regions.len())
+        self.promised(copies).max(self.regions().len())
+    }
+
+    /// The regions that have a live durable node.
+    pub fn regions(&self) -> BTreeSet<&str> {
+        self.live.iter().map(|node| node.region.as_str()).collect()
+    }
+
+    /// Whether half of the nodes or of the regions are live. A smaller part is more likely cut off than the rest is gone.
+    pub fn may_move_home(&self) -> bool {
+        let all: BTreeSet<_> = self.live.iter().chain(&self.down).map(|node| &node.region).collect();
+        self.live.len() >= self.required(2)
+            && (self.live.len() >= self.down.len() || 2 * self.regions().len() >= all.len())
     }
 
     /// The best holder of one more copy, beside `chosen` and apart from `excluded`.
@@ -98,11 +142,12 @@ impl Topology {
         for _ in 0..self.desired(copies) {
             holders.extend(self.next(block, &holders, &[]));
         }
-        let mut order: Vec<(usize, &Member)> = self.live.iter().enumerate().collect();
+        let mut order: Vec<(usize, &Member)> = self.live.iter().chain(&self.caches).enumerate().collect();
         order.sort_by_cached_key(|(at, node)| {
             let distance = (node.region != me.region, node.pop != me.pop);
             (
                 node.id != me.id,
+                *at >= self.live.len(),
                 self.suspects.contains(at),
                 !holders.contains(at),
                 distance,
@@ -117,9 +162,9 @@ impl Topology {
         nodes.iter().map(|at| self.live[*at].place()).collect::<BTreeSet<_>>().len()
     }
 
-    /// The home of a new bucket. Nodes that create one at the same time must choose the same.
+    /// The home of a new bucket. Nodes that create one at the same time choose the same, or else merge theirs.
     pub fn first_region(&self) -> &str {
-        self.live.iter().chain(&self.down).map(|node| node.region.as_str()).min().unwrap_or_default()
+        self.regions().pop_first().unwrap_or_default()
     }
 }
 

@@ -117,7 +117,7 @@ impl Bucket {
         for ids in ids.chunks(IDS_MAX) {
             let topology = self.shared.topology();
             let blocks =
-                self.locate(&topology, ids, Kind::Data, topology.required(self.settings.copies)).await;
+                self.locate(&topology, ids, Kind::Data, *topology.written(self.settings.copies).end()).await;
             missing.extend(blocks.iter().filter(|block| block.holders.is_empty()).map(|block| block.id));
         }
         missing
@@ -190,7 +190,7 @@ impl Bucket {
         self.write(Operation::Clear, Vec::new(), &[]).await
     }
 
-    /// Makes this node's region the home. Writes of the old home that have not reached it are lost.
+    /// Makes this node's region the home. Writes of the old home that have not reached it are merged later.
     pub async fn move_home(&self) -> Result<Receipt, BucketError> {
         self.write(Operation::MoveHome, Vec::new(), &[]).await
     }

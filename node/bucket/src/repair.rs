@@ -10,9 +10,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::tasks::Tasks;
 use starling_base::tasks::Tasks;
 use tokio::time::Instant;
 
@@ -20,7 +21,7 @@ use super::{
     BlockId, Bucket, BucketError, Buckets,
     block::Kind,
     content::Layout,
-    head::Head,
+    head::{Head, Space},
     placement::Topology,
     replicas::{COPYING_MAX, Located},
     rpc::IDS_MAX,
@@ -32,6 +33,10 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(150);
 /// Blocks that are surveyed, or deleted, in one step.
 const STEP: usize = 256;
+/// With more durable nodes than this, only leaders look for lost blocks.
+const AUDITORS_MAX: usize = 8;
+/// Every node keeps a copy of the code and the keys of a service's functions while they are no larger than this.
+const MIRRORED_BYTES_MAX: u64 = 64 << 20;
 const STAGING_LIFETIME_MS: u64 = 7 * 86_400_000;
 
 /// The copies of a bucket on the live nodes.
@@ -54,6 +59,7 @@ struct Pass {
     took: Duration,
     /// The number of blocks that still have too few copies; `None` if the pass failed.
     short: Option<u64>,
+    has_lost: bool,
 }
 
 /// The blocks that a head names.
@@ -66,9 +72,11 @@ pub(super) struct Reachable {
 }
 
 impl Buckets {
-    /// Starts the task that repairs and collects.
+    /// Starts the tasks that repair, collect and merge.
     pub fn start(&self) {
-        self.0.parts.tasks.keep_until("bucket repair", &self.0.parts.stop, self.clone().maintain());
+        let parts = &self.0.parts;
+        parts.tasks.keep_until("bucket repair", &parts.stop, self.clone().maintain());
+        parts.tasks.keep_until("bucket heads", &parts.stop, self.clone().follow_heads());
     }
 
     async fn maintain(self) {
@@ -83,11 +91,12 @@ impl Buckets {
         loop {
             tokio::time::sleep(TICK).await;
             let generations = Head::generations(&parts.catalog.borrow());
-            if generations.is_empty() || !self.caught_up().await {
+            if generations.is_empty() || self.0.demand_staying().is_err() {
                 continue;
             }
+            self.caught_up().await;
             self.evacuate_if_draining().await;
-            let now = self.0.topology().without_suspicion();
+            let now = Topology { caches: Vec::new(), ..self.0.topology().without_suspicion() };
             if now != members {
                 passes.clear();
                 members = now;
@@ -98,15 +107,19 @@ impl Buckets {
                 }
                 let began = Instant::now();
                 let short = async { self.open_retained(&name)?.repair().await }.await;
-                match &short {
-                    Ok(_) => self.0.failures.lock().remove(&name),
-                    Err(error) => {
-                        tracing::warn!(bucket = name, %error, "a repair pass failed");
-                        self.0.failures.lock().insert(name.clone(), error.to_string())
-                    }
-                };
+                if let Err(error) = &short {
+                    tracing::warn!(bucket = name, %error, "a repair pass failed");
+                }
+                let mut has_lost = false;
+                self.0.note(&name, |health| {
+                    health.unrepaired = short.clone().err();
+                    has_lost = health.lost > 0;
+                });
                 let short = short.ok();
-                passes.insert(name, Pass { generation, ended: Instant::now(), took: began.elapsed(), short });
+                passes.insert(
+                    name,
+                    Pass { generation, ended: Instant::now(), took: began.elapsed(), short, has_lost },
+                );
             }
             self.0.counters.under_replicated.set(passes.values().filter_map(|pass| pass.short).sum());
         }
@@ -115,7 +128,7 @@ impl Buckets {
 
 impl Pass {
     fn is_due(&self, generation: u64, pause_max: Duration) -> bool {
-        let has_work = generation != self.generation || self.short != Some(0);
+        let has_work = generation != self.generation || self.short != Some(0) || self.has_lost;
         self.ended.elapsed()
             >= if has_work { (self.took * 10).max(PAUSE_MIN).min(pause_max) } else { pause_max }
     }
@@ -128,7 +141,7 @@ impl Bucket {
         let reachable = self.reachable(&self.current_head().await?.unwrap_or_default(), |_| true).await;
         let ids: Vec<BlockId> = reachable.index.union(&reachable.data).copied().collect();
         let topology = self.shared.topology();
-        let copies = topology.required(self.settings.copies);
+        let copies = topology.promised(self.settings.copies);
         let mut counted = Copies { copies, blocks: ids.len(), ..Copies::default() };
         for ids in ids.chunks(IDS_MAX) {
             for block in self.locate(&topology, ids, Kind::Data, copies).await {
@@ -145,26 +158,36 @@ impl Bucket {
     /// One pass. It returns the number of this node's blocks that still have too few copies.
     pub(super) async fn repair(&self) -> Result<u64, BucketError> {
         let (parts, disk) = (&self.shared.parts, &self.shared.disk);
-        let reconciled = self.reconcile_backup().await;
         // The fence is checked first: it proves that the head which is read after it is recent.
         let (as_of, is_fenced) = (Instant::now(), parts.trust.is_fenced(parts.clock.up_ms()));
         let Some(head) = self.head()? else { return Ok(0) };
+        let forks = self.reconcile_backup().await;
         let is_recent = is_fenced
+            && parts.trust.is_caught_up()
             && (parts.mesh.is_none()
                 || self.shared.topology().live.iter().any(|node| node.region == head.home)
                 || self.shared.is_closed(&head.home));
         let listed = disk.list(&self.name).await.map_err(|error| self.shared.disk_error(&error))?;
         let local: HashSet<BlockId> = listed.iter().copied().collect();
-        let Reachable { index, mut data, error } = self.reachable(&head, |id| local.contains(id)).await;
+        let is_leader = parts.host.leader() == Some(parts.me.id);
+        let audits = is_leader || self.shared.topology().live.len() <= AUDITORS_MAX;
+        let mirrors = self.holds_functions() && head.tree(Space::Live).bytes <= MIRRORED_BYTES_MAX;
+        let Reachable { index, mut data, error } =
+            self.reachable(&head, |id| audits || mirrors || local.contains(id)).await;
+        let absent: Vec<BlockId> = data.extract_if(|id| !local.contains(id)).collect();
+        let unconfirmed = absent.iter().chain(index.difference(&local)).copied().filter(|_| audits);
+        let lost = self.lost(unconfirmed.collect()).await;
+        self.shared.note(&self.name, |health| health.lost = lost.len() as u64);
 
         let mut copied = Ok(());
         for id in index.difference(&local) {
-            copied = copied
-                .and(async { self.store_at(parts.me.id, &self.load(*id).await?, Kind::Index).await }.await);
+            copied = copied.and(self.fetch(*id, Kind::Index).await);
         }
-        let short = if parts.mesh.is_some() { self.replicate(&mut data).await } else { 0 };
-        error.map_or(reconciled, Err)?;
-        if is_recent {
+        if mirrors {
+            self.mirror(absent.into_iter().filter(|id| !lost.contains(id)).collect()).await;
+        }
+        let short = if parts.mesh.is_some() { self.replicate(&mut data, mirrors).await } else { 0 };
+        if error.map_or(forks, Err)?.is_empty() && is_recent {
             for ids in listed.chunks(STEP) {
                 let needed = ids.iter().map(|id| (*id, index.contains(id) || data.contains(id))).collect();
                 disk.sweep(&self.name, needed, as_of)
@@ -172,14 +195,36 @@ impl Bucket {
                     .map_err(|error| self.shared.disk_error(&error))?;
             }
         }
-        if parts.host.leader() == Some(parts.me.id) && head.home == parts.me.region {
+        if is_leader && head.home == parts.me.region {
             self.expire_staging(&head).await?;
         }
         copied.map(|()| short)
     }
 
+    /// Those of the blocks that no live durable node has.
+    async fn lost(&self, ids: Vec<BlockId>) -> HashSet<BlockId> {
+        let mut lost = HashSet::new();
+        for ids in ids.chunks(IDS_MAX) {
+            let located = self.locate(&self.shared.topology(), ids, Kind::Data, 1).await;
+            lost.extend(located.iter().filter(|block| block.holders.is_empty()).map(|block| block.id));
+        }
+        lost
+    }
+
+    async fn fetch(&self, id: BlockId, kind: Kind) -> Result<(), BucketError> {
+        self.store_at(self.me().id, &self.load(id).await?, kind).await
+    }
+
+    /// Makes copies that nobody counts on, so that functions run while this node is cut off.
+    async fn mirror(&self, ids: Vec<BlockId>) {
+        let fetches = stream::iter(ids).map(|id| self.fetch(id, Kind::Data));
+        if let Err(error) = fetches.buffer_unordered(COPYING_MAX).boxed().try_collect::<()>().await {
+            tracing::debug!(bucket = &*self.name, %error, "this node has no copy of some keys");
+        }
+    }
+
     /// Brings blocks to their holders, and removes those from `blocks` that this node need not keep.
-    async fn replicate(&self, blocks: &mut HashSet<BlockId>) -> u64 {
+    async fn replicate(&self, blocks: &mut HashSet<BlockId>, keeps_all: bool) -> u64 {
         let mut short = 0;
         for ids in Vec::from_iter(blocks.iter().copied()).chunks(STEP) {
             // Suspicion is brief, and no reason to move anything.
@@ -192,7 +237,7 @@ impl Bucket {
                 let is_mine = holders.iter().any(|at| topology.live[*at].id == self.me().id);
                 if holders.len() < count {
                     short += 1;
-                } else if !is_mine {
+                } else if !is_mine && !keeps_all {
                     blocks.remove(&id);
                 }
             }
@@ -205,7 +250,7 @@ impl Bucket {
         if !targets.is_empty() {
             let count = holders.len() + targets.len();
             match async {
-                self.spread(topology, &self.load(id).await?, Kind::Data, holders.clone(), count).await
+                self.spread(topology, &self.load(id).await?, Kind::Data, holders.clone(), count..=count).await
             }
             .await
             {

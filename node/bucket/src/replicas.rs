@@ -1,6 +1,11 @@
 //! The copies of blocks in the mesh: writing them, counting them, and reading from any of them.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::{Range, RangeInclusive},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{
@@ -9,7 +14,7 @@ use futures_util::{
     stream::{self, FuturesUnordered},
 };
 use starling_proto::NodeId;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     BlockId, Bucket, BucketError, ByteStream, Holder,
@@ -24,6 +29,10 @@ pub(super) const COPYING_MAX: usize = 4;
 const NAMED_MAX: usize = 8;
 /// A read also asks the next node after this. The link's default timeouts are shorter, so it still reports a bad path.
 const HEDGE_AFTER: Duration = Duration::from_millis(2_500);
+
+/// A write with too few copies is repeated for this long, in which gossip reports a node that stops or returns.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
+const SETTLE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The known copies of one block. Nodes are positions in a [`Topology`].
 pub(super) struct Located {
@@ -60,17 +69,20 @@ impl Durability {
 }
 
 impl Bucket {
-    /// Writes the promised number of copies.
+    /// Writes the promised number of copies, or at least a majority of them.
     pub(super) fn store(&self, block: Block, kind: Kind) -> BoxFuture<'_, Result<BlockId, BucketError>> {
         async move {
-            let topology = self.shared.topology();
-            self.spread(&topology, &block, kind, Vec::new(), topology.required(self.settings.copies)).await?;
-            Ok(block.id)
+            let write = || async {
+                let topology = self.shared.topology();
+                self.spread(&topology, &block, kind, Vec::new(), topology.written(self.settings.copies)).await
+            };
+            while_members_settle(write).await.map(|_| block.id)
         }
         .boxed()
     }
 
-    /// Adds copies to those on `holders` until there are `count`. The next node stands in for one that fails.
+    /// Adds copies to those on `holders` up to the end of `counts`, and fails below its start. The next node stands in for
+    /// one that fails.
     #[starling_base::boxed]
     pub(super) async fn spread(
         &self,
@@ -78,8 +90,9 @@ impl Bucket {
         block: &Block,
         kind: Kind,
         mut holders: Vec<usize>,
-        count: usize,
+        counts: RangeInclusive<usize>,
     ) -> Result<Vec<usize>, BucketError> {
+        let (required, count) = counts.into_inner();
         let (mut failed, mut errors) = (Vec::new(), Vec::new());
         while holders.len() < count {
             let done = holders.len();
@@ -87,9 +100,12 @@ impl Bucket {
                 holders.extend(topology.next(&block.id, &holders, &failed));
             }
             let targets = holders.split_off(done);
+            if done >= required && targets.iter().all(|at| topology.suspects.contains(at)) {
+                break;
+            }
             if targets.is_empty() {
                 let text =
-                    format!("{done} of {count} copies could be written: {}", reasons(topology, &errors));
+                    format!("{done} of {required} copies could be written: {}", reasons(topology, &errors));
                 let is_full = errors.iter().any(|error| matches!(error, BucketError::Full(_)));
                 return Err(if is_full { BucketError::Full(text) } else { BucketError::Unavailable(text) });
             }
@@ -107,7 +123,7 @@ impl Bucket {
         Ok(holders)
     }
 
-    /// Makes sure that each block that exists has the promised copies, and that they stay for the grace period.
+    /// Makes sure that each block that exists has the required copies, and that they stay for the grace period.
     #[starling_base::boxed]
     pub(super) async fn secure(
         &self,
@@ -116,21 +132,29 @@ impl Bucket {
         found: &mut Durability,
     ) -> Result<(), BucketError> {
         for ids in ids.chunks(IDS_MAX) {
-            let topology = &self.shared.topology();
-            let count = topology.required(self.settings.copies);
-            let located = self.locate(topology, ids, kind, count).await;
-            let copies = stream::iter(located).map(|Located { id, mut holders, .. }| async move {
-                if (1..count).contains(&holders.len()) {
-                    holders = self.spread(topology, &self.load(id).await?, kind, holders, count).await?;
-                }
-                Ok::<_, BucketError>((id, holders))
-            });
-            let mut copies = copies.buffer_unordered(COPYING_MAX).boxed();
-            while let Some((id, holders)) = copies.try_next().await? {
-                found.add(topology, id, &holders);
-            }
+            let (topology, blocks) = while_members_settle(|| self.secure_once(ids, kind)).await?;
+            blocks.iter().for_each(|block| found.add(&topology, block.id, &block.holders));
         }
         Ok(())
+    }
+
+    async fn secure_once(
+        &self,
+        ids: &[BlockId],
+        kind: Kind,
+    ) -> Result<(Topology, Vec<Located>), BucketError> {
+        let topology = self.shared.topology();
+        let (nodes, counts) = (&topology, &topology.written(self.settings.copies));
+        let located = self.locate(nodes, ids, kind, *counts.end()).await;
+        let copies = stream::iter(located).map(|mut block| async move {
+            if (1..*counts.start()).contains(&block.holders.len()) {
+                let bytes = self.load(block.id).await?;
+                block.holders = self.spread(nodes, &bytes, kind, block.holders, counts.clone()).await?;
+            }
+            Ok::<_, BucketError>(block)
+        });
+        let blocks = copies.buffer_unordered(COPYING_MAX).boxed().try_collect().await?;
+        Ok((topology, blocks))
     }
 
     /// Finds `count` copies of each block, wherever they are. At most [`IDS_MAX`] blocks may be named.
@@ -318,8 +342,26 @@ impl Reader {
     }
 }
 
+async fn while_members_settle<T, F: Future<Output = Result<T, BucketError>>>(
+    write: impl Fn() -> F,
+) -> Result<T, BucketError> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    loop {
+        match write().await {
+            Err(BucketError::Unavailable(_)) if Instant::now() < deadline => {}
+            written => return written,
+        }
+        sleep(SETTLE_PAUSE).await;
+    }
+}
+
 fn reasons(topology: &Topology, errors: &[BucketError]) -> String {
-    let down = topology.down.iter().take(NAMED_MAX).map(|node| format!("{} is down", node.name));
+    let down = topology
+        .down
+        .iter()
+        .chain(&topology.left)
+        .take(NAMED_MAX)
+        .map(|node| format!("{} is down", node.name));
     let all: Vec<String> = errors.iter().take(NAMED_MAX).map(ToString::to_string).chain(down).collect();
     if all.is_empty() { "no other node is reachable".to_owned() } else { all.join("; ") }
 }

@@ -129,6 +129,7 @@ impl Bucket {
         if node != self.me().id {
             return self.call(node, Request::Confirm(ids, kind)).await;
         }
+        self.shared.demand_staying()?;
         let spare = self.shared.parts.host.cache_bytes();
         self.shared
             .disk
@@ -139,7 +140,10 @@ impl Bucket {
 
     pub(super) async fn store_at(&self, node: NodeId, block: &Block, kind: Kind) -> Result<(), BucketError> {
         if node == self.me().id {
-            return self.shared.with_room(|| self.shared.disk.write(&self.name, block.clone(), kind)).await;
+            self.shared.demand_staying()?;
+            self.shared.with_room(|| self.shared.disk.write(&self.name, block.clone(), kind)).await?;
+            // A hand-over that has begun meanwhile may not have seen the block.
+            return self.shared.demand_staying();
         }
         if block.bytes.len() <= SMALL_BYTES_MAX {
             return self.call(node, Request::Store(block.bytes.clone(), kind)).await;
@@ -173,7 +177,7 @@ impl Bucket {
 
     pub(super) async fn leader_at(&self, node: NodeId) -> Result<Option<NodeId>, BucketError> {
         match node == self.me().id {
-            true => Ok(self.shared.parts.host.leader()),
+            true => Ok(self.shared.parts.host.leader().filter(|_| !self.shared.queues.is_closed())),
             false => self.call(node, Request::Leader).await,
         }
     }
@@ -206,7 +210,7 @@ impl Bucket {
             Request::Store(bytes, kind) => self.store_at(me, &Block::new(bytes), kind).await.map(done)?,
             Request::Pull(id, kind) => self.pull(from, id, kind).await.map(done)?,
             Request::Read(id, range) => return Ok((done(()), Some(self.read_at(me, id, range).await?))),
-            Request::Leader => codec::encode(&self.shared.parts.host.leader()),
+            Request::Leader => codec::encode(&self.leader_at(me).await?),
             Request::Commit(proposal) => codec::encode(&self.enqueue(proposal).await?),
         };
         Ok((reply, None))
@@ -214,6 +218,7 @@ impl Bucket {
 
     async fn pull(&self, from: NodeId, id: BlockId, kind: Kind) -> Result<(), BucketError> {
         let shared = &self.shared;
+        shared.demand_staying()?;
         if !shared.with_room(|| shared.disk.wants(&self.name, id, kind)).await? {
             return Ok(());
         }

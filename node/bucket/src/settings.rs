@@ -20,7 +20,7 @@ starling_proto::settings! {
     /// With this table, which may be empty, the service serves [pushed content](push.md) before it asks an origin.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BucketSettings {
-        /// An upload is acknowledged when this many nodes, or all nodes of a smaller mesh, have it on disk.
+        /// This many durable nodes, or all of a smaller mesh, keep each block. A majority of them acknowledges an upload.
         copies: usize = number(1..=16).default(2),
         /// The bucket keeps this many releases for a rollback, the current one included.
         releases_kept: usize = number(1..=50).default(5),

@@ -30,6 +30,7 @@ const ENTRY_BYTES: usize = 64;
 const CACHE_BYTES: u64 = 16 << 20;
 /// So many of a bucket's latest roots stay cached even if its head does not name them. They may be drafts, or have readers.
 const ROOTS_SPARED: usize = 4;
+const PRELOADED_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tree {
@@ -199,12 +200,8 @@ impl Bucket {
     ) -> Result<Option<HashSet<String>>, BucketError> {
         let mut changed = HashSet::new();
         for (one, other) in [(old, new), (new, old)] {
-            let shared: HashSet<BlockId> = self.children(other).await?.iter().map(|child| child.id).collect();
-            for child in self.children(one).await?.iter() {
-                if shared.contains(&child.id) {
-                    continue;
-                }
-                for (key, file) in self.leaf(child.id).await?.iter() {
+            for id in self.new_leaves(other, one).await? {
+                for (key, file) in self.leaf(id).await?.iter() {
                     if !self.find(other, key).await?.is_some_and(|other| other.serves_as(file)) {
                         changed.insert(key.clone());
                     }
@@ -215,6 +212,40 @@ impl Bucket {
             }
         }
         Ok(Some(changed))
+    }
+
+    /// The keys whose entries differ between two trees, with the file that each tree has.
+    pub(super) async fn differences(
+        &self,
+        trees: [Tree; 2],
+    ) -> Result<BTreeMap<String, [Option<File>; 2]>, BucketError> {
+        let mut files = BTreeMap::<_, [Option<File>; 2]>::new();
+        for side in 0..2 {
+            let mut leaves = self.leaves(self.new_leaves(trees[1 - side], trees[side]).await?);
+            while let Some(leaf) = leaves.try_next().await? {
+                for (key, file) in leaf.iter().cloned() {
+                    files.entry(key).or_default()[side] = Some(file);
+                }
+            }
+        }
+        files.retain(|_, [one, other]| one != other);
+        Ok(files)
+    }
+
+    /// Brings the pages that a small change has made into memory.
+    pub(super) async fn preload(&self, old: Tree, new: Tree) -> Result<(), BucketError> {
+        let mut ids = self.new_leaves(old, new).await?;
+        ids.truncate(PRELOADED_MAX);
+        self.leaves(ids).map_ok(drop).try_collect().await
+    }
+
+    async fn new_leaves(&self, old: Tree, new: Tree) -> Result<Vec<BlockId>, BucketError> {
+        let known: HashSet<BlockId> = self.children(old).await?.iter().map(|child| child.id).collect();
+        Ok(self.children(new).await?.iter().map(|child| child.id).filter(|id| !known.contains(id)).collect())
+    }
+
+    fn leaves(&self, ids: Vec<BlockId>) -> stream::BoxStream<'_, Result<Arc<Vec<Entry>>, BucketError>> {
+        stream::iter(ids).map(|id| self.leaf(id)).buffer_unordered(4 * COPYING_MAX).boxed()
     }
 
     /// Each write makes a root and a leaf. The pages that they replace would fill the cache, however small the bucket is.

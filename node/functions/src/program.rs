@@ -22,8 +22,8 @@ use crate::{
 
 /// A request waits this long for its function to be loaded.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The record may arrive before the head of the bucket, which another region's log brings.
-const CODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The record may arrive before the head of the bucket, which another region's log or a merge brings.
+const CODE_TIMEOUT: Duration = Duration::from_secs(8);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 

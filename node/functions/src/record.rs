@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_bucket::BucketSettings;
+use starling_bucket::{BucketSettings, FUNCTIONS_SUFFIX};
 use starling_proto::purge::{Catalog, kinds};
 
 pub const KIND: &str = kinds::FUNCTION.name;
-const BUCKET_SUFFIX: &str = "+functions";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Definition {
@@ -120,12 +119,12 @@ impl Definition {
 }
 
 pub fn bucket_name(service: &str) -> String {
-    format!("{service}{BUCKET_SUFFIX}")
+    format!("{service}{FUNCTIONS_SUFFIX}")
 }
 
 /// The settings of a bucket that holds functions, or nothing for another name.
 pub fn bucket_settings(name: &str) -> Option<BucketSettings> {
-    name.ends_with(BUCKET_SUFFIX).then(|| BucketSettings { copies: 3, ..BucketSettings::default() })
+    name.ends_with(FUNCTIONS_SUFFIX).then(|| BucketSettings { copies: 3, ..BucketSettings::default() })
 }
 
 pub fn code_key(name: &str, hash: &str) -> String {

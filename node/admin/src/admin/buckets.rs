@@ -96,6 +96,12 @@ pub(super) struct RollbackBody {
     release: Option<u64>,
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct FileQuery {
+    /// A kept release. The default is the one that is served.
+    release: Option<u64>,
+}
+
 #[derive(Serialize, JsonSchema)]
 pub(super) struct FileList {
     files: Vec<FileInfo>,
@@ -152,13 +158,15 @@ pub(super) async fn list(
 
 pub(super) async fn download(
     Authorised(bucket, key): Authorised,
+    Params(FileQuery { release }): Params<FileQuery>,
     method: Method,
     asked: HeaderMap,
 ) -> Answer {
-    let file = bucket
-        .get(&key)
-        .await?
-        .ok_or_else(|| BucketError::NotFound(format!("the bucket has no file {key:?}")))?;
+    let file = match release {
+        Some(release) => bucket.get_in(release, &key).await?,
+        None => bucket.get(&key).await?,
+    };
+    let file = file.ok_or_else(|| BucketError::NotFound(format!("the bucket has no file {key:?}")))?;
     let SiteResponse { status, mut headers, body } = bucket.respond(&key, &file, &method, &asked).await?;
     // An uploaded page must not run scripts with the origin of the admin API.
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
@@ -232,13 +240,22 @@ pub(super) async fn inventory(Authorised(bucket, _): Authorised) -> Answer<Json<
 pub(super) struct RestoreBody {
     /// The `head` of the inventory.
     head: String,
+    /// Serve its files as a new release, whatever the bucket has.
+    #[serde(default)]
+    overwrite: bool,
+    /// Overwrite only these files.
+    paths: Option<Vec<String>>,
 }
 
 pub(super) async fn restore(
     Authorised(bucket, _): Authorised,
     JsonBody(body): JsonBody<RestoreBody>,
 ) -> Answer<Written> {
-    Ok(acknowledged(Box::pin(bucket.restore(body.head)).await?))
+    Ok(acknowledged(match body.paths {
+        Some(paths) => bucket.restore_files(&body.head, paths).await?,
+        None if body.overwrite => bucket.restore_release(&body.head).await?,
+        None => bucket.restore(body.head).await?,
+    }))
 }
 
 pub(super) async fn release(

@@ -372,10 +372,7 @@ fn pushed_content() -> Vec<Route> {
             .named("getInventory", "List the blocks of all kept releases, for a backup")
             .status(200, "The head and its blocks."),
         route(Method::POST, "/v1/buckets/{service}/inventory", PerService(&[Admin]), buckets::restore)
-            .named(
-                "restoreBucket",
-                "Give a bucket without releases those of a backup, whose blocks are uploaded",
-            )
+            .named("restoreBucket", "Restore releases or files from a backup, whose blocks are uploaded")
             .statuses(BUCKET_WRITE),
         route(Method::POST, "/v1/buckets/{service}/releases", PerService(&[Upload]), buckets::release)
             .named("createRelease", "Replace all files at once")
