@@ -4,18 +4,22 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use futures_util::stream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
-use starling_bucket::{BucketError, Condition, File};
+use starling_base::{
+    access_log::timestamp,
+    clock::unix_ms,
+    records::{CommitError, Retries},
+};
+use starling_bucket::BucketError;
 use starling_proto::{
-    purge::EntryId,
+    purge::{Catalog, EntryId},
     settings::formats::{NAME_RULE, is_name},
 };
 
 use crate::{
     Functions, Language, OnFailure, Options, Version,
+    code::is_named,
     program::{Code, Program},
     record::{Definition, KIND, code_key},
 };
@@ -79,6 +83,14 @@ pub struct Changed {
     _checked: Option<Arc<Program>>,
 }
 
+/// What is done to a function.
+#[non_exhaustive]
+pub enum Edit {
+    Deploy(Box<Deployment>),
+    RollBack(Option<u64>),
+    Delete,
+}
+
 impl Functions {
     /// Loads the version on this node, and commits it only if that works.
     #[starling_base::boxed]
@@ -86,82 +98,108 @@ impl Functions {
         self,
         service: String,
         name: String,
-        mut deployment: Deployment,
+        deployment: Deployment,
     ) -> Result<Changed, FunctionError> {
-        ensure(is_name(&name), "name", NAME_RULE)?;
-        if self.0.edge.services().by_name(&service).is_none() {
-            return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
-        }
-        let (key, code) = (format!("{service}/{name}"), deployment.take_code()?);
-        let build = || {
-            let known = self.definition(&key).transpose()?.unwrap_or_default();
-            let definition = deployment.applied_to(known, &name, code.as_ref())?;
-            self.check_selection(&key, &definition).map(|()| definition)
-        };
-        let checked = self.check(&key, &build()?, code.as_ref().map(|(_, code)| code.clone())).await?;
-        let _writing = self.0.writing.lock().await;
-        let (mut definition, bucket) = (build()?, self.0.host.bucket(&service));
-        if let Some((_, code)) = code {
-            let length = code.len() as u64;
-            let content = bucket.upload(stream::iter([Ok::<_, BucketError>(code)]), Some(length)).await?;
-            bucket
-                .put(&code_key(&name, &checked.parts.options.hash), File::new(content), Condition::Always)
-                .await?;
-        }
-        let dropped: Vec<_> =
-            definition.versions.drain(..definition.versions.len().saturating_sub(VERSIONS_KEPT)).collect();
-        let id = self.commit(&key, Some(&definition)).await?;
-        let is_unused =
-            |old: &&Version| definition.versions.iter().all(|kept| kept.options.hash != old.options.hash);
-        self.delete_code(
-            &service,
-            dropped.iter().filter(is_unused).map(|old| code_key(&name, &old.options.hash)).collect(),
-        )
-        .await;
-        Ok(Changed { id, version: Some(definition.current), _checked: Some(checked) })
+        self.change(format!("{service}/{name}"), Edit::Deploy(Box::new(deployment)), None).await
     }
 
     /// Makes a kept version the current one; by default the one before it.
     #[starling_base::boxed]
     pub async fn roll_back(self, key: String, number: Option<u64>) -> Result<Changed, FunctionError> {
-        let _writing = self.0.writing.lock().await;
-        let mut definition = self.definition(&key).ok_or_else(|| no_function(&key))??;
-        let numbers: Vec<_> = definition.versions.iter().map(|version| version.number).collect();
-        let earlier = numbers.iter().copied().rfind(|kept| *kept < definition.current);
-        let wanted = number.or(earlier).filter(|number| numbers.contains(number));
-        let none = || {
-            FunctionError::NotFound(format!(
-                "there is no such version: {key} runs {}, and has {numbers:?}",
-                definition.current
-            ))
-        };
-        definition.current = wanted.ok_or_else(none)?;
-        self.check_selection(&key, &definition)?;
-        let checked = self.check(&key, &definition, None).await?;
-        Ok(Changed {
-            id: self.commit(&key, Some(&definition)).await?,
-            version: wanted,
-            _checked: Some(checked),
-        })
+        self.change(key, Edit::RollBack(number), None).await
     }
 
     /// Deletes its versions and secrets. The key-value data belongs to the service, and stays.
     #[starling_base::boxed]
     pub async fn delete(self, key: String) -> Result<Changed, FunctionError> {
-        let _writing = self.0.writing.lock().await;
-        let versions = self.definition(&key).ok_or_else(|| no_function(&key))?.unwrap_or_default().versions;
-        let (id, (service, name)) = (self.commit(&key, None).await?, key.split_once('/').unwrap_or_default());
-        self.delete_code(
-            service,
-            versions.iter().map(|version| code_key(name, &version.options.hash)).collect(),
-        )
-        .await;
-        Ok(Changed { id, version: None, _checked: None })
+        self.change(key, Edit::Delete, None).await
     }
 
-    fn definition(&self, key: &str) -> Option<Result<Definition, FunctionError>> {
-        Definition::of(&self.catalog(), key)
-            .map(|read| read.map_err(|why| FunctionError::Invalid("name", why)))
+    /// Edits the function `SERVICE/NAME`, and begins again if another change overtakes this one. With a `basis` it fails
+    /// as stale unless the function is still as in that catalog.
+    #[starling_base::boxed]
+    pub async fn change(
+        self,
+        key: String,
+        mut edit: Edit,
+        basis: Option<Arc<Catalog>>,
+    ) -> Result<Changed, FunctionError> {
+        let (host, (service, name)) = (&self.0.host, key.split_once('/').unwrap_or_default());
+        let mut code = None;
+        if let Edit::Deploy(deployment) = &mut edit {
+            ensure(is_name(name), "name", NAME_RULE)?;
+            if self.0.edge.services().by_name(service).is_none() {
+                return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
+            }
+            code = deployment.take_code()?;
+        }
+        let (first, bytes) = (self.catalog(), code.as_ref().map(|(_, bytes)| bytes.clone()));
+        let checked = match self.edited(&first, &key, &edit, code.as_ref())? {
+            Some(definition) => Some(self.check(&key, &definition, bytes.clone()).await?),
+            None => None,
+        };
+        let _writing = self.0.writing.lock().await;
+        if let Some(bytes) = bytes.clone() {
+            host.store_code(service, name, bytes).await?;
+        }
+        let hash = checked.as_ref().map(|program| program.parts.options.hash.clone()).unwrap_or_default();
+        let has_code = |catalog: &Catalog| is_named(catalog, service, &code_key(name, &hash));
+        let (mut retries, mut had_code) = (Retries::start(), has_code(&first));
+        loop {
+            let catalog = basis.clone().unwrap_or_else(|| self.catalog());
+            let mut definition = self.edited(&catalog, &key, &edit, code.as_ref())?;
+            // A change that has dropped a version with the same code may be deleting it.
+            if let Some(bytes) = &bytes
+                && had_code
+                && !has_code(&catalog)
+            {
+                host.store_code(service, name, bytes.clone()).await?;
+            }
+            had_code = has_code(&catalog);
+            let dropped = definition.as_mut().map_or_else(Vec::new, |Definition { versions, .. }| {
+                let dropped = versions.drain(..versions.len().saturating_sub(VERSIONS_KEPT));
+                dropped.map(|old| code_key(name, &old.options.hash)).collect()
+            });
+            let dropped = host.code_files(service, dropped).await;
+            let value = definition.as_ref().map(|definition| serde_json::json!(definition).to_string());
+            match host.parts.records.replace(&catalog, KIND, &key, value).await {
+                Ok(id) => {
+                    host.delete_code(service, dropped).await;
+                    return Ok(Changed { id, version: definition.map(|new| new.current), _checked: checked });
+                }
+                Err(error) if basis.is_some() => return Err(error.into()),
+                Err(error) => retries.after(error).await?,
+            }
+        }
+    }
+
+    /// The function after an edit; nothing if that deletes it.
+    fn edited(
+        &self,
+        catalog: &Catalog,
+        key: &str,
+        edit: &Edit,
+        code: Option<&(Language, Bytes)>,
+    ) -> Result<Option<Definition>, FunctionError> {
+        let known =
+            Definition::of(catalog, key).map(|read| read.map_err(|why| FunctionError::Invalid("name", why)));
+        let definition = match (edit, known) {
+            (Edit::Deploy(deployment), known) => {
+                let (known, name) =
+                    (known.transpose()?.unwrap_or_default(), key.rsplit('/').next().unwrap_or(key));
+                let new = deployment.applied_to(known.clone(), name, code)?;
+                // A version for a secret alone would conflict with a deployment beyond a partition.
+                let is_same = code.is_none() && new.options() == known.options();
+                match is_same && !self.0.host.parts.buckets.is_mesh_whole() {
+                    true => Definition { secrets: new.secrets, ..known },
+                    false => new,
+                }
+            }
+            (_, None) => return Err(FunctionError::NotFound(format!("there is no function {key}"))),
+            (Edit::RollBack(number), Some(known)) => rolled_back(key, known?, *number)?,
+            (Edit::Delete, Some(_)) => return Ok(None),
+        };
+        self.check_selection(key, &definition).map(|()| Some(definition))
     }
 
     /// Of two functions for all requests, one would never run.
@@ -198,20 +236,6 @@ impl Functions {
         let field = if options.language == Language::Wasm { "wasm" } else { "script" };
         let refuse = |why| FunctionError::Invalid(field, format!("the function does not load: {why}"));
         program.loaded_within(LOAD_TIMEOUT).await.map_err(refuse).map(|_| program)
-    }
-
-    async fn commit(&self, key: &str, definition: Option<&Definition>) -> Result<EntryId, CommitError> {
-        let value = definition.map(|definition| serde_json::json!(definition).to_string());
-        self.0.host.parts.records.set(KIND, key, value, None).await
-    }
-
-    /// The change stands even if this fails.
-    async fn delete_code(&self, service: &str, keys: Vec<String>) {
-        if !keys.is_empty()
-            && let Err(error) = self.0.host.bucket(service).delete(&keys).await
-        {
-            tracing::warn!(service, %error, "the code of an old function was not deleted");
-        }
     }
 }
 
@@ -316,6 +340,14 @@ fn ensure(holds: bool, field: &'static str, why: impl Into<String>) -> Result<()
     if holds { Ok(()) } else { Err(FunctionError::Invalid(field, why.into())) }
 }
 
-fn no_function(key: &str) -> FunctionError {
-    FunctionError::NotFound(format!("there is no function {key}"))
+fn rolled_back(key: &str, known: Definition, number: Option<u64>) -> Result<Definition, FunctionError> {
+    let numbers: Vec<_> = known.versions.iter().map(|version| version.number).collect();
+    let earlier = numbers.iter().copied().rfind(|kept| *kept < known.current);
+    match number.or(earlier).filter(|number| numbers.contains(number)) {
+        Some(current) => Ok(Definition { current, ..known }),
+        None => Err(FunctionError::NotFound(format!(
+            "there is no such version: {key} runs {}, and has {numbers:?}",
+            known.current
+        ))),
+    }
 }

@@ -4,6 +4,7 @@
 mod addresses;
 mod cache;
 mod call;
+mod code;
 mod content;
 mod deploy;
 mod metrics;
@@ -17,7 +18,7 @@ mod subrequest;
 mod worker;
 
 pub use self::{
-    deploy::{Changed, Deployment, FunctionError},
+    deploy::{Changed, Deployment, Edit, FunctionError},
     metrics::Usage,
     record::{Language, OnFailure, Options, Version, bucket_settings},
     registry::{Functions, NodeStatus, Parts, Status},

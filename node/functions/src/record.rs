@@ -29,7 +29,7 @@ pub struct Version {
 }
 
 /// The code of a version, and how it runs.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "FunctionOptions")]
 pub struct Options {
     pub language: Language,

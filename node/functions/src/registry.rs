@@ -19,19 +19,20 @@ use starling_base::{
     records::{Follower, Records},
     tasks::spawn_blocking,
 };
-use starling_bucket::{Bucket, Buckets};
+use starling_bucket::{Bucket, Buckets, FUNCTIONS_SUFFIX};
 use starling_edge::{Edge, function};
 use starling_proto::purge::{Catalog, kinds::Reader};
 use starling_rules::Condition;
 use starling_store::Store;
 use tokio::{
     sync::{Notify, OnceCell},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     Language, Namespace, Options, Settings, Usage, Version,
+    code::Files,
     metrics::Counters,
     outbound::Outbound,
     program::{Code, Program, ProgramParts},
@@ -40,7 +41,7 @@ use crate::{
     worker::Slot,
 };
 
-/// One node deletes expired keys this often, once they have been expired for as long.
+/// One node deletes expired keys and unused code this often, once they have been so for as long.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 
 /// A cheap handle.
@@ -222,12 +223,15 @@ impl Functions {
     /// This node's functions by `SERVICE/NAME`. With a key it reports only that one, and waits a while until that is loaded.
     pub async fn report(&self, key: Option<&str>, limit: Duration) -> BTreeMap<String, NodeStatus> {
         self.catch_up();
-        let wanted =
-            key.and_then(|key| Some(Arc::clone(&self.0.table.lock().functions.get(key)?.wanted.program)));
-        if let Some(program) = wanted {
+        let wanted = || Some(Arc::clone(&self.0.table.lock().functions.get(key?)?.wanted.program));
+        let deadline = Instant::now() + limit;
+        while let Some(program) = wanted() {
             // The report has the outcome.
-            let _ = program.loaded_within(limit).await;
+            let _ = program.loaded_within(deadline.saturating_duration_since(Instant::now())).await;
             self.catch_up();
+            if Instant::now() >= deadline || wanted().is_some_and(|now| Arc::ptr_eq(&now, &program)) {
+                break;
+            }
         }
         let table = self.0.table.lock();
         let reported = table.functions.iter().filter(|(known, _)| key.is_none_or(|key| key == *known));
@@ -357,8 +361,17 @@ impl Functions {
     }
 
     async fn sweep(&self, rank: &(dyn Fn() -> usize + Sync)) {
+        let (host, mut unused) = (&self.0.host, BTreeMap::<String, Files>::new());
         loop {
             sleep(SWEEP_EVERY).await;
+            let mut earlier = std::mem::take(&mut unused);
+            for bucket in if rank() == 0 { host.parts.buckets.names() } else { Vec::new() } {
+                let Some(service) = bucket.strip_suffix(FUNCTIONS_SUFFIX) else { continue };
+                // Repair reports a bucket that cannot be read.
+                let now = host.unused_code(service).await.unwrap_or_default();
+                host.delete_code(service, &now & &earlier.remove(&bucket).unwrap_or_default()).await;
+                unused.insert(bucket, now);
+            }
             let with_stores = self
                 .serving()
                 .into_iter()

@@ -224,10 +224,14 @@ async fn settle(
     api.applied(changed.id.clone()).await;
     let (answers, mut missing) =
         api.state.ask_present::<BTreeMap<String, NodeStatus>>(Relayed::Functions(Some(key.clone()))).await;
-    let mut nodes = Vec::new();
+    let latest =
+        api.state.functions()?.list().into_iter().find(|now| now.service == service && now.name == name);
+    let (latest, mut nodes) = (latest.map(|now| now.version), Vec::new());
     for (node, mut all) in answers {
         let (runs, problem) = all.remove(&key).map(|status| (status.version, status.problem)).unzip();
-        match problem.flatten().or_else(|| (runs != version).then(|| "it has another version".to_owned())) {
+        // Later changes may have built on this one.
+        let has_it = runs == version || runs == latest || (version..latest).contains(&runs);
+        match problem.flatten().or_else(|| (!has_it).then(|| "it has another version".to_owned())) {
             Some(reason) => missing.push(Missing { node: node.name, reason }),
             None => nodes.push(node.name),
         }
