@@ -201,7 +201,10 @@ impl Running {
 
     /// The longest that [`stop`](Self::stop) takes.
     fn stop_limit(&self) -> Duration {
-        self.routing.stop_limit().max(crate::region::RESIGN_TIMEOUT) + 2 * self.drain_timeout + END_LIMIT
+        self.routing.stop_limit().max(crate::region::RESIGN_TIMEOUT)
+            + 2 * self.drain_timeout
+            + crate::bucket::HAND_OVER_TIMEOUT
+            + END_LIMIT
     }
 
     /// Drains and stops the node. Requests get the drain timeout to finish, and no task outlives this call.

@@ -61,11 +61,13 @@ impl Bucket {
     /// gets the code and the keys that it has never had.
     #[starling_base::boxed]
     pub async fn restore(&self, head: String) -> Result<Receipt, BucketError> {
-        let saved = Head::parse(&head)?;
-        if self.current_head().await?.is_some_and(|now| now.current != 0 && now.contains(&saved)) {
-            return Err(BucketError::Precondition("the bucket has had all writes of the backup".to_owned()));
-        }
-        self.write_saved(&saved, Operation::Restore(head)).await
+        self.write_saved(&Head::parse(&head)?, Operation::Restore(head)).await
+    }
+
+    /// Whether the bucket has releases, and has had all writes of an [`Inventory`].
+    pub fn has_seen(&self, head: &str) -> Result<bool, BucketError> {
+        let saved = Head::parse(head)?;
+        Ok(self.head()?.is_some_and(|now| now.current != 0 && now.contains(&saved)))
     }
 
     /// Makes a new release of the one that an [`Inventory`] served.

@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Node,
-    /// It still has the values that lose, so they need no release.
+    /// It still has its values that lose, so they need no release.
     Backup,
 }
 
@@ -41,10 +41,10 @@ impl Bucket {
         match [has_switched(ours, &unseen[0]), has_switched(theirs, &unseen[1])] {
             _ if our_tree == their_tree => {}
             [false, false] => {
-                let (won, lost) = self.merge_files([our_tree, their_tree], &unseen).await?;
+                let (won, lost) = self.merge_files([our_tree, their_tree], &unseen, source).await?;
                 let (tree, _) = self.edit(our_tree, won).await?;
                 ours.set_tree(Space::Live, tree, at_ms);
-                if source == Source::Node && !lost.is_empty() {
+                if !lost.is_empty() {
                     let keys = lost.keys().take(NAMED_MAX).cloned().collect();
                     let conflict = Conflict { keys, more: lost.len().saturating_sub(NAMED_MAX) };
                     ours.keep_loser(self.edit(tree, lost).await?.0, conflict, at_ms);
@@ -70,7 +70,7 @@ impl Bucket {
             }
         }
         if source == Source::Node {
-            let (won, _) = self.merge_files([ours.staging, theirs.staging], &unseen).await?;
+            let (won, _) = self.merge_files([ours.staging, theirs.staging], &unseen, source).await?;
             ours.staging = self.edit(ours.staging, won).await?.0;
         }
         ours.absorb(theirs);
@@ -82,6 +82,7 @@ impl Bucket {
         &self,
         trees: [Tree; 2],
         unseen: &[Unseen; 2],
+        source: Source,
     ) -> Result<(Edits, Edits), BucketError> {
         let (mut won, mut lost) = (Edits::new(), Edits::new());
         let is_new = |side: usize, file: &File| unseen[side].has(file.modified_ms);
@@ -91,11 +92,10 @@ impl Bucket {
                 [None, Some(theirs)] if is_new(1, &theirs) => Some(theirs),
                 [Some(ours), Some(theirs)] if is_new(1, &theirs) => {
                     let is_concurrent = is_new(0, &ours);
-                    let (winner, loser) = match is_concurrent && ours.modified_ms >= theirs.modified_ms {
-                        true => (ours, theirs),
-                        false => (theirs, ours),
-                    };
-                    if is_concurrent && (winner.content, &winner.headers) != (loser.content, &loser.headers) {
+                    let we_win = is_concurrent && ours.modified_ms >= theirs.modified_ms;
+                    let differs = (ours.content, &ours.headers) != (theirs.content, &theirs.headers);
+                    let (winner, loser) = if we_win { (ours, theirs) } else { (theirs, ours) };
+                    if is_concurrent && differs && !(we_win && source == Source::Backup) {
                         lost.insert(key.clone(), Some(loser));
                     }
                     Some(winner)

@@ -110,7 +110,7 @@ starling_proto::settings! {
         /// A request gets 413 if its body is larger.
         body_bytes_max: u64 = bytes(..).default("16GiB"),
         /// When the node stops, requests in flight get this much time, and then fills get as much again. A stop takes
-        /// at most that, plus `anycast.stop_limit_ms`, plus five seconds for the mesh. The service manager must allow
+        /// at most that, plus `anycast.stop_limit_ms`, plus 30 seconds for the mesh. The service manager must allow
         /// it (systemd: `TimeoutStopSec`, 90 s by default; with `Type=notify` the node asks for the time).
         drain_timeout as "/node.drain_timeout_ms": Duration = duration().default("30s"),
     }

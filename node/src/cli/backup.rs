@@ -1,11 +1,11 @@
-//! `starling backup` and `starling restore`.
+//! `starling backup`, and the file that it writes.
 //!
 //! A backup is the line `starling backup 1`, a line with the BLAKE3 hash of the next one, a line of JSON ([`Contents`]), and
 //! then the bytes of all blocks in the order of their inventories.
 
 use std::{
     cell::Cell,
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap},
     fs::{self, File},
     io::{self, BufRead, BufReader, Read, Seek, Write},
     os::unix::fs::{FileExt, OpenOptionsExt},
@@ -22,19 +22,17 @@ use serde_json::{Value, json};
 use super::{
     ClientOptions, DONE,
     client::{Client, ClientError},
-    push::{Missing, Remote, TIMEOUT, progress::Progress, retrying},
+    push::{Remote, TIMEOUT, progress::Progress, retrying},
     show,
 };
 use crate::{
-    admin::{Backup, Restored},
+    admin::Backup,
     bucket::{BlockId, Inventory},
     output::complain,
 };
 
 const FIRST_LINE: &str = "starling backup 1\n";
-const TRANSFERS_MAX: usize = 8;
-/// The number of records, or of certificates, in one request.
-const PART: usize = 100;
+pub(super) const TRANSFERS_MAX: usize = 8;
 
 #[derive(Args, Debug)]
 #[command(
@@ -50,21 +48,16 @@ pub struct BackupOptions {
     pub client: ClientOptions,
 }
 
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Whatever the mesh has changed since the backup stays as it is, and so does a bucket that has releases. A restore can be repeated."
-)]
-pub struct RestoreOptions {
-    /// A file from `starling backup`
-    pub file: PathBuf,
-    #[command(flatten)]
-    pub client: ClientOptions,
+#[derive(Serialize, Deserialize)]
+pub(super) struct Contents {
+    pub mesh: Backup,
+    pub buckets: BTreeMap<String, Inventory>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Contents {
-    mesh: Backup,
-    buckets: BTreeMap<String, Inventory>,
+/// The blocks of a backup.
+pub(super) struct Archive {
+    file: File,
+    offsets: HashMap<BlockId, u64>,
 }
 
 pub(super) async fn backup(options: BackupOptions) -> Result<u8, ClientError> {
@@ -132,106 +125,43 @@ async fn write(options: &BackupOptions, contents: &Contents, path: &Path) -> Res
     file.sync_all().map_err(at(path))
 }
 
-pub(super) async fn restore(options: RestoreOptions) -> Result<u8, ClientError> {
-    let (client, path) = (Client::new(&options.client)?, &options.file);
-    let (file, Contents { mesh, buckets }, mut offset) = open(path).map_err(at(path))?;
-    let certificates = Vec::from_iter(mesh.certificates);
-    let parts =
-        mesh.catalog.chunks(PART).map(|part| Backup { catalog: part.to_vec(), ..Backup::default() }).chain(
-            certificates
-                .chunks(PART)
-                .map(|part| Backup { certificates: part.iter().cloned().collect(), ..Backup::default() }),
-        );
-    let mut counts = [0; 3];
-    for part in parts {
-        let answer =
-            retrying(&Cell::new(0), async || client.post("/v1/backup", &json!(part), TIMEOUT).await).await?;
-        let Restored { records, certificates } = parse(path, answer)?;
-        (counts[0], counts[1]) = (counts[0] + records, counts[1] + certificates);
-    }
-    for (name, inventory) in &buckets {
-        let remote = Remote::new(&options.client, name)?;
-        let restore = async || restore_bucket(&remote, inventory, (&file, offset), path).await;
-        match retrying(&Cell::new(0), restore).await? {
-            true => counts[2] += 1,
-            false => complain(format_args!("starling: note: the bucket of {name} has releases, which stay")),
+impl Archive {
+    /// Checks a backup's lines and length.
+    pub fn open(path: &Path) -> io::Result<(Self, Contents)> {
+        let mut reader = BufReader::new(File::open(path)?);
+        let mut line = |bytes_max| {
+            let mut line = Vec::new();
+            reader.by_ref().take(bytes_max).read_until(b'\n', &mut line).map(|_| line)
+        };
+        if line(FIRST_LINE.len() as u64)? != FIRST_LINE.as_bytes() {
+            return Err(io::Error::other("it is not a backup that this release can read"));
         }
-        offset += bytes_of(&inventory.blocks);
+        let (hash, json) = (line(100)?, line(u64::MAX)?);
+        if hash != format!("{}\n", blake3::hash(&json)).as_bytes() {
+            return Err(io::Error::other("the backup is damaged"));
+        }
+        let (contents, mut length): (Contents, _) =
+            (serde_json::from_slice(&json)?, reader.stream_position()?);
+        let mut offsets = HashMap::new();
+        for id in contents.buckets.values().flat_map(|inventory| &inventory.blocks) {
+            offsets.insert(*id, length);
+            length += id.bytes();
+        }
+        if reader.get_ref().metadata()?.len() != length {
+            return Err(io::Error::other(format!("the backup is damaged: it should have {length} bytes")));
+        }
+        Ok((Self { file: reader.into_inner(), offsets }, contents))
     }
-    report(&options.client, "restored what the mesh lacked", counts)
-}
 
-/// Returns false if the bucket has releases. Its blocks begin at `offset` of the file.
-async fn restore_bucket(
-    remote: &Remote,
-    inventory: &Inventory,
-    (file, mut offset): (&File, u64),
-    path: &Path,
-) -> Result<bool, ClientError> {
-    let summary = remote.client.get(&remote.base, TIMEOUT).await;
-    // The node may not serve a service yet that was restored just now.
-    let summary = summary.map_err(|error| match error {
-        ClientError::Refused { status: StatusCode::NOT_FOUND, code, message, field } => {
-            ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, code, message, field }
-        }
-        error => error,
-    })?;
-    if summary["releases"].as_array().is_some_and(|releases| !releases.is_empty()) {
-        return Ok(false);
-    }
-    let Missing { missing, renew_ms, .. } = remote.missing(&inventory.blocks).await?;
-    let (mut progress, missing) =
-        (Progress::new("uploading", bytes_of(&missing)), HashSet::<_>::from_iter(missing));
-    let places = inventory.blocks.iter().map(|id| {
-        offset += id.bytes();
-        (*id, offset - id.bytes())
-    });
-    let uploads = stream::iter(places.filter(|(id, _)| missing.contains(id))).map(async |(id, offset)| {
+    pub fn block(&self, id: BlockId) -> io::Result<Vec<u8>> {
+        let damaged = || io::Error::other(format!("the block {id} is damaged"));
         let mut bytes = vec![0; id.bytes() as usize];
-        file.read_exact_at(&mut bytes, offset).map_err(at(path))?;
-        if BlockId::of(&bytes) != id {
-            return Err(at(path)(format!("the block {id} is damaged")));
-        }
-        remote.put_block(id, bytes.into()).await
-    });
-    let upload = uploads.buffer_unordered(TRANSFERS_MAX).try_for_each(|bytes| {
-        progress.add(bytes);
-        std::future::ready(Ok(()))
-    });
-    tokio::select! {
-        uploaded = upload => uploaded?,
-        () = remote.renew(&inventory.blocks, Duration::from_millis(renew_ms)) => {}
+        self.file.read_exact_at(&mut bytes, *self.offsets.get(&id).ok_or_else(damaged)?)?;
+        (BlockId::of(&bytes) == id).then_some(bytes).ok_or_else(damaged)
     }
-    remote
-        .client
-        .post(&format!("{}/inventory", remote.base), &json!({ "head": inventory.head }), TIMEOUT)
-        .await?;
-    Ok(true)
 }
 
-/// Checks a backup's lines and length. Also returns where its blocks begin.
-fn open(path: &Path) -> io::Result<(File, Contents, u64)> {
-    let mut reader = BufReader::new(File::open(path)?);
-    let mut line = |bytes_max| {
-        let mut line = Vec::new();
-        reader.by_ref().take(bytes_max).read_until(b'\n', &mut line).map(|_| line)
-    };
-    if line(FIRST_LINE.len() as u64)? != FIRST_LINE.as_bytes() {
-        return Err(io::Error::other("it is not a backup that this release can read"));
-    }
-    let (hash, json) = (line(100)?, line(u64::MAX)?);
-    if hash != format!("{}\n", blake3::hash(&json)).as_bytes() {
-        return Err(io::Error::other("the backup is damaged"));
-    }
-    let (contents, offset): (Contents, _) = (serde_json::from_slice(&json)?, reader.stream_position()?);
-    let length = offset + contents.buckets.values().map(|inventory| bytes_of(&inventory.blocks)).sum::<u64>();
-    if reader.get_ref().metadata()?.len() != length {
-        return Err(io::Error::other(format!("the backup is damaged: it should have {length} bytes")));
-    }
-    Ok((reader.into_inner(), contents, offset))
-}
-
-fn report(
+pub(super) fn report(
     client: &ClientOptions,
     what: &str,
     [records, certificates, buckets]: [usize; 3],
@@ -243,15 +173,15 @@ fn report(
     Ok(DONE)
 }
 
-fn bytes_of(blocks: &[BlockId]) -> u64 {
+pub(super) fn bytes_of(blocks: &[BlockId]) -> u64 {
     blocks.iter().map(BlockId::bytes).sum()
 }
 
-fn parse<T: DeserializeOwned>(path: &Path, answer: Value) -> Result<T, ClientError> {
+pub(super) fn parse<T: DeserializeOwned>(path: &Path, answer: Value) -> Result<T, ClientError> {
     serde_json::from_value(answer)
         .map_err(|error| at(path)(format!("the node sent an unexpected response: {error}")))
 }
 
-fn at<E: ToString>(path: &Path) -> impl Fn(E) -> ClientError {
+pub(super) fn at<E: ToString>(path: &Path) -> impl Fn(E) -> ClientError {
     move |why| ClientError::Backup { path: path.display().to_string(), why: why.to_string() }
 }

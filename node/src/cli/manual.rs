@@ -4,22 +4,21 @@
 
 use std::{fs, path::Path};
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 
-use super::{Cli, DONE, FAILED};
+use super::{DONE, FAILED, entry::command};
 use crate::output::complain;
 
 pub fn completions(shell: Shell) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "starling", &mut script);
+    clap_complete::generate(shell, &mut command(), "starling", &mut script);
     // `print_line` ends the line.
     String::from_utf8_lossy(&script).trim_end().to_owned()
 }
 
 /// Writes `starling.1` and a page for each command into `dir`, and returns the exit code.
 pub fn write_pages(dir: &Path) -> u8 {
-    let written = fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir));
+    let written = fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command(), dir));
     match written {
         Ok(()) => DONE,
         Err(error) => {

@@ -12,6 +12,7 @@ mod check;
 mod client;
 mod cluster;
 mod doctor;
+mod entry;
 mod events;
 mod functions;
 mod import;
@@ -26,6 +27,7 @@ mod purge;
 mod push;
 mod receipts;
 mod regions;
+mod restore;
 mod routes;
 mod rules;
 mod services;
@@ -49,11 +51,12 @@ pub use self::{
     analytics::{RumOptions, StatsOptions, TopOptions},
     apply::ApplyOptions,
     audit::AuditOptions,
-    backup::{BackupOptions, RestoreOptions},
+    backup::BackupOptions,
     blackhole::BlackholeOptions,
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     doctor::DoctorOptions,
+    entry::main,
     events::log_to_stderr,
     functions::{FunctionsCommand, FunctionsOptions},
     import::ImportCommand,
@@ -66,6 +69,7 @@ pub use self::{
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
     regions::{RegionsCommand, RegionsOptions},
+    restore::RestoreOptions,
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
     rules::{RulesCommand, RulesOptions},
     services::{ServicesCommand, ServicesOptions},
@@ -165,7 +169,7 @@ pub enum Command {
     Certificates(CertificatesOptions),
     /// Write the services, tokens and certificates of the mesh, and on request its buckets, to a file
     Backup(BackupOptions),
-    /// Bring what a backup holds into a running mesh
+    /// Bring what a backup holds into a running mesh, list it, or undo a mistake with it
     Restore(RestoreOptions),
     /// Fill the cache before clients come: from URLs, lists, sitemaps, buckets, or by popularity in access logs
     Warm(WarmOptions),
@@ -291,17 +295,23 @@ fn execute(command: Command) -> ExitCode {
             Ok(functions::run_worker())
         }
         Command::Man { dir } => Ok(manual::write_pages(&dir)),
-        command => tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(ClientError::Runtime)
-            .and_then(|runtime| {
-                let code = runtime.block_on(ask(command));
-                // A read of ExaBGP's standard input may block for ever, so the runtime does not wait for it.
-                runtime.shutdown_background();
-                code
-            }),
+        command => return finish(ask(command)),
     };
+    exit_code(code)
+}
+
+/// Runs a command that talks to a node.
+fn finish(command: impl Future<Output = Result<u8, ClientError>>) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    exit_code(runtime.map_err(ClientError::Runtime).and_then(|runtime| {
+        let code = runtime.block_on(command);
+        // A read of ExaBGP's standard input may block for ever, so the runtime does not wait for it.
+        runtime.shutdown_background();
+        code.map(|code| if code == DONE && is_output_lost() { FAILED } else { code })
+    }))
+}
+
+fn exit_code(code: Result<u8, ClientError>) -> ExitCode {
     ExitCode::from(code.unwrap_or_else(|error| {
         complain(format_args!("starling: {error}"));
         error.exit_code()
@@ -371,7 +381,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Cluster { command: ClusterCommand::Invites(options) } => invites::run(options).await,
         Command::Regions(options) => regions::run(options).await,
         Command::Backup(options) => backup::backup(options).await,
-        Command::Restore(options) => backup::restore(options).await,
+        Command::Restore(options) => restore::run(options, restore::Selection::default()).await,
         Command::Ring(options) => {
             let path = ring_path(options.object.as_deref());
             get_and_print(&options.client, &path, show::ring).await

@@ -254,6 +254,10 @@ pub(super) async fn restore(
     Ok(acknowledged(match body.paths {
         Some(paths) => bucket.restore_files(&body.head, paths).await?,
         None if body.overwrite => bucket.restore_release(&body.head).await?,
+        None if bucket.has_seen(&body.head)? => {
+            let message = "the bucket has had all writes of the backup";
+            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "restored-already", message));
+        }
         None => bucket.restore(body.head).await?,
     }))
 }

@@ -253,8 +253,14 @@ fn catalog() -> Vec<Route> {
             .statuses(COMMIT_ERRORS),
         route(Method::GET, "/v1/backup", Global(&[Admin]), backup::backup)
             .named("getBackup", "Get all services, tokens and certificates, with their private keys")
-            .status(200, "The state of the mesh.")
-            .status(503, "The node has not caught up with the mesh."),
+            .status(200, "The state of the mesh, as this node last knew it.")
+            .status(503, "The node is new, and has not caught up with the mesh."),
+        route(Method::POST, "/v1/backup/overwrite", Global(&[Admin]), backup::overwrite)
+            .named("overwriteFromBackup", "Set the items in a part of a backup, whatever has changed since")
+            .note("The part needs all records of a list. The code of a function must be restored first.")
+            .accepts(JSON, schema::<backup::Backup>)
+            .status(200, "All of it is committed.")
+            .statuses(COMMIT_ERRORS),
         route(Method::POST, "/v1/backup", Global(&[Admin]), backup::restore)
             .named("restoreBackup", "Restore a backup, or a part of one")
             .note("Whatever the mesh has changed since the backup stays as it is, so a retry does no harm.")

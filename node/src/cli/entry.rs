@@ -1,0 +1,24 @@
+//! The whole command line. Released option structs cannot gain fields, so later flags are parsed beside [`Cli`].
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
+
+use super::{Cli, Command, restore};
+
+/// Parses the arguments of the process, and runs their command to its end.
+pub fn main() -> ExitCode {
+    let matches = command().get_matches();
+    match (parsed::<Cli>(&matches).command, matches.subcommand()) {
+        (Command::Restore(options), Some((_, flags))) => super::finish(restore::run(options, parsed(flags))),
+        (command, _) => super::run(command),
+    }
+}
+
+pub(super) fn command() -> clap::Command {
+    Cli::command().mut_subcommand("restore", restore::Selection::augment_args)
+}
+
+fn parsed<T: FromArgMatches>(matches: &ArgMatches) -> T {
+    T::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
+}
