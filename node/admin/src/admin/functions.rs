@@ -17,14 +17,18 @@ use starling_base::{
     tokens::Scope::{Admin, Read},
 };
 use starling_functions::{
-    Changed, Deployment, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Status,
+    Deployment, Edit, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Status,
     VALUE_BYTES_MAX,
 };
-use starling_proto::settings::formats::{NAME_RULE, is_name};
+use starling_proto::{
+    purge::kinds::FUNCTION,
+    settings::formats::{NAME_RULE, is_name},
+};
 
 use super::{
     AdminState, Answer, Api, ApiError, audit,
     auth::Permit,
+    conditions::{ETag, IfMatch, etag},
     extract::{Empty, JsonBody, Params, body_within, demand_type, json_within},
     openapi::{BODY_ERRORS, JSON, opaque, schema},
     overview::Relayed,
@@ -106,6 +110,10 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::GET, "/v1/functions", PerService(&[Read]), list)
             .named("listFunctions", "List the functions, with their versions and their calls at all nodes")
             .status(200, "Only a token with the scope `admin` sees the values of variables."),
+        route(Method::GET, function, Global(&[Admin]), get)
+            .named("getFunction", "Get the versions of a function, and the `ETag` for a change")
+            .status(200, "The function, without what the nodes report.")
+            .status(404, "The function does not exist."),
         route(Method::PUT, function, Global(&[Admin]), put)
             .named("setFunction", "Check a new version of a function, and run it on all nodes")
             .accepts(JSON, schema::<Deployment>)
@@ -143,6 +151,10 @@ pub(super) fn routes() -> Vec<Route> {
 impl AdminState {
     fn functions(&self) -> Answer<Functions> {
         self.functions.clone().ok_or_else(|| ApiError::unavailable("this node runs no functions"))
+    }
+
+    fn function(&self, service: &str, name: &str) -> Answer<Option<Status>> {
+        Ok(self.functions()?.list().into_iter().find(|known| known.service == service && known.name == name))
     }
 
     pub(super) async fn report_functions(&self, key: Option<String>) -> Answer<BTreeMap<String, NodeStatus>> {
@@ -183,49 +195,68 @@ async fn list(
     Ok(Json(FunctionsReport { functions, missing }))
 }
 
+async fn get(
+    State(api): State<Api>,
+    Path((service, name)): Path<(String, String)>,
+) -> Answer<(ETag, Json<Status>)> {
+    let key = format!("{service}/{name}");
+    // The tag comes first, so that it is never newer than the body.
+    let tag = etag(&api.state.records.catalog(), FUNCTION.name, &key);
+    let function = api.state.function(&service, &name)?;
+    Ok((tag, Json(function.ok_or_else(|| ApiError::not_found(format!("there is no function {key}")))?)))
+}
+
 async fn put(
     State(api): State<Api>,
     Path((service, name)): Path<(String, String)>,
+    condition: IfMatch,
     request: Request,
 ) -> Answer<Json<FunctionChange>> {
     let deployment: Deployment = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     demand_current_release(&api.state, "run functions").await?;
-    let change = api.state.functions()?.deploy(service.clone(), name.clone(), deployment);
-    settle(&api, (service, name), change).await
+    settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await
 }
 
 async fn roll_back(
     State(api): State<Api>,
     Path((service, name)): Path<(String, String)>,
+    condition: IfMatch,
     JsonBody(Rollback { version }): JsonBody<Rollback>,
 ) -> Answer<Json<FunctionChange>> {
-    let change = api.state.functions()?.roll_back(format!("{service}/{name}"), version);
-    settle(&api, (service, name), change).await
+    settle(&api, (service, name), Edit::RollBack(version), condition).await
 }
 
 async fn delete(
     State(api): State<Api>,
     Path((service, name)): Path<(String, String)>,
+    condition: IfMatch,
 ) -> Answer<Json<FunctionChange>> {
-    let change = api.state.functions()?.delete(format!("{service}/{name}"));
-    settle(&api, (service, name), change).await
+    settle(&api, (service, name), Edit::Delete, condition).await
 }
 
 /// Commits a change, and waits until all nodes have made it.
 async fn settle(
     api: &Api,
     (service, name): (String, String),
-    change: futures_util::future::BoxFuture<'static, Result<Changed, FunctionError>>,
+    edit: Edit,
+    condition: IfMatch,
 ) -> Answer<Json<FunctionChange>> {
     audit::note(Some(&service), format!("function {name}"));
-    let changed = api.state.operations.run(CHANGE_TIMEOUT, change).await?;
-    let (key, version) = (format!("{service}/{name}"), changed.version);
+    let (key, catalog) = (format!("{service}/{name}"), api.state.records.catalog());
+    condition.check(&etag(&catalog, FUNCTION.name, &key))?;
+    let change = api.state.functions()?.change(key.clone(), edit, condition.is_given().then_some(catalog));
+    let changed = api.state.operations.run(CHANGE_TIMEOUT, change).await;
+    if changed.as_ref().is_err_and(|error| error.code == "conflict") {
+        // Another change has overtaken the version that the client named.
+        condition.check(&ETag::default())?;
+    }
+    let changed = changed?;
+    let version = changed.version;
     version.inspect(|version| audit::note(None, format!("function {name}, version {version}")));
     api.applied(changed.id.clone()).await;
     let (answers, mut missing) =
         api.state.ask_present::<BTreeMap<String, NodeStatus>>(Relayed::Functions(Some(key.clone()))).await;
-    let latest =
-        api.state.functions()?.list().into_iter().find(|now| now.service == service && now.name == name);
+    let latest = api.state.function(&service, &name)?;
     let (latest, mut nodes) = (latest.map(|now| now.version), Vec::new());
     for (node, mut all) in answers {
         let (runs, problem) = all.remove(&key).map(|status| (status.version, status.problem)).unzip();
