@@ -139,7 +139,7 @@ impl Running {
         steering::start(&core, &view, &analytics, names);
         let forwarder = core.start_forwarder(&config, &view);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
-        joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources));
+        let standing = joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources)).await;
         let reload =
             Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme, &forwarder));
         let deps = admin::Deps {
@@ -152,6 +152,7 @@ impl Running {
             acme: &acme,
             forwarder: &forwarder,
             reload: &reload,
+            standing: standing.as_ref(),
         };
         core.start_followers(Arc::clone(&view));
         let admin_state = deps.admin_state(view, certificates);

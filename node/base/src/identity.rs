@@ -17,7 +17,7 @@ use starling_proto::{
     ticket::{Admission, Claim, Ticket, TicketError},
 };
 
-use crate::{clock::Clock, text};
+use crate::{clock::Clock, problem::Problem, text};
 
 /// The file of the node's key, in its data directory: the ed25519 secret seed in hex.
 pub const KEY_FILE: &str = "node.key";
@@ -115,22 +115,14 @@ impl Identity {
         ticket_file: Option<&Path>,
         admission: Admission,
     ) -> Result<Self, IdentityError> {
-        Self::load_at(data_dir, [name, region, pop], ticket_file, admission, Clock::start().now_ms())
-    }
-
-    fn load_at(
-        data_dir: &Path,
-        names: [&str; 3],
-        ticket_file: Option<&Path>,
-        admission: Admission,
-        now_ms: UnixMs,
-    ) -> Result<Self, IdentityError> {
+        let names = [name, region, pop];
         let keypair = load_key(data_dir)?;
         let id = NodeId::of(&keypair.public()).expect("a node's key is ed25519");
         let ticket = match (ticket_file, admission) {
             (Some(path), _) => {
                 let ticket = read_ticket(path)?;
-                check_ticket(&ticket, path, id, names, &admission, now_ms)?;
+                // A node past its ticket still serves its clients.
+                check_ticket(&ticket, path, id, names, &admission, 0)?;
                 ticket
             }
             (None, Admission::Cluster(_)) => return Err(IdentityError::TicketMissing),
@@ -146,7 +138,7 @@ impl Identity {
 }
 
 impl Identity {
-    /// Reads a replacement ticket, and verifies it as at startup.
+    /// Reads a replacement ticket, and verifies it as at startup. It must not have expired.
     pub fn renewed(&self, path: &Path) -> Result<Ticket, IdentityError> {
         let Claim { name, region, pop, .. } = &self.ticket.claim;
         let ticket = read_ticket(path)?;
@@ -161,15 +153,19 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The warning about the expiry of the node's ticket, if one is due.
 pub fn warning_of_ticket(ends_ms: UnixMs, now: UnixMs) -> Option<String> {
-    const WAY_OUT: &str = "start a node that holds the cluster key, or issue a new one with `starling cluster admit`, then `starling reload`";
-    match ends_ms.saturating_sub(now) {
-        0 => Some(format!("this node's ticket has expired, and no other node lets it in: {WAY_OUT}")),
-        left if left < DAY_MS => Some(format!("this node's ticket expires within a day: {WAY_OUT}")),
-        left if left < TICKET_ENDS_SOON_MS => {
-            Some(format!("this node's ticket expires in {} days: {WAY_OUT}", left / DAY_MS))
-        }
-        _ => None,
-    }
+    problem_of_ticket(ends_ms, now).map(|problem| problem.to_string())
+}
+
+pub fn problem_of_ticket(ends_ms: UnixMs, now: UnixMs) -> Option<Problem> {
+    const REMEDY: &str = "start a node that holds the cluster key, or issue a new one with `starling cluster admit`, then `starling reload`";
+    let state = match ends_ms.saturating_sub(now) {
+        0 => "has expired, and no other node lets it in".to_owned(),
+        left if left < DAY_MS => "expires within a day".to_owned(),
+        left if left < TICKET_ENDS_SOON_MS => format!("expires in {} days", left / DAY_MS),
+        _ => return None,
+    };
+    let problem = Problem::warning("TicketExpiring", format!("this node's ticket {state}"), REMEDY);
+    Some(problem.failing_if(ends_ms <= now).in_check("nodes"))
 }
 
 /// Loads the node's key. Creates the key and the directory if they are missing.
@@ -291,7 +287,7 @@ mod tests {
     const NOW: UnixMs = 1_000;
 
     fn load(dir: &Path, ticket: Option<&Path>, admission: Admission) -> Result<Identity, IdentityError> {
-        Identity::load_at(dir, ["lon-1", "eu", "lon"], ticket, admission, NOW)
+        Identity::load(dir, "lon-1", "eu", "lon", ticket, admission)
     }
 
     fn error_text(result: Result<Identity, IdentityError>) -> String {
@@ -360,12 +356,13 @@ mod tests {
         let good = issue(claim(me), &cluster);
         assert_eq!(try_with(good.clone()).expect("good").ticket, good);
         let elsewhere = Claim { pop: "par".to_owned(), ..claim(me) };
-        let expired = Claim { expires_ms: NOW, ..claim(me) };
+        let expired = Claim { expires_ms: 1, ..claim(me) };
+        let identity = try_with(issue(expired, &cluster)).expect("a node starts past its ticket");
+        assert!(identity.renewed(&file).is_err_and(|error| error.to_string().contains("expired")));
         let bad = [
             (issue(claim(me), &other), "cluster"),
             (issue(claim(stranger), &cluster), "copy the node.key"),
             (issue(elsewhere, &cluster), "is for PoP \"par\""),
-            (issue(expired, &cluster), "expired"),
             (Ticket::open(claim(me)).expect("good names"), "sign"),
         ];
         for (ticket, word) in bad {

@@ -86,9 +86,15 @@ export function complaintsOf(status) {
   const unfenced = !status.fence_valid && 'no fence: services with strict freshness revalidate every hit';
   const leaderless =
     status.group && status.group.role !== 'none' && !status.group.leader && `region ${status.region} has no leader`;
-  // A dead node is listed by itself.
-  const problems = status.problems.filter((text) => !/^the node .* is dead:/.test(text));
-  return [...problems, status.group?.problem, leaderless, unfenced].filter(Boolean);
+  // An earlier release sends only lines, and a dead node is listed by itself.
+  const typed = status.diagnosis?.filter(({ code }) => code !== 'NodeDown');
+  const lines = [...(typed ? [] : status.problems), status.group?.problem, leaderless, unfenced].filter(Boolean);
+  return [...(typed ?? []), ...lines.map((text) => ({ text }))];
+}
+
+function pageOf({ code, check, subject }) {
+  if (check === 'certificates' || code === 'TicketExpiring') return 'certificates';
+  return subject?.service ? 'services' : 'network';
 }
 
 /** The gravest come first. */
@@ -117,10 +123,11 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
     add(healthOf(node).tone, `Node ${node.node} ${what}`, detail + remedy, link('network'));
   }
   for (const name of gone) add('warn', `Node ${name} is gone`, 'it had traffic within the last hour', link('network'));
-  const complaints = statuses.flatMap((status) => complaintsOf(status).map((text) => ({ text, node: status.node })));
+  const complaints = statuses.flatMap((status) => complaintsOf(status).map((one) => ({ ...one, node: status.node })));
   for (const [text, seen] of groupBy(complaints, ({ text }) => text)) {
-    const page = /certificate|ticket/.test(text) ? 'certificates' : text.startsWith('service') ? 'services' : 'network';
-    add('warn', text[0].toUpperCase() + text.slice(1), `on ${some(seen.map(({ node }) => node))}`, link(page));
+    const { severity, remedy } = seen[0];
+    const detail = `on ${some(seen.map(({ node }) => node))}${remedy ? `; ${remedy}` : ''}`;
+    add(severity === 'failure' ? 'bad' : 'warn', text[0].toUpperCase() + text.slice(1), detail, link(pageOf(seen[0])));
   }
   for (const pop of pops) {
     const drained = pop.live.filter((node) => drainOf(node) !== 'off').map(({ node }) => node);

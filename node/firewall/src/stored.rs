@@ -94,15 +94,28 @@ impl Firewall {
 
     /// Lines for `problems` in the status, given the services that have a firewall.
     pub fn problems<'a>(&self, services: impl Iterator<Item = (&'a str, &'a Settings)>) -> Vec<String> {
+        Problem::lines(self.diagnosis(services))
+    }
+
+    pub fn diagnosis<'a>(&self, services: impl Iterator<Item = (&'a str, &'a Settings)>) -> Vec<Problem> {
         let stored = self.0.stored.load();
         let failed = stored.failures.iter().map(|(name, why)| match stored.sets.contains_key(name) {
             true => format!("the node keeps the previous WAF rules {name}: {why}"),
             false => format!("the node cannot use the WAF rules {name}: {why}"),
         });
+        let failed = failed.map(|text| {
+            let remedy = "correct them, and run `starling waf rules set`";
+            Problem::warning("WafRulesInvalid", text, remedy)
+                .terse()
+                .quoting("a set of WAF rules cannot be used")
+        });
         let lacking = services.filter(|(_, settings)| self.set_of(settings).is_none());
         let lacking = lacking.map(|(service, Settings { rules, mode, .. })| {
-            let effect = if *mode == crate::Mode::Block { "answers misses with 503" } else { "inspects nothing" };
-            format!("service {service} {effect}, because it lacks the WAF rules {rules}: see `starling waf rules set`")
+            let effect =
+                if *mode == crate::Mode::Block { "answers misses with 503" } else { "inspects nothing" };
+            let text = format!("service {service} {effect}, because it lacks the WAF rules {rules}");
+            Problem::warning("WafRulesMissing", text, "see `starling waf rules set`")
+                .about("service", service)
         });
         failed.chain(lacking).collect()
     }

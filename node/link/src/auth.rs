@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -26,6 +26,7 @@ pub(super) struct Authenticator {
     warned_ms: AtomicU64,
     pub(super) strangers: Counter,
     pub(super) revoked: RwLock<BTreeSet<NodeId>>,
+    pub(super) refuses_all: AtomicBool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +54,7 @@ impl Authenticator {
             warned_ms: AtomicU64::new(0),
             strangers: Counter::default(),
             revoked: RwLock::default(),
+            refuses_all: AtomicBool::new(false),
         }
     }
 
@@ -119,7 +121,7 @@ impl Authenticator {
     }
 
     pub(super) fn is_revoked(&self, node: NodeId) -> bool {
-        self.revoked.read().contains(&node)
+        self.refuses_all.load(Relaxed) || self.revoked.read().contains(&node)
     }
 
     /// Counts a rejection, and logs at most one per second.

@@ -70,6 +70,11 @@ impl JoinConnection {
 }
 
 impl Link {
+    /// Refuses all peers from now on, also on open connections. Only [`joins`](Self::joins) still arrive.
+    pub fn refuse_peers(&self) {
+        self.0.auth.refuses_all.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Returns the inbound connections. Until the first call, and once its receiver is dropped, the link closes them.
     pub fn joins(&self) -> mpsc::Receiver<JoinConnection> {
         let (sender, joins) = mpsc::channel(WAITING_MAX);

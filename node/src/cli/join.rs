@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    net::{IpAddr, SocketAddr, UdpSocket},
+    net::{IpAddr, SocketAddr},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::Command,
@@ -20,7 +20,7 @@ use crate::{
     config::{self, Given, PACKAGED_FILE, Sources},
     identity,
     invites::InviteToken,
-    join::{self, Member, Membership, Request, config_file},
+    join::{self, Fixed, Member, Membership, Request, config_file},
     output::{causes, complain, print_line},
     text,
 };
@@ -43,7 +43,7 @@ pub struct CreateOptions {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example:\n  sudo starling join starling-invite-AQ... --region eu --pop ams\n\nOn a member of the token's mesh, the command changes nothing.\nExit codes: 0 done, 1 failed, 2 usage, 3 joined, but the node has not become ready."
+    after_help = "Example:\n  sudo starling join starling-invite-AQ... --region eu --pop ams\n\nOn a member of the token's mesh, the command changes only --mesh and --advertise.\nExit codes: 0 done, 1 failed, 2 usage, 3 joined, but the node has not become ready."
 )]
 pub struct JoinOptions {
     /// The token of `starling cluster invite`; `-` reads standard input
@@ -163,7 +163,11 @@ impl Machine {
             "{file} is yours and stays as it is: add [acme] with `email` there"
         );
         let member = self.member(self.names()?, default_address, None, Vec::new())?;
-        self.as_owner(|| self.membership.found(&member))?;
+        self.as_owner(|| {
+            self.membership.take_next_key(&member.name)?;
+            self.membership.found(&member)?;
+            self.membership.store(&member, self.fix(Fixed::default()))
+        })?;
         print_line(format_args!(
             "{} is the first node of a new cluster\nkeep a copy of {}: it signs the tickets of all nodes",
             describe(&member),
@@ -173,16 +177,24 @@ impl Machine {
         Ok(self)
     }
 
-    /// Returns `None` if the machine is a member already.
+    /// Returns `None` if nothing has changed.
     async fn join(self, token: &InviteToken, may_shield: bool) -> anyhow::Result<Option<Self>> {
         if self.membership.cluster() != Some(token.cluster) {
             self.ensure_no_member()?;
-        } else if !self.membership.ticket().is_some_and(|ticket| ticket.has_expired(unix_ms())) {
-            print_line("this machine is a member of that mesh already");
-            return Ok(None);
+        }
+        let former = self.membership.member()?;
+        let is_member = former.is_some();
+        let has_expired = self.membership.ticket().is_some_and(|ticket| ticket.has_expired(unix_ms()));
+        if let Some((member, fixed)) = former.filter(|_| !has_expired || self.membership.key_file().exists())
+        {
+            return self.update(member, fixed);
         }
         let names = self.names()?;
-        let keypair = self.as_owner(|| Ok(identity::load_key(&self.data)?))?;
+        // A member's Raft log and blocks belong to its key.
+        let keypair = self.as_owner(|| match is_member {
+            true => Ok(identity::load_key(&self.data)?),
+            false => self.membership.next_key(&names[0]),
+        })?;
         let [name, region, pop] = names.clone();
         let request = Request::Join { secret: token.secret, name, region, pop, may_shield };
         let granted = join::ask(&token.addresses, token.cluster, &keypair, &request).await?;
@@ -191,10 +203,48 @@ impl Machine {
         let seen_as =
             grant.seen_as.filter(|seen_as| *seen_as != granted.local && self.options.mesh.is_none());
         let member = self.member(names, || Ok(granted.local), seen_as, grant.peers.clone())?;
-        self.as_owner(|| self.membership.enter(token.cluster, &grant, &member))?;
-        print_line(format_args!("{} has joined the mesh", describe(&member)));
+        self.as_owner(|| {
+            if !is_member {
+                self.membership.take_next_key(&member.name)?;
+            }
+            self.membership.enter(token.cluster, &grant, &member)?;
+            self.membership.store(&member, self.fix(Fixed::default()))
+        })?;
+        let kind = if granted.ticket.claim.may_shield { "" } else { " as a pure cache" };
+        print_line(format_args!("{} has joined the mesh{kind}", describe(&member)));
         self.configure(&config_file::adopted(grant.config.as_deref().unwrap_or_default(), &self.data)?)?;
         Ok(Some(self))
+    }
+
+    /// Gives a member the addresses of the command line.
+    fn update(self, member: Member, fixed: Fixed) -> anyhow::Result<Option<Self>> {
+        ensure!(
+            self.options.name.as_ref().is_none_or(|name| *name == member.name),
+            "this machine has the key of the member {}: to make it another node, stop its node and empty {}",
+            member.name,
+            self.data.display()
+        );
+        let (mesh, advertise) = (self.options.mesh.unwrap_or(member.mesh), self.options.advertise);
+        // An address that the mesh saw belongs to the former listener.
+        let advertise = advertise.or(member.advertise.filter(|_| fixed.advertise || mesh == member.mesh));
+        let has_moved = (mesh, advertise) != (member.mesh, member.advertise);
+        let member = Member { mesh, advertise, ..member };
+        if has_moved || self.fix(fixed) != fixed {
+            self.as_owner(|| self.membership.store(&member, self.fix(fixed)))?;
+        }
+        if !has_moved {
+            print_line("this machine is a member of that mesh already");
+            return Ok(None);
+        }
+        print_line(format_args!("this machine is now {}", describe(&member)));
+        Ok(Some(self))
+    }
+
+    /// Adds the addresses of the command line.
+    fn fix(&self, mut fixed: Fixed) -> Fixed {
+        fixed.mesh |= self.options.mesh.is_some();
+        fixed.advertise |= self.options.advertise.is_some();
+        fixed
     }
 
     fn ensure_no_member(&self) -> anyhow::Result<()> {
@@ -316,14 +366,9 @@ fn agreed(key: &str, flag: &Option<String>, configured: &Option<String>) -> anyh
     Ok(flag.clone().or_else(|| configured.clone()))
 }
 
-/// The source address of the default route. Connecting a UDP socket sends nothing.
 fn default_address() -> anyhow::Result<IpAddr> {
-    let source = |(any, outside)| {
-        let socket = UdpSocket::bind(any).ok()?;
-        socket.connect(outside).and_then(|()| socket.local_addr()).ok()
-    };
-    let found = [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")].into_iter().find_map(source);
-    Ok(found.context("this machine has no default route: give its address with --mesh IP:7000")?.ip())
+    join::local_address(&[])
+        .context("this machine has no default route: give its address with --mesh IP:7000")
 }
 
 fn describe(member: &Member) -> String {

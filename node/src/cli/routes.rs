@@ -142,6 +142,15 @@ async fn await_removable(client: &Client, deadline: Instant) -> Result<bool, Cli
     let mut reason = String::new();
     loop {
         match client.get("/v1/removable", CHECK_TIMEOUT).await {
+            // The mesh needs its signer only to admit machines and renew tickets, so it can wait for a reboot.
+            Err(ClientError::Refused { code, .. }) if code == "last-signer" => {
+                complain(format_args!(
+                    "starling: this node may restart, but is not removable, because no other live node holds the cluster key; before it \
+                     goes for good, {}",
+                    crate::invites::SHARE_KEY
+                ));
+                return Ok(true);
+            }
             Err(error) if error.is_transient() => {
                 if std::mem::replace(&mut reason, error.to_string()) != reason {
                     complain(format_args!("starling: {reason}"));

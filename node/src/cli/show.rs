@@ -114,7 +114,14 @@ pub(super) fn status(answer: &Value) -> String {
             }
             let _ = writeln!(text, "trust   {}", mesh::trust(&s));
         }
-        for problem in &s.problems {
+        let diagnosis = answer["diagnosis"].as_array().map_or(&[][..], Vec::as_slice);
+        for problem in diagnosis {
+            let [what, remedy, code] =
+                ["text", "remedy", "code"].map(|key| problem[key].as_str().unwrap_or_default());
+            let _ = writeln!(text, "problem {what}: {remedy} [{code}]");
+        }
+        // An earlier release sends only these lines.
+        for problem in s.problems.iter().filter(|_| diagnosis.is_empty()) {
             let _ = writeln!(text, "problem {problem}");
         }
         for origin in &s.origins {

@@ -12,6 +12,7 @@ use http::{Method, Response};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::problem::Problem;
 use starling_base::{
     handler::Request,
     metrics::{Collector, Scrape, expose},
@@ -137,6 +138,10 @@ impl Steering {
 
     /// One line for each DNS name that has no effect. `is_unserved` tells whether the node's DNS server cannot steer a name.
     pub fn problems(&self, is_unserved: impl Fn(&str) -> bool) -> Vec<String> {
+        Problem::lines(self.diagnosis(is_unserved))
+    }
+
+    pub fn diagnosis(&self, is_unserved: impl Fn(&str) -> bool) -> Vec<Problem> {
         let (table, mut problems) = (self.0.load(), Vec::new());
         for (service, plan) in &table.by_service {
             for name in &plan.settings.names {
@@ -148,7 +153,9 @@ impl Steering {
                     }
                     None => continue,
                 };
-                problems.push(format!("service {service}: {name} in `steering.names` has no effect: {why}"));
+                let text = format!("service {service}: {name} in `steering.names` has no effect: {why}");
+                let problem = Problem::warning("SteeringNameUnused", text, "correct or remove that name");
+                problems.push(problem.terse().about("service", &**service).in_check("configuration"));
             }
         }
         problems

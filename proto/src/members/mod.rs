@@ -185,6 +185,16 @@ impl Members {
         }
     }
 
+    /// Changes this node's address. Others take a profile's addresses from its latest incarnation.
+    pub fn advertise(&mut self, address: core::net::IpAddr) {
+        let Profile { addresses, incarnation, .. } = &mut self.own.profile;
+        addresses.mesh.set_ip(address);
+        addresses.link_quic.set_ip(address);
+        *incarnation = incarnation.saturating_add(1);
+        self.has_changed = true;
+        self.hasten_heartbeat();
+    }
+
     /// Whether exactly this ticket was shown before, so that its signature need not be checked again.
     pub fn knows_ticket(&self, ticket: &Ticket) -> bool {
         let claim = &ticket.claim;

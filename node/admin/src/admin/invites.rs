@@ -42,7 +42,8 @@ pub struct NewInvite {
     pub reusable: bool,
     /// Its lifetime. The default is an hour.
     pub lifetime_ms: Option<u64>,
-    /// Machines connect to these `HOST:PORT`. The default is the mesh addresses of the nodes that hold the cluster key.
+    /// Machines connect to these `HOST:PORT`. The default is the mesh addresses of the nodes that hold the cluster key, and
+    /// for a reusable invite those of other durable nodes.
     #[serde(default)]
     pub addresses: Vec<String>,
 }
@@ -64,9 +65,29 @@ pub struct InviteStatus {
     pub token: Option<String>,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "NewInvite")]
+struct Requested {
+    #[serde(flatten)]
+    new: NewInvite,
+    /// It admits every machine as a pure cache.
+    #[serde(default)]
+    cache: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Invite")]
+struct Listed {
+    #[serde(flatten)]
+    status: InviteStatus,
+    /// It admits every machine as a pure cache.
+    cache: bool,
+}
+
 #[derive(Serialize, JsonSchema)]
 struct InviteList {
-    invites: Vec<InviteStatus>,
+    invites: Vec<Listed>,
 }
 
 pub(super) fn routes() -> Vec<Route> {
@@ -95,8 +116,8 @@ async fn list(State(api): State<Api>) -> Json<InviteList> {
 
 async fn create(
     State(api): State<Api>,
-    JsonBody(new): JsonBody<NewInvite>,
-) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<InviteStatus>))> {
+    JsonBody(Requested { new, cache }): JsonBody<Requested>,
+) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<Listed>))> {
     let uses = new.check()?;
     let conflict = |message| ApiError::new(StatusCode::CONFLICT, "unsupported", message);
     let cluster = api.state.cluster.ok_or_else(|| {
@@ -110,6 +131,9 @@ async fn create(
     let first = *signers.first().ok_or_else(|| {
         conflict("no live node holds the cluster key: give one `node.cluster_key`, or sign a ticket with `starling cluster admit`")
     })?;
+    // Any member refers a machine to the nodes that hold the key by then.
+    let others = view.members.iter().filter(|(id, member)| member.is_durable() && !signers.contains(id));
+    signers.extend(others.map(|(id, _)| *id).collect::<Vec<_>>());
     signers.truncate(if uses.is_some() { 1 } else { ADDRESSES_MAX });
     let mut addresses = new.addresses;
     if addresses.is_empty() {
@@ -120,16 +144,17 @@ async fn create(
     let now = api.state.clock.wall_ms();
     let expires_ms = now.saturating_add(new.lifetime_ms.unwrap_or(3_600_000));
     let limit = uses.map(|uses| Limit { uses, signer: first.to_string() });
-    let create = async move { invites.create(limit, expires_ms, now).await }.boxed();
+    let create = async move { invites.create_for(cache, limit, expires_ms, now).await }.boxed();
     let (id, secret, entry) = api.state.operations.run(SET_TIMEOUT, create).await?;
     // The signer must know the invite before a machine presents it.
     api.applied(entry).await;
     let token = Some(InviteToken { cluster: cluster.id, secret, addresses }.to_string());
-    let status = InviteStatus { token, ..one(&api, &id)? };
-    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(status))))
+    let mut listed = one(&api, &id)?;
+    listed.status.token = token;
+    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(listed))))
 }
 
-async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<InviteStatus>> {
+async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<Listed>> {
     let (invites, now, revoked) = (Invites(api.state.records.clone()), api.state.clock.wall_ms(), id.clone());
     let revoke = async move { invites.revoke(&revoked, now).await }.boxed();
     if let Some(entry) = api.state.operations.run(SET_TIMEOUT, revoke).await? {
@@ -164,15 +189,16 @@ impl NewInvite {
     }
 }
 
-fn one(api: &Api, id: &str) -> Answer<InviteStatus> {
+fn one(api: &Api, id: &str) -> Answer<Listed> {
     all(api)
-        .find(|invite| invite.id == id)
+        .find(|invite| invite.status.id == id)
         .ok_or_else(|| ApiError::not_found(format!("there is no invite {id:?}")))
 }
 
-fn all(api: &Api) -> impl Iterator<Item = InviteStatus> {
+fn all(api: &Api) -> impl Iterator<Item = Listed> {
     let (invites, now) = (Invites(api.state.records.clone()), api.state.clock.wall_ms());
-    invites.list().into_iter().map(move |(id, Invite { expires_ms, limit, is_revoked, .. })| {
+    invites.list().into_iter().map(move |(id, invite)| {
+        let (cache, Invite { expires_ms, limit, is_revoked, .. }) = (invite.is_for_caches(), invite);
         let (uses, used_by) = (limit.map(|limit| limit.uses), invites.uses(&id).names());
         let state = match () {
             () if is_revoked => "revoked",
@@ -181,6 +207,9 @@ fn all(api: &Api) -> impl Iterator<Item = InviteStatus> {
             () => "open",
         };
         let expires_at = (expires_ms != UnixMs::MAX).then(|| timestamp(expires_ms));
-        InviteStatus { id, state: state.to_owned(), expires_at, uses, used_by, token: None }
+        Listed {
+            status: InviteStatus { id, state: state.to_owned(), expires_at, uses, used_by, token: None },
+            cache,
+        }
     })
 }

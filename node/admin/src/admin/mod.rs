@@ -29,6 +29,7 @@ mod operations;
 mod overview;
 mod paths;
 mod plan;
+mod problems;
 mod purge;
 mod records;
 mod roster;

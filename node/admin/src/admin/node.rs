@@ -10,6 +10,7 @@ use super::{
     auth::Permit,
     extract::{Empty, JsonBody},
     paths::WithPaths,
+    problems::DiagnosedStatus,
     target_url,
 };
 
@@ -49,18 +50,18 @@ pub(super) async fn metrics(State(api): State<Api>, headers: HeaderMap) -> Answe
 pub(super) async fn status(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
-) -> Json<WithPaths<StatusReport>> {
-    let mut report = (api.state.status)();
+) -> Json<WithPaths<DiagnosedStatus>> {
+    let (mut report, mut problems) = ((api.state.status)(), api.state.control.diagnosis());
     report.origins.retain(|origin| permit.covers(&origin.service));
     // The node's own problems name the hosts and receivers of all services.
     if let Some(services) = permit.services() {
-        report.problems.retain(|problem| {
-            let about = problem.strip_prefix("service ").and_then(|rest| rest.split([' ', ':']).next());
-            about.is_some_and(|name| services.contains(name))
-        });
+        problems.retain(
+            |one| matches!(&one.subject, Some(("service", name)) if services.contains(name.as_str())),
+        );
+        report.problems = problems.iter().map(ToString::to_string).collect();
     }
     let paths = if permit.services().is_none() { api.state.paths() } else { Vec::new() };
-    Json(WithPaths { report, paths })
+    Json(WithPaths { report: DiagnosedStatus::new(report, problems), paths })
 }
 
 pub(super) async fn warm(

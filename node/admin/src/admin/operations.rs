@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use http::StatusCode;
-use starling_base::records::{CommitError, Retries};
+use starling_base::{
+    problem::Problem,
+    records::{CommitError, Retries},
+};
 use starling_proto::purge::{Catalog, EntryId};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -50,6 +53,11 @@ pub trait Control: Send + Sync {
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus>;
     /// Returns notes on the changes that need a restart.
     fn reload(&self) -> Operation<Vec<String>>;
+
+    /// The typed form of `problems` in the status.
+    fn diagnosis(&self) -> Vec<Problem> {
+        Vec::new()
+    }
 }
 
 /// An operation has no effect until it is polled.

@@ -23,8 +23,8 @@ use starling_proto::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport, TrialRequest,
-    announce::WithAliases, extract::JsonBody, paths::WithPaths, span,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, TrialRequest,
+    announce::WithAliases, extract::JsonBody, paths::WithPaths, problems::DiagnosedStatus, span,
 };
 use crate::{
     analytics::{EARLIER_RELEASE, Missing, Peers, RecentPurge},
@@ -86,7 +86,7 @@ struct MeshNode {
 /// The status lists only failing origins and the busiest paths, and the routes list only the node's own PoP.
 #[derive(Serialize, JsonSchema)]
 struct NodeReport {
-    status: WithPaths<StatusReport>,
+    status: WithPaths<DiagnosedStatus>,
     routes: Option<WithAliases>,
     load: Option<Load>,
 }
@@ -286,6 +286,7 @@ impl AdminState {
             routes.pops.truncate(1);
             routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
         }
+        let status = DiagnosedStatus::new(status, self.control.diagnosis().into_iter().take(ROWS_MAX));
         json!(NodeReport {
             status: WithPaths { report: status, paths: self.paths().into_iter().take(PATHS_MAX).collect() },
             routes: routes.map(WithAliases),

@@ -17,6 +17,7 @@ use super::{
     extract::{Empty, JsonBody},
     overview::Relayed,
 };
+use crate::invites::{Invites, SHARE_KEY};
 
 /// A change of the roster is one commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,11 +115,19 @@ pub(super) async fn removable(State(api): State<Api>) -> Answer<Json<Empty>> {
     );
     needs.extend(of_buckets);
     needs.extend((!has_handed_over).then(|| "no other node has its certificates yet".to_owned()));
+    let code = if needs.is_empty() { "last-signer" } else { "needed" };
+    let (view, invites) = ((api.state.view)(), Invites(api.state.records.clone()));
+    if api.state.cluster.is_some_and(|cluster| cluster.is_signer)
+        && view.members.len() > 1
+        && invites.signers(&view).is_empty()
+    {
+        needs.push(format!("no other live node holds the cluster key: {SHARE_KEY}"));
+    }
     if needs.is_empty() {
         return Ok(Json(Empty {}));
     }
     let message = format!("the mesh still needs this node: {}", needs.join("; "));
-    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "needed", message))
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message))
 }
 
 impl From<CommandError> for ApiError {

@@ -79,7 +79,7 @@ fn this_node() -> Vec<Route> {
         route(Method::GET, "/v1/removable", Global(&[Read]), roster::removable)
             .named("checkRemovable", "Check that the mesh can do without this node")
             .status(200, "Other nodes have its log, its catalog, its certificates and its blocks.")
-            .status(503, "The mesh still needs the node. The message says why."),
+            .status(503, "The mesh still needs the node. The message says why. With the code `last-signer`, it may restart."),
         route(Method::GET, "/metrics", Global(&[Read]), node::metrics)
             .named("getMetrics", "Get the node's metrics")
             .note("A client that accepts only `text/plain` gets the older Prometheus text format.")

@@ -21,16 +21,22 @@ use starling_base::{
 use starling_proto::{
     NodeId, UnixMs,
     members::View,
-    purge::{Catalog, EntryId},
+    purge::{Catalog, EntryId, kinds},
 };
 
 pub use self::token::{InviteToken, TokenError};
 
-const INVITE: &str = "invite";
-const USE: &str = "invite-use";
-const SIGNER: &str = "signer";
+const INVITE: &str = kinds::INVITE.name;
+const USE: &str = kinds::INVITE_USE.name;
+const SIGNER: &str = kinds::SIGNER.name;
 /// These records belong to one cluster.
 pub(crate) const KINDS: [&str; 3] = [INVITE, USE, SIGNER];
+
+/// Precedes the hash of an invite for pure caches. An earlier release thus refuses its token, instead of admitting a durable node.
+const CACHE_MARK: &str = "cache:";
+/// The remedy for a mesh with too few signers.
+pub const SHARE_KEY: &str =
+    "copy mesh/cluster.key into the data directory of another node, and restart that node";
 
 /// The most machines that a limited invite admits. An unlimited one remembers this many.
 pub const USES_MAX: usize = 100;
@@ -88,6 +94,17 @@ impl Invites {
         expires_ms: UnixMs,
         now: UnixMs,
     ) -> Result<(String, [u8; 16], EntryId), CommitError> {
+        self.create_for(false, limit, expires_ms, now).await
+    }
+
+    /// The same for an invite that may admit only pure caches.
+    pub(crate) async fn create_for(
+        &self,
+        is_for_caches: bool,
+        limit: Option<Limit>,
+        expires_ms: UnixMs,
+        now: UnixMs,
+    ) -> Result<(String, [u8; 16], EntryId), CommitError> {
         self.prune(now).await?;
         let (secret, hash) = loop {
             let secret: [u8; 16] = rand::random();
@@ -97,15 +114,23 @@ impl Invites {
             }
         };
         let id = id_of(&hash).to_owned();
-        let entry = self.set(INVITE, &id, &Invite { hash, expires_ms, limit, is_revoked: false }).await?;
+        let hash = if is_for_caches { format!("{CACHE_MARK}{hash}") } else { hash };
+        let entry = self
+            .0
+            .set(INVITE, &id, Some(json(&Invite { hash, expires_ms, limit, is_revoked: false })), None)
+            .await?;
         Ok((id, secret, entry))
     }
 
     /// Returns `None` if there is no such invite.
     pub async fn revoke(&self, id: &str, now: UnixMs) -> Result<Option<EntryId>, CommitError> {
-        let Some(invite) = self.get(id) else { return Ok(None) };
-        let revoked = Invite { expires_ms: invite.expires_ms.min(now), is_revoked: true, ..invite };
-        self.set(INVITE, id, &revoked).await.map(Some)
+        if self.get(id).is_none() {
+            return Ok(None);
+        }
+        let revoked = |invite: Invite| {
+            json(&Invite { expires_ms: invite.expires_ms.min(now), is_revoked: true, ..invite })
+        };
+        self.0.edit(INVITE, id, |catalog| Ok(read(catalog, INVITE, id).map(revoked))).await.map(Some)
     }
 
     /// Records that `signer` admits a machine, and returns the invite's id. A machine that lost the answer may ask again. The
@@ -119,19 +144,22 @@ impl Invites {
     ) -> Result<String, InviteError> {
         let (hash, node) = (hash_of(secret), node.to_string());
         let (id, invite) = (id_of(&hash), self.check(secret, now)?);
-        let mut uses = self.uses(id);
-        uses.nodes.retain(|(other, _)| *other != node);
-        if let Some(limit) = invite.limit {
-            if limit.signer != signer.to_string() {
-                return Err(InviteError::Elsewhere(limit.signer));
+        let count = |catalog: &Catalog| {
+            let mut uses: Uses = read(catalog, USE, id).unwrap_or_default();
+            uses.nodes.retain(|(other, _)| *other != node);
+            if let Some(limit) = &invite.limit {
+                if limit.signer != signer.to_string() {
+                    return Err(InviteError::Elsewhere(limit.signer.clone()));
+                }
+                if uses.nodes.len() >= limit.uses {
+                    return Err(InviteError::Used(uses.names().join(", ")));
+                }
             }
-            if uses.nodes.len() >= limit.uses {
-                return Err(InviteError::Used(uses.names().join(", ")));
-            }
-        }
-        uses.nodes.drain(..uses.nodes.len().saturating_sub(USES_MAX - 1));
-        uses.nodes.push((node, name.to_owned()));
-        self.set(USE, id, &uses).await?;
+            uses.nodes.drain(..uses.nodes.len().saturating_sub(USES_MAX - 1));
+            uses.nodes.push((node.clone(), name.to_owned()));
+            Ok(Some(json(&uses)))
+        };
+        self.0.edit(USE, id, count).await?;
         // The commit has brought this node up to date with a log, which may hold a revocation.
         self.check(secret, now).map(|_| id.to_owned())
     }
@@ -139,12 +167,24 @@ impl Invites {
     /// Returns the invite of a secret, unless it has ended.
     pub fn check(&self, secret: &[u8; 16], now: UnixMs) -> Result<Invite, InviteError> {
         let hash = hash_of(secret);
-        match self.get(id_of(&hash)).filter(|invite| invite.hash == hash) {
+        match self.get(id_of(&hash)).filter(|invite| invite.hash() == hash) {
             None => Err(InviteError::Unknown),
             Some(invite) if invite.is_revoked => Err(InviteError::Revoked(invite.expires_ms)),
             Some(invite) if invite.expires_ms <= now => Err(InviteError::Expired(invite.expires_ms)),
             Some(invite) => Ok(invite),
         }
+    }
+
+    /// Shows on a connection between these keys that the caller has the secret, without revealing it.
+    pub fn proof(secret: &[u8; 16], keys: [NodeId; 2]) -> [u8; 32] {
+        proof_of(&hash_of(secret), keys).into()
+    }
+
+    /// Whether this is the [proof](Self::proof) of an invite that has not ended.
+    pub fn is_proved(&self, proof: [u8; 32], keys: [NodeId; 2], now: UnixMs) -> bool {
+        self.list().iter().any(|(_, invite)| {
+            !invite.is_revoked && invite.expires_ms > now && proof_of(invite.hash(), keys) == proof
+        })
     }
 
     pub fn list(&self) -> Vec<(String, Invite)> {
@@ -160,6 +200,15 @@ impl Invites {
     /// The other live nodes that hold the cluster key, the nearest first.
     pub fn signers(&self, view: &View) -> Vec<NodeId> {
         view.nearest(|claim| claim.node != view.me && self.is_signer(claim.node))
+    }
+
+    /// The nodes that have held the cluster key, and whether each still did when it last ran.
+    pub fn known_signers(&self) -> Vec<(NodeId, bool)> {
+        let catalog = self.0.catalog();
+        catalog
+            .records(SIGNER)
+            .filter_map(|record| Some((record.key.parse().ok()?, record.value.is_some())))
+            .collect()
     }
 
     /// Records whether a node holds the cluster key, unless the catalog says so already.
@@ -199,9 +248,16 @@ impl Invites {
     fn get(&self, id: &str) -> Option<Invite> {
         read(&self.0.catalog(), INVITE, id)
     }
+}
 
-    async fn set(&self, kind: &str, id: &str, value: &impl Serialize) -> Result<EntryId, CommitError> {
-        self.0.set(kind, id, Some(serde_json::to_string(value).expect("it has no map")), None).await
+impl Invite {
+    /// Whether it admits every machine as a pure cache.
+    pub fn is_for_caches(&self) -> bool {
+        self.hash.starts_with(CACHE_MARK)
+    }
+
+    fn hash(&self) -> &str {
+        self.hash.trim_start_matches(CACHE_MARK)
     }
 }
 
@@ -215,8 +271,20 @@ fn read<T: DeserializeOwned>(catalog: &Catalog, kind: &str, id: &str) -> Option<
     serde_json::from_str(catalog.record(kind, id)?.value.as_deref()?).ok()
 }
 
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("it has no map")
+}
+
 fn hash_of(secret: &[u8; 16]) -> String {
     blake3::hash(secret).to_hex().to_string()
+}
+
+fn proof_of(hash: &str, [member, caller]: [NodeId; 2]) -> blake3::Hash {
+    blake3::derive_key(
+        "starling invite proof v1",
+        &[hash.as_bytes(), member.as_bytes(), caller.as_bytes()].concat(),
+    )
+    .into()
 }
 
 fn id_of(hash: &str) -> &str {

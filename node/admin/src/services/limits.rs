@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_base::problem::Problem;
 use starling_base::{
     clock::{Clock, unix_ms},
     trust::Trust,
@@ -19,6 +20,10 @@ const FORGET_EVERY: Duration = Duration::from_secs(60);
 
 /// Lines for `problems` in the status.
 pub fn warnings(store: &Store) -> Vec<String> {
+    Problem::lines(diagnosis(store))
+}
+
+pub fn diagnosis(store: &Store) -> Vec<Problem> {
     let catalog = store.catalog().borrow().clone();
     // The history makes room by itself.
     let is_full = |usage: &Usage<'_>| usage.kind != VERSION && usage.percent() >= WARN_PERCENT;
@@ -27,10 +32,12 @@ pub fn warnings(store: &Store) -> Vec<String> {
     let stats = store.stats();
     let (percent, merged) = (stats.purge_table_percent, stats.purge_selectors_merged);
     if percent >= WARN_PERCENT || merged > 0 {
-        warnings.push(format!(
+        let text = format!(
             "the purge table is {percent} % full; at 100 % old purges become purges of their whole service, as {merged} have \
-             since the start: raise `store.memory_bytes_max`, or lower `store.object_lifetime_max_ms`"
-        ));
+             since the start"
+        );
+        let remedy = "raise `store.memory_bytes_max`, or lower `store.object_lifetime_max_ms`";
+        warnings.push(Problem::warning("PurgeTableFull", text, remedy).in_check("limits"));
     }
     warnings
 }
@@ -59,19 +66,24 @@ pub async fn forget_deletions(
     }
 }
 
-fn overdue(staged: StagedRecord) -> Option<String> {
+fn overdue(staged: StagedRecord) -> Option<Problem> {
     (staged.is_running() && staged.due_ms()? + PROMOTION_MS < unix_ms()).then(|| {
         let StagedRecord { name, pop, .. } = staged;
-        format!("a change of the service {name} is still staged on {pop}; `starling services staged {name}` says why")
+        let text = format!("a change of the service {name} is still staged on {pop}; `starling services staged {name}` says why");
+        Problem::warning("ChangeOverdue", text, "promote the change, or abort it").terse().about("service", name)
     })
 }
 
-fn of_catalog(usage: Usage<'_>) -> String {
+fn of_catalog(usage: Usage<'_>) -> Problem {
     let Usage { kind, names, text_bytes, text_bytes_max } = usage;
-    format!(
+    let text = format!(
         "the catalog of {kind}s is {} % full: {names} of {} names, recently deleted ones included, and {text_bytes} of \
          {text_bytes_max} bytes; at 100 % new {kind}s are refused",
         usage.percent(),
         Catalog::NAMES_MAX
-    )
+    );
+    Problem::warning("CatalogFull", text, "delete those that you do not need")
+        .terse()
+        .about("kind", kind)
+        .in_check("limits")
 }

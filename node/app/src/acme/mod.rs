@@ -28,7 +28,8 @@ mod exchange;
 mod metrics;
 mod orderer;
 pub mod plan;
-pub mod records;
+pub mod problems;
+mod records;
 pub mod settings;
 pub mod uploads;
 
@@ -58,9 +59,6 @@ use self::{
     records::{ACCOUNT, Record, RecordStore, StoredRecord, UPLOADED},
 };
 use crate::{clock::Clock, front::Managed, pem::PemError};
-
-/// Problems listed individually in the status.
-const PROBLEMS_MAX: usize = 20;
 
 /// Why certificates cannot be ordered at all.
 #[derive(Debug, thiserror::Error)]
@@ -208,43 +206,6 @@ impl Acme {
     /// Whether the node has asked its peers for their certificates, if it shares any.
     pub fn has_compared(&self) -> bool {
         !self.0.state.lock().awaits_peers
-    }
-
-    /// Lists names that have no certificate or whose renewal is failing.
-    pub fn problems(&self) -> Vec<String> {
-        let state = self.0.state.lock();
-        let told = |(name, about): (&String, &Name)| {
-            let why = about.problem.as_ref().map(|problem| &*problem.why);
-            match state.records.contains_key(name) {
-                true => Some(format!("the certificate of {name} is not renewed, and tried again: {}", why?)),
-                false if !self.0.front.is_awaited(name) => {
-                    Some(format!("your certificate of {name} is not replaced: {}", why?))
-                }
-                false => Some(format!(
-                    "HTTPS for {name} is refused until its certificate is there: {}",
-                    why.unwrap_or("it is being ordered")
-                )),
-            }
-        };
-        let idle = match &self.0.directory {
-            Some(_) => "HTTPS is refused: no service names a host for which a certificate can be ordered",
-            None => {
-                "HTTPS is refused: there is no certificate; `starling certificates set` gives one to all nodes"
-            }
-        };
-        let idle = state.is_idle.then(|| idle.to_owned());
-        let stranger = state.stranger.as_ref().map(|node| {
-            format!("{node} has another mesh.secret_file than this node: they exchange no certificates")
-        });
-        // Any visitor can demand a name whose DNS points elsewhere, so that is no problem of the node.
-        let names = state.names.iter().filter(|(name, _)| !state.demanded.contains_key(*name));
-        let all =
-            idle.into_iter().chain(stranger).chain(state.ask_problem.clone()).chain(names.filter_map(told));
-        let mut problems: Vec<_> = all.collect();
-        let more = problems.len().saturating_sub(PROBLEMS_MAX);
-        problems.truncate(PROBLEMS_MAX);
-        problems.extend((more > 0).then(|| format!("{more} more names have no certificate, or an old one")));
-        problems
     }
 
     pub(crate) fn answer_to(&self, token: &str) -> Option<String> {

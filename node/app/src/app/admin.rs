@@ -38,23 +38,17 @@ pub struct Deps<'a> {
     pub acme: &'a Acme,
     pub forwarder: &'a Forwarder,
     pub reload: &'a Arc<Reload>,
+    pub(crate) standing: Option<&'a Arc<crate::join::Standing>>,
 }
 
 impl Deps<'_> {
     /// Also starts the alerts and the certificate manager, whose handles the API needs.
     pub fn admin_state(&self, view: ReadView, certificates: CertificateManager) -> AdminState {
         let Self { config, core, listeners, reconciler, routing, .. } = *self;
-        let Core { store, purges, mesh, tasks, stop, .. } = core;
+        let Core { purges, mesh, tasks, stop, .. } = core;
         let (reporter, edge, telemetry) =
             (Arc::new(self.reporter()), core.edge.clone(), core.telemetry.clone());
-        let observe = status::observer(
-            edge.clone(),
-            store.clone(),
-            purges.clone(),
-            listeners.certificates(),
-            core.roster.clone(),
-            Arc::clone(&view),
-        );
+        let observe = status::observer(&reporter, purges.clone());
         let peers = telemetry::Peers { view: Arc::clone(&view), link: core.link() };
         let following = telemetry.start(peers, observe, stop.child_token());
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
@@ -67,6 +61,7 @@ impl Deps<'_> {
                 draining: core.draining.clone(),
                 routes: routing.routes(),
                 reload: Arc::clone(self.reload),
+                reporter: Arc::clone(&reporter),
             }),
             operations: Operations::new(tasks.clone(), stop.child_token()),
             examine: Examiner::new(config, Arc::clone(&reporter), core.link(), self.reload.sources.clone())
@@ -129,6 +124,7 @@ impl Deps<'_> {
             records: core.records.clone(),
             applied: Arc::clone(&self.reload.applied),
             tasks: starling_base::tasks::Supervisor::current(),
+            standing: self.standing.cloned(),
             was_ready: false.into(),
         }
     }

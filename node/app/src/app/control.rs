@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use starling_base::problem::Problem;
 use starling_proto::purge::{Catalog, EntryId};
 use tokio::sync::watch;
 
@@ -14,6 +15,7 @@ use crate::{
     records::CommitError,
     routing,
     services::Setter,
+    status::Reporter,
     warm::warm,
 };
 
@@ -22,7 +24,7 @@ pub struct NodeControl {
     pub edge: Edge,
     pub draining: watch::Sender<bool>,
     pub routes: Option<Routes>,
-
+    pub reporter: Arc<Reporter>,
     pub reload: Arc<Reload>,
 }
 
@@ -48,6 +50,10 @@ impl Control for NodeControl {
 
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus> {
         routing::set_draining(self.routes.clone(), self.draining.clone(), draining, body).boxed()
+    }
+
+    fn diagnosis(&self) -> Vec<Problem> {
+        self.reporter.diagnosis()
     }
 
     fn reload(&self) -> Operation<Vec<String>> {

@@ -1,58 +1,87 @@
-//! Starts the tasks that admit machines and renew tickets.
+//! Starts the tasks that check this node's key and address, admit machines and renew tickets.
 
 use std::{sync::Arc, time::Duration};
 
-use starling_proto::ticket::Admission;
+use starling_base::tasks::Tasks;
 
-use super::core::Core;
+use super::{core::Core, tokens::lone_secret};
 use crate::{
     config::{Config, Sources},
+    identity::read_key,
     invites::Invites,
-    join::{Membership, Renewal, Signer},
+    join::{self, Membership, Signer, Standing},
+    tokens::IssuedTokens,
 };
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-pub(super) fn start(core: &Core, config: &Config, sources: Option<&Sources>) {
-    let (Some(mesh), Some(settings)) = (&core.mesh, &config.mesh) else { return };
-    let Admission::Cluster(cluster) = settings.admission else { return };
-    let (invites, clock) = (Invites(core.records.clone()), core.clock);
-    let ticket_lifetime_ms = settings.ticket_lifetime_ms;
-    if let Some(key) = settings.cluster_key.clone() {
-        let signer = Signer {
-            key,
-            ticket_lifetime_ms,
-            secret_file: config.outline.file("mesh.secret_file"),
-            audit: core.audit.clone(),
-            config_file: sources.and_then(|sources| sources.file.clone()),
-            invites: invites.clone(),
-            view: mesh.gossip.view(),
-            clock,
-            counters: Arc::clone(&core.admissions),
-        };
-        mesh.spawn_while_member(signer.run(mesh.link.joins()));
-    }
-    let (membership, identity) = (Membership::of(&config.node.data), Arc::clone(&core.identity));
-    let (me, is_signer, gossip) = (identity.id, settings.cluster_key.is_some(), mesh.gossip.clone());
-    let renewal = Renewal {
-        cluster,
-        ticket_lifetime_ms,
-        membership,
-        identity,
+/// Returns once it is decided whether this process joins the mesh. Only the member of a cluster has a standing.
+pub(super) async fn start(core: &Core, config: &Config, sources: Option<&Sources>) -> Option<Arc<Standing>> {
+    let (mesh, settings) = core.mesh.as_ref().zip(config.mesh.as_ref())?;
+    let (cluster, invites) = (settings.cluster()?, Invites(core.records.clone()));
+    let signer = settings.cluster_key.clone().map(|key| Signer {
+        key,
+        ticket_lifetime_ms: settings.ticket_lifetime_ms,
+        secret_file: config.outline.file("mesh.secret_file"),
+        audit: core.audit.clone(),
+        config_file: sources.and_then(|sources| sources.file.clone()),
         invites: invites.clone(),
-        gossip,
-        clock,
+        view: mesh.gossip.view(),
+        clock: core.clock,
+        counters: Arc::clone(&core.admissions),
+        counting: Default::default(),
+    });
+    let parts = join::Parts {
+        cluster: cluster.id,
+        identity: Arc::clone(&core.identity),
+        is_signer: cluster.is_signer,
+        ticket_lifetime_ms: settings.ticket_lifetime_ms,
+        membership: Membership::of(&config.node.data),
+        invites: invites.clone(),
+        gossip: mesh.gossip.clone(),
+        clock: core.clock,
+        seeds: settings.gossip.peers.clone(),
+        local: mesh.listen.ip(),
+        withdraw: mesh.withdrawal(),
     };
-    mesh.spawn_while_member(renewal.run());
+    let standing = Arc::new(Standing::new(parts, mesh.addresses.mesh, settings.advertise));
+    core.tasks.keep_until("joins", &core.stop, join::serve(mesh.link.joins(), Arc::clone(&standing), signer));
+    mesh.listen();
+    standing.check_in_first().await;
+
+    let (checked, renewed) = (Arc::clone(&standing), Arc::clone(&standing));
+    core.tasks.keep_until("check-ins", &core.stop, async move { checked.keep_checking().await });
+    mesh.keep_while_member("ticket", async move { renewed.keep_ticket().await });
     // The catalog may change under the node, as when an older one merges into it.
-    let mut catalog = core.records.watch();
-    mesh.spawn_while_member(async move {
+    let (mut catalog, me) = (core.records.watch(), core.identity.id);
+    mesh.keep_while_member("signer record", async move {
         loop {
-            let is_recorded = invites.set_signer(me, is_signer).await.is_ok();
+            let is_recorded = invites.set_signer(me, cluster.is_signer).await.is_ok();
             tokio::time::sleep(RETRY_AFTER).await;
             if is_recorded && catalog.changed().await.is_err() {
                 return;
             }
         }
     });
+    if let Some(task) = reseal(core, config) {
+        mesh.spawn_while_member(task);
+    }
+    Some(standing)
+}
+
+/// Seals the tokens from the node's time alone with the cluster secret. Earlier releases joined with the key of that time.
+fn reseal(core: &Core, config: &Config) -> Option<impl Future<Output = ()> + use<>> {
+    let file = Membership::of(&config.node.data).former_key_file();
+    let former = lone_secret(read_key(&file).as_ref().unwrap_or(&core.identity.keypair))?;
+    let tokens = IssuedTokens::new(core.records.clone(), Some(config.front.secret.clone()?));
+    let (trust, clock) = (core.trust.clone(), core.clock);
+    Some(async move {
+        // Only a node that is up to date knows which of them are revoked.
+        while !(trust.is_caught_up()
+            && trust.is_fenced(clock.up_ms())
+            && tokens.reseal(&former).await.is_ok())
+        {
+            tokio::time::sleep(RETRY_AFTER / 4).await;
+        }
+    })
 }

@@ -143,8 +143,13 @@ impl Reload {
         let mut changes = vec![read(&self.certificates, named)?, read(&self.admin_certificates, of_admin)?];
         let mesh = config.as_ref().and_then(|config| config.mesh.as_ref());
         if let Some((file, gossip)) = mesh.and_then(|mesh| mesh.ticket.as_deref()).zip(self.gossip.clone()) {
-            let ticket = self.identity.renewed(file).map_err(|error| error.to_string())?;
-            changes.push(Box::new(move || gossip.renew_ticket(ticket)));
+            let view = Arc::clone(&gossip.view().borrow());
+            let stored = crate::text::read(file).ok().and_then(|text| text.parse().ok());
+            // The ticket in use may have expired, which must not block other changes.
+            if view.members.get(&view.me).map(|me| &me.profile.ticket) != stored.as_ref() {
+                let ticket = self.identity.renewed(file).map_err(|error| error.to_string())?;
+                changes.push(Box::new(move || gossip.renew_ticket(ticket)));
+            }
         }
         // Nothing can fail from here on.
         changes.into_iter().for_each(|change| change());

@@ -11,10 +11,14 @@ use crate::{
 /// The key for secrets in the catalog where the operator gave no cluster secret. A mesh with tickets has none.
 pub fn default_secret(identity: &Identity, mesh: Option<&MeshSettings>) -> Option<ClusterSecret> {
     match mesh {
-        None => identity.keypair.derive_secret(b"catalog").map(|key| ClusterSecret::derive(&key)),
+        None => lone_secret(&identity.keypair),
         // Any process on this machine may join an open mesh, so it has nothing that only its members know.
         Some(mesh) => mesh.is_open().then(|| ClusterSecret::derive(b"open mesh")),
     }
+}
+
+pub fn lone_secret(key: &libp2p_identity::Keypair) -> Option<ClusterSecret> {
+    key.derive_secret(b"catalog").map(|key| ClusterSecret::derive(&key))
 }
 
 /// The key for passes and limits in a mesh without a cluster secret. Clients never see the key that admits its nodes.

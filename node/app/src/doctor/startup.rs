@@ -44,13 +44,14 @@ fn of_listeners(config: &Config) -> Vec<Finding> {
     let udp = link.map(|link| ("UDP", link.listen, UdpSocket::bind(link.listen).err()));
     let finding = |(protocol, address, error): (&str, SocketAddr, Option<io::Error>)| {
         let error = error?;
+        let of_member = crate::join::Membership::of(&config.node.data).remedy_for(address);
         let remedy = match error.kind() {
             // The node's service has the right to use low ports, and this command may not.
             ErrorKind::PermissionDenied => return None,
             ErrorKind::AddrInUse => {
                 "stop the program that `ss -tulnp` names; if that is the node, check --admin"
             }
-            _ => "use an address of this machine, as `ip address` lists them",
+            _ => of_member.as_deref().unwrap_or("use an address of this machine, as `ip address` lists them"),
         };
         Some(Finding::failure(
             "ports",

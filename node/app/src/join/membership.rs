@@ -11,13 +11,14 @@ use std::{
 };
 
 use anyhow::Context;
+use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
     NodeId,
     ticket::{Ticket, cluster_key_from_text, cluster_key_to_text},
 };
 
-use super::{ClusterKey, protocol::Grant};
+use super::{ClusterKey, address, protocol::Grant};
 use crate::{identity, text};
 
 pub const KEY_FILE: &str = "cluster.key";
@@ -25,6 +26,8 @@ pub const PUBLIC_FILE: &str = "cluster.pub";
 pub const SECRET_FILE: &str = "cluster.secret";
 const TICKET_FILE: &str = "node.ticket";
 const PERMIT_FILE: &str = "renewal.permit";
+/// The key that the node had alone. It opens the tokens that were sealed then.
+const FORMER_KEY_FILE: &str = "former.key";
 /// It is written last, so a directory without it counts as empty.
 const MEMBER_FILE: &str = "member.toml";
 
@@ -38,6 +41,17 @@ pub struct Member {
     pub advertise: Option<IpAddr>,
     #[serde(default)]
     pub peers: Vec<String>,
+}
+
+/// The addresses of a [`Member`] that the operator gave. The node finds the others anew when they stop working.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Fixed {
+    #[serde(rename = "fixed_mesh")]
+    pub mesh: bool,
+    #[serde(rename = "fixed_advertise")]
+    pub advertise: bool,
 }
 
 /// The directory.
@@ -57,16 +71,22 @@ impl Membership {
         self.0.join(KEY_FILE)
     }
 
-    /// The configuration keys that the directory sets, with their values. There are none unless the node is a member.
-    pub fn keys(&self) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
+    /// Returns `None` unless the node is a member.
+    pub fn member(&self) -> anyhow::Result<Option<(Member, Fixed)>> {
         let text = match text::read(&self.file()) {
             // Whoever cannot enter the data directory cannot run the node either.
-            Err(error) if error.kind() == io::ErrorKind::NotFound || !self.0.is_dir() => {
-                return Ok(Vec::new());
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound || !self.0.is_dir() => return Ok(None),
             text => text?,
         };
-        let Member { name, region, pop, mesh, advertise, peers } = toml::from_str(&text)?;
+        Ok(Some((toml::from_str(&text)?, toml::from_str(&text)?)))
+    }
+
+    /// The configuration keys that the directory sets, with their values. There are none unless the node is a member.
+    pub fn keys(&self) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
+        let Some((Member { name, region, pop, mesh, advertise, peers }, fixed)) = self.member()? else {
+            return Ok(Vec::new());
+        };
+        let mesh = if fixed.mesh { mesh } else { address::present(mesh, &peers) };
         let path = |name| {
             Vec::from_iter(
                 Some(self.0.join(name)).filter(|file| file.exists()).map(|file| file.display().to_string()),
@@ -128,10 +148,60 @@ impl Membership {
         self.write(TICKET_FILE, &ticket.to_text())
     }
 
+    pub fn store(&self, member: &Member, fixed: Fixed) -> anyhow::Result<()> {
+        let note = "# The configuration file, variables and flags override these settings. A change needs a restart.\n\
+                    # The node replaces an address that has stopped working, unless it is fixed.";
+        self.write(MEMBER_FILE, &format!("{note}\n{}{}", toml::to_string(member)?, toml::to_string(&fixed)?))
+    }
+
+    /// The key with which the machine becomes the member `name`. Its present key may come from an image that others share.
+    /// A second attempt gets the same key, because an invite may have counted the first.
+    pub fn next_key(&self, name: &str) -> anyhow::Result<Keypair> {
+        let file = self.next_key_file(name);
+        Ok(if file.exists() { identity::read_key(&file) } else { identity::make_key(&file) }?)
+    }
+
+    /// Makes the [next key](Self::next_key) the node's key.
+    pub fn take_next_key(&self, name: &str) -> anyhow::Result<()> {
+        self.next_key(name)?;
+        self.create_dir()?;
+        let (key, former) = (self.0.with_file_name(identity::KEY_FILE), self.former_key_file());
+        let replace = || {
+            if key.exists() && !former.exists() {
+                identity::write_secret(&former, &text::read(&key)?)?;
+            }
+            fs::rename(self.next_key_file(name), &key)?;
+            fs::File::open(self.0.with_file_name("."))?.sync_all()
+        };
+        replace().with_context(|| format!("{} cannot be replaced", key.display()))
+    }
+
+    /// The remedy for a listener that the machine does not have, if it comes from this directory.
+    pub(crate) fn remedy_for(&self, listen: SocketAddr) -> Option<String> {
+        self.member().ok()?.filter(|(member, _)| member.mesh == listen && address::is_lost(listen))?;
+        Some(format!(
+            "set `mesh` in {} to an address of this machine, or run `starling join` with --mesh",
+            self.file().display()
+        ))
+    }
+
+    pub(crate) fn former_key_file(&self) -> PathBuf {
+        self.0.join(FORMER_KEY_FILE)
+    }
+
+    /// When the ticket was stored.
+    pub(super) fn ticket_stored_ms(&self) -> Option<u64> {
+        let stored = fs::metadata(self.0.join(TICKET_FILE)).ok()?.modified().ok()?;
+        stored.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis().try_into().ok()
+    }
+
+    fn next_key_file(&self, name: &str) -> PathBuf {
+        self.0.with_file_name(format!("joining-{name}.key"))
+    }
+
     fn complete(&self, cluster: NodeId, member: &Member) -> anyhow::Result<()> {
         self.write(PUBLIC_FILE, &cluster_key_to_text(cluster))?;
-        let note = "# The configuration file, variables and flags override these settings. A change needs a restart.";
-        self.write(MEMBER_FILE, &format!("{note}\n{}", toml::to_string(member)?))
+        self.store(member, Fixed::default())
     }
 
     fn create_dir(&self) -> anyhow::Result<()> {

@@ -9,21 +9,25 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use libp2p_identity::Keypair;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_proto::{
     NodeId,
     ticket::{Admission, Claim, Ticket, TicketError},
 };
 use tokio::time::timeout;
 
+use super::run::Run;
 use crate::{
     clock::unix_ms,
     identity::{self, IdentityError},
+    invites::Invites,
     link::JoinConnection,
 };
 
 /// The time for the connection and the signer's proof.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A member names at most this many signers.
+pub(super) const SIGNERS_MAX: usize = 8;
 /// The time for the answer, which takes a commit.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const REQUEST_BYTES_MAX: u32 = 4 << 10;
@@ -45,6 +49,16 @@ pub enum Request {
         ticket: String,
         permit: String,
     },
+}
+
+/// A request that any member answers. A member without the cluster key sends an empty proof.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Query {
+    /// Asks for the addresses of the signers. `proof` shows that the caller has an invite, and does not reveal it.
+    Signers { proof: [u8; 32] },
+    /// Asks which processes have the key of `run`. The ticket is the caller's.
+    CheckIn { ticket: String, run: Run },
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -123,17 +137,30 @@ pub struct Granted {
     pub local: IpAddr,
 }
 
-/// Asks the signers at these addresses in turn, until one grants the request. The error has the reason of each.
+/// Asks the members at these addresses in turn, and the signers that they name, until one grants the request. The error has the
+/// reason of each.
 pub async fn ask(
     addresses: &[String],
     cluster: NodeId,
     keypair: &Keypair,
     request: &Request,
 ) -> anyhow::Result<Granted> {
-    let mut reasons = Vec::new();
-    for address in addresses {
-        match ask_one(address, cluster, keypair, request).await {
-            Ok(granted) => return Ok(granted),
+    let (mut reasons, mut queue) = (Vec::new(), addresses.to_vec());
+    let mut next = 0;
+    while let Some(address) = queue.get(next).cloned() {
+        next += 1;
+        match ask_one(&address, cluster, keypair, request).await {
+            Ok(Answer::Granted(granted)) => return Ok(*granted),
+            Ok(Answer::Referred(mut signers)) => {
+                reasons.extend(
+                    signers
+                        .is_empty()
+                        .then(|| format!("{address} knows no live node that holds the cluster key")),
+                );
+                signers.retain(|signer| !queue.contains(signer));
+                signers.truncate(addresses.len() + SIGNERS_MAX - queue.len());
+                queue.splice(next..next, signers);
+            }
             Err(error) => reasons.push(format!("{address} {error:#}")),
         }
     }
@@ -141,14 +168,43 @@ pub async fn ask(
     bail!(reasons.join("; "))
 }
 
+enum Answer {
+    Granted(Box<Granted>),
+    Referred(Vec<String>),
+}
+
 async fn ask_one(
     address: &str,
     cluster: NodeId,
     keypair: &Keypair,
     request: &Request,
-) -> anyhow::Result<Granted> {
+) -> anyhow::Result<Answer> {
     let me = NodeId::of(&keypair.public())?;
-    let opened = timeout(CONNECT_TIMEOUT, async {
+    let (mut connection, proof) = open(address, keypair, CONNECT_TIMEOUT).await?;
+    if proof.is_empty() {
+        let Request::Join { secret, .. } = request else { bail!("does not hold the cluster key") };
+        let query = Query::Signers { proof: Invites::proof(secret, [connection.peer, me]) };
+        return exchange(&mut connection, &query, CONNECT_TIMEOUT).await.map(Answer::Referred);
+    }
+    ensure!(
+        Statement::Proof { signer: connection.peer, caller: me }
+            .is_signed(cluster, &String::from_utf8_lossy(&proof)),
+        "does not belong to the expected cluster, so nothing was sent to it"
+    );
+    let grant: Grant = exchange(&mut connection, request, ANSWER_TIMEOUT).await?;
+    let ticket: Ticket = grant.ticket.parse().context("sent no ticket")?;
+    let checked = Admission::Cluster(cluster).check(&ticket, me, Ipv4Addr::LOCALHOST.into(), unix_ms());
+    checked.context("sent a ticket that is not valid here; compare the clocks")?;
+    Ok(Answer::Granted(Box::new(Granted { grant, ticket, local: connection.local.ip().to_canonical() })))
+}
+
+/// Connects, and returns the other side's proof.
+pub(super) async fn open(
+    address: &str,
+    keypair: &Keypair,
+    within: Duration,
+) -> anyhow::Result<(JoinConnection, Vec<u8>)> {
+    let opened = timeout(within, async {
         let connection = JoinConnection::open(address, keypair).await;
         let mut connection = connection.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => {
@@ -160,17 +216,15 @@ async fn ask_one(
         let proof = proof.ok().context("admits no machines, because it does not hold the cluster key")?;
         anyhow::Ok((connection, proof))
     });
-    let (mut connection, proof) = opened
-        .await
-        .ok()
-        .context("does not answer: open that TCP port in the firewalls between the machines")??;
-    ensure!(
-        Statement::Proof { signer: connection.peer, caller: me }
-            .is_signed(cluster, &String::from_utf8_lossy(&proof)),
-        "does not belong to the expected cluster, so nothing was sent to it"
-    );
+    opened.await.ok().context("does not answer: open that TCP port in the firewalls between the machines")?
+}
 
-    let answer = timeout(ANSWER_TIMEOUT, async {
+pub(super) async fn exchange<T: DeserializeOwned>(
+    connection: &mut JoinConnection,
+    request: &impl Serialize,
+    within: Duration,
+) -> anyhow::Result<T> {
+    let answer = timeout(within, async {
         connection.send(&serde_json::to_vec(request)?).await?;
         connection.receive(ANSWER_BYTES_MAX).await
     });
@@ -179,11 +233,6 @@ async fn ask_one(
         .ok()
         .context("did not answer in time; try again")?
         .context("gave no answer; try again")?;
-    let answer: Result<Grant, String> =
-        serde_json::from_slice(&answer).context("gave an unreadable answer")?;
-    let grant = answer.map_err(anyhow::Error::msg).context("refuses")?;
-    let ticket: Ticket = grant.ticket.parse().context("sent no ticket")?;
-    let checked = Admission::Cluster(cluster).check(&ticket, me, Ipv4Addr::LOCALHOST.into(), unix_ms());
-    checked.context("sent a ticket that is not valid here; compare the clocks")?;
-    Ok(Granted { grant, ticket, local: connection.local.ip().to_canonical() })
+    let answer: Result<T, String> = serde_json::from_slice(&answer).context("gave an unreadable answer")?;
+    answer.map_err(anyhow::Error::msg).context("refuses")
 }

@@ -1,53 +1,76 @@
 //! Renews the ticket of a node that joined with an invite, once half of its life has passed.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use starling_base::tasks::spawn_blocking;
-use starling_proto::{NodeId, ticket::Ticket};
+use starling_base::{problem::Problem, tasks::spawn_blocking};
+use starling_proto::ticket::Ticket;
 
-use super::{Membership, Request, ask};
-use crate::{clock::Clock, gossip::Gossip, identity::Identity, invites::Invites};
+use super::{Parts, Request, Standing, ask};
+use crate::identity::problem_of_ticket;
 
-/// The longest time between two checks.
-const CHECK_EVERY_MS: u64 = 600_000;
+/// The shortest and the longest time between two looks at the ticket.
+const TICK_MS: (u64, u64) = (50, 1_000);
+/// The longest time between two attempts, before and after the ticket has expired.
+const RETRY_MS: (u64, u64) = (600_000, 5_000);
+/// A node that sees no live signer tries this many members of the roster in one attempt.
+const ASKED_MAX: usize = 8;
 
-pub(crate) struct Renewal {
-    pub cluster: NodeId,
-    pub ticket_lifetime_ms: u64,
-    pub membership: Membership,
-    pub identity: Arc<Identity>,
-    pub invites: Invites,
-    pub gossip: Gossip,
-    pub clock: Clock,
-}
-
-impl Renewal {
-    /// Runs until it is dropped, if the node has a permit.
-    pub async fn run(self) {
-        let Some(permit) = self.membership.permit() else { return };
-        let mut ticket = self.identity.ticket.clone();
+impl Standing {
+    /// Runs until it is dropped. Without a permit, it only logs the approaching end.
+    pub async fn keep_ticket(&self) {
+        let (mut logged, mut tried_ms) = (None, 0);
         loop {
-            tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.min(self.ticket_lifetime_ms / 16))).await;
-            if ticket.claim.expires_ms.saturating_sub(self.clock.wall_ms()) > self.ticket_lifetime_ms / 2 {
-                continue;
+            let (ticket, now) = (self.ticket(), self.parts.clock.wall_ms());
+            let (left_ms, lifetime_ms) =
+                (ticket.claim.expires_ms.saturating_sub(now), self.state.lock().lifetime_ms);
+            let retry_ms = if left_ms == 0 { RETRY_MS.1 } else { RETRY_MS.0.min(lifetime_ms / 16) };
+            let is_due = left_ms <= lifetime_ms / 2 && now.abs_diff(tried_ms) >= retry_ms;
+            if let Some(permit) = self.permit.as_ref().filter(|_| is_due) {
+                tried_ms = now;
+                if let Err(error) = self.renew(&ticket, permit).await {
+                    tracing::warn!("the ticket cannot be renewed yet: {error:#}");
+                }
             }
-            match self.renew(&ticket, &permit).await {
-                Ok(renewed) => ticket = renewed,
-                Err(error) => tracing::warn!("the ticket cannot be renewed yet: {error:#}"),
+            if std::mem::replace(&mut logged, self.of_ticket()) != logged
+                && let Some(problem) = &logged
+            {
+                tracing::warn!("{problem}");
             }
+            tokio::time::sleep(Duration::from_millis((lifetime_ms / 16).clamp(TICK_MS.0, TICK_MS.1))).await;
         }
     }
 
-    async fn renew(&self, ticket: &Ticket, permit: &str) -> anyhow::Result<Ticket> {
-        let view = Arc::clone(&self.gossip.view().borrow());
-        let signers = self.invites.signers(&view).into_iter().filter_map(|id| view.members.get(&id));
-        let addresses: Vec<String> =
-            signers.map(|signer| signer.profile.addresses.mesh.to_string()).collect();
+    /// A ticket that renews itself is a problem only once its renewal is overdue.
+    pub(super) fn of_ticket(&self) -> Option<Problem> {
+        let (claim, now) = (self.ticket().claim, self.parts.clock.wall_ms());
+        let is_overdue = claim.expires_ms.saturating_sub(now) <= self.state.lock().lifetime_ms / 4;
+        let problem =
+            problem_of_ticket(claim.expires_ms, now).filter(|_| is_overdue || self.permit.is_none())?;
+        Some(problem.about("node", claim.name))
+    }
+
+    async fn renew(&self, ticket: &Ticket, permit: &str) -> anyhow::Result<()> {
+        let Parts { cluster, identity, membership, gossip, clock, ticket_lifetime_ms, .. } = &self.parts;
         let request = Request::Renew { ticket: ticket.to_text(), permit: permit.to_owned() };
-        let renewed = ask(&addresses, self.cluster, &self.identity.keypair, &request).await?.ticket;
-        let (membership, stored) = (self.membership.clone(), renewed.clone());
-        spawn_blocking(move || membership.store_ticket(&stored)).await??;
-        self.gossip.renew_ticket(renewed.clone());
-        Ok(renewed)
+        let renewed = ask(&self.possible_signers(), *cluster, &identity.keypair, &request).await?.ticket;
+        self.state.lock().lifetime_ms =
+            renewed.claim.expires_ms.saturating_sub(clock.wall_ms()).min(*ticket_lifetime_ms);
+        // A full disk must not cost the node its membership.
+        gossip.renew_ticket(renewed.clone());
+        gossip.heartbeat_now();
+        let membership = membership.clone();
+        spawn_blocking(move || membership.store_ticket(&renewed)).await?
+    }
+
+    /// A node past its ticket sees no live member, and does not learn which has got the cluster key since.
+    fn possible_signers(&self) -> Vec<String> {
+        let live = self.live_signers();
+        if !live.is_empty() {
+            return live;
+        }
+        let (mut nodes, known) = (Vec::from_iter(self.roster().nodes), self.parts.invites.known_signers());
+        nodes.retain(|(id, _)| *id != self.parts.identity.id);
+        nodes.sort_by_cached_key(|(id, _)| (!known.contains(&(*id, true)), rand::random::<u32>()));
+        nodes.iter().take(ASKED_MAX).map(|(_, node)| node.addresses.mesh.to_string()).collect()
     }
 }

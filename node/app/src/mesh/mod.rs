@@ -7,7 +7,11 @@ mod adapters;
 mod incarnation;
 mod settings;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use anyhow::Context;
 use starling_base::tasks::Tasks;
@@ -67,6 +71,10 @@ pub struct Mesh {
     /// The advertised addresses, which may differ from `listen` behind NAT.
     pub addresses: Addresses,
     pub listen: SocketAddr,
+    /// Another process has this node's key.
+    withdrawn: CancellationToken,
+    listening: Once,
+    stop_replicating: CancellationToken,
     stop_serving: CancellationToken,
     gossip_tasks: TaskGroup,
     group_tasks: TaskGroup,
@@ -83,6 +91,10 @@ pub struct Unstarted {
 impl Mesh {
     /// Binds the ports and opens the Raft log. The node speaks to no peer yet, and an error leaves no task behind.
     pub async fn open(parts: Parts<'_>) -> anyhow::Result<(Self, Unstarted)> {
+        let listen = parts.settings.link.listen;
+        if let Some(remedy) = crate::join::Membership::of(&parts.node.data).remedy_for(listen) {
+            anyhow::bail!("the node cannot listen for the mesh on {listen}: {remedy}");
+        }
         let incarnation = incarnation::next(&parts.node.data, parts.clock.now_ms())?;
         if parts.settings.is_open() {
             tracing::warn!(
@@ -167,6 +179,9 @@ impl Mesh {
             shields,
             addresses,
             listen,
+            withdrawn: CancellationToken::new(),
+            listening: Once::new(),
+            stop_replicating: link_tasks.stop.child_token(),
             stop_serving,
             gossip_tasks,
             group_tasks,
@@ -184,11 +199,30 @@ impl Mesh {
         mut on_call: impl FnMut(IncomingCall) + Send + 'static,
     ) {
         let Unstarted { gossip, fetches, mut calls } = unstarted;
-        let (link, group) = (self.link.clone(), self.replication.group.clone());
-        self.link_tasks.spawn("link", |stop| async move { link.run(stop).await });
-        self.gossip_tasks.spawn("gossip", |stop| gossip.run(local, stop));
+        self.listen();
+        if self.withdrawn.is_cancelled() {
+            return;
+        }
+        // A leave message would speak for the other process, too.
+        let (group, withdrawn) = (self.replication.group.clone(), self.withdrawn.clone());
+        self.gossip_tasks.spawn("gossip", |stop| async move {
+            tokio::select! {
+                biased;
+                () = withdrawn.cancelled() => stop.cancelled().await,
+                () = gossip.run(local, stop.clone()) => {}
+            }
+        });
         self.group_tasks.spawn("Raft", |stop| async move { group.run(stop).await });
-        self.replication.start(&self.link_tasks.tasks, &self.link_tasks.stop);
+        let (replicating, replication) = (TaskTracker::new(), self.replication.clone());
+        replication.start(&replicating, &self.stop_replicating);
+        replicating.close();
+        self.link_tasks.tasks.start(async move {
+            replicating.wait().await;
+            // A withdrawn process goes on serving, and receives no purge.
+            replication.leases.resign();
+            replication.trust.fence(0);
+            replication.trust.set_caught_up(false);
+        });
         self.link_tasks.spawn_until_stopped("calls of peers", async move {
             while let Some(call) = calls.recv().await {
                 on_call(call);
@@ -196,6 +230,25 @@ impl Mesh {
         });
         let serve = self.replication.replicator.clone().catch_up(fetches, on_fetch);
         self.link_tasks.tasks.keep_until("fetches of peers", &self.stop_serving, serve);
+    }
+
+    /// Accepts connections, which [`start`](Self::start) does at the latest.
+    pub(crate) fn listen(&self) {
+        let link = self.link.clone();
+        self.listening
+            .call_once(|| self.link_tasks.spawn("link", |stop| async move { link.run(stop).await }));
+    }
+
+    /// Returns a function that takes this process out of the mesh for good, without a message to its peers.
+    pub(crate) fn withdrawal(&self) -> Box<dyn Fn() + Send + Sync> {
+        let stops =
+            [&self.withdrawn, &self.gossip_tasks.stop, &self.group_tasks.stop, &self.stop_replicating]
+                .map(Clone::clone);
+        let link = self.link.clone();
+        Box::new(move || {
+            link.refuse_peers();
+            stops.iter().for_each(CancellationToken::cancel);
+        })
     }
 
     /// Runs a task until the node leaves.

@@ -1,6 +1,6 @@
 //! The keys that make a node part of a mesh.
 //!
-//! The ticket is checked as far as possible without the node's own key, so a node that all others would refuse does not start.
+//! The ticket is checked as far as possible without the node's own key, so a node with a wrong one does not start.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -13,9 +13,7 @@ use starling_proto::{
     ticket::{Admission, Claim, Ticket, cluster_key_from_text},
 };
 
-use crate::{
-    admin::Cluster, clock::Clock, edge, gossip, identity::NodeSettings, join::ClusterKey, link, region, text,
-};
+use crate::{admin::Cluster, edge, gossip, identity::NodeSettings, join::ClusterKey, link, region, text};
 
 const QUIC_PORT_OFFSET: u16 = 100;
 
@@ -108,7 +106,7 @@ impl MeshSettings {
         Some(self)
     }
 
-    /// Checks that the ticket is valid now, for this cluster and this node.
+    /// Checks that the ticket is for this cluster and this node. It may have expired.
     pub fn check_ticket(&self, root: &Section<'_>, node: &NodeSettings) {
         let file = self.ticket.as_ref().filter(|_| !self.is_open());
         let Some(claim) = file.and_then(|file| root.ok("node.ticket", self.claim(file))) else { return };
@@ -126,8 +124,9 @@ impl MeshSettings {
     fn claim(&self, file: &Path) -> Result<Claim, String> {
         let ticket = text::read_configured(file)?.parse::<Ticket>();
         let ticket = ticket.map_err(|error| format!("{error}; `starling cluster admit` writes it"))?;
-        let (from, now) = (Ipv4Addr::LOCALHOST.into(), Clock::start().now_ms());
-        self.admission.check(&ticket, ticket.claim.node, from, now).map_err(|error| error.to_string())?;
+        self.admission
+            .check(&ticket, ticket.claim.node, Ipv4Addr::LOCALHOST.into(), 0)
+            .map_err(|error| error.to_string())?;
         Ok(ticket.claim)
     }
 

@@ -11,16 +11,14 @@ use std::{
     },
 };
 
+use starling_base::{problem::Problem, tasks::Supervisor};
 use starling_proto::{
     NodeId,
     members::{Status, View},
 };
 use tokio::sync::watch;
 
-pub use self::{
-    observation::observer,
-    problems::{ending_certificate, missing_certificate},
-};
+pub use self::{observation::observer, problems::CERTIFY};
 use crate::{
     acme::Acme,
     admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceViews, StatusReport, StoreStatus},
@@ -71,7 +69,8 @@ pub struct Reporter {
     pub functions: crate::functions::Functions,
     pub records: crate::records::Records,
     pub applied: Arc<crate::app::Applied>,
-    pub tasks: starling_base::tasks::Supervisor,
+    pub tasks: Supervisor,
+    pub(crate) standing: Option<Arc<crate::join::Standing>>,
     pub was_ready: AtomicBool,
 }
 
@@ -89,7 +88,11 @@ impl MeshReporter {
         let count = |status| view.members.values().filter(|member| member.status == status).count();
         MeshStatus {
             id: view.me.to_string(),
-            address: self.address.to_string(),
+            address: view
+                .members
+                .get(&view.me)
+                .map_or(self.address, |me| me.profile.addresses.mesh)
+                .to_string(),
             open: self.is_open,
             alive: count(Status::Alive),
             suspect: count(Status::Suspect),
@@ -131,7 +134,9 @@ impl Reporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: Some(crate::COMMIT.to_owned()),
             uptime_ms: self.clock.up_ms(),
-            ready: !draining && self.has_started(),
+            ready: !draining
+                && self.has_started()
+                && !self.standing.as_ref().is_some_and(|own| own.is_withdrawn()),
             draining,
             versions: stats
                 .versions
@@ -156,7 +161,7 @@ impl Reporter {
             },
             origins: self.origins(),
             mesh: self.mesh.as_ref().map(MeshReporter::report),
-            problems: self.problems(&stats),
+            problems: Problem::lines(self.problems(&stats)),
             group: self.mesh.as_ref().map(|mesh| mesh.group(self.trust.is_caught_up())),
         }
     }

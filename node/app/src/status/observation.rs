@@ -5,58 +5,48 @@ use std::{
     sync::Arc,
 };
 
-use starling_proto::members::View;
+use starling_base::problem::Problem;
 
+use super::Reporter;
 use crate::{
     clock::unix_ms,
-    edge::{Edge, Services},
+    edge::Services,
     front::Certificates,
-    identity::warning_of_ticket,
     purges::Purges,
-    roster::{Problem, RosterManager},
-    store::Store,
     telemetry::alerts::{Observation, Observe, OriginId, OriginState, Traffic},
 };
 
 /// An alert names a certificate by at most this many hosts.
 const HOSTS_MAX: usize = 3;
+/// One node's problems cause at most this many alerts.
+const PROBLEMS_MAX: usize = 100;
 
-pub fn observer(
-    edge: Edge,
-    store: Store,
-    purges: Purges,
-    certificates: Vec<Certificates>,
-    roster: Option<RosterManager>,
-    view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
-) -> Observe {
+pub fn observer(node: &Arc<Reporter>, purges: Purges) -> Observe {
+    // The reporter holds the telemetry, which holds this function.
+    let node = Arc::downgrade(node);
     Box::new(move |watched| {
-        let certificates = certificates.iter().flat_map(Certificates::validity);
+        let Some(node) = node.upgrade() else { return Observation::default() };
+        let certificates = node.certificates.iter().flat_map(Certificates::validity);
         let ending = certificates
             .filter_map(|one| Some((one.names[..one.names.len().min(HOSTS_MAX)].join(", "), one.warning?)));
+        let problems = node.diagnosis().into_iter().filter(|problem| problem.has_alert);
         Observation {
             certificates: ending.collect(),
             purged: purges.latest(),
-            problems: roster
-                .iter()
-                .flat_map(RosterManager::problems)
-                .chain(of_ticket(&view()))
-                .map(alert)
-                .collect(),
-            applied: (*store.stamp()).clone(),
-            ..of_services(&edge.services(), watched)
+            problems: problems.take(PROBLEMS_MAX).map(|problem| alert(problem, &node.labels.node)).collect(),
+            applied: (*node.store.stamp()).clone(),
+            ..of_services(&node.edge.services(), watched)
         }
     })
 }
 
-fn of_ticket(view: &View) -> Option<Problem> {
-    let claim = &view.members.get(&view.me)?.profile.ticket.claim;
-    let text = format!("{}: {}", claim.name, warning_of_ticket(claim.expires_ms, unix_ms())?);
-    Some(Problem { kind: "TicketExpiring", subject: Some(("node", claim.name.clone())), text })
-}
-
-fn alert(Problem { kind, subject, text }: Problem) -> (BTreeMap<String, String>, String) {
-    let labels = subject.into_iter().chain([("alertname", kind.to_owned())]);
-    (labels.map(|(label, value)| (label.to_owned(), value)).collect(), text)
+fn alert(
+    Problem { code, subject, text, summary, remedy, .. }: Problem,
+    node: &str,
+) -> (BTreeMap<String, String>, String) {
+    let labels = subject.into_iter().chain([("alertname", code.to_owned())]);
+    let summary = format!("{}: {remedy} (reported by {node})", summary.unwrap_or(&text));
+    (labels.map(|(label, value)| (label.to_owned(), value)).collect(), summary)
 }
 
 fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation {

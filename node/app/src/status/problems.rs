@@ -9,12 +9,15 @@ use super::Reporter;
 use crate::{
     admin::{ServiceView, without_rules},
     anycast::Routes,
+    clock::unix_now,
     front::{CertificateValidity, Certificates},
-    identity::warning_of_ticket,
+    relay::Relays,
     roster::RosterManager,
     services::limits,
     store::Stats,
 };
+
+pub const CERTIFY: &str = "add [acme] or [[certificates]], or upload one with `starling certificates set`";
 
 impl Reporter {
     /// The problems that modules report.
@@ -28,79 +31,140 @@ impl Reporter {
         problems
     }
 
-    pub(super) fn problems(&self, store: &Stats) -> Vec<String> {
-        let mut problems: Vec<_> = store.disk_problem.iter().chain(&store.index_problem).cloned().collect();
-        if let Some(mesh) = &self.mesh {
-            let (group, region) = (mesh.group.borrow(), &self.labels.region);
-            problems.extend(group.problem.iter().filter(|_| group.role == "failed").map(|problem| {
-                format!("this node is out of the group of region {region}, and tries again: {problem}")
-            }));
-        }
-        problems.extend(Problem::lines(self.of_modules()));
-        problems.extend(self.buckets.problems());
-        problems.extend(self.relays.iter().flat_map(crate::relay::Relays::problems));
-        problems.extend(self.applied.pending());
-        problems.extend(self.file.overridden(true));
-        problems.extend(limits::warnings(&self.store));
-        if let Some(mesh) = &self.mesh {
-            let view = mesh.view.borrow().clone();
-            let expires_ms = view.members.get(&view.me).map(|me| me.profile.ticket.claim.expires_ms);
-            problems.extend(expires_ms.and_then(|ms| warning_of_ticket(ms, self.clock.wall_ms())));
-            problems.extend(shared_name(&view));
-            if self.edge.services().has_written_rules() || !self.functions.is_empty() {
-                let lacking = without_rules(&view, &self.store.catalog().borrow().clone());
-                let lacking = lacking.iter().filter(|id| view.members[*id].status.is_in_ring());
-                problems.extend(
-                    lacking
-                        .map(|id| format!("{} is not known to enforce rules: upgrade it", view.name_of(id))),
+    pub fn diagnosis(&self) -> Vec<Problem> {
+        self.problems(&self.store.stats())
+    }
+
+    pub(super) fn problems(&self, store: &Stats) -> Vec<Problem> {
+        let remedy =
+            "free space on the disk of the data directory, or replace it; the node recovers by itself";
+        let of_disk = store.disk_problem.iter().chain(&store.index_problem);
+        let of_disk = of_disk.map(|text| Problem::failure("DiskFailing", text, remedy).terse());
+        let mut problems: Vec<_> =
+            of_disk.map(|one| one.about("node", &self.labels.node).in_check("limits")).collect();
+        problems.extend(self.of_mesh());
+        problems.extend(self.of_modules());
+        problems.extend(limits::diagnosis(&self.store));
+        let certificates = self.certificates.iter().flat_map(Certificates::validity);
+        problems.extend(certificates.filter_map(|certificate| ending_certificate(&certificate)));
+        problems.extend(self.acme.diagnosis());
+        problems.extend(self.of_lines());
+        problems.extend(self.of_services());
+        problems
+    }
+
+    fn of_mesh(&self) -> Vec<Problem> {
+        let Some(mesh) = &self.mesh else { return Vec::new() };
+        let (view, group) = (mesh.view.borrow().clone(), mesh.group.borrow().clone());
+        let mut problems = self.standing.as_ref().map(|standing| standing.diagnosis()).unwrap_or_default();
+        problems.extend(group.problem.iter().filter(|_| group.role == "failed").map(|why| {
+            let region = &self.labels.region;
+            let text = format!("this node is out of the group of region {region}, and tries again: {why}");
+            let remedy = "check the disk of its data directory; its log has the errors";
+            Problem::failure("GroupFailed", text, remedy).terse().about("node", &self.labels.node)
+        }));
+        problems.extend(shared_name(&view));
+        if self.edge.services().has_written_rules() || !self.functions.is_empty() {
+            let lacking = without_rules(&view, &self.store.catalog().borrow().clone());
+            for id in lacking.iter().filter(|id| view.members[*id].status.is_in_ring()) {
+                let text = format!("{} is not known to enforce rules", view.name_of(id));
+                problems.push(
+                    Problem::warning("RulesNotEnforced", text, "upgrade it").about("node", view.name_of(id)),
                 );
             }
         }
-        let certificates = self.certificates.iter().flat_map(Certificates::validity);
-        problems.extend(certificates.filter_map(|certificate| ending_certificate(&certificate)));
-        problems.extend(self.acme.problems());
-        problems.extend(self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()));
-        problems.extend(self.telemetry.problems());
-        problems.extend(self.edge.steering().problems(|name| self.zones.cannot_steer(name)));
-        problems.extend(self.lists.problems());
-        problems.extend(self.functions.problems());
-        problems.extend(self.edge.firewall().problems(self.edge.services().firewalls()));
+        problems.into_iter().map(|problem| problem.in_check("nodes")).collect()
+    }
+
+    /// The problems of the modules whose lines all have one code.
+    fn of_lines(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |code, lines: Vec<String>, remedy: &str, finish: fn(Problem) -> Problem| {
+            problems
+                .extend(lines.into_iter().map(|line| finish(Problem::warning(code, line, remedy).terse())));
+        };
+        let chosen: fn(Problem) -> Problem = |one| one.in_check("configuration").without_alert();
+        add("RestartNeeded", self.applied.pending(), "restart the node, or undo the change", chosen);
+        add("FileOverridden", self.file.overridden(true), "reset it, or remove it from the file", chosen);
+        let remedy = "start the nodes that are away, and check the free space of all";
+        add("BucketNotRepaired", self.buckets.problems(), remedy, |one| one);
+        let lines = self.relays.iter().flat_map(Relays::problems).collect();
+        add("PathBad", lines, "check the network on that path", |one| {
+            one.quoting("fetches go around a bad path")
+        });
+        let lines = self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()).collect();
+        let remedy = "`starling routes` shows each session and its reason";
+        add("RouteFaulty", lines, remedy, |one| one.quoting("the routes have a problem"));
+        let remedy = "check the receiver, and its `url` and `headers` in the configuration";
+        add("ReceiverFailing", self.telemetry.problems(), remedy, |one| {
+            one.quoting("logs, traces or alerts do not reach their receiver").without_alert()
+        });
+        let remedy = "check the feeds in `starling lists`, and `geo.files`";
+        add("ListUnavailable", self.lists.problems(), remedy, |one| {
+            one.quoting("a list or a database of places is not current")
+        });
+        let remedy = "see `starling functions`; set a corrected version, or roll back";
+        add("FunctionFailing", self.functions.problems(), remedy, |one| {
+            one.quoting("a function does not run")
+        });
         let services = self.services.borrow().clone();
-        problems.extend(self.forwarder.problems(|name| services.get(name).is_some()));
-        problems.extend(
-            services
-                .shared
-                .iter()
-                .flat_map(|shared| &shared.problem)
-                .map(|text| format!("the rules for all services: {text}")),
-        );
+        let lines = self.forwarder.problems(|name| services.get(name).is_some());
+        let remedy = "check [[purge_forward]], and run `starling reload`";
+        add("PurgesNotForwarded", lines, remedy, |one| one.quoting("purges do not reach another CDN"));
+        problems
+    }
+
+    fn of_services(&self) -> Vec<Problem> {
+        let invalid = |text: String| {
+            let problem =
+                Problem::warning("ServiceInvalid", text, "correct the definition, or upgrade this node");
+            problem.terse().quoting("a definition is not in effect").in_check("configuration")
+        };
+        let services = self.services.borrow().clone();
+        let mut problems = self.edge.steering().diagnosis(|name| self.zones.cannot_steer(name));
+        problems.extend(self.edge.firewall().diagnosis(self.edge.services().firewalls()));
+        let shared = services.shared.iter().flat_map(|shared| &shared.problem);
+        problems.extend(shared.map(|text| invalid(format!("the rules for all services: {text}"))));
         for service in services.iter() {
-            problems.extend(service.problem.iter().map(|text| format!("service {}: {text}", service.name)));
-            problems.extend(
-                service
-                    .maintenance
-                    .then(|| format!("service {} is in maintenance, and answers 503", service.name)),
-            );
+            let name = &service.name;
+            let own = service.problem.iter().map(|text| invalid(format!("service {name}: {text}")));
+            let own = own.chain(service.maintenance.then(|| {
+                let text = format!("service {name} is in maintenance, and answers 503");
+                Problem::warning("ServiceInMaintenance", text, "remove `maintenance` when the work is done")
+                    .terse()
+                    .without_alert()
+            }));
+            let own = own.chain(missing_certificate(service, &self.certificates[0]));
+            problems.extend(own.map(|problem| problem.about("service", name)));
         }
-        problems.extend(
-            services.iter().filter_map(|service| missing_certificate(service, &self.certificates[0])),
-        );
         problems
     }
 }
 
-pub fn ending_certificate(certificate: &CertificateValidity) -> Option<String> {
-    Some(format!("the certificate in {} {}", certificate.file.display(), certificate.warning.as_ref()?))
+/// The alert rule of the same name also covers nodes of earlier releases.
+fn ending_certificate(certificate: &CertificateValidity) -> Option<Problem> {
+    let text = format!("the certificate in {} {}", certificate.file.display(), certificate.warning.as_ref()?);
+    let remedy = "renew it, then run `starling reload`, or `starling certificates set` if it was uploaded";
+    let is_valid = (certificate.begins..certificate.ends).contains(&unix_now().as_secs().cast_signed());
+    Some(
+        Problem::warning("CertificateExpiring", text, remedy)
+            .failing_if(!is_valid)
+            .terse()
+            .in_check("certificates")
+            .without_alert(),
+    )
 }
 
-pub fn missing_certificate(service: &ServiceView, certificates: &Certificates) -> Option<String> {
+fn missing_certificate(service: &ServiceView, certificates: &Certificates) -> Option<Problem> {
     let host =
         service.hosts.iter().find(|host| service.https_only && *host != "*" && certificates.lacks(host))?;
-    Some(format!("service {} sends clients of {host} to HTTPS, and no certificate is for them", service.name))
+    let text =
+        format!("service {} sends clients of {host} to HTTPS, and no certificate is for them", service.name);
+    Some(Problem::failure("CertificateMissing", text, CERTIFY).terse().in_check("certificates"))
 }
 
 /// Finds two nodes of this region with the same name, which would make receipts ambiguous.
-fn shared_name(view: &View) -> Option<String> {
+fn shared_name(view: &View) -> Option<Problem> {
     let region = &view.members.get(&view.me)?.profile.ticket.claim.region;
     let mut known: HashMap<&str, &NodeId> = HashMap::new();
     view.members.iter().find_map(|(id, member)| {
@@ -109,9 +173,12 @@ fn shared_name(view: &View) -> Option<String> {
             return None;
         }
         let other = known.insert(&claim.name, id)?;
-        Some(format!(
-            "two nodes of this region are called {}: {other} and {id}; give one another name",
-            claim.name
-        ))
+        let text = format!("two nodes of this region are called {}: {other} and {id}", claim.name);
+        let remedy = "give one another name";
+        Some(
+            Problem::warning("DuplicateName", &text, remedy)
+                .with_line(format!("{text}; {remedy}"))
+                .about("node", &claim.name),
+        )
     })
 }

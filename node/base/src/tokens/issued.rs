@@ -102,6 +102,22 @@ impl IssuedTokens {
         self.get(name).filter(|token| token.hash == hash).map(|_| (text, id)).ok_or(IssueError::Exists)
     }
 
+    /// Seals the tokens anew that were sealed with `former`, as those of a node that ran alone.
+    pub async fn reseal(&self, former: &ClusterSecret) -> Result<(), CommitError> {
+        let resealed = |record: &Record| {
+            let stored: Stored = serde_json::from_str(record.value.as_ref()?).ok()?;
+            let text = former.open(KIND, &BASE64_STANDARD.decode(stored.sealed.as_ref()?).ok()?)?;
+            let sealed = Some(BASE64_STANDARD.encode(self.secret.as_ref()?.seal(KIND, &text)?));
+            Some((record.key.clone(), serde_json::to_string(&Stored { sealed, ..stored }).ok()?))
+        };
+        let basis = self.records.catalog();
+        let changes: Vec<_> = basis.records(KIND).filter_map(resealed).collect();
+        for (name, value) in changes {
+            self.records.replace(&basis, KIND, &name, Some(value)).await?;
+        }
+        Ok(())
+    }
+
     pub async fn revoke(&self, name: &str) -> Result<EntryId, CommitError> {
         self.records.set(KIND, name, None, None).await
     }

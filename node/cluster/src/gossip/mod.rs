@@ -145,6 +145,8 @@ struct Requests {
     missed: Mutex<BTreeSet<NodeId>>,
     /// A ticket to replace the current one.
     renewed: Mutex<Option<Ticket>>,
+    /// An address to replace the current one.
+    advertised: Mutex<Option<std::net::IpAddr>>,
     roster: Mutex<Option<Arc<Roster>>>,
     /// Wakes the task for a request that should not wait for its next tick.
     urgent: Notify,
@@ -186,6 +188,11 @@ impl Gossip {
     /// Switches to a renewed ticket, which must be verified and name the same node and PoP.
     pub fn renew_ticket(&self, ticket: Ticket) {
         *self.requests.renewed.lock() = Some(ticket);
+    }
+
+    /// Changes the address at which others are to reach this node.
+    pub fn advertise(&self, address: std::net::IpAddr) {
+        *self.requests.advertised.lock() = Some(address);
     }
 
     /// Sets the nodes that are expected, and those that are revoked.

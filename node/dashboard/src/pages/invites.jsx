@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import { request, usePoll } from '../api.js';
 import { date, some } from '../format.js';
 import { Card, Failure, Table } from '../parts/basics.jsx';
-import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
 
 export function Invites() {
   const { data, error } = usePoll('v1/invites', 10_000);
@@ -11,6 +11,7 @@ export function Invites() {
     { title: 'Invite', cell: ({ id }) => <b>{id}</b> },
     { title: 'State', cell: ({ state }) => state },
     { title: 'Machines', cell: ({ uses }) => uses ?? 'any' },
+    { title: 'Admits', cell: ({ cache }) => (cache ? 'pure caches' : 'any node') },
     { title: 'Used by', cell: ({ used_by }) => some(used_by) },
     { title: 'Ends', cell: ({ expires_at }) => (expires_at ? date(expires_at) : 'never') },
     {
@@ -43,10 +44,11 @@ const Create = ({ onDone, onClose }) => (
   <Dialog
     title="Invite machines"
     action="Create an invite for an hour"
-    onSubmit={({ uses }) => request('POST', 'v1/invites', { uses: Number(uses) }).then(onDone)}
+    onSubmit={({ uses, cache }) => request('POST', 'v1/invites', { uses: Number(uses), cache: Boolean(cache) }).then(onDone)}
     onClose={onClose}
   >
     <Field label="Machines" name="uses" type="number" min="1" max="100" defaultValue="1" required />
+    <Check name="cache">Admit only pure caches, which may go away at any time</Check>
   </Dialog>
 );
 

@@ -52,7 +52,7 @@ function Pop({ pop, mesh }) {
           report &&
           complaintsOf(report.status)
             .slice(0, 3)
-            .map((text) => (
+            .map(({ text }) => (
               <small class="complaint dot warn">
                 {node}: {text}
               </small>

@@ -1,5 +1,7 @@
 //! The commands of `docs/fleet.md`, on three hosts behind firewalls.
 
+mod identity;
+
 use starling_tests::{TestCa, binary, log_dir, require, workspace};
 use tokio::process::Command;
 

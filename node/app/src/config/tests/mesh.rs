@@ -128,11 +128,7 @@ fn a_ticket_is_of_the_cluster_of_this_node_and_of_today() {
     assert_eq!(found, expected);
     let found = told(|claim| claim.region = "us".to_owned());
     assert!(found[0].contains("for the region \"us\""), "{found:?}");
-    let found = told(|claim| claim.expires_ms = 1);
-    assert!(
-        found[0].starts_with("site.toml:7:10: node.ticket: ") && found[0].contains("expired"),
-        "{found:?}"
-    );
+    assert!(parsed(&node(&cluster.keys(|claim| claim.expires_ms = 1))).is_ok(), "it starts past its ticket");
 
     let keys = cluster.keys(|_| ());
     std::fs::write(cluster.file("pub"), cluster_key_to_text(Cluster::new().id())).unwrap();

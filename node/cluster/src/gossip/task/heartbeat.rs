@@ -3,7 +3,6 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use libp2p::gossipsub::{IdentTopic, PublishError};
-use starling_base::identity::warning_of_ticket;
 use starling_proto::{
     UnixMs,
     members::{self, Input, Own},
@@ -16,9 +15,6 @@ use super::{Local, ReadLocal, Task};
 /// Tickets and bans are looked through this often.
 const CHORES_MS: u64 = 1_000;
 
-/// The interval between warnings that the node's ticket is expiring or has expired.
-const OWN_TICKET_MS: u64 = 24 * 3_600_000;
-
 /// A PoP that knows no other one sends its summaries so much less often. They then only help its own nodes to find each other.
 const LONE_FACTOR: u64 = 5;
 
@@ -30,7 +26,6 @@ pub(super) struct Schedule {
     summary_ms: UnixMs,
     lone_summary_ms: UnixMs,
     chores_ms: UnixMs,
-    own_ticket_ms: UnixMs,
 }
 
 fn is_due(at: &mut UnixMs, every_ms: u64, now: UnixMs) -> bool {
@@ -52,6 +47,7 @@ impl Task {
             self.feed(Input::Tick);
         }
         self.renew_ticket(now);
+        self.advertise(now);
         if self.requests.heartbeat_now.swap(false, Relaxed) {
             self.members.hasten_heartbeat();
             self.beats.heartbeat_ms = now;
@@ -80,9 +76,6 @@ impl Task {
         if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
             self.housekeeping(now);
             self.greet_absent();
-        }
-        if is_due(&mut self.beats.own_ticket_ms, OWN_TICKET_MS, now) {
-            self.look_at_own_ticket(now);
         }
     }
 
@@ -156,17 +149,11 @@ impl Task {
         self.counts.connections.set(self.swarm.network_info().connection_counters().num_established().into());
     }
 
-    fn look_at_own_ticket(&mut self, now: UnixMs) {
-        let ends_ms = self.members.profile().ticket.claim.expires_ms;
-        match warning_of_ticket(ends_ms, now) {
-            Some(why) if ends_ms <= now => error!("{why}"),
-            Some(why) => warn!("{why}"),
-            None => {}
-        }
-        if ends_ms > now {
-            // Log the expiry as soon as it happens.
-            self.beats.own_ticket_ms = self.beats.own_ticket_ms.min(ends_ms);
-        }
+    fn advertise(&mut self, now: UnixMs) {
+        let Some(address) = self.requests.advertised.lock().take() else { return };
+        self.members.advertise(address);
+        (self.beats.heartbeat_ms, self.beats.summary_ms) = (now, now);
+        self.feed(Input::Tick);
     }
 
     /// Switches to the reloaded ticket, which has been verified.
@@ -181,7 +168,7 @@ impl Task {
         if let Err(error) = self.tickets.check(self.members.profile(), self.identity.id, now) {
             error!(%error, "the new ticket is invalid");
         }
-        (self.beats.heartbeat_ms, self.beats.summary_ms, self.beats.own_ticket_ms) = (now, now, now);
+        (self.beats.heartbeat_ms, self.beats.summary_ms) = (now, now);
         self.feed(Input::Tick);
     }
 }

@@ -129,8 +129,8 @@ impl Task {
             hello,
             view,
         };
-        // Verify our own ticket, so that an invalid one fails at startup.
-        task.tickets.check(task.members.profile(), task.identity.id, now)?;
+        // Verify our own ticket, so that an invalid one fails at startup. An expired one may yet be renewed.
+        task.tickets.check(task.members.profile(), task.identity.id, 0)?;
         task.publish_hello();
         Ok((task, watched))
     }

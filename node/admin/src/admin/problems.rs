@@ -1,0 +1,43 @@
+//! The member `diagnosis` of the status.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_base::problem::Problem;
+
+use super::{Severity, StatusReport};
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Status")]
+pub(super) struct DiagnosedStatus {
+    #[serde(flatten)]
+    status: StatusReport,
+    /// The same faults as `problems`, for programs. Earlier releases have none.
+    #[serde(default)]
+    diagnosis: Vec<ProblemReport>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Problem")]
+struct ProblemReport {
+    /// A stable name such as `NodeDown`, which is also that of its alert. Later releases may add others.
+    code: &'static str,
+    severity: Severity,
+    text: String,
+    remedy: String,
+    /// What it is about, such as `{"node": "lon-1"}`.
+    subject: BTreeMap<&'static str, String>,
+    /// The check of `starling doctor` that lists it.
+    check: &'static str,
+}
+
+impl DiagnosedStatus {
+    pub fn new(status: StatusReport, problems: impl IntoIterator<Item = Problem>) -> Self {
+        let report = |Problem { code, is_failure, text, remedy, subject, check, .. }| {
+            let severity = if is_failure { Severity::Failure } else { Severity::Warning };
+            ProblemReport { code, severity, text, remedy, subject: subject.into_iter().collect(), check }
+        };
+        Self { status, diagnosis: problems.into_iter().map(report).collect() }
+    }
+}

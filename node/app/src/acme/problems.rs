@@ -1,0 +1,69 @@
+//! The certificates that are missing or not renewed.
+
+use starling_base::problem::Problem;
+
+use super::{Acme, Name};
+
+/// Problems listed individually in the status.
+const PROBLEMS_MAX: usize = 20;
+const REMEDY: &str =
+    "for ACME, the host must resolve to the nodes, with port 80 or 443 open; `starling reload` tries again";
+
+impl Acme {
+    /// Lines for `problems` in the status.
+    pub fn problems(&self) -> Vec<String> {
+        Problem::lines(self.diagnosis())
+    }
+
+    pub fn diagnosis(&self) -> Vec<Problem> {
+        let missing = |text: String| {
+            Problem::failure("CertificateMissing", text, REMEDY).quoting("a certificate is missing")
+        };
+        let stale = |text: String| {
+            Problem::warning("CertificateNotRenewed", text, REMEDY)
+                .quoting("a certificate is not renewed or shared")
+        };
+        let state = self.0.state.lock();
+        let of_name = |(name, about): (&String, &Name)| {
+            let why = about.problem.as_ref().map(|problem| &*problem.why);
+            let problem = if state.records.contains_key(name) {
+                stale(format!("the certificate of {name} is not renewed, and tried again: {}", why?))
+            } else if !self.0.front.is_awaited(name) {
+                stale(format!("your certificate of {name} is not replaced: {}", why?))
+            } else {
+                let state = why.unwrap_or("it is being ordered");
+                let problem =
+                    missing(format!("HTTPS for {name} is refused until its certificate is there: {state}"));
+                if why.is_some() { problem } else { problem.without_alert() }
+            };
+            Some(problem.about("host", name))
+        };
+        let idle = state.is_idle.then(|| match &self.0.directory {
+            Some(_) => missing("HTTPS is refused: no service names a host for which a certificate can be ordered".to_owned()),
+            None => {
+                let text = "HTTPS is refused: there is no certificate; `starling certificates set` gives one to all nodes";
+                Problem::failure("CertificateMissing", text, crate::status::CERTIFY)
+                    .quoting("HTTPS is refused, because the node has no certificate")
+            }
+        });
+        let stranger = state.stranger.as_ref().map(|node| {
+            let text =
+                format!("{node} has another mesh.secret_file than this node: they exchange no certificates");
+            Problem::warning("SecretsDiffer", text, "give all nodes the same file, and restart them")
+        });
+        // Any visitor can demand a name whose DNS points elsewhere, so that is no problem of the node.
+        let names = state.names.iter().filter(|(name, _)| !state.demanded.contains_key(*name));
+        let mut problems = Vec::from_iter(idle.map(Problem::without_alert));
+        problems.extend(
+            stranger.into_iter().chain(state.ask_problem.clone().map(stale)).chain(names.filter_map(of_name)),
+        );
+        let more = problems.len().saturating_sub(PROBLEMS_MAX);
+        problems.truncate(PROBLEMS_MAX);
+        problems.extend(
+            (more > 0).then(|| {
+                stale(format!("{more} more names have no certificate, or an old one")).without_alert()
+            }),
+        );
+        problems.into_iter().map(|problem| problem.terse().in_check("certificates")).collect()
+    }
+}
