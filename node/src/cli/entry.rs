@@ -4,19 +4,24 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
-use super::{Cli, Command, restore};
+use super::{Cli, ClusterCommand, Command, invites, restore};
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = command().get_matches();
     match (parsed::<Cli>(&matches).command, matches.subcommand()) {
         (Command::Restore(options), Some((_, flags))) => super::finish(restore::run(options, parsed(flags))),
+        (Command::Cluster { command: ClusterCommand::Invite(options) }, Some((_, flags))) => super::finish(
+            invites::invite(options, flags.subcommand().map(|(_, flags)| parsed(flags)).unwrap_or_default()),
+        ),
         (command, _) => super::run(command),
     }
 }
 
 pub(super) fn command() -> clap::Command {
-    Cli::command().mut_subcommand("restore", restore::Selection::augment_args)
+    Cli::command()
+        .mut_subcommand("restore", restore::Selection::augment_args)
+        .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
 }
 
 fn parsed<T: FromArgMatches>(matches: &ArgMatches) -> T {

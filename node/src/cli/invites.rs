@@ -18,7 +18,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  starling cluster invite\n  starling cluster invite --uses 2 --expires 10m\n  starling cluster invite --reusable --expires 90d --address seed.example.org:7000"
+    after_help = "Examples:\n  starling cluster invite\n  starling cluster invite --uses 2 --expires 10m\n  starling cluster invite --reusable --cache --expires 90d --address seed.example.org:7000"
 )]
 pub struct InviteOptions {
     /// The number of machines that the token admits [default: 1]
@@ -35,6 +35,13 @@ pub struct InviteOptions {
     pub address: Vec<String>,
     #[command(flatten)]
     pub client: ClientOptions,
+}
+
+#[derive(Args, Default)]
+pub(super) struct Admits {
+    /// Admit every machine as a pure cache, which has no vote and no promised copy, and may go away at any time
+    #[arg(long)]
+    cache: bool,
 }
 
 #[derive(Args, Debug)]
@@ -57,9 +64,14 @@ pub enum InvitesCommand {
     },
 }
 
-pub(super) async fn invite(options: InviteOptions) -> Result<u8, ClientError> {
+pub(super) async fn invite(options: InviteOptions, admits: Admits) -> Result<u8, ClientError> {
     let InviteOptions { uses, reusable, expires, address, client } = options;
-    let body = json!(NewInvite { uses, reusable, lifetime_ms: Some(expires.from(0)), addresses: address });
+    let mut body =
+        json!(NewInvite { uses, reusable, lifetime_ms: Some(expires.from(0)), addresses: address });
+    // An earlier release refuses the member.
+    if admits.cache {
+        body["cache"] = true.into();
+    }
     let (api, deadline) = (Client::new(&client)?, Instant::now() + LEADER_TIMEOUT);
     let answer = loop {
         match api.post("/v1/invites", &body, 2 * NETWORK_TIMEOUT).await {

@@ -377,7 +377,9 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Peers(options) => peers::run(options).await,
         Command::Join(options) => Ok(join::join(options).await),
         Command::Cluster { command: ClusterCommand::Create(options) } => Ok(join::create(options).await),
-        Command::Cluster { command: ClusterCommand::Invite(options) } => invites::invite(options).await,
+        Command::Cluster { command: ClusterCommand::Invite(options) } => {
+            invites::invite(options, Default::default()).await
+        }
         Command::Cluster { command: ClusterCommand::Invites(options) } => invites::run(options).await,
         Command::Regions(options) => regions::run(options).await,
         Command::Backup(options) => backup::backup(options).await,

@@ -128,7 +128,7 @@ def the_last_signer_may_restart_but_not_leave_unnoticed():
     settle(second.stop().start(), third)
     until("no problem is left", lambda: not third.problems())
     settle(second, third, Machine("cache").join(invites[0]), Machine("durable").join(invites[1]))
-    assert [peer["node"] for peer in third.api("/v1/peers")["peers"] if not peer["durable"]] == ["cache"]
+    assert [peer["node"] for peer in third.api("/v1/mesh")["nodes"] if not peer["durable"]] == ["cache"]
 
 
 def nodes_past_their_tickets_serve_and_return():
