@@ -44,7 +44,9 @@ const Create = ({ onDone, onClose }) => (
   <Dialog
     title="Invite machines"
     action="Create an invite for an hour"
-    onSubmit={({ uses, cache }) => request('POST', 'v1/invites', { uses: Number(uses), cache: Boolean(cache) }).then(onDone)}
+    onSubmit={({ uses, cache }) =>
+      request('POST', 'v1/invites', { uses: Number(uses), cache: Boolean(cache) }).then(onDone)
+    }
     onClose={onClose}
   >
     <Field label="Machines" name="uses" type="number" min="1" max="100" defaultValue="1" required />

@@ -25,7 +25,10 @@ function Pop({ pop, mesh }) {
   const columns = [
     { title: 'Node', cell: (node) => <Name {...node} /> },
     { title: 'Health', cell: (node) => <Badge {...healthOf(node)} /> },
-    { title: 'Raft role', cell: ({ report }) => report?.status.group?.role ?? '–' },
+    {
+      title: 'Raft role',
+      cell: ({ report, durable }) => (durable === false ? 'pure cache' : (report?.status.group?.role ?? '–')),
+    },
     { title: 'Requests', kind: 'number', cell: (node) => rate(rateAt(node)) },
     { title: 'CPU', kind: 'number', cell: ({ report }) => percent(report?.load?.cpu_permille / 1000) },
     { title: 'Memory', kind: 'number', cell: ({ report }) => <Fill store={report?.status.store} tier="memory" /> },
