@@ -212,7 +212,9 @@ impl Records {
         value: Option<String>,
         purge: Option<Purge>,
     ) -> Result<EntryId, CommitError> {
-        let writer = self.writers.lock().pop_first().unwrap_or_else(|| Writer::new(rand::random()));
+        let idle = self.writers.lock().pop_first();
+        let writer =
+            idle.filter(|writer| !basis.has_lost(*writer)).unwrap_or_else(|| Writer::new(rand::random()));
         // This comes second, so that the change knows all that its writer has done.
         let outcome = if self.catalog().version(kind, key) == basis.version(kind, key) {
             match basis.edit(kind, key, value, writer, self.now()) {
@@ -233,5 +235,25 @@ impl Records {
         let mut last = self.last.lock();
         *last = self.catalog().latest().max(*last).next(self.me, self.clock.wall_ms());
         *last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node was once ready before it had built its block lists.
+    #[tokio::test]
+    async fn the_catalog_is_followed_only_when_the_reader_of_every_kind_has_caught_up() {
+        let records = Records::in_memory();
+        assert!(!records.is_followed(), "no reader has started");
+        let followers: Vec<_> = kinds::ALL.iter().filter_map(|kind| kind.reader).map(Follower::new).collect();
+        followers.iter().for_each(|follower| records.register(follower));
+        for kind in kinds::ALL {
+            records.set(kind.name, "a", Some("a".to_owned()), None).await.unwrap();
+            assert_eq!(records.is_followed(), kind.reader.is_none(), "{}", kind.name);
+            followers.iter().for_each(|follower| follower.settle(records.catalog()));
+            assert!(records.is_followed());
+        }
     }
 }

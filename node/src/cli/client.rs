@@ -23,6 +23,11 @@ const ADMIN: &str = "http://127.0.0.1:9000";
 
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
+tokio::task_local! {
+    /// The value of `--if-match`, for which the released option structs have no field.
+    pub(super) static IF_MATCH: String;
+}
+
 pub(super) struct Client {
     base: String,
     token: Option<String>,
@@ -212,6 +217,9 @@ impl Client {
         }
         if let Some(user) = super::audit::local_user() {
             request = request.header(crate::audit::USER_FIELD, user);
+        }
+        if let Ok(etag) = IF_MATCH.try_with(|etag| format!("\"{}\"", etag.trim_matches('"'))) {
+            request = request.header(header::IF_MATCH, etag);
         }
         if let Some(body) = &body {
             request = request.header(header::CONTENT_TYPE, body.kind);

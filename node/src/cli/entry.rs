@@ -4,11 +4,17 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
-use super::{Cli, ClusterCommand, Command, invites, restore};
+use super::{Cli, ClusterCommand, Command, client::IF_MATCH, invites, records, restore};
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = command().get_matches();
+    if let Some(("records", options)) = matches.subcommand() {
+        return super::finish(records::run(parsed(options)));
+    }
+    if let Some(etag) = records::if_match(&matches) {
+        return super::finish(IF_MATCH.scope(etag, super::ask(parsed::<Cli>(&matches).command)));
+    }
     match (parsed::<Cli>(&matches).command, matches.subcommand()) {
         (Command::Restore(options), Some((_, flags))) => super::finish(restore::run(options, parsed(flags))),
         (Command::Cluster { command: ClusterCommand::Invite(options) }, Some((_, flags))) => super::finish(
@@ -20,8 +26,11 @@ pub fn main() -> ExitCode {
 
 pub(super) fn command() -> clap::Command {
     Cli::command()
-        .mut_subcommand("restore", restore::Selection::augment_args)
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
+        .subcommand(records::RecordsOptions::command())
+        .mut_subcommand("services", records::with_if_match)
+        .mut_subcommand("rules", records::with_if_match)
+        .mut_subcommand("restore", restore::Selection::augment_args)
 }
 
 fn parsed<T: FromArgMatches>(matches: &ArgMatches) -> T {

@@ -26,6 +26,7 @@ mod plan;
 mod purge;
 mod push;
 mod receipts;
+mod records;
 mod regions;
 mod restore;
 mod routes;

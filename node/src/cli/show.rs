@@ -10,6 +10,7 @@ mod mesh;
 mod plan;
 mod purge;
 mod push;
+mod records;
 mod routes;
 mod rules;
 mod services;
@@ -35,6 +36,7 @@ pub(super) use self::{
     plan::plan,
     purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},
+    records::records,
     routes::{blackholes, drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},

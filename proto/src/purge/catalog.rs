@@ -4,6 +4,8 @@
 //! clock wins, so nodes converge however the logs interleave (Kulkarni et al., "Logical Physical Clocks", 2014). Two
 //! changes that did not know of each other merge in the unit of their [kind](super::kinds), and what loses is a [`Conflict`].
 
+#[cfg(test)]
+mod concurrency_tests;
 mod conflict;
 mod edit;
 mod horizon;

@@ -7,6 +7,7 @@ mod joining;
 mod mesh;
 mod mesh_harness;
 mod prefetch;
+mod records;
 mod region;
 mod relays;
 mod routes;

@@ -27,6 +27,9 @@ pub(in crate::cli) fn service(answer: &Value) -> String {
         if let Some(version) = service.version {
             let _ = write!(text, "\n  version {version}");
         }
+        if let Some(etag) = answer["etag"].as_str() {
+            let _ = write!(text, "\n  etag {etag}");
+        }
         if let Some(definition) = service.definition.or(service.file_definition) {
             let _ = write!(text, "\n\n{definition}");
         }

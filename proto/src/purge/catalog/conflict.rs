@@ -47,6 +47,11 @@ impl Catalog {
         open.sort_unstable();
         open
     }
+
+    /// Whether a change of this writer has lost. Its next change of that record would seem to replace the lost one knowingly.
+    pub fn has_lost(&self, writer: Writer) -> bool {
+        self.conflicts().iter().any(|lost| Writer::of(lost.at) == writer)
+    }
 }
 
 impl<'a> Conflict<'a> {

@@ -7,7 +7,10 @@ use super::{
     table::{Item, hash},
     units::Units,
 };
-use crate::purge::kinds::{self, CONFLICT, SERVICE, STAGED};
+use crate::{
+    NodeId,
+    purge::kinds::{self, CONFLICT, SERVICE, STAGED},
+};
 
 /// Refusals travel between nodes as text, so these words are a part of the protocol.
 const STALE: &str = "was changed meanwhile";
@@ -60,7 +63,11 @@ impl Catalog {
             reconcile(known, &saved, &mut changes).or_else(|| {
                 // The log would refuse its lineage, and one that includes the loser would hide the conflict.
                 let is_refused = self.check_version(&saved.clone().into()).is_err();
-                let at = if is_refused { Hlc { node: Default::default(), ..saved.at() } } else { saved.at() };
+                let at = if is_refused {
+                    Hlc { node: NodeId::from_bytes([u8::MAX; 32]), ..saved.at() }
+                } else {
+                    saved.at()
+                };
                 Some(Item::new(kind, key, at, saved.value().map(str::to_owned)))
             })
         } else {

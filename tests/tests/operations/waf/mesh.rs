@@ -77,3 +77,34 @@ async fn a_set_and_the_suggested_exclusions_reach_all_nodes_and_survive_restarts
 async fn edit_status(node: &Node, form: &str) -> u16 {
     node.send(post("/edit", form)).await.status
 }
+
+/// The two regions run in turn, so neither knows of the other's change.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_set_stays_while_a_service_names_it() {
+    let (origin, dir) = (origin().await, tempfile::tempdir().unwrap());
+    let mut mesh = Mesh::builder().patient().pop("eu", "lon", 1).pop("us", "nyc", 1).start().await;
+    mesh.converged().await;
+    command(mesh.node("lon-1"), &["waf", "rules", "set", "crs", &copy_set(dir.path())]).await;
+    mesh.stop("nyc-1").await;
+    command(mesh.node("lon-1"), &["waf", "rules", "delete", "crs"]).await;
+    mesh.stop("lon-1").await;
+    mesh.restart("nyc-1").await;
+    mesh.led("us", 1).await;
+    let path = dir.path().join("site.toml").display().to_string();
+    std::fs::write(&path, file(&origin, "rules = 'crs'\nmode = 'block'")).unwrap();
+    command(mesh.node("nyc-1"), &["services", "set", "site", &path]).await;
+    mesh.restart("lon-1").await;
+    mesh.converged().await;
+    for node in mesh.running() {
+        until("the node has both changes", async || {
+            let status = node.admin_get("/v1/status").await.text();
+            let has_service = node.admin_get("/v1/services/site").await.status == 200;
+            if has_service && status.contains("DeletedButNamed") { Ok(()) } else { Err(status) }
+        })
+        .await;
+        node.send(get("/")).await.expect_status(200);
+        node.send(get(&format!("/?id={INJECTION}"))).await.expect_status(403);
+    }
+    command(mesh.node("lon-1"), &["services", "delete", "site"]).await;
+    assert_eq!(mesh.node("lon-1").admin_json("/v1/waf").await["sets"], serde_json::json!([]));
+}
