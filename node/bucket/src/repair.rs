@@ -14,7 +14,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::tasks::Tasks;
-use starling_base::tasks::Tasks;
 use tokio::time::Instant;
 
 use super::{
