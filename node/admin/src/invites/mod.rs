@@ -29,8 +29,6 @@ pub use self::token::{InviteToken, TokenError};
 const INVITE: &str = kinds::INVITE.name;
 const USE: &str = kinds::INVITE_USE.name;
 const SIGNER: &str = kinds::SIGNER.name;
-/// These records belong to one cluster.
-pub(crate) const KINDS: [&str; 3] = [INVITE, USE, SIGNER];
 
 /// Precedes the hash of an invite for pure caches. An earlier release thus refuses its token, instead of admitting a durable node.
 const CACHE_MARK: &str = "cache:";
