@@ -121,7 +121,7 @@ impl RosterManager {
             (
                 format!("{name} reaches {}, but cannot be called from there", names(view, &unreached_by)),
                 format!(
-                    "open TCP and UDP {mesh} and UDP {link_quic}; if that is no longer its address, restart it or correct `node.advertise`"
+                    "open TCP and UDP {mesh} and UDP {link_quic}; if that is no longer its address, restart it or correct `mesh.advertise`"
                 ),
             )
         } else if !is_alone && !gossip.is_connected() {
