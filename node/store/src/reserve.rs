@@ -63,7 +63,7 @@ impl Reserve {
         self.is_full.load(Relaxed).then(|| {
             let text = format!("the disk of {} is full", self.dir.display());
             Problem::failure("DiskFull", text, "delete other files there, or enlarge the disk")
-                .in_check("disk")
+                .in_check("limits")
         })
     }
 }
