@@ -1,5 +1,6 @@
 //! Buckets on a real disk, with a log in memory. Meshes are tested as processes, in `tests/tests/storage/push`.
 
+mod merge;
 mod placement;
 mod rules;
 

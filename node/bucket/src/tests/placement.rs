@@ -38,3 +38,12 @@ fn an_outage_does_not_lower_the_promise() {
     assert_eq!(Topology { voters: 3, ..alone.clone() }.required(2), 2);
     assert_eq!(Topology { down: vec![member(1, "eu", "lon")], ..alone }.required(2), 2);
 }
+
+#[test]
+fn a_majority_acknowledges_and_a_node_that_has_left_does_not_count() {
+    assert_eq!([1, 2, 3, 4, 5].map(|copies| mesh().written(copies)), [1..=1, 2..=2, 2..=3, 3..=4, 3..=5]);
+    let (alone, other) = (Topology::alone(member(0, "eu", "lon")), vec![member(1, "us", "nyc")]);
+    let survivor = Topology { voters: 2, left: other.clone(), ..alone.clone() };
+    assert!(survivor.required(3) == 1 && survivor.may_move_home());
+    assert!(!Topology { down: other, ..alone }.may_move_home());
+}

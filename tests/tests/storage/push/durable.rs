@@ -11,15 +11,15 @@ use super::{
 };
 
 /// No index block has this length, and it is too long to travel inside a request.
-const LENGTH: usize = 100_003;
+pub(super) const LENGTH: usize = 100_003;
 
-async fn put_files(node: &Node, count: usize) {
+pub(super) async fn put_files(node: &Node, count: usize) {
     let dir = directory((0..count).map(|n| (n.to_string(), content(n as u64, LENGTH))));
     push(node, &[path(&dir)]).await;
 }
 
 /// Reads past the cache, which would hide a lost block.
-async fn has_files(node: &Node, count: usize) {
+pub(super) async fn has_files(node: &Node, count: usize) {
     let reads = (0..count).map(async |n| {
         let file = send(node.admin(), file_request("GET", &format!("/{n}"))).await.expect_status(200);
         assert!(file.body == content(n as u64, LENGTH), "file {n} at {}", node.name());
@@ -28,7 +28,7 @@ async fn has_files(node: &Node, count: usize) {
 }
 
 /// Writes fail until the returned file is removed.
-async fn fill_disk(node: &Node) -> PathBuf {
+pub(super) async fn fill_disk(node: &Node) -> PathBuf {
     let fault = node.dir().join("fault");
     fs::write(&fault, "disk full").unwrap();
     // The library looks at its file every 100 ms.

@@ -1,8 +1,10 @@
 //! Pushed content, on a lone node and in meshes: releases, single files, and what happens when nodes and disks fail.
 
 mod atomic;
+mod away;
 mod durable;
 mod files;
+mod restore;
 mod site;
 
 use std::{
