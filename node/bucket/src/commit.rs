@@ -24,6 +24,7 @@ use super::{
     Bucket, BucketError, Condition, File,
     file::is_asset,
     head::{Head, Space},
+    home::MOVE_AFTER,
     merge::Source,
     rules, site,
     tree::{Edits, Tree},
@@ -32,8 +33,6 @@ use super::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A change that was not committed is tried again for this long, which covers an election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
-/// A home that has had no leader for this long is not just holding an election.
-const MOVE_AFTER: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Changes of one bucket that wait for the next commit.
 const WAITING_MAX: usize = 1_024;
@@ -239,7 +238,10 @@ impl Bucket {
             let (mut head, commit) = (draft.head, rand::random());
             head.copies = self.settings.copies;
             let change = Change::Record(head.advance(&self.name, commit), purge);
-            let id = self.shared.parts.host.commit(change, deadline).await?;
+            let id = tokio::select! {
+                id = parts.host.commit(change, deadline) => id?,
+                error = self.home_fails() => return Err(error),
+            };
             match self.head().ok().flatten().and_then(|now| now.descends_from(head.generation, commit)) {
                 Some(true) => {
                     *self.shared.queues.last.lock() = Some(id.clone());

@@ -3,10 +3,12 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use starling_proto::{NodeId, purge::Region, roster::Roster};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Bucket, BucketError, commit::Operation, placement::Topology};
 
+/// A home that has had no leader for this long is not just holding an election.
+pub(super) const MOVE_AFTER: Duration = Duration::from_secs(4);
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The nodes of a region that are asked for its leader.
 const ASKED_MAX: usize = 3;
@@ -50,6 +52,20 @@ impl Bucket {
         Err(BucketError::Unavailable(format!(
             "the bucket's home region {home} has no leader that can be reached, and no other region can take over"
         )))
+    }
+
+    /// Returns when this node's region cannot commit and another might, so that a commit does not wait for its deadline.
+    pub(super) async fn home_fails(&self) -> BucketError {
+        let (region, mut hoped) = (&self.me().region, Instant::now());
+        while hoped.elapsed() < MOVE_AFTER {
+            sleep(MOVE_AFTER / 8).await;
+            let topology = self.shared.topology();
+            let is_led = self.shared.parts.host.leader().is_some() && self.may_have_quorum(&topology, region);
+            if is_led || topology.regions().len() < 2 {
+                hoped = Instant::now();
+            }
+        }
+        BucketError::Unknown(format!("region {region} lost its leader while it was committing"))
     }
 
     /// The leader batches all writes. Any node that knows it can commit too, which helps if the path to the leader is bad.

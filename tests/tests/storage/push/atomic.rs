@@ -94,13 +94,15 @@ async fn writes_from_two_regions_are_all_kept_and_outlive_the_home_region() {
     for n in 0..30 {
         assert_eq!(visit(node, &format!("/{n}")).await.text(), n.to_string());
     }
-    assert!(put(node, "/0", "refused").await.expect_status(503).text().contains("home region eu"));
-    let home =
-        Request::new("POST", &format!("{API}/home")).header("content-type", "application/json").body("{}");
-    assert!(send(node.admin(), home).await.status < 300);
     assert!(put(node, "/0", "moved").await.status < 300);
     mesh.restart("lon-1").await;
     mesh.settled().await;
     mesh.converged().await;
     assert_eq!(visit(mesh.node("lon-1"), "/0").await.text(), "moved");
+    let node = mesh.node("lon-1");
+    assert_eq!(node.admin_json(API).await["home"], "us");
+    let home =
+        Request::new("POST", &format!("{API}/home")).header("content-type", "application/json").body("{}");
+    send(node.admin(), home).await.expect_status(200);
+    assert_eq!(node.admin_json(API).await["home"], "eu");
 }

@@ -194,7 +194,7 @@ async fn garbage_is_collected_and_kept_releases_are_not_whatever_the_cache_may_h
 }
 
 #[tokio::test]
-async fn a_node_that_cannot_apply_a_release_serves_the_old_one_whole() {
+async fn a_node_with_a_full_disk_switches_to_a_new_release() {
     const PAIRS: usize = 20;
     let shim = fault_library();
     let mesh = three_nodes().faulty(&shim).start().await;
@@ -203,14 +203,10 @@ async fn a_node_that_cannot_apply_a_release_serves_the_old_one_whole() {
     let node = mesh.running().find(|node| node.name() != leader.name()).unwrap();
     push(leader, &[path(&site(PAIRS, 0, 1))]).await;
     fill_disk(node).await;
-    let output = try_push(&leader.admin_url(), &[path(&site(PAIRS, PAIRS, 2))]).await;
-    assert!(
-        output.code == Some(3) && output.stdout.contains(&format!("not yet on: {}", node.name())),
-        "{output:?}"
-    );
+    push(leader, &[path(&site(PAIRS, PAIRS, 2))]).await;
     let pairs =
         (0..PAIRS).map(async |pair| [browse(leader, leader, pair).await, browse(node, node, pair).await]);
-    assert_eq!(join_all(pairs).await, [[[2, 2], [1, 1]]; PAIRS]);
+    assert_eq!(join_all(pairs).await, [[[2, 2], [2, 2]]; PAIRS]);
 }
 
 #[tokio::test]
