@@ -12,6 +12,7 @@ parse_arguments() {
             --no-build) build=false; continue ;;
             -h | --help) usage; exit 0 ;;
             --netns | --netns-too) packages+=(iproute2) ;;
+            --shape*) packages+=(iproute2 nftables) ;;
             *.xz) packages+=(xz-utils) ;;
         esac
         arguments+=("$argument")

@@ -42,14 +42,10 @@ pub enum Event {
         /// The release that each file is of.
         releases: Vec<u64>,
     },
-    /// A service, token or certificate was created or deleted.
+    /// An item, such as a token or an entry of a list, was created or deleted.
     Record(RecordChange),
-    /// After healing, a node listed its services, tokens and certificates.
-    Records {
-        node: String,
-        at_us: Micros,
-        names: BTreeSet<String>,
-    },
+    Records(Listing),
+    Lookup(Lookup),
     /// A node reported how far it has applied the logs.
     Knows {
         node: String,
@@ -211,13 +207,61 @@ pub enum Ended {
 }
 
 /// One attempt to change a record. It is never repeated.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RecordChange {
     pub node: String,
-    /// The kind and a number, such as `token-7`.
+    /// The kind and an id, such as `token-7`.
     pub name: String,
     pub is_deleted: bool,
+    pub at_us: Micros,
+    pub done_us: Micros,
     /// Why it was not acknowledged. It may have taken effect all the same.
+    pub error: Option<String>,
+    /// Whether it was refused because of a concurrent change.
+    pub is_conflict: bool,
+}
+
+/// The items that a node had, after time to recover.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Listing {
+    pub node: String,
+    /// It must show the changes that were acknowledged by this time.
+    pub since_us: Micros,
+    /// When it was complete.
+    pub at_us: Micros,
+    pub names: BTreeSet<String>,
+    /// Why some of them do not work.
+    pub broken: BTreeMap<String, String>,
+    /// The kinds of items for which the node reports a conflict.
+    pub conflicts: Vec<String>,
+}
+
+impl Listing {
+    /// How it silently contradicts the last change of an item.
+    pub fn defect(&self, name: &str, is_deleted: bool) -> Option<String> {
+        match (self.names.contains(name), is_deleted) {
+            _ if self.conflicts.iter().any(|kind| kind == kind_of(name)) => None,
+            (true, true) => Some(format!("has {name}")),
+            (false, false) => Some(format!("lacks {name}")),
+            _ => self.broken.get(name).map(|why| format!("cannot use {name} ({why})")),
+        }
+    }
+}
+
+/// The kind in the name of an item.
+pub fn kind_of(name: &str) -> &str {
+    name.split_once('-').map_or(name, |(kind, _)| kind)
+}
+
+/// A read of which only the success counts.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Lookup {
+    pub node: String,
+    pub what: String,
+    pub at_us: Micros,
+    pub done_us: Micros,
     pub error: Option<String>,
 }
 
@@ -253,6 +297,8 @@ pub struct PushRead {
     pub node: String,
     pub path: String,
     pub at_us: Micros,
+    #[serde(default)]
+    pub done_us: Micros,
     /// Whether it is a read of an acknowledged file after healing, which must succeed.
     pub is_last: bool,
     pub found: Found,

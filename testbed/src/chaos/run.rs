@@ -17,10 +17,7 @@ mod tests;
 
 use std::{
     path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -31,6 +28,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     cluster::{Cluster, Progress, State},
@@ -48,6 +46,7 @@ use super::{
 use mesh::Mesh;
 use pushes::Publisher;
 
+pub use records::ItemKind;
 use records::Registrar;
 use requests::{Objects, PurgePlan, Purges, Request, Requests};
 use steps::Steps;
@@ -78,9 +77,13 @@ pub struct Workload {
     pub purges_per_s: f64,
     /// Releases and single files per second, at most.
     pub pushes_per_s: f64,
-    /// New services, tokens and certificates per second, at most.
+    /// Changes of records per second, at most.
     #[serde(default)]
     pub records_per_s: f64,
+    /// What those changes create and delete.
+    pub items: Vec<ItemKind>,
+    /// Whether the changes of a round reach their nodes at the same time.
+    pub is_concurrent: bool,
     pub hosts: Vec<Host>,
     /// Groups of objects per host.
     pub groups: u32,
@@ -109,7 +112,7 @@ impl Workload {
             pushes::add_buckets(topology);
         }
         if self.records_per_s > 0.0 {
-            records::allow_certificates(topology);
+            records::configure(topology, &self.items);
         }
         if self.derived > 0.0 {
             let services = topology.node.get_mut("services").and_then(toml::Value::as_array_mut);
@@ -127,6 +130,8 @@ impl Default for Workload {
             purges_per_s: 3.0,
             pushes_per_s: 0.0,
             records_per_s: 0.0,
+            items: ItemKind::BASIC.to_vec(),
+            is_concurrent: false,
             hosts: Host::ALL.to_vec(),
             groups: 4,
             names: 8,
@@ -173,24 +178,27 @@ pub async fn run(
         (on_progress.lock())(&format!("{seconds:6.1} s  {text}"));
     };
     let publisher = Publisher::new(&mesh, workload.pushes_per_s);
-    let registrar = Registrar::new(&mesh, workload.records_per_s);
+    let registrar = Registrar::new(&mesh, workload, cluster.state().origin.address);
+    if let Some(registrar) = &registrar {
+        registrar.prepare().await?;
+    }
     // A schedule may take longer than planned.
-    let is_over = AtomicBool::new(false);
+    let end = CancellationToken::new();
     let pushes = async {
         if let Some(publisher) = &publisher {
-            publisher.run(&|| is_over.load(Relaxed)).await;
+            publisher.run(&|| end.is_cancelled()).await;
         }
         Ok(())
     };
     let records = async {
         if let Some(registrar) = &registrar {
-            registrar.run(|| is_over.load(Relaxed)).await;
+            registrar.run(&end).await;
         }
         Ok(())
     };
     let whole = async {
         let faulty = async {
-            during(&mesh, &faults, schedule, settings, &say).await.map(|()| is_over.store(true, Relaxed))
+            during(&mesh, &faults, registrar.as_ref(), schedule, settings, &say).await.map(|()| end.cancel())
         };
         tokio::try_join!(faulty, pushes, records)?;
         let crashed = after::settle(&mesh, cluster, &faults, settings.settle, &say).await?;
@@ -199,8 +207,8 @@ pub async fn run(
             publisher.read_everything().await?;
         }
         if let Some(registrar) = &registrar {
-            say("listing services, tokens and certificates");
-            registrar.list_everything().await?;
+            say("looking up all records");
+            registrar.audit(&mesh.members()).await;
         }
         anyhow::Ok(crashed)
     };
@@ -222,6 +230,7 @@ pub async fn run(
 async fn during(
     mesh: &Arc<Mesh>,
     faults: &Faults,
+    registrar: Option<&Registrar<'_>>,
     schedule: &Schedule,
     settings: &Settings,
     say: &(dyn Fn(&str) + Sync),
@@ -258,7 +267,7 @@ async fn during(
             say(&progress(mesh));
         }
     };
-    let steps = Steps { mesh, faults, rates: &rates, on_progress: say, seed: *seed };
+    let steps = Steps { mesh, faults, registrar, rates: &rates, on_progress: say, seed: *seed };
     let scheduled = async {
         steps.carry_out(schedule, begun).await?;
         sleep_until(begun + *time).await;
@@ -362,7 +371,7 @@ impl Arrivals {
 }
 
 fn line(state: &State, settings: &Settings) -> Run {
-    let nodes = state.nodes.iter().map(|node| (node.name.clone(), node.region.clone())).collect();
+    let nodes = state.members().into_iter().map(|node| (node.name, node.region)).collect();
     Run {
         seed: settings.seed,
         topology: state.topology.name.clone(),

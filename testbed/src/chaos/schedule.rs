@@ -3,6 +3,7 @@
 mod incidents;
 mod machines;
 mod plan;
+mod shapes;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use crate::{
 
 pub use machines::of_machines;
 use plan::{Place, Plan};
+pub use shapes::of_shape;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Step {
@@ -36,6 +38,12 @@ pub enum Step {
     },
     /// Every object is read once at each of these nodes, before the next step.
     Warm(Nodes),
+    /// The next step waits this long, also if it is overdue.
+    Wait(Duration),
+    /// These nodes get records of their own.
+    Write(Nodes),
+    /// These nodes must come to have all changes that were acknowledged so far.
+    Audit(Nodes),
 }
 
 /// The steps of a run, in the order of time.
@@ -45,11 +53,8 @@ pub type Schedule = Vec<(Duration, Step)>;
 pub fn by_seed(cluster: &Cluster, seed: u64, time: Duration) -> Schedule {
     let faults = Faults::new(cluster.clone(), seed);
     let state = cluster.state();
-    let nodes = state.nodes.iter().map(|node| Place {
-        name: node.name.clone(),
-        pop: node.pop.clone(),
-        region: node.region.clone(),
-    });
+    let nodes =
+        state.members().into_iter().map(|node| Place { name: node.name, pop: node.pop, region: node.region });
     Plan::new(nodes.collect(), |fault| faults.is_possible(fault).is_ok()).by_seed(seed, time)
 }
 
@@ -64,6 +69,9 @@ pub fn describe(schedule: &Schedule) -> String {
             Step::Storm { purges, wait, through, .. } => {
                 format!("{purges} purges through {}, each {wait}", through.0)
             }
+            Step::Wait(time) => format!("wait {time:?}"),
+            Step::Write(nodes) => format!("records are written at {nodes}"),
+            Step::Audit(nodes) => format!("all records are looked up at {nodes}"),
             Step::Warm(nodes) => format!("every object is read at {}", nodes.0),
         };
         format!("  {:>6.1} s  {what}\n", when.as_secs_f64())

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use clap::{ValueEnum, builder::ArgPredicate::IsPresent};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +20,7 @@ use crate::{
         history::Event,
         report, run,
     },
-    topology::Topology,
+    topology::{Shape, Topology},
 };
 
 use one::One;
@@ -34,6 +35,7 @@ Examples:
   testbed/chaos --pushes-per-s 4                 with releases and uploads, and their rules
   testbed/chaos --derived-percent 30             with objects that nodes derive, and their rule
   testbed/chaos --machines                       with lost disks, replaced machines and a retired region
+  testbed/chaos --shape trio --runs 5            all ordinary events of a small mesh (as root)
   testbed/chaos --hours 8 --netns                a soak, in a network of namespaces (as root)
   testbed/chaos --history FILE                   check a recorded history";
 
@@ -61,20 +63,23 @@ pub struct Chaos {
         value_name = "NAME"
     )]
     topology: String,
+    /// Run the ordinary events of a small mesh, with concurrent changes of all records (needs root)
+    #[arg(long, conflicts_with_all = ["topology", "machines"])]
+    shape: Option<Shape>,
     /// Use network namespaces, with link delays and network faults (needs root)
-    #[arg(long)]
+    #[arg(long, default_value_if("shape", IsPresent, "true"))]
     netns: bool,
     /// Requests per second, to all nodes together
-    #[arg(long, default_value_t = 60.0, value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 60.0, default_value_if("shape", IsPresent, "15"), value_name = "N", value_parser = rate)]
     reads_per_s: f64,
     /// Purges per second
-    #[arg(long, default_value_t = 3.0, value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 3.0, default_value_if("shape", IsPresent, "2"), value_name = "N", value_parser = rate)]
     purges_per_s: f64,
     /// Releases and single files per second, pushed to two buckets
-    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), default_value_if("shape", IsPresent, "1"), value_name = "N", value_parser = rate)]
     pushes_per_s: f64,
-    /// New services, tokens and certificates per second
-    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), value_name = "N", value_parser = rate)]
+    /// Changes of services, tokens and certificates per second; with --shape, of all records
+    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), default_value_if("shape", IsPresent, "8"), value_name = "N", value_parser = rate)]
     records_per_s: f64,
     /// The share of requests for image variants, pages with includes and dictionary deltas
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=70))]
@@ -120,7 +125,7 @@ impl Chaos {
         if let Some(history) = &self.history {
             return self.judge_only(history);
         }
-        let mut topology = Topology::load(&self.topology)?;
+        let mut topology = Topology::load(self.shape.map_or(&self.topology, |shape| shape.name()))?;
         self.workload().prepare(&mut topology);
         // A testbed started by `up` may be using `dir` itself.
         let mut name = dir.file_name().context("`--dir` names no directory")?.to_owned();
@@ -184,6 +189,8 @@ impl Chaos {
             pushes_per_s,
             records_per_s,
             derived,
+            items: self.shape.map_or(&run::ItemKind::BASIC[..], |_| run::ItemKind::value_variants()).to_vec(),
+            is_concurrent: self.shape.is_some(),
             ..run::Workload::default()
         }
     }
@@ -191,7 +198,10 @@ impl Chaos {
     /// The command that does the same again.
     fn again(&self, seed: u64) -> String {
         let mut again = format!("testbed/chaos --seed {seed} --seconds {}", self.seconds);
-        again += &format!(" --topology {}", self.topology);
+        again += &match self.shape {
+            Some(shape) => format!(" --shape {}", shape.name()),
+            None => format!(" --topology {}", self.topology),
+        };
         let (reads, purges) = (self.reads_per_s, self.purges_per_s);
         again +=
             &format!(" --reads-per-s {reads} --purges-per-s {purges} --pushes-per-s {}", self.pushes_per_s);

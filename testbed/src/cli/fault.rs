@@ -30,6 +30,16 @@ Commands (quote each one to give several):
   replace NODES                the same, but an empty machine with a new key and address takes its place
   wipe NODES                   in turn: wait until it may go, kill -9, start with only its key and no peers
   retire REGION                stop its nodes and retire it; `start` reopens it
+  join SPARES                  stop, `starling join` with the data that they have, start (e)
+  join-cache SPARES            the same, as pure caches (e)
+  leave SPARES                 stop them together, and discard their disks (e)
+  revoke NODES                 revoke stopped nodes and remove them from the roster (e)
+  alone SPARES                 start each as a lone node with an empty disk (e)
+  clone SPARES                 stop them, and copy the first one's disk to the others (e)
+  readdress NODES              restart with a new IP address towards other nodes (e)
+  firewall NODES               drop the connections that other nodes open to them (e)
+  backup NODE, restore NODE    run `starling backup --buckets`, or restore the last backup (e)
+  settle                       wait until all nodes are ready, see each other and have leaders
   clock NODES +1h|-90s|right   shift or reset the wall clock (b)
   disk NODES full|failing|hanging|healthy
                                fail writes, fail syncs, block both, or repair (b)
@@ -39,10 +49,11 @@ Commands (quote each one to give several):
   flap POP POP                 take the link down and up until Ctrl-C (a)
   uplink POP PROVIDER cut|silent
                                drop the carrier, or silently drop all packets (c)
-  heal                         remove all cuts, and restore links and uplinks
+  heal                         remove all cuts and firewalls, and restore links and uplinks
   origin dead|slow 2s|errors|healthy
 
-  (a) needs `up --netns`, (b) `up --faulty`, (c) `up anycast --netns`, (d) `up --former-binary FILE`.
+  (a) needs `up --netns`, (b) `up --faulty`, (c) `up anycast --netns`, (d) `up --former-binary FILE`,
+  (e) `up SHAPE --netns`.
 
 NODES is one or more of these, joined by `+`: the name of a node, PoP or region; all; random (one running
 node); killed (all killed or stopped nodes); leader:REGION; shields:REGION (its voters); owner:URL.

@@ -134,17 +134,17 @@ fn describe_testbed(state: &State, dir: &Path, took: Duration) -> String {
     lines.push(format!("Traffic for it: testbed/load --zipf 0.9 --rate 200 --for 5m{option}\n"));
     lines.push(format!(
         "{} nodes are ready after {:.1} s. Their data and logs are in {}.",
-        state.nodes.len(),
+        state.members().len(),
         took.as_secs_f64(),
         dir.join("nodes").display()
     ));
     lines.push(format!("The origin is http://{}\n", state.origin.address));
     lines.push(format!("{:<10} {:<5} {:<6} {:<28} {}", "node", "pop", "region", "clients", "admin"));
-    lines.extend(state.nodes.iter().map(|node| {
+    lines.extend(state.members().iter().map(|node| {
         let (http, admin) = (format!("http://{}", node.http), format!("http://{}", node.admin));
         format!("{:<10} {:<5} {:<6} {http:<28} {admin}", node.name, node.pop, node.region)
     }));
-    if let [first, .., last] = &state.nodes[..] {
+    if let [first, .., last] = &state.members()[..] {
         let token = state.token.as_ref().map(|token| format!("STARLING_TOKEN={token} ")).unwrap_or_default();
         let purge = format!(
             "{token}{} purge --admin http://{} --wait applied --service available --tag g-1",

@@ -27,18 +27,22 @@ pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'
     let count = regions.iter().find(|(name, _)| *name == node.region).map_or(1, |(_, nodes)| *nodes);
     let mut arguments: Vec<OsString> =
         ["node", "--config", "node.toml", "--data", "data"].map(OsString::from).into();
-    let named = [
+    let mut named = vec![
         ("--name", node.name.clone()),
         ("--http", http(state, node)),
         ("--admin", node.admin.to_string()),
-        ("--cluster-key-pub", "../../cluster.pub".to_owned()),
-        ("--ticket", "ticket".to_owned()),
-        ("--region-expect", count.min(REGION_EXPECT_MAX).to_string()),
         ("--log-level", state.log_level.clone()),
     ];
-    let peers = if node.is_first { Vec::new() } else { peers(&state.nodes, &node.name) };
-    arguments.extend(node.mesh_flags(&peers).into_iter().map(OsString::from));
-    for (flag, value) in named.into_iter().filter(|(flag, _)| !node.is_first || *flag != "--region-expect") {
+    if !state.topology.joined {
+        let peers = if node.is_first { Vec::new() } else { peers(&state.nodes, &node.name) };
+        arguments.extend(node.mesh_flags(&peers).into_iter().map(OsString::from));
+        named.extend([
+            ("--cluster-key-pub", "../../cluster.pub".to_owned()),
+            ("--ticket", "ticket".to_owned()),
+        ]);
+        named.extend((!node.is_first).then(|| ("--region-expect", count.min(REGION_EXPECT_MAX).to_string())));
+    }
+    for (flag, value) in named {
         arguments.extend([flag.into(), value.into()]);
     }
     let mut environment = BTreeMap::new();
@@ -113,7 +117,7 @@ pub fn node_binary_at(file: &Path) -> anyhow::Result<PathBuf> {
     file.canonicalize().with_context(|| file.display().to_string())
 }
 
-fn binary_of<'a>(state: &'a State, node: &'a Node) -> &'a Path {
+pub fn binary_of<'a>(state: &'a State, node: &'a Node) -> &'a Path {
     node.binary.as_deref().unwrap_or(&state.node_binary)
 }
 
@@ -127,7 +131,7 @@ fn peers(nodes: &[Node], name: &str) -> Vec<SocketAddr> {
     [Some(first), second].into_iter().flatten().map(|node| node.mesh).collect()
 }
 
-/// Writes a node's configuration and ticket.
+/// Writes a node's configuration, and its ticket unless it gets one by joining.
 pub fn provision(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()> {
     fs::create_dir_all(&node.dir).with_context(|| format!("cannot make {}", node.dir.display()))?;
     let own = match (state.anycast(), node.http.ip()) {
@@ -140,6 +144,9 @@ pub fn provision(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<(
     }
     let file = node.dir.join("node.toml");
     fs::write(&file, config).with_context(|| format!("cannot write {}", file.display()))?;
+    if state.topology.joined {
+        return Ok(());
+    }
     node.admission().issue(binary_of(state, node), testbed, &node.dir.join("data"), &node.dir.join("ticket"))
 }
 

@@ -5,6 +5,7 @@
 
 mod admin;
 mod down;
+mod joining;
 mod launch;
 mod mesh;
 mod process;
@@ -414,6 +415,17 @@ impl Cluster {
 }
 
 impl State {
+    /// All nodes but the spares.
+    pub fn members(&self) -> Vec<Node> {
+        self.nodes.iter().filter(|node| !self.topology.spares.contains(&node.name)).cloned().collect()
+    }
+
+    /// The members, and the spares that were started.
+    pub fn in_use(&self) -> Vec<Node> {
+        let is_used = |node: &&Node| node.process.is_some() || !self.topology.spares.contains(&node.name);
+        self.nodes.iter().filter(is_used).cloned().collect()
+    }
+
     pub fn anycast(&self) -> Option<&Anycast> {
         self.net.as_ref()?.anycast.as_ref()
     }

@@ -119,6 +119,23 @@ impl Cluster {
         join_all(nodes.iter().map(|node| self.look(node))).await
     }
 
+    /// Works like `settled`, but under load: log positions may differ. A region of three members must also have three voters.
+    pub async fn whole(&self, names: &[String], time_limit: Duration) -> anyhow::Result<()> {
+        let nodes = names.iter().map(|name| self.node(name)).collect::<anyhow::Result<Vec<Node>>>()?;
+        let members = self.state().members();
+        let look = async |node: &Node| {
+            let mut seen = self.look(node).await?;
+            seen.status.versions.values_mut().for_each(String::clear);
+            let voters = seen.status.group.as_ref().map_or(0, |group| group.voters.len());
+            if voters < 3 && members.iter().filter(|member| member.region == node.region).count() >= 3 {
+                bail!("it knows {voters} voters");
+            }
+            Ok(seen)
+        };
+        let poll = || async { Ok((nodes.clone(), join_all(nodes.iter().map(&look)).await)) };
+        wait_until_settled(poll, time_limit, &mut |_| ()).await
+    }
+
     /// Works like `settled`, and reports progress.
     pub(super) async fn settled_with_progress(
         &self,

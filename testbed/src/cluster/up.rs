@@ -46,6 +46,11 @@ impl Cluster {
             "{} has `anycast`, which needs a network of namespaces: up {0} --netns, as root",
             topology.name
         );
+        ensure!(
+            settings.netns || !topology.joined,
+            "{} needs a network of namespaces: up {0} --netns, as root",
+            topology.name
+        );
         let addresses = if settings.netns { None } else { Some(addresses_on_loopback(settings)?) };
         let state_dir = StateDir::make(&settings.dir)?;
         let mut state = State {
@@ -117,7 +122,9 @@ async fn begin(
             .with_context(|| format!("cannot provision {}", node.name))?;
     }
     state.nodes.first().map_or(Ok(()), |node| launch::check_config(state, node))?;
-    tell(&format!("the cluster key and {} tickets are created", state.nodes.len()));
+    if !state.topology.joined {
+        tell(&format!("the cluster key and {} tickets are created", state.nodes.len()));
+    }
 
     let cluster = Cluster::of(state_dir.clone(), state.clone());
     let run = run(&cluster, settings, tell);
@@ -135,9 +142,10 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Progress<'_>) -> anyh
     cluster.origin(true).await?;
     let state = cluster.state();
     tell(&format!("the origin serves on http://{}", state.origin.address));
-    let names: Vec<String> = state.nodes.into_iter().map(|node| node.name).collect();
-    for name in &names {
-        cluster.launch(name)?;
+    let names: Vec<String> = state.members().into_iter().map(|node| node.name).collect();
+    match state.topology.joined {
+        true => cluster.found().await?,
+        false => names.iter().try_for_each(|name| cluster.launch(name))?,
     }
     tell(&format!("{} nodes are started", names.len()));
     let ready = {
@@ -175,7 +183,7 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Progress<'_>) -> anyh
 
 /// The log tails of some unhealthy nodes, read before the directory is removed.
 async fn logs(cluster: &Cluster) -> String {
-    let nodes = cluster.state().nodes;
+    let nodes = cluster.state().members();
     let seen = join_all(nodes.iter().map(|node| cluster.look(node))).await;
     let unhealthy = nodes.iter().zip(&seen).filter(|(_, seen)| !seen.as_ref().is_ok_and(|seen| seen.ready));
     let chosen: Vec<&Node> = unhealthy.map(|(node, _)| node).chain(&nodes).take(LOGS_SHOWN).collect();

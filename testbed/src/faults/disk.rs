@@ -156,6 +156,12 @@ pub fn wipe(node_dir: &Path, keeps_key: bool) -> anyhow::Result<()> {
     if keeps_key { fs::rename(beside, key).context("cannot move the key") } else { Ok(()) }
 }
 
+/// Removes a dead node's data, and gives it a copy of another dead node's if there is an `image`.
+pub fn replace(node_dir: &Path, image: Option<&Path>) -> anyhow::Result<()> {
+    remove_all(&node_dir.join(DATA))?;
+    image.map_or(Ok(()), |image| copy_all(&image.join(DATA), &node_dir.join(DATA)).map(drop))
+}
+
 /// Identifies a file by inode and creation time, because inodes are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Identity {

@@ -65,6 +65,8 @@ impl Faults {
             Fault::Wipe(nodes) => self.in_turn(nodes, Successor::Wiped).await,
             Fault::Replace(nodes) => self.in_turn(nodes, Successor::New).await,
             Fault::Retire(nodes) => self.retire(nodes).await,
+            Fault::Fleet(action, nodes) => self.act(*action, nodes).await,
+            Fault::Settle => self.settle().await,
             Fault::Clock(nodes, offset_ms) => {
                 let done = self.set_faults(nodes, |wrong| wrong.clock_ms = *offset_ms).await?;
                 let (message, offset) = (done.join(", "), super::text::Offset(*offset_ms));
@@ -295,6 +297,7 @@ impl Faults {
 
     async fn heal(&self) -> anyhow::Result<Done> {
         self.end_flaps().await?;
+        self.open_firewalls()?;
         self.links.lock().clear();
         match self.cluster.state().net {
             Some(net) => {
@@ -348,6 +351,7 @@ impl Faults {
         note("clocks and disks", self.recover_wrong().await);
         note("origin", self.origin(OriginState::Healthy).await.map(Some));
         note("nodes", self.recover_ended().await);
+        note("spares", self.recover_spares().await);
         match failed.is_empty() {
             true => Ok(message),
             false => Err(anyhow!("recovery is incomplete: {}", failed.join("; "))),
@@ -394,7 +398,7 @@ impl Faults {
     }
 
     async fn recover_ended(&self) -> anyhow::Result<Option<Done>> {
-        let mut ended = self.cluster.state().nodes;
+        let mut ended = self.cluster.state().members();
         ended.retain(|node| !NodeState::of(node).runs());
         let crashed = names(ended.iter().filter(|node| NodeState::of(node) == NodeState::Crashed));
         all(ended.iter().map(async |node| self.cluster.start(&node.name).await)).await?;
@@ -424,6 +428,13 @@ pub(super) fn is_possible(state: &State, fault: &Fault) -> anyhow::Result<()> {
         !matches!(fault, Fault::Downgrade(_)) || state.former_binary.is_some(),
         "it needs the previous release: a testbed of `up --former-binary FILE`"
     );
+    match (fault, state.topology.joined) {
+        (Fault::Fleet(..), false) => bail!("it needs a joined mesh, such as that of `up trio --netns`"),
+        (Fault::Wipe(_) | Fault::Replace(_), true) => {
+            bail!("it needs a mesh whose tickets are signed offline")
+        }
+        _ => {}
+    }
     for nodes in fault.nodes() {
         nodes.parts().try_for_each(|part| part.resolve_locally(state).map(drop))?;
     }
@@ -495,11 +506,11 @@ pub(super) async fn all(
     Ok(())
 }
 
-fn is_marked(node: &Node, name: &str) -> bool {
+pub(super) fn is_marked(node: &Node, name: &str) -> bool {
     node.dir.join(name).exists()
 }
 
-fn mark(node: &Node, name: &str, marked: bool) -> anyhow::Result<()> {
+pub(super) fn mark(node: &Node, name: &str, marked: bool) -> anyhow::Result<()> {
     let path = node.dir.join(name);
     let done = if marked { fs::write(&path, "") } else { fs::remove_file(&path) };
     done.with_context(|| format!("cannot mark {}", path.display()))

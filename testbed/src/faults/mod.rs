@@ -2,6 +2,7 @@
 
 mod disk;
 mod flap;
+mod fleet;
 mod inflict;
 mod machines;
 mod nodes;
@@ -10,6 +11,7 @@ mod tests;
 mod text;
 
 pub use disk::library;
+pub use fleet::Action;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -41,6 +43,9 @@ pub enum Fault {
     Replace(Nodes),
     /// The nodes make up whole regions.
     Retire(Nodes),
+    Fleet(Action, Nodes),
+    /// Waits until the mesh is whole.
+    Settle,
     /// The clock's offset in milliseconds.
     Clock(Nodes, i64),
     Disk(Nodes, DiskState),
@@ -89,12 +94,16 @@ impl Fault {
             | Self::Wipe(nodes)
             | Self::Replace(nodes)
             | Self::Retire(nodes)
+            | Self::Fleet(_, nodes)
             | Self::Clock(nodes, _)
             | Self::Disk(nodes, _) => vec![nodes],
             Self::Cut { from, to, .. } => vec![from, to],
-            Self::Link { .. } | Self::Flap { .. } | Self::Uplink { .. } | Self::Heal | Self::Origin(_) => {
-                Vec::new()
-            }
+            Self::Link { .. }
+            | Self::Flap { .. }
+            | Self::Uplink { .. }
+            | Self::Heal
+            | Self::Settle
+            | Self::Origin(_) => Vec::new(),
         }
     }
 
@@ -109,12 +118,20 @@ impl Fault {
 
     /// Whether the nodes return with less than they had on disk.
     pub fn loses_data(&self) -> bool {
-        matches!(self, Self::OldDisk(_) | Self::Wipe(_) | Self::Replace(_))
+        matches!(self, Self::OldDisk(_) | Self::Wipe(_) | Self::Replace(_) | Self::Fleet(Action::Leave, _))
     }
 
     /// Whether it is an operator's procedure, which a sound mesh always lets finish.
     pub fn is_procedure(&self) -> bool {
-        matches!(self, Self::Roll(_) | Self::Wipe(_) | Self::Replace(_) | Self::Retire(_))
+        matches!(
+            self,
+            Self::Roll(_)
+                | Self::Wipe(_)
+                | Self::Replace(_)
+                | Self::Retire(_)
+                | Self::Fleet(..)
+                | Self::Settle
+        )
     }
 
     /// Whether it needs a testbed of `up --netns`.
@@ -123,6 +140,7 @@ impl Fault {
             self,
             Self::Freeze(_)
                 | Self::Thaw(_)
+                | Self::Fleet(..)
                 | Self::Cut { .. }
                 | Self::Link { .. }
                 | Self::Flap { .. }

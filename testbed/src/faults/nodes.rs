@@ -133,7 +133,7 @@ impl Part<'_> {
     /// and PoPs over regions.
     pub(super) fn resolve_locally(self, state: &State) -> anyhow::Result<Vec<String>> {
         let all = |of: &dyn Fn(&&Node) -> bool| -> Vec<String> {
-            state.nodes.iter().filter(of).map(|node| node.name.clone()).collect()
+            state.in_use().iter().filter(of).map(|node| node.name.clone()).collect()
         };
         let names = |of: fn(&Node) -> &str| {
             let names: BTreeSet<&str> = state.nodes.iter().map(of).collect();
@@ -142,6 +142,9 @@ impl Part<'_> {
         match self {
             Self::Random | Self::Owner(_) => Ok(Vec::new()),
             Self::Killed => Ok(all(&|node| node.process.is_none())),
+            Self::Named(name) if state.topology.spares.iter().any(|spare| spare == name) => {
+                Ok(vec![name.to_owned()])
+            }
             Self::Named("all") => Ok(all(&|_| true)),
             Self::Leader(name) | Self::Shields(name) => {
                 let found = all(&|node| node.region == name);

@@ -2,12 +2,13 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use super::{BadFault, DiskState, Fault, Impairment, Nodes, OriginState};
+use super::{Action, BadFault, DiskState, Fault, Impairment, Nodes, OriginState};
 use crate::aliases;
 
 /// The list of commands for error messages.
 const KNOWN: &str = "kill, stop, restart, upgrade, downgrade, start, pause, resume, freeze, thaw, power-cut, keep-disk, old-disk, \
-                     roll, wipe, replace, retire, clock, disk, cut, link, flap, uplink, heal, origin";
+                     roll, wipe, replace, retire, clock, disk, cut, link, flap, uplink, heal, origin, \
+                     alone, clone, join, join-cache, leave, revoke, readdress, firewall, backup, restore, settle";
 const KNOWN_WORSE: &str = "delay, jitter, loss, reorder, rate";
 const MS_PER: [(&str, i64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -126,7 +127,11 @@ impl<'a> Words<'a> {
                 };
                 Fault::Origin(how)
             }
-            other => return Err(format!("{other:?} is not a fault; known are {KNOWN}")),
+            "settle" => Fault::Settle,
+            other => match Action::named(other) {
+                Some(action) => Fault::Fleet(action, self.nodes()?),
+                None => return Err(format!("{other:?} is not a fault; known are {KNOWN}")),
+            },
         };
         match self.0.next() {
             None => Ok(fault),
@@ -293,6 +298,8 @@ impl fmt::Display for Fault {
             Self::Uplink { pop, provider, is_silent } => {
                 write!(out, "uplink {pop} {provider} {}", if *is_silent { "silent" } else { "cut" })
             }
+            Self::Fleet(action, nodes) => write!(out, "{} {nodes}", action.word()),
+            Self::Settle => out.write_str("settle"),
             Self::Heal => out.write_str("heal"),
             Self::Origin(how) => write!(out, "origin {how}"),
         }

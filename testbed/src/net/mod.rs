@@ -20,6 +20,7 @@ pub mod anycast;
 mod create;
 mod freeze;
 mod ip;
+mod machine;
 mod plan;
 mod process;
 mod record;
@@ -39,6 +40,7 @@ use self::wan::control::{Command, Reply, Stats, send_command};
 pub use self::{
     create::{NetGuard, create},
     ip::inside,
+    machine::firewall,
 };
 use crate::{
     cluster::Process,

@@ -16,8 +16,8 @@ use crate::topology::Topology;
 /// `10.B.NUMBER.0/24` is the `NUMBER`th PoP; 0 is the host, and providers come after all PoPs.
 const POPS_MAX: usize = anycast::SUBNETS_FROM as usize - 1;
 const NODES_MAX: usize = 200;
-const ORIGIN: u8 = 253;
-const ROUTER: u8 = 254;
+pub(super) const ORIGIN: u8 = 253;
+pub(super) const ROUTER: u8 = 254;
 
 /// Names and addresses of one network.
 pub struct Plan {
@@ -180,6 +180,8 @@ mod tests {
             paths: Vec::new(),
             default_path: crate::topology::Quality { delay_ms: 7.0, ..Default::default() },
             anycast: None,
+            joined: false,
+            spares: Vec::new(),
             node: toml::Table::new(),
         }
     }

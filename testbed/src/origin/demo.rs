@@ -75,6 +75,7 @@ pub async fn answer(request: Request<Incoming>, count: u64, stats: &Stats) -> Re
             let now = httpdate::fmt_http_date(SystemTime::now());
             plain("max-age=30", format!("{now}, request {count}\n"))
         }
+        "/networks" => plain("max-age=60", "192.0.2.0/24\n".to_owned()),
         "/stats" => text("no-store", "application/json", format!("{}\n", stats.snapshot().to_json())),
         _ => entity::message(StatusCode::NOT_FOUND, "not found; /demo/ lists what is here\n"),
     }

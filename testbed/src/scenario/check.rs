@@ -167,8 +167,11 @@ impl Names {
     fn step(&self, step: &Step, network: bool) -> Result<(), String> {
         let fault = match step {
             Step::Fault(fault) => fault,
-            Step::Rates { .. } => return Ok(()),
-            Step::Storm { through: nodes, .. } | Step::Warm(nodes) => {
+            Step::Rates { .. } | Step::Wait(_) => return Ok(()),
+            Step::Storm { through: nodes, .. }
+            | Step::Warm(nodes)
+            | Step::Write(nodes)
+            | Step::Audit(nodes) => {
                 return self.know(nodes, SelectorContext::Step);
             }
         };

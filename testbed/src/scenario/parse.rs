@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use crate::{
     aliases,
-    chaos::{run::Workload, schedule::Step},
+    chaos::{
+        run::{ItemKind, Workload},
+        schedule::Step,
+    },
     faults::{Fault, Impairment, Nodes},
     versioned::Host,
 };
@@ -61,6 +64,8 @@ pub(super) fn workload() -> Workload {
         purges_per_s: 0.0,
         pushes_per_s: 0.0,
         records_per_s: 0.0,
+        items: ItemKind::BASIC.to_vec(),
+        is_concurrent: false,
         hosts: Host::ALL.to_vec(),
         groups: 10,
         names: 10,
@@ -194,7 +199,7 @@ impl Parser {
             }
             "records" => {
                 self.once("records")?;
-                self.scenario.workload.records_per_s = words::rate(rest)?;
+                records(&mut self.scenario.workload, rest)?;
             }
             "clients" if rest == "move" => {
                 self.once("clients")?;
@@ -245,6 +250,9 @@ impl Parser {
         let (word, rest) = what.split_once(char::is_whitespace).unwrap_or((what, ""));
         match word {
             "storm" => storm(rest.trim()),
+"wait" => Ok(Step::Wait(words::time(rest.trim())?)),
+"write" => Ok(Step::Write(Nodes(one(rest.trim(), "nodes")?.to_owned()))),
+"audit" => Ok(Step::Audit(Nodes(one(rest.trim(), "nodes")?.to_owned()))),
             "warm" => Ok(Step::Warm(Nodes(one(rest.trim(), "nodes")?.to_owned()))),
             "reads" | "purges" => {
                 // An omitted rate keeps its value from the previous step in the file.
@@ -351,6 +359,21 @@ fn reads(workload: &mut Workload, text: &str) -> Result<(), String> {
     }
     if workload.ranges + workload.conditionals + workload.derived > 1.0 {
         return Err("ranges, conditionals and derived objects add up to more than 100%".to_owned());
+    }
+    Ok(())
+}
+
+fn records(workload: &mut Workload, text: &str) -> Result<(), String> {
+    let mut clauses = clauses(text);
+    workload.records_per_s = words::rate(clauses.next().unwrap_or_default())?;
+    let kind =
+        |name| clap::ValueEnum::from_str(name, false).map_err(|_| format!("{name:?} is no kind of item"));
+    for clause in clauses {
+        match clause.strip_prefix("of ") {
+            Some(kinds) => workload.items = kinds.split('+').map(kind).collect::<Result<_, _>>()?,
+            None if clause == "concurrent" => workload.is_concurrent = true,
+            None => return Err(format!("expected \"of list+key\" or \"concurrent\", found {clause:?}")),
+        }
     }
     Ok(())
 }

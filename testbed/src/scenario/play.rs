@@ -24,7 +24,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The allowance for slow faults and the final reads, beyond the duration and settle time.
-const RUN_TIMEOUT: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Only this much of the end of a node's log is kept.
 const LOG_BYTES_MAX: u64 = 8 << 20;
@@ -127,7 +127,7 @@ impl Runner {
             .context("the testbed did not start")?;
         tell(&format!(
             "{} nodes ready after {:.1} s",
-            cluster.state().nodes.len(),
+            cluster.state().members().len(),
             begun.elapsed().as_secs_f64()
         ));
         let limit = scenario.lasts + scenario.settles + RUN_TIMEOUT;
@@ -149,7 +149,7 @@ impl Runner {
             }
         };
         if !found.as_ref().is_ok_and(|found| found.iter().all(|found| found.holds)) {
-            for node in cluster.state().nodes {
+            for node in cluster.state().nodes.iter().filter(|node| node.log().exists()) {
                 if let Err(error) = keep_log(&node.log(), &out.join(format!("{}.log", node.name))) {
                     tell(&format!("the log of {} is lost: {error}", node.name));
                 }
@@ -172,7 +172,7 @@ impl Runner {
         tell: Progress<'_>,
     ) -> anyhow::Result<Vec<Evaluation>> {
         let state = cluster.state();
-        let names: Vec<String> = state.nodes.iter().map(|node| node.name.clone()).collect();
+        let names: Vec<String> = state.members().into_iter().map(|node| node.name).collect();
         cluster.settled(&names, READY_TIMEOUT).await.context("the mesh did not settle")?;
         let versioned = VersionedOrigin::at(state.origin.address);
         versioned.reset_stats().await.context("the origin's counters")?;

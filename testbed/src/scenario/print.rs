@@ -46,7 +46,9 @@ impl Display for Scenario {
             writeln!(out, "pushes {}/s", workload.pushes_per_s)?;
         }
         if workload.records_per_s > 0.0 {
-            writeln!(out, "records {}/s", workload.records_per_s)?;
+            let kinds = Vec::from_iter(workload.items.iter().map(|kind| kind.name())).join("+");
+            let how = if workload.is_concurrent { ", concurrent" } else { "" };
+            writeln!(out, "records {}/s, of {kinds}{how}", workload.records_per_s)?;
         }
         if workload.moves {
             writeln!(out, "clients move")?;
@@ -73,6 +75,9 @@ pub(super) fn step_text(step: &Step) -> String {
         Step::Storm { purges, at_once, wait, through } => {
             format!("storm of {purges} purges, {at_once} at once, waiting for {wait}, through {}", through.0)
         }
+        Step::Wait(time) => format!("wait {}", words::time_text(*time)),
+        Step::Write(nodes) => format!("write {nodes}"),
+        Step::Audit(nodes) => format!("audit {nodes}"),
         Step::Warm(nodes) => format!("warm {}", nodes.0),
     }
 }

@@ -24,6 +24,10 @@ impl Topology {
         ensure!(self.name.is_empty(), "`name` must not be set: it comes from the file name");
         ensure!(!self.title.trim().is_empty(), "`title` is empty");
         self.check_pops()?;
+        for spare in &self.spares {
+            ensure!(self.joined, "`spares` needs `joined`");
+            ensure!(self.nodes().any(|(name, _)| name == *spare), "`spares`: there is no node {spare:?}");
+        }
         self.check_paths()?;
         self.default_path.check().context("`default_path`")?;
         if let Some(pop) = &self.origin.pop {

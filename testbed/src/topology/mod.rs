@@ -38,6 +38,7 @@
 
 mod anycast;
 mod check;
+mod shapes;
 #[cfg(test)]
 mod tests;
 
@@ -46,7 +47,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
-pub use self::anycast::{Anycast, Prefix, Provider};
+pub use self::{
+    anycast::{Anycast, Prefix, Provider},
+    shapes::Shape,
+};
 
 /// Where topologies are, below the top of the repository.
 const HOME: &str = "cluster-configs/topologies";
@@ -61,6 +65,12 @@ pub struct Topology {
     #[serde(default)]
     pub origin: OriginPlace,
     pub pops: Vec<Pop>,
+    /// Whether the mesh is made by `cluster create` and `join`, which needs namespaces. Otherwise tickets are signed offline.
+    #[serde(default)]
+    pub joined: bool,
+    /// The nodes that do not run until a fault joins them.
+    #[serde(default)]
+    pub spares: Vec<String>,
     #[serde(default)]
     pub paths: Vec<Link>,
     /// The quality of the links that `paths` does not list.
@@ -118,8 +128,11 @@ pub struct Quality {
 }
 
 impl Topology {
-    /// Reads and validates a file, or the topology of this name in `cluster-configs/topologies/`.
+    /// Reads and validates a file, a [`Shape`], or the topology of this name in `cluster-configs/topologies/`.
     pub fn load(name_or_path: &str) -> anyhow::Result<Self> {
+        if let Ok(shape) = <Shape as clap::ValueEnum>::from_str(name_or_path, false) {
+            return shape.topology();
+        }
         let file = find(name_or_path)?;
         let text = crate::text::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
         let mut topology = Self::parse(&text).with_context(|| format!("{} is invalid", file.display()))?;
@@ -143,6 +156,7 @@ impl Topology {
                 let table = config.entry("anycast").or_insert_with(|| toml::Table::new().into());
                 merge(table.as_table_mut().context("`node.anycast` is not a table")?, own);
             }
+            None if config.get("anycast").is_some_and(|table| table.get("prefixes").is_some()) => {}
             // The section has no effect without prefixes.
             None => drop(config.remove("anycast")),
         }

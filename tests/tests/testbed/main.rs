@@ -5,6 +5,7 @@ mod chaos;
 mod left;
 mod net;
 mod scenarios;
+mod shapes;
 mod upkeep;
 
 use std::{

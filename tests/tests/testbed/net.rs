@@ -31,6 +31,8 @@ fn topology(quality: Quality) -> Topology {
         paths: vec![Link { between: ["lon".to_owned(), "nyc".to_owned()], quality }],
         default_path: Quality::default(),
         anycast: None,
+        joined: false,
+        spares: Vec::new(),
         node: toml::Table::new(),
     }
 }

@@ -64,7 +64,8 @@ pub fn count(events: &[Event], index: &Index<'_>) -> Coverage {
             | Event::PushRead(_)
             | Event::PushListing { .. }
             | Event::Record(_)
-            | Event::Records { .. } => {}
+            | Event::Records(_)
+            | Event::Lookup(_) => {}
             Event::Logged { .. } => counts.one("logged"),
             Event::Run(_) | Event::Healed { .. } | Event::End { .. } => {}
         }
@@ -161,6 +162,8 @@ pub fn kind(fault: &Fault) -> (&'static str, bool) {
         Fault::Wipe(_) => ("wipe", true),
         Fault::Replace(_) => ("replace", true),
         Fault::Retire(_) => ("retire", true),
+        Fault::Fleet(action, _) => (action.word(), true),
+        Fault::Settle => ("settle", false),
         Fault::Clock(_, 0) => ("clock_right", false),
         Fault::Clock(..) => ("clock", true),
         Fault::Disk(_, DiskState::Full) => ("disk_full", true),

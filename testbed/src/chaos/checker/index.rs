@@ -125,7 +125,8 @@ impl<'a> Index<'a> {
                 | Event::PushRead(_)
                 | Event::PushListing { .. }
                 | Event::Record(_)
-                | Event::Records { .. } => {}
+                | Event::Records(_)
+                | Event::Lookup(_) => {}
                 Event::Logged { node, id, status, selectors } => {
                     index.logged.insert((id, node), (*status, selectors));
                 }

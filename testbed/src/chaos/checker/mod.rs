@@ -74,6 +74,7 @@ pub fn judge(events: &[Event]) -> CheckReport {
     rules::fresh_at_last(&index, &mut findings);
     rules::pushed(events, &mut findings, &mut coverage);
     rules::outlived(events, &mut findings, &mut coverage);
+    rules::one_away(events, &index, &mut findings, &mut coverage);
     rules::procedures_finish(events, &mut findings);
     coverage::lacks(&index, &mut coverage);
     let violations = findings.into_sorted(&mut coverage.counts);

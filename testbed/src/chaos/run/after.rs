@@ -40,6 +40,7 @@ pub(super) async fn settle(
     // A node that was killed or stopped on purpose has no recorded process.
     crashed.retain(|node| node.process.is_some() && !node.is_alive());
     let crashed = crashed.into_iter().map(|node| node.name).collect();
+    mesh.set_joined(&cluster.state().topology.spares, false);
     say("healing all faults");
     {
         // Publishing pauses while the origin restarts.
@@ -56,7 +57,7 @@ pub(super) async fn settle(
     mesh.tasks.close();
     timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("requests in flight did not finish")?;
     say("waiting for all nodes to converge");
-    let names: Vec<String> = mesh.nodes.iter().map(|node| node.name.clone()).collect();
+    let names: Vec<String> = cluster.state().members().into_iter().map(|node| node.name).collect();
     let at_us = mesh.clock.now_us();
     let settled = cluster.settled(&names, time_limit.saturating_sub(healed.elapsed())).await;
     if let Err(error) = settled {
@@ -76,7 +77,7 @@ pub(super) async fn final_reads(mesh: &Arc<Mesh>, say: &(dyn Fn(&str) + Sync)) -
     // The pollers may have started more probes.
     timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("requests in flight did not finish")?;
     let objects = mesh.were_read();
-    let nodes = 0..mesh.nodes.len();
+    let nodes = mesh.members().into_iter();
     say(&format!("reading {} objects at {} nodes", objects.len(), nodes.len()));
     let each = nodes.clone().flat_map(|node| objects.iter().enumerate().map(move |of| (node, of)));
     let reads = each.map(|(node, (number, object))| {

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -46,6 +46,15 @@ pub(super) struct Target {
     pub name: String,
     pub http: SocketAddr,
     pub admin: Admin,
+    pub pop: String,
+    /// Clients use a spare only between its joining and its leaving.
+    pub has_joined: AtomicBool,
+}
+
+impl Target {
+    pub fn is_member(&self) -> bool {
+        self.has_joined.load(Relaxed)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -109,14 +118,28 @@ impl Mesh {
         let mut nodes = Vec::with_capacity(state.nodes.len());
         for node in &state.nodes {
             let admin = cluster.admin(&node.name)?;
-            nodes.push(Target { name: node.name.clone(), http: node.http, admin });
+            let has_joined = AtomicBool::new(!state.topology.spares.contains(&node.name));
+            nodes.push(Target {
+                name: node.name.clone(),
+                http: node.http,
+                admin,
+                pop: node.pop.clone(),
+                has_joined,
+            });
         }
         let place = |name: &String| {
             let place = nodes.iter().position(|node| node.name == *name);
             place.with_context(|| format!("there is no node {name}"))
         };
-        let through = through.iter().map(place).collect::<anyhow::Result<Vec<usize>>>()?;
-        anyhow::ensure!(!through.is_empty(), "no node is selected for requests");
+        let through = through
+            .iter()
+            .chain(&state.topology.spares)
+            .map(place)
+            .collect::<anyhow::Result<Vec<usize>>>()?;
+        anyhow::ensure!(
+            through.iter().any(|node| nodes[*node].is_member()),
+            "no node is selected for requests"
+        );
         let longest = objects.all().iter().map(|object| object.bytes).max().unwrap_or_default();
         let body_bytes_max = usize::try_from(longest)? + BODY_BYTES_MORE;
         Ok(Self {
@@ -168,6 +191,9 @@ impl Mesh {
 
     /// Reads a whole object at one specific node, and before it one of its derived objects, in turn.
     pub async fn probe(&self, node: usize, object: &Object, protocol: Protocol, is_last: bool) {
+        if !self.nodes[node].is_member() {
+            return;
+        }
         let turn = self.counts.probes.fetch_add(1, Relaxed) as usize;
         let derived = self.has_derived.then_some(Kind::Derived(Derived::ALL[turn % Derived::ALL.len()]));
         for kind in derived.into_iter().chain([Kind::Whole]) {
@@ -189,8 +215,19 @@ impl Mesh {
 
     /// Picks one of the clients' nodes, round robin.
     pub fn through_nth(&self, number: u64) -> usize {
-        let count = self.through.len() as u64;
-        self.through[usize::try_from(number % count).unwrap_or_default()]
+        let present: Vec<usize> =
+            self.through.iter().copied().filter(|node| self.nodes[*node].is_member()).collect();
+        present[(number % present.len() as u64) as usize]
+    }
+
+    pub fn set_joined(&self, names: &[String], has_joined: bool) {
+        for node in self.nodes.iter().filter(|node| names.contains(&node.name)) {
+            node.has_joined.store(has_joined, Relaxed);
+        }
+    }
+
+    pub fn members(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].is_member()).collect()
     }
 
     /// Returns whether a complete response arrived.

@@ -34,6 +34,9 @@ async fn poll_one(mesh: &Arc<Mesh>, number: usize) {
     let mut pending: VecDeque<Acknowledged> = VecDeque::new();
     loop {
         ticks.tick().await;
+        if !node.is_member() {
+            continue;
+        }
         let at_us = mesh.clock.now_us();
         let Ok(Ok(status)) = timeout(TIMEOUT, node.admin.get::<Status>("/v1/status")).await else { continue };
         let done_us = mesh.clock.now_us();

@@ -81,7 +81,12 @@ impl<'a> Publisher<'a> {
         anyhow::ensure!(!files.is_empty(), "no push was acknowledged: the history says why");
         let deadline = Instant::now() + RECOVERY;
         self.client.forget();
-        let reads = self.mesh.nodes.iter().flat_map(|node| files.iter().map(move |file| (node, *file)));
+        let reads = self
+            .mesh
+            .nodes
+            .iter()
+            .filter(|node| node.is_member())
+            .flat_map(|node| files.iter().map(move |file| (node, *file)));
         let reads = stream::iter(reads).for_each_concurrent(4, |(node, (bucket, name))| async move {
             for ask in
                 [node.admin.ask(&format!("/v1/buckets/{bucket}/files/{name}")), visit(node, bucket, name)]
@@ -140,6 +145,9 @@ impl<'a> Publisher<'a> {
 
     /// Reads one file of the release, and lists all of them.
     async fn browse(&self, node: &Target, turn: u64) {
+        if !node.is_member() {
+            return;
+        }
         let name = turn % RELEASE_FILES as u64;
         let read = self.read(node, &visit(node, RELEASES, name), RELEASES, name).await;
         self.mesh.recorder.record(Event::PushRead(read)).await;
@@ -171,6 +179,7 @@ impl<'a> Publisher<'a> {
             node: node.name.clone(),
             path: format!("{}{}", ask.host, ask.target),
             at_us,
+            done_us: self.mesh.clock.now_us(),
             is_last: false,
             found,
         }

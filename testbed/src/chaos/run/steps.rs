@@ -6,7 +6,7 @@ use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
@@ -15,11 +15,11 @@ use crate::{
         schedule::{Schedule, Step},
     },
     client::Protocol,
-    faults::{Fault, Faults, OriginState},
+    faults::{Action, Fault, Faults, OriginState},
     versioned::Scope,
 };
 
-use super::{Rates, mesh::Mesh, purgers, requests::PurgePlan};
+use super::{Rates, mesh::Mesh, purgers, records::Registrar, requests::PurgePlan};
 
 /// A fault that takes longer is recorded as failed.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,6 +29,7 @@ const WARM_AT_ONCE: usize = 16;
 pub(super) struct Steps<'a> {
     pub mesh: &'a Arc<Mesh>,
     pub faults: &'a Faults,
+    pub registrar: Option<&'a Registrar<'a>>,
     pub rates: &'a watch::Sender<Rates>,
     pub on_progress: &'a (dyn Fn(&str) + Sync),
     pub seed: u64,
@@ -40,7 +41,22 @@ impl Steps<'_> {
         for (number, (when, step)) in schedule.iter().enumerate() {
             sleep_until(begun + *when).await;
             match step {
-                Step::Fault(fault) => self.inflict(fault).await,
+                Step::Fault(fault) => {
+                    // Further faults would take a second machine from a mesh that is not whole.
+                    if !self.inflict(fault).await && *fault == Fault::Settle {
+                        break;
+                    }
+                }
+                Step::Wait(time) => sleep(*time).await,
+                Step::Write(nodes) => {
+                    for node in self.places(&self.faults.resolve(nodes).await?)? {
+                        self.registrar.context("`write` needs the workload of records")?.write(node).await?;
+                    }
+                }
+                Step::Audit(nodes) => {
+                    let nodes = self.places(&self.faults.resolve(nodes).await?)?;
+                    self.registrar.context("`audit` needs the workload of records")?.audit(&nodes).await;
+                }
                 Step::Rates { reads_per_s, purges_per_s } => {
                     (self.on_progress)(&format!("{reads_per_s} reads and {purges_per_s} purges per second"));
                     self.rates.send_replace(Rates { reads_per_s: *reads_per_s, purges_per_s: *purges_per_s });
@@ -61,8 +77,8 @@ impl Steps<'_> {
         Ok(())
     }
 
-    /// A failed fault is recorded with its error, so that the checker does not count it.
-    async fn inflict(&self, fault: &Fault) {
+    /// Returns whether it succeeded. A failed fault is recorded with its error, so that the checker does not count it.
+    async fn inflict(&self, fault: &Fault) -> bool {
         let mesh = self.mesh;
         let inflicted = async {
             if let Fault::Origin(how @ (OriginState::Dead | OriginState::Healthy)) = fault {
@@ -87,7 +103,12 @@ impl Steps<'_> {
             None => fault.to_string(),
             Some(error) => format!("{fault}: {error}"),
         });
+        if let Fault::Fleet(action @ (Action::Join | Action::JoinCache | Action::Leave), _) = fault {
+            mesh.set_joined(&nodes, *action != Action::Leave);
+        }
+        let is_done = error.is_none();
         mesh.recorder.record(Event::Fault { at_us, done_us, fault: fault.clone(), nodes, error }).await;
+        is_done
     }
 
     async fn storm(

@@ -82,6 +82,8 @@ fn states(fault: &Fault) -> Vec<(String, bool)> {
         | Fault::Wipe(_)
         | Fault::Replace(_)
         | Fault::Retire(_)
+        | Fault::Fleet(..)
+        | Fault::Settle
         | Fault::Uplink { .. } => Vec::new(),
     }
 }

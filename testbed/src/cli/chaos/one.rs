@@ -50,12 +50,12 @@ impl One<'_> {
             Err(_) if interrupted.is_cancelled() => return Ok(INTERRUPTED),
             Err(error) => return Err(error),
         };
-        let schedule = match chaos.calm {
-            true => Schedule::new(),
-            false if chaos.machines => {
-                schedule::of_machines(&cluster.state().nodes, *seed, Duration::from_secs(chaos.seconds))
-            }
-            false => schedule::by_seed(&cluster, *seed, Duration::from_secs(chaos.seconds)),
+        let time = Duration::from_secs(chaos.seconds);
+        let schedule = match chaos.shape {
+            _ if chaos.calm => Schedule::new(),
+            Some(shape) => schedule::of_shape(shape, &cluster.running(), *seed, time),
+            None if chaos.machines => schedule::of_machines(&cluster.state().nodes, *seed, time),
+            None => schedule::by_seed(&cluster, *seed, time),
         };
         let told = schedule::describe(&schedule);
         say!("schedule of seed {seed}:\n{}", told.trim_end());
@@ -153,7 +153,7 @@ impl One<'_> {
 
     /// Saves the nodes' logs for debugging.
     fn keep_logs(&self, cluster: &Cluster) {
-        for node in cluster.state().nodes {
+        for node in cluster.state().nodes.iter().filter(|node| node.log().exists()) {
             let to = self.out.join(format!("{}.log", node.name));
             if let Err(error) = fs::copy(node.dir.join("node.log"), &to) {
                 eprintln!("the log of {} is lost: {error}", node.name);

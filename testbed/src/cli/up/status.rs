@@ -70,7 +70,8 @@ impl Status {
             eprintln!("{error:#}");
             code = 3;
         }
-        let state = cluster.state();
+        let mut state = cluster.state();
+        state.nodes = state.in_use();
         let seen = cluster.look_at(&state.nodes).await;
         let overview = overview(&state, cluster.dir(), &seen);
         if self.json {

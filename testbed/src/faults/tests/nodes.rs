@@ -23,6 +23,8 @@ fn state(netns: bool, faulty: bool) -> State {
         paths: Vec::new(),
         default_path: crate::topology::Quality::default(),
         anycast: None,
+        joined: false,
+        spares: Vec::new(),
         node: toml::Table::new(),
     };
     let nodes = topology.nodes().map(|(name, pop)| Node {

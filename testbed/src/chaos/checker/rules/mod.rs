@@ -1,11 +1,13 @@
 //! The checker's rules.
 
+mod away;
 mod content;
 mod demands;
 mod logs;
 mod pushed;
 mod records;
 
+pub use away::one_away;
 pub use content::{fenced_everywhere, fresh_at_last, of_its_time, purged_at_the_node, shown, undamaged};
 pub use logs::{converged, in_order, logged, one_purge, recorded};
 pub use pushed::pushed;

@@ -132,7 +132,14 @@ mod tests {
     }
 
     fn read(node: &str, at_us: Micros, found: Found) -> Event {
-        Event::PushRead(PushRead { node: node.into(), path: "0".into(), at_us, is_last: at_us >= 100, found })
+        Event::PushRead(PushRead {
+            node: node.into(),
+            path: "0".into(),
+            at_us,
+            done_us: at_us,
+            is_last: at_us >= 100,
+            found,
+        })
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     chaos::history::{Event, Micros},
-    faults::{DiskState, Fault, OriginState},
+    faults::{Action, DiskState, Fault, OriginState},
 };
 
 /// The row of the origin.
@@ -115,13 +115,15 @@ fn change(fault: &Fault) -> (Option<&'static str>, &'static [&'static str]) {
         Fault::Clock(..) => (Some("clock"), &[]),
         Fault::Disk(_, DiskState::Healthy) => (None, &["disk"]),
         Fault::Disk(..) => (Some("disk"), &[]),
-        Fault::Cut { .. } | Fault::Link { .. } | Fault::Flap { .. } | Fault::Uplink { .. } => {
-            (Some("cut"), &[])
-        }
+        Fault::Cut { .. }
+        | Fault::Link { .. }
+        | Fault::Flap { .. }
+        | Fault::Uplink { .. }
+        | Fault::Fleet(Action::Firewall, _) => (Some("cut"), &[]),
         // The origin has one fault at a time.
         Fault::Origin(OriginState::Healthy) => (None, &["down", "slow"]),
         Fault::Origin(OriginState::Slow(_)) => (Some("slow"), &["down"]),
         Fault::Origin(OriginState::Dead | OriginState::Errors) => (Some("down"), &["slow"]),
-        Fault::KeepDisk(_) | Fault::Heal => (None, &[]),
+        Fault::KeepDisk(_) | Fault::Fleet(..) | Fault::Settle | Fault::Heal => (None, &[]),
     }
 }

@@ -1,0 +1,49 @@
+//! The network settings of one machine: its address towards other nodes, and its firewall.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use anyhow::{Context, Result};
+
+use super::{State, ip, plan, v4};
+
+const TABLE: &str = "ip testbed";
+
+impl State {
+    /// Makes a new address the source of a machine's default route, and takes the `former` one away unless it is the `fixed` one.
+    pub fn readdress(
+        &self,
+        namespace: &str,
+        fixed: IpAddr,
+        former: IpAddr,
+        taken: &[IpAddr],
+    ) -> Result<IpAddr> {
+        let old = v4(&[former])?[0];
+        let router = self.router(old).with_context(|| format!("{old} is in no PoP"))?;
+        let [first, second, third, last] = old.octets();
+        let at = |last| IpAddr::from(Ipv4Addr::new(first, second, third, last));
+        let new = (last..plan::ORIGIN).chain(1..last).map(at).find(|address| !taken.contains(address));
+        let (new, gateway) = (new.context("the PoP has no free address")?, at(plan::ROUTER));
+        let mut machine =
+            format!("address add {new}/32 dev uplink\nroute replace default via {gateway} src {new}\n");
+        let mut routes = format!("route add {new}/32 via {fixed}\n");
+        if former != fixed {
+            machine += &format!("address del {former}/32 dev uplink\n");
+            routes += &format!("route del {former}/32\n");
+        }
+        ip::batch(Some(namespace), &machine, &[])?;
+        ip::batch(Some(&router.namespace), &routes, &[])?;
+        Ok(new)
+    }
+}
+
+/// Drops what arrives for the `closed` address, except for the answers to the machine's own connections. `None` opens it.
+pub fn firewall(namespace: &str, closed: Option<IpAddr>) -> Result<()> {
+    let rules = closed.map_or(format!("delete table {TABLE}"), |address| {
+        format!(
+            "add chain {TABLE} input {{ type filter hook input priority 0; }}; \
+             add rule {TABLE} input iif uplink ip daddr {address} ct direction original drop"
+        )
+    });
+    let done = ip::run(&["netns", "exec", namespace, "nft", &format!("add table {TABLE}; {rules}")]);
+    done.map(drop).context("cannot set the firewall (package nftables)")
+}
