@@ -12,10 +12,10 @@ use http::{Method, Response};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::problem::Problem;
 use starling_base::{
     handler::Request,
     metrics::{Collector, Scrape, expose},
+    problem::Problem,
 };
 use starling_rules::geo::{self, Place};
 use starling_rum::{Scope, local_response};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use starling_base::problem::Problem;
 use starling_base::{
     clock::{Clock, unix_ms},
+    problem::Problem,
     trust::Trust,
 };
 use starling_proto::purge::{Catalog, Usage};

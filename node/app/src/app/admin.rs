@@ -53,6 +53,8 @@ impl Deps<'_> {
         let following = telemetry.start(peers, observe, stop.child_token());
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
         let (adverts, files) = (Arc::clone(&routes), listeners.front.certificates());
+        let mut metrics = self.metrics();
+        metrics.register(Arc::clone(&reporter));
         AdminState {
             purges: Arc::new(self.forwarder.clone()),
             control: Arc::new(NodeControl {
@@ -85,7 +87,7 @@ impl Deps<'_> {
             key_of: Arc::new(move |url| key_of(&edge, url)),
             analytics: Some(self.analytics.clone()),
             clock: core.clock,
-            metrics: Arc::new(self.metrics()),
+            metrics: Arc::new(metrics),
             certificates: certificates.run(reconciler.views(), files, mesh.as_ref(), tasks, stop),
         }
     }

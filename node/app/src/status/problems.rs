@@ -1,6 +1,6 @@
 //! The list of problems that need an operator's attention.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use starling_base::problem::Problem;
 use starling_proto::{NodeId, members::View};
@@ -11,6 +11,7 @@ use crate::{
     anycast::Routes,
     clock::unix_now,
     front::{CertificateValidity, Certificates},
+    metrics::{By, Collector, Scrape, expose},
     relay::Relays,
     roster::RosterManager,
     services::limits,
@@ -138,6 +139,17 @@ impl Reporter {
             problems.extend(own.map(|problem| problem.about("service", name)));
         }
         problems
+    }
+}
+
+impl Collector for Reporter {
+    fn collect(&self, out: &mut Scrape) {
+        let mut counts = BTreeMap::<_, usize>::new();
+        self.diagnosis().iter().for_each(|problem| *counts.entry(problem.code).or_default() += 1);
+        expose! { out;
+            /// Problems that this node reports now. A code without any has no series.
+            gauge starling_problems = By("code", counts);
+        }
     }
 }
 

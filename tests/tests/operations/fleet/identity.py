@@ -28,6 +28,10 @@ admin = "0.0.0.0:9000"
 name = "operator"
 token = "{TOKEN}"
 scopes = ["admin"]
+[alerts]
+url = "http://{ORIGIN}/alerts"
+interval_ms = "1s"
+for_ms = "1s"
 [[services]]
 name = "site"
 hosts = ["site.test"]
@@ -121,6 +125,8 @@ def the_last_signer_may_restart_but_not_leave_unnoticed():
     until("the signer is missed", lambda: "SignerAway" in second.problems())
     second.run("peers remove first")
     assert "cluster.key" in second.problems()["NoSigner"]["remedy"]
+    assert 'starling_problems{code="NoSigner"} 1' in second.request(9000, "/metrics")[1]
+    until("an alert fires", lambda: "NoSigner" in second.request(9000, "/v1/alerts")[1])
     assert "[NoSigner]" in second.run("status")
     assert "no node holds the cluster key" in second.run("doctor", code=1)
 
@@ -159,7 +165,7 @@ def settle(*machines):
     def is_settled(machine):
         status, peers = machine.api("/v1/status"), machine.api("/v1/peers")["peers"]
         alive = sorted(peer["address"] for peer in peers if peer["status"] == "alive")
-        has_voters = len(machines) < 3 or len(status["group"]["voters"]) >= 3
+        has_voters = len(machines) < 3 or machine is not machines[0] or len(status["group"]["voters"]) >= 3
         return alive == addresses and status["ready"] and status["fence_valid"] and has_voters
 
     until("the mesh has settled", lambda: all(map(is_settled, machines)))
@@ -230,6 +236,8 @@ class Machine:
         return self
 
     def found(self):
+        file = self.dir / "starling.toml"
+        file.write_text(file.read_text().replace("[node]", "[node]\nregion_expect = 1"))
         self.run(f"cluster create --name {self.name} --region eu --pop {self.name}")
         return self.start()
 
@@ -297,6 +305,10 @@ class Machine:
 
 class Origin(http.server.BaseHTTPRequestHandler):
     version = 0
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        self.do_GET()
 
     def do_GET(self):
         body = str(Origin.version)

@@ -118,7 +118,7 @@ async fn a_node_without_a_valid_ticket_is_refused_and_learns_nothing() {
         .await;
 }
 
-/// A node checks its own ticket when it starts; this one is still good then, and no longer when it meets the mesh.
+/// The ticket is still good when the node starts, and no longer when it meets the mesh.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ticket_that_ran_out_meanwhile_opens_nothing() {
     let cluster = Arc::new(Cluster::init().await);
