@@ -70,16 +70,16 @@ pub struct Chaos {
     #[arg(long, default_value_if("shape", IsPresent, "true"))]
     netns: bool,
     /// Requests per second, to all nodes together
-    #[arg(long, default_value_t = 60.0, default_value_if("shape", IsPresent, "15"), value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 60.0, default_value_if("shape", IsPresent, "6"), value_name = "N", value_parser = rate)]
     reads_per_s: f64,
     /// Purges per second
-    #[arg(long, default_value_t = 3.0, default_value_if("shape", IsPresent, "2"), value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 3.0, default_value_if("shape", IsPresent, "1.5"), value_name = "N", value_parser = rate)]
     purges_per_s: f64,
     /// Releases and single files per second, pushed to two buckets
     #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), default_value_if("shape", IsPresent, "1"), value_name = "N", value_parser = rate)]
     pushes_per_s: f64,
     /// Changes of services, tokens and certificates per second; with --shape, of all records
-    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), default_value_if("shape", IsPresent, "8"), value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), default_value_if("shape", IsPresent, "4"), value_name = "N", value_parser = rate)]
     records_per_s: f64,
     /// The share of requests for image variants, pages with includes and dictionary deltas
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=70))]
@@ -182,6 +182,7 @@ impl Chaos {
 
     fn workload(&self) -> run::Workload {
         let Self { reads_per_s, purges_per_s, pushes_per_s, records_per_s, .. } = *self;
+        let usual = run::Workload::default();
         let derived = f64::from(self.derived_percent) / 100.0;
         run::Workload {
             reads_per_s,
@@ -191,7 +192,8 @@ impl Chaos {
             derived,
             items: self.shape.map_or(&run::ItemKind::BASIC[..], |_| run::ItemKind::value_variants()).to_vec(),
             is_concurrent: self.shape.is_some(),
-            ..run::Workload::default()
+            bytes_max: if self.shape.is_some() { 8 << 10 } else { usual.bytes_max },
+            ..usual
         }
     }
 

@@ -38,7 +38,15 @@ impl Cluster {
             self.any_admin()?.post("/v1/invites", &json!({})).await?.json().context("the invite")?;
         let mut words = vec!["join", invite["token"].as_str().context("the invite has no token")?];
         words.extend(is_cache.then_some("--no-shield"));
-        self.enter(node, &words).await
+        self.enter(node, &words).await?;
+        self.inner.state_dir.change(|state| {
+            state
+                .nodes
+                .iter_mut()
+                .filter(|other| other.name == node.name)
+                .for_each(|node| node.is_cache = is_cache);
+            Ok(())
+        })
     }
 
     /// The admin API of the first member that runs.

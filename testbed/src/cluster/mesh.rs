@@ -57,6 +57,7 @@ impl Node {
             namespace: None,
             binary: None,
             is_first: false,
+            is_cache: false,
             process: None,
         }
     }

@@ -122,6 +122,9 @@ pub struct Node {
     /// Whether it starts without peers, like the first node of a mesh.
     #[serde(default)]
     pub is_first: bool,
+    /// Whether it has joined as a pure cache, which is in no group.
+    #[serde(default)]
+    pub is_cache: bool,
     /// This is `None` after the node was killed or stopped on purpose.
     pub process: Option<Process>,
 }

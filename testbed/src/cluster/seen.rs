@@ -127,7 +127,10 @@ impl Cluster {
             let mut seen = self.look(node).await?;
             seen.status.versions.values_mut().for_each(String::clear);
             let voters = seen.status.group.as_ref().map_or(0, |group| group.voters.len());
-            if voters < 3 && members.iter().filter(|member| member.region == node.region).count() >= 3 {
+            if !node.is_cache
+                && voters < 3
+                && members.iter().filter(|member| member.region == node.region).count() >= 3
+            {
                 bail!("it knows {voters} voters");
             }
             Ok(seen)
@@ -221,6 +224,7 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<NodeView>]) -> Vec<String> {
             lacks.push(format!("{name} knows nothing of the log of {region}"));
         }
         match seen.status.group.as_ref() {
+            _ if node.is_cache => {}
             None => lacks.push(format!("{name} is in no group")),
             Some(Group { problem: Some(problem), .. }) => lacks.push(format!("{name}: its group: {problem}")),
             Some(Group { leader: Some(leader), .. }) if names.contains(leader.as_str()) => {}

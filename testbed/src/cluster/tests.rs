@@ -22,6 +22,7 @@ pub fn state(topology: &str) -> State {
             namespace: None,
             binary: None,
             is_first: false,
+            is_cache: false,
             process: None,
         })
         .collect();

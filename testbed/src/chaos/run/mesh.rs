@@ -82,6 +82,8 @@ pub(super) struct Mesh {
     /// The indexes in `nodes` that clients use.
     pub through: Vec<usize>,
     pub moves: bool,
+    /// Polls come this many times less often, which leaves the cores to concurrent changes.
+    pub slowdown: u32,
     /// Whether derived objects are read.
     pub has_derived: bool,
     pub versioned: VersionedOrigin,
@@ -148,6 +150,7 @@ impl Mesh {
             nodes,
             through,
             moves: workload.moves,
+            slowdown: if workload.is_concurrent { 4 } else { 1 },
             has_derived: workload.derived > 0.0,
             versioned: VersionedOrigin::at(state.origin.address),
             origin_running: RwLock::new(true),

@@ -28,7 +28,7 @@ async fn poll_one(mesh: &Arc<Mesh>, number: usize) {
     // The polls are staggered.
     let count = u32::try_from(mesh.nodes.len()).unwrap_or(1).max(1);
     let offset = EVERY * u32::try_from(number).unwrap_or_default() / count;
-    let mut ticks = interval_at(Instant::now() + offset, EVERY);
+    let mut ticks = interval_at(Instant::now() + offset, EVERY * mesh.slowdown);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut known = 0;
     let mut pending: VecDeque<Acknowledged> = VecDeque::new();

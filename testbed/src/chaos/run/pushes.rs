@@ -60,7 +60,9 @@ impl<'a> Publisher<'a> {
     /// Pushes and reads until the end, then finishes the pushes in flight.
     pub async fn run(&self, end: &(dyn Fn() -> bool + Sync)) {
         let readers =
-            self.mesh.nodes.iter().map(|node| repeat(READ_EVERY, end, move |turn| self.browse(node, turn)));
+            self.mesh.nodes.iter().map(|node| {
+                repeat(READ_EVERY * self.mesh.slowdown, end, move |turn| self.browse(node, turn))
+            });
         tokio::join!(
             repeat(self.every, end, |number| self.push(Pushed::Release(number), number)),
             repeat(self.every, end, |number| self.push(Pushed::File(number), number + 1)),

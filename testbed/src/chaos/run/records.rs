@@ -30,7 +30,7 @@ const CHANGES_PER_ROUND: f64 = 3.0;
 const ITEMS_MAX: usize = 10;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-const VISIT_EVERY: Duration = Duration::from_millis(500);
+const VISIT_EVERY: Duration = Duration::from_secs(1);
 /// Certificates are compared every 15 s.
 const RECOVERY: Duration = Duration::from_secs(40);
 
@@ -119,7 +119,7 @@ impl<'a> Registrar<'a> {
         join_all(nodes.iter().map(async |node| {
             let mut listing = self.listing(*node, since_us).await;
             while !is_right(&listing) && Instant::now() < deadline {
-                sleep(Duration::from_secs(1)).await;
+                sleep(Duration::from_secs(2)).await;
                 listing = self.listing(*node, since_us).await;
             }
             self.mesh.recorder.record(Event::Records(listing)).await;

@@ -29,6 +29,7 @@ fn state(netns: bool, faulty: bool) -> State {
     };
     let nodes = topology.nodes().map(|(name, pop)| Node {
         is_first: false,
+        is_cache: false,
         process: (name != "nyc-1").then_some(Process { pid: 0, began: 0 }),
         name,
         region: pop.region.clone(),

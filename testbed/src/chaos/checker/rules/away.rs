@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     chaos::{
         checker::{Coverage, Index, coverage::is_served, findings::Findings, knowledge::Span},
-        history::{Ended, Event, Found, Micros},
+        history::{Ended, Event, Found, Kind, Micros, Outcome},
     },
     faults::{Action, DiskState, Fault},
 };
@@ -26,7 +26,8 @@ pub fn one_away(events: &[Event], index: &Index<'_>, findings: &mut Findings, co
         return;
     }
     let (mut checked, mut while_away) = (0, 0);
-    for Call { node, span, is_change, failure } in events.iter().filter_map(Call::of) {
+    let calls = events.iter().filter(|event| !has_lost_its_version(event, index)).filter_map(Call::of);
+    for Call { node, span, is_change, failure } in calls {
         let mut away = absences.during(span);
         let is_excused = away.contains(node) || absences.excused.iter().any(|excused| excused.meets(span));
         away.retain(|name| members.contains(name));
@@ -43,6 +44,17 @@ pub fn one_away(events: &[Event], index: &Index<'_>, findings: &mut Findings, co
     coverage
         .counts
         .extend([("calls_checked".to_owned(), checked), ("calls_with_one_away".to_owned(), while_away)]);
+}
+
+/// Whether a body broke off whose object was cached in part and has changed since. No node can complete such a response.
+fn has_lost_its_version(event: &Event, index: &Index<'_>) -> bool {
+    let Event::Read(read) = event else { return false };
+    let latest = index.content_versions.may_have(&read.object, read.done_us);
+    let mut ranges = index.reads().filter(|other| {
+        other.object == read.object && matches!(other.kind, Kind::Range(..)) && other.at_us <= read.done_us
+    });
+    matches!(read.outcome, Outcome::Failed { is_unanswered: false, .. })
+        && ranges.any(|range| super::shown(range).is_some_and(|version| version < latest))
 }
 
 struct Absences<'a> {

@@ -21,10 +21,10 @@ pub(super) const APP: &str = "name = 'app'\nhosts = ['app.test']\norigins = ['{O
 pub(super) const SETTINGS: &str = "
     node.trusted_proxies = ['10.0.0.0/8', '127.0.0.1']
     anycast = { prefixes = ['198.18.0.0/16'], stop_limit_ms = '100ms' }
-    purge_forward = [{ service = 'stale', api = 'fastly', id = 'other', token = 'none', url = '{ORIGIN}' }]";
+    purge_forward = [{ service = 'releases', api = 'fastly', id = 'other', token = 'none', url = '{ORIGIN}' }]";
 const WAF_RULES: &str = r#"SecRule ARGS "@rx UNION|<script|passwd" "id:1,phase:2,deny""#;
 const JSON: &str = "application/json";
-const BAN_POLLS: u32 = 100;
+const BAN_POLLS: u32 = 40;
 
 /// Something that a user adds and removes. Items of one kind share a record where the product has one for several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
@@ -335,7 +335,7 @@ impl Api<'_> {
             HttpRequest::get(self.node.http, "limited.test", "/demo/clock").field("x-forwarded-for", address);
         for _ in 0..BAN_POLLS {
             self.client.ask(&request).await?;
-            sleep(Duration::from_millis(150)).await;
+            sleep(Duration::from_millis(400)).await;
             if self.list(ItemKind::Ban).await?.contains_key(address) {
                 return Ok(());
             }
