@@ -1,6 +1,6 @@
 //! `/v1/certificates`: lists certificates, and uploads them to all nodes. No response contains a private key.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     Json,
@@ -12,6 +12,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Api, ApiError, extract::body_of};
+
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The node's certificate store.
 pub trait Certificates: Send + Sync {
@@ -92,6 +94,8 @@ pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> 
 }
 
 async fn set(api: &Api, name: String, pem: Option<String>) -> Answer<Json<CertificateSet>> {
-    let missed = api.state.certificates.set(name.clone(), pem).await?;
+    // A stopping node ends its operations before its link, so it acknowledges nothing that it cannot pass on.
+    let missed =
+        api.state.operations.run(CHANGE_TIMEOUT, api.state.certificates.set(name.clone(), pem)).await?;
     Ok(Json(CertificateSet { name, missed }))
 }
