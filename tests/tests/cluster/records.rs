@@ -4,7 +4,9 @@ use std::{process::Command, sync::Arc};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use starling_tests::{Cluster, Mesh, Node, Request, Response, netns::Net, send, starling, until};
+use starling_tests::{
+    Cluster, Mesh, Node, Request, Response, fault_library, netns::Net, send, starling, until,
+};
 
 const SHOP: &str = "/v1/services/shop";
 
@@ -175,4 +177,36 @@ async fn a_change_from_an_outdated_version_is_refused() {
             starling(&["services", "set", "shop", &file, "--if-match", etag, "--admin", &admin]).await;
         assert_eq!(output.code, Some(code), "{output:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newcomers_forgotten_deletions_erase_nothing_of_the_mesh() {
+    let mesh = Mesh::builder().pop("eu", "lon", 1).start().await;
+    mesh.converged().await;
+    edit_list(mesh.node("lon-1"), "old", "add", &["192.0.2.1"]).await;
+    let mut lone = Node::builder().origin("http://127.0.0.1:1").faulty(&fault_library()).start().await;
+    let hosts = Vec::from_iter((0..20_000).map(|number| format!("h{number:050}.example")));
+    change(&lone, "POST", "/v1/lists/large", json!({ "add": hosts })).await;
+    edit_list(&lone, "gone", "add", &["192.0.2.2"]).await;
+    edit_list(&lone, "gone", "remove", &["192.0.2.2"]).await;
+    lone.stop().await;
+    std::fs::write(lone.dir().join("fault"), format!("clock {}", 40 * 86_400_000_u64)).unwrap();
+    lone.restart().await;
+    until("the deletion is forgotten", async || {
+        let records = lone.admin_get("/v1/backup").await.expect_status(200).text();
+        (!records.contains("list/gone")).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    lone.stop().await;
+
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::rename(lone.data(), dir.path().join("data")).unwrap();
+    let peer = format!("--peer={}", mesh.mesh_address("lon-1"));
+    let joined =
+        Node::builder().args(&["--region=eu", "--pop=lon", "--mesh=127.0.0.1:0", &peer]).start_in(dir).await;
+    until("the newcomer has the mesh's list", async || {
+        (joined.admin_get("/v1/lists/old").await.status == 200).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    all_show(&mesh, "/v1/lists", ("lists", "name"), &["large", "old"]).await;
 }
