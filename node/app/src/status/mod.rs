@@ -170,8 +170,11 @@ impl Reporter {
     /// partition would take all nodes out of their load balancers.
     fn has_started(&self) -> bool {
         let Some(mesh) = self.mesh.as_ref().filter(|_| !self.was_ready.load(Relaxed)) else { return true };
-        let has_certificates = self.acme.has_compared() || mesh.view.borrow().reachable().next().is_none();
-        let is_ready = (self.trust.is_caught_up() && self.records.is_followed() && has_certificates)
+        let is_alone = mesh.view.borrow().reachable().next().is_none();
+        // A node that is cut off serves sooner than it asks for traffic.
+        let is_current = self.trust.is_caught_up() && (!is_alone || self.trust.is_fenced(self.clock.up_ms()));
+        let has_certificates = self.acme.has_compared() || is_alone;
+        let is_ready = (is_current && self.records.is_followed() && has_certificates)
             || (self.clock.up_ms() > ISOLATED_READY_MS && !self.store.stamp().is_empty());
         self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
     }
