@@ -18,7 +18,7 @@ use starling_base::channels::seen;
 use starling_proto::{
     NodeId,
     purge::Version,
-    wire::{Call, Lease, NotCommitted, Refusal, Reply},
+    wire::{Call, Lease, Refusal, Reply},
 };
 use tokio::time::{Instant, timeout};
 
@@ -294,9 +294,4 @@ async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
         running.overwritten.cancel();
     }
     is_overwritten
-}
-
-/// Whether this error proves that the responder did not write the proposal.
-pub(super) fn is_unwritten(error: &NotCommitted) -> bool {
-    matches!(error, NotCommitted::NoQuorum { .. } | NotCommitted::Refused(_))
 }

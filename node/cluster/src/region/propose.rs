@@ -24,7 +24,6 @@ use tokio::{
 
 use super::{
     HAND_OVER_TIMEOUT,
-    calls::is_unwritten,
     member::{Member, PROPOSALS_MAX, Running},
     types::{Proposed, id_and_epoch},
     wire::{Request, Response, ask},
@@ -171,13 +170,13 @@ impl Member {
         let left = deadline.saturating_duration_since(Instant::now());
         let limit = left.min(ATTEMPT_MAX).max(ATTEMPT_MIN);
         let mut sent = proposal.clone();
-        sent.deadline_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
+        // A busy leader gives up early enough for its reply to arrive, or it would count as silent.
+        sent.deadline_ms = u32::try_from(limit.as_millis() * 5 / 6).unwrap_or(u32::MAX);
         match self.wire.call(to, Call::Propose(sent), limit).await {
             Ok(Reply::Proposed(Ok(committed))) => Attempt::Done(committed),
             Ok(Reply::Proposed(Err(error @ NotCommitted::Refused(_)))) => Attempt::Never(error),
-            Ok(Reply::Proposed(Err(error))) => {
-                Attempt::Not { may_be_written: !is_unwritten(&error), why: error.to_string() }
-            }
+            Ok(Reply::Proposed(Err(NotCommitted::NoQuorum { why, .. }))) => not(&why),
+            Ok(Reply::Proposed(Err(error))) => Attempt::Not { may_be_written: true, why: error.to_string() },
             Ok(_) => not("the peer sent an unexpected reply"),
             Err(lost) => Attempt::Not {
                 may_be_written: lost.may_have_arrived,
@@ -214,9 +213,6 @@ impl Member {
 
     /// Writes the proposal as the leader, unless its key is already in the log.
     async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Attempt {
-        let Ok(writing) = Arc::clone(&self.writing).try_read_owned() else {
-            return not("the leader is transferring its leadership");
-        };
         let Some(held) = self.lock_key(proposal.key, deadline).await else {
             return Attempt::Not {
                 may_be_written: true,
@@ -262,6 +258,13 @@ impl Member {
                 }
             },
             _ => None,
+        };
+        // This comes last, so that a transfer need not wait for the queue of changes to the catalog.
+        let Some(writing) = Arc::clone(&self.writing).try_read_owned().ok().filter(|_| running.leads())
+        else {
+            setting.into_iter().for_each(|setting| self.unlock_key(CATALOG, setting));
+            self.unlock_key(key, held);
+            return not("the leader is transferring its leadership");
         };
         let proposed = Proposed { change: change.clone(), key, at_ms };
         let (member, raft) = (Arc::clone(self), running.raft.clone());
