@@ -177,6 +177,23 @@ impl Disk {
         Ok(ids)
     }
 
+    /// Those of the blocks that were written, confirmed or needed within this time.
+    pub async fn recent(
+        &self,
+        bucket: &Arc<str>,
+        mut ids: Vec<BlockId>,
+        within: Duration,
+    ) -> io::Result<Vec<BlockId>> {
+        let bucket = Arc::clone(bucket);
+        self.modify(move |disk| {
+            ids.retain(|id| {
+                disk.lock(id).get(&(Arc::clone(&bucket), *id)).is_none_or(|since| since.elapsed() < within)
+            });
+            Ok(ids)
+        })
+        .await
+    }
+
     /// Notes which blocks were needed at `as_of`, and deletes those that had not been for the grace period by then.
     pub async fn sweep(
         &self,

@@ -113,8 +113,19 @@ impl Bucket {
         // A node that stops anyway saves what it can.
         let is_leaving = self.shared.is_leaving.load(SeqCst);
         reachable.error.filter(|_| !is_leaving).map_or(Ok(()), Err)?;
-        let ids: Vec<BlockId> =
+        let mut ids: Vec<BlockId> =
             reachable.index.intersection(&local).chain(&reachable.data).copied().collect();
+        if is_leaving {
+            // A write that has counted a copy here may commit for half of the grace period, and so may a merge.
+            let unnamed = local
+                .difference(&reachable.index)
+                .filter(|id| !reachable.data.contains(id))
+                .copied()
+                .collect();
+            let recent =
+                self.shared.disk.recent(&self.name, unnamed, self.shared.parts.settings.gc_grace / 2);
+            ids.extend(recent.await.map_err(|error| self.shared.disk_error(&error))?);
+        }
         let others = self.shared.topology().without(self.me().id);
         let others = if is_leaving { others } else { others.without_suspicion() };
         let (count, mut dependent) = (self.copies_elsewhere(&others), Vec::new());

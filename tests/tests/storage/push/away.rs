@@ -218,7 +218,13 @@ async fn a_cache_gets_no_copy_of_a_site_and_runs_its_functions_alone() {
 async fn nodes_that_stop_together_hand_over_their_last_copies() {
     let mut mesh = start(Mesh::builder().patient().pop("eu", "lon", 4)).await;
     put_files(mesh.node("lon-1"), 40).await;
+    // No file names these blocks, as with a push that commits later.
+    for number in 0..20 {
+        let refused = file_request("PUT", "/0").header("if-none-match", "*").body(format!("{number:07}"));
+        send(mesh.node("lon-1").admin(), refused).await.expect_status(412);
+    }
     mesh.stop_together(&mesh.others_of_pop("lon-1")).await;
+    assert_eq!(blocks_of_length(mesh.node("lon-1"), 7).len(), 20);
     has_files(mesh.node("lon-1"), 40).await;
 }
 
