@@ -333,14 +333,16 @@ impl Api<'_> {
     async fn provoke_ban(self, address: &str) -> Result<()> {
         let request =
             HttpRequest::get(self.node.http, "limited.test", "/demo/clock").field("x-forwarded-for", address);
+        let mut is_limited = false;
         for _ in 0..BAN_POLLS {
-            self.client.ask(&request).await?;
+            // A further request could ban the client again after its deletion.
+            is_limited = is_limited || self.client.ask(&request).await?.status == 429;
             sleep(Duration::from_millis(400)).await;
             if self.list(ItemKind::Ban).await?.contains_key(address) {
                 return Ok(());
             }
         }
-        bail!("the client is not banned after {BAN_POLLS} requests")
+        bail!("the client is not banned after {BAN_POLLS} polls")
     }
 
     async fn get(self, path: &str) -> Result<HttpResponse> {
