@@ -41,7 +41,7 @@ fn change(name: &str, at: Hlc, definition: Option<&str>) -> ServiceChange {
 
 fn apply_change(catalog: &mut Catalog, change: ServiceChange) {
     let version = Version { epoch: 1, index: 1 };
-    let change = Change::Service(change);
+    let change = change.into();
     catalog.apply(&Entry { region: Region::new("eu"), version, at_ms: 0, key: 0, change });
 }
 

@@ -80,7 +80,7 @@ async fn services_are_listed_with_their_source() {
         json!({"name": "shop", "hosts": ["shop.org"], "origins": [], "source": "file", "problem": null});
     let blog = json!({
         "name": "blog", "hosts": ["blog.org"], "origins": [], "source": "mesh", "problem": null,
-        "definition": "hosts = 'blog.org'",
+        "definition": "hosts = 'blog.org'", "etag": super::shown_tag(Some("hosts = 'blog.org'")).0,
     });
     assert_eq!(answer["services"], json!([blog, shop]));
     assert_eq!(node.send("GET", "/v1/services/blog", &[], "").await, (200, blog));
