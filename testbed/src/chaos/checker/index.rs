@@ -15,7 +15,7 @@ pub struct Index<'a> {
     pub run: Option<&'a Run>,
     pub nodes: BTreeMap<&'a str, Node<'a>>,
     pub content_versions: ContentVersions,
-    /// Attempts at purges, as they were recorded.
+    /// Attempts at purges, as they were recorded, without those of [`forks`].
     pub attempts: Vec<&'a Purge>,
     /// When each key was first sent.
     pub first_us: HashMap<&'a str, Micros>,
@@ -76,6 +76,7 @@ impl<'a> Index<'a> {
         let mut index = Self::default();
         let mut disks: HashMap<&str, Vec<Span>> = HashMap::new();
         let mut disks_of_all = Vec::new();
+        let forks = forks(events);
         for event in events {
             match event {
                 Event::Run(run) => {
@@ -89,7 +90,10 @@ impl<'a> Index<'a> {
                 }
                 Event::Read(read) => index.nodes.entry(&read.node).or_default().reads.push(read),
                 Event::Purge(purge) => {
-                    index.attempts.push(purge);
+                    let span = Span { from_us: purge.at_us, to_us: purge.done_us };
+                    if !forks.iter().any(|(node, fork)| *node == purge.node && fork.meets(span)) {
+                        index.attempts.push(purge);
+                    }
                     let first_us = index.first_us.entry(&purge.key).or_insert(purge.at_us);
                     *first_us = purge.at_us.min(*first_us);
                 }
@@ -224,6 +228,25 @@ impl<'a> Index<'a> {
         };
         self.committed.values().map(propagation).collect()
     }
+}
+
+/// When nodes ran cut off on an old disk. An only voter then gives out ids for the second time, so these identify no purge.
+fn forks(events: &[Event]) -> Vec<(&str, Span)> {
+    let faults = Vec::from_iter(events.iter().filter_map(|event| match event {
+        Event::Fault { fault, done_us, .. } => Some((fault, *done_us)),
+        _ => None,
+    }));
+    let forks = faults.windows(5).filter_map(|steps| match *steps {
+        [
+            (Fault::OldDisk(node), from_us),
+            (Fault::Cut { from, .. }, _),
+            (Fault::Start(_), _),
+            (Fault::Heal, _),
+            (Fault::Settle, to_us),
+        ] if node == from => Some((node.0.as_str(), Span { from_us, to_us })),
+        _ => None,
+    });
+    forks.collect()
 }
 
 /// The scopes that name an object.
