@@ -29,9 +29,14 @@ macro_rules! stories {
 stories! {
     machines_from_one_image_get_their_own_keys_and_keep_their_records
     a_copy_of_a_member_stays_out_of_the_mesh
-    of_two_active_processes_with_one_key_the_later_withdraws
     a_member_finds_its_new_address
     a_member_behind_nat_finds_its_new_public_address
     the_last_signer_may_restart_but_not_leave_unnoticed
     nodes_past_their_tickets_serve_and_return
+}
+
+mod long {
+    use super::run;
+
+    stories! { of_two_active_processes_with_one_key_the_later_withdraws }
 }
