@@ -78,7 +78,7 @@ async fn chosen_names_are_overwritten_and_all_others_stay() {
 }
 
 #[tokio::test]
-async fn a_backup_of_release_0_3_merges_and_overwrites() {
+async fn a_backup_without_a_lineage_merges_and_overwrites() {
     let (node, file) =
         (lone_node("").await, concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-1-functions"));
     set_key(&node, "new", "2").await;
