@@ -215,6 +215,26 @@ impl Failures {
     }
 }
 
+impl Replication {
+    /// An only voter with an old disk reuses positions until it meets a peer and begins a new epoch. This node would never
+    /// apply such an entry, so it proposes the change again.
+    async fn unless_reused(&self, key: u128, committed: Committed) -> Result<Committed, NotCommitted> {
+        let (store, id) = (&self.replicator.0.parts.store, &committed.id);
+        let is_reached = store.stamp().get(&id.region).is_some_and(|at| at.reaches(id.version));
+        if is_reached
+            && store.find(&id.region, key).is_none()
+            && store.entry(id).await.ok().flatten().is_some_and(|entry| entry.key != key)
+        {
+            let why = format!(
+                "the leader of region {} has lost entries, and its next epoch has not begun",
+                id.region
+            );
+            return Err(NotCommitted::Unknown(why));
+        }
+        Ok(committed)
+    }
+}
+
 impl Proposer for Replication {
     fn name(&self) -> String {
         let view = self.view.borrow();
@@ -222,7 +242,8 @@ impl Proposer for Replication {
     }
 
     fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
-        self.group.propose(proposal).boxed()
+        let key = proposal.key;
+        async move { self.unless_reused(key, self.group.propose(proposal).await?).await }.boxed()
     }
 
     fn may_have_quorum(&self) -> bool {
@@ -251,9 +272,10 @@ impl Proposer for Replication {
             };
             let unreached = |why: String| NotCommitted::NoQuorum { region: region.clone(), why };
             let Some(peer) = peer else { return Err(unreached(format!("{name} is gone"))) };
+            let key = proposal.key;
             let within = Duration::from_millis(proposal.deadline_ms.into()) + MARGIN;
             match self.link.call(peer, Call::Propose(proposal), within).await {
-                Ok(Reply::Proposed(outcome)) => outcome,
+                Ok(Reply::Proposed(outcome)) => self.unless_reused(key, outcome?).await,
                 Ok(Reply::Refused(why)) => Err(unreached(format!("{name} says: {why}"))),
                 Ok(_) => Err(NotCommitted::Unknown(format!("{name} sent an unexpected reply"))),
                 Err(error) => Err(match error.kind {
