@@ -76,7 +76,8 @@ impl Head {
         }
         match other.lineage.runs.last() {
             Some(run) => self.unseen_part(run).is_empty(),
-            None => other.generation <= self.floor(),
+            // An earlier release also drops the runs of a head that it only saves or backs up.
+            None => other.generation <= self.generation,
         }
     }
 

@@ -138,6 +138,7 @@ async fn an_old_head_stays_an_ancestor_after_many_writers_and_after_an_earlier_r
     }
     let mut plain = side.head();
     plain.lineage = Default::default();
+    assert!(side.head().contains(&plain), "the copy that an earlier release saves is no fork");
     plain.advance("site", 1);
     assert!(plain.contains(&side.head()));
 }
