@@ -129,7 +129,7 @@ pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
             count("logged_unasked")
         ));
     }
-    if count("logged_in_another_epoch") > 0 {
+    if count("logged_in_another_epoch") > 0 && !index.has_fork {
         lacks.push(format!(
             "{} times a node could not be asked for an acknowledged purge: that log began a new epoch",
             count("logged_in_another_epoch")

@@ -15,7 +15,7 @@ pub struct Index<'a> {
     pub run: Option<&'a Run>,
     pub nodes: BTreeMap<&'a str, Node<'a>>,
     pub content_versions: ContentVersions,
-    /// Attempts at purges, as they were recorded, without those of [`forks`].
+    /// Attempts at purges, as they were recorded, except at a node that ran cut off on an old disk.
     pub attempts: Vec<&'a Purge>,
     /// When each key was first sent.
     pub first_us: HashMap<&'a str, Micros>,
@@ -27,6 +27,8 @@ pub struct Index<'a> {
     pub ended_us: Option<Micros>,
     /// Some clock was off by more than a day.
     pub has_wrong_date: bool,
+    /// A node ran cut off on an old disk, so a new epoch is expected.
+    pub has_fork: bool,
     /// The reasons why nodes did not converge after healing.
     pub unconverged: Vec<(Micros, &'a str)>,
     /// Ids and versions that cannot be parsed.
@@ -77,6 +79,7 @@ impl<'a> Index<'a> {
         let mut disks: HashMap<&str, Vec<Span>> = HashMap::new();
         let mut disks_of_all = Vec::new();
         let forks = forks(events);
+        index.has_fork = !forks.is_empty();
         for event in events {
             match event {
                 Event::Run(run) => {

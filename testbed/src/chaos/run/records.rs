@@ -189,6 +189,11 @@ impl<'a> Registrar<'a> {
         node: usize,
         change: impl Future<Output = Result<String>>,
     ) -> Option<String> {
+        // A change at a node that has not caught up is concurrent with those that it lacks.
+        if !self.workload.is_concurrent {
+            let ready = self.client.ask(&self.mesh.nodes[node].admin.ask("/readyz")).await.ok()?;
+            ready.status.is_success().then_some(())?;
+        }
         let at_us = self.mesh.clock.now_us();
         self.expected.lock().remove(&kind.label(id));
         let changed = change.await;
