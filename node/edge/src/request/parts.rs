@@ -102,7 +102,7 @@ impl RequestContext {
     /// Waits for the response that brings the first missing byte. If the file has changed, the client has seen nothing of the old one.
     pub(super) async fn complete(&mut self, object: Arc<Object>, result: CacheResult) -> Step {
         let Some((part, at)) = self.first_missing(&object) else { return self.unless_purged(object, result) };
-        let fetched = self.fetch_missing(&object, &part, at);
+        let fetched = self.fetch_gaps(&object, part.clone(), at);
         let fetched = match at - part.start > SMALL_BYTES_MAX {
             // A player may never come so far, and can have what is stored while the origin is away.
             true => match timeout(DISTANT_GAP_TIMEOUT, fetched).await {
@@ -117,6 +117,23 @@ impl RequestContext {
             Ok(None) | Err(_) => {
                 self.lookups += 1;
                 self.missing(FetchReason::Partial)
+            }
+        }
+    }
+
+    /// Asks for the gap at `at`. Of a small body it also asks for all later ones, so that a change cannot break the response.
+    async fn fetch_gaps(
+        &self,
+        object: &Arc<Object>,
+        mut part: Range<u64>,
+        mut at: u64,
+    ) -> Result<Option<CacheResult>, RefillError> {
+        let is_small = object.body.total().is_some_and(|total| total <= SMALL_BYTES_MAX);
+        loop {
+            let result = self.fetch_missing(object, &part, at).await?;
+            match self.first_missing(object) {
+                Some(next) if is_small && result.is_some() && next.1 > at => (part, at) = next,
+                _ => return Ok(result),
             }
         }
     }

@@ -1,6 +1,9 @@
 //! Incomplete objects: ranges, gaps, encoded siblings that lost their bytes, and clients that left.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
 use starling_tests::{
     Latch, Node, RawConn, Received, Reply, Request, Response, TestOrigin, content, try_send,
@@ -55,6 +58,20 @@ async fn a_fill_that_nobody_waits_for_does_not_keep_the_node_from_ending() {
     under_way(&node, 0).await;
     let status = node.stop().await;
     assert_eq!(status.code(), Some(0), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_file_that_changes_between_its_gaps_arrives_whole() {
+    let requests = AtomicUsize::new(0);
+    // The old version lasts for the range in the middle and for the gap before it.
+    let (_origin, node) = site(move |request| match requests.fetch_add(1, Ordering::Relaxed) {
+        0 | 1 => Reply::file(request, content(1, 1_000_000), "\"1\""),
+        _ => Reply::file(request, content(2, 1_000_000), "\"2\""),
+    })
+    .await;
+    get_with(&node, "/a", &[("range", "bytes=262144-524287")]).await.expect_status(206);
+    let whole = get(&node, "/a").await.expect_status(200);
+    assert!(whole.body == content(2, 1_000_000), "{}", whole.cache_status());
 }
 
 /// A file whose responses wait at latches: a full one after a third of its body, a partial one before its head.
