@@ -29,7 +29,7 @@ mod metrics;
 mod orderer;
 pub mod plan;
 pub mod problems;
-mod records;
+pub mod records;
 pub mod settings;
 pub mod uploads;
 
