@@ -42,6 +42,7 @@ async fn nodes_of_the_releases_before_and_after_are_answered() {
         (&["starling-link/4"], "starling-link/4"),
         (&["starling-link/5"], "starling-link/5"),
         (&["starling-link/6"], "starling-link/6"),
+        (&["starling-link/7"], "starling-link/7"),
         (NEXT, "starling-link/8"),
     ] {
         let keypair = Keypair::generate_ed25519();
@@ -93,7 +94,7 @@ async fn trailing_fields_of_a_later_release_are_skipped() {
 async fn an_incompatible_release_is_refused_with_the_reason() {
     let server = Node::start().await;
     let (address, _) = server.link.addresses();
-    let far = speaking(&["starling-link/9", "starling-link/8"], &Keypair::generate_ed25519());
+    let far = speaking(&["starling-link/99", "starling-link/98"], &Keypair::generate_ed25519());
     let error = dial(address, far).await.map(drop).expect_err("nothing in common");
     let why = crate::dial::of_tls(&error).map(tls::why_failed).expect("TLS says it");
     assert!(why.contains("no protocol in common"), "{why}");

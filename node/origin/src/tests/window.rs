@@ -69,7 +69,7 @@ async fn read(response: &mut Response, mut bytes: usize) {
 async fn paused_download(pool: &Pool) -> Response {
     // As in a node, a task takes the head. The test's own future would wait for 61 turns of the connection.
     let pool = pool.clone();
-    let fetched = tokio::spawn(async move { pool.fetch(get("/big")).await });
+    let fetched = tokio_util::task::TaskTracker::new().spawn(async move { pool.fetch(get("/big")).await });
     let mut response = fetched.await.expect("it ends").expect("answered");
     read(&mut response, 300_000).await;
     response

@@ -65,13 +65,14 @@ fn a_node_of_another_cluster_stays_alone() {
 }
 
 #[test]
-fn a_node_whose_own_ticket_is_no_good_does_not_start() {
+fn a_node_starts_with_an_expired_ticket_but_not_with_a_false_one() {
     let cluster = Cluster::new();
     for stranger in strangers(&cluster) {
         if let Admission::Cluster(key) = stranger.admission
             && key == cluster.id()
         {
-            assert!(cluster.node_with(stranger).try_start().is_err());
+            let has_expired = stranger.ticket.claim.expires_ms != FOREVER;
+            assert_eq!(cluster.node_with(stranger).try_start().is_ok(), has_expired);
         }
     }
 }
