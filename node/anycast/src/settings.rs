@@ -33,11 +33,11 @@ starling_proto::settings! {
             ("announce", WithoutAddress::Announce),
         ]).default("auto"),
         /// A stopping node waits at most this long for its traffic to leave. It signals graceful shutdown for a quarter
-        /// of this time, but at most `drain.step_ms`. Then it withdraws its routes and keeps serving.
+        /// of this time, but at most `drain.step`. Then it withdraws its routes and keeps serving.
         stop_limit as "stop_limit_ms": Option<Duration> = millis(..)
             .map(Duration::from_millis)
             .optional()
-            .shown("10 s, plus `dns.zones.ttl_s` and 1 s if DNS sends clients to the PoP"),
+            .shown("10 s, plus `dns.zones.ttl` and 1 s if DNS sends clients to the PoP"),
         capacity: Capacity = flatten(),
         failover_pops: Vec<FailoverTarget> = tables_of(FailoverKeys::build),
         pops: Vec<(PopName, Places)> = tables_of(PlaceKeys::build),

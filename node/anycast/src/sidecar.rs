@@ -37,7 +37,7 @@ starling_proto::settings! {
 
 impl Settings {
     fn check(&mut self, section: &Section<'_>) {
-        let message = format!("{} is not longer than `every_ms` ({})", self.silence_ms, self.every_ms);
+        let message = format!("{} is not longer than `every` ({})", self.silence_ms, self.every_ms);
         section.ensure(self.silence_ms > self.every_ms, "silence_ms", message);
     }
 }

@@ -402,6 +402,6 @@ impl Draft<'_> {
 
 fn too_late() -> BucketError {
     BucketError::Unavailable(format!(
-        "the change was not ready within {TIMEOUT:?}, or half of `buckets.gc_grace_ms`"
+        "the change was not ready within {TIMEOUT:?}, or half of `buckets.gc_grace`"
     ))
 }

@@ -12,7 +12,7 @@ starling_proto::settings! {
         /// or a third of a small disk, free. It does not count against `store.disk_bytes_max`.
         disk_bytes_max: u64 = bytes(..).computed("no limit", || u64::MAX),
         /// A block is deleted after no release has needed it for this long. The value must be the same on all nodes,
-        /// and at least four times `region.fence_ms` (4 s on a lone node).
+        /// and at least four times `region.fence` (4 s on a lone node).
         gc_grace as "gc_grace_ms": Duration = duration().default("5m"),
         dir: PathBuf = internal(PathBuf::new),
     }

@@ -208,14 +208,14 @@ fn describe(exchange: Exchange<'_>, copy: &StoredCopy, all: &[StoredCopy], now: 
 
 fn lifetime_from(source: LifetimeSource) -> &'static str {
     match source {
-        LifetimeSource::Override => "`ttl_ms` of a rule, route or override",
+        LifetimeSource::Override => "`ttl` of a rule, route or override",
         LifetimeSource::Targeted => "the origin's `CDN-Cache-Control`",
         LifetimeSource::Surrogate => "the origin's `Surrogate-Control`",
         LifetimeSource::SharedMaxAge => "the origin's `s-maxage`",
         LifetimeSource::MaxAge => "the origin's `max-age`",
         LifetimeSource::Expires => "the origin's `Expires`",
         LifetimeSource::Heuristic => "`Last-Modified` and `policy.heuristic_percent`",
-        LifetimeSource::Default => "`policy.default_ttl_ms`, or that of a rule",
+        LifetimeSource::Default => "`policy.default_ttl`, or that of a rule",
         LifetimeSource::Unsaid => "no header or setting, so it is 0",
     }
 }

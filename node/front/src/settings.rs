@@ -98,19 +98,19 @@ starling_proto::settings! {
         idle_timeout as "idle_timeout_ms": Duration = duration().default("75s"),
         /// A request body may pause for this long.
         body_idle_timeout as "body_idle_timeout_ms": Duration = duration().default("30s"),
-        /// Once the node has waited `body_idle_timeout_ms` for a request body, the client must send this many bytes per
+        /// Once the node has waited `body_idle_timeout` for a request body, the client must send this many bytes per
         /// second on average, or it gets 408.
         body_rate_min as "body_rate_min_bytes": u64 = bytes(..).default("1KiB"),
         /// A client may stop reading a response for this long.
         write_idle_timeout as "write_idle_timeout_ms": Duration = duration().default("30s"),
-        /// Once a client has lagged for `write_idle_timeout_ms`, it must read this many bytes per second on average.
+        /// Once a client has lagged for `write_idle_timeout`, it must read this many bytes per second on average.
         write_rate_min as "write_rate_min_bytes": u64 = bytes(..).default("1KiB"),
         /// Both sides of an upgraded connection, such as a WebSocket, may be silent for this long.
         tunnel_idle_timeout as "tunnel_idle_timeout_ms": Duration = duration().default("10m"),
         /// A request gets 413 if its body is larger.
         body_bytes_max: u64 = bytes(..).default("16GiB"),
         /// When the node stops, requests in flight get this much time, and then fills get as much again. A stop takes
-        /// at most that, plus `anycast.stop_limit_ms`, plus 30 seconds for the mesh. The service manager must allow
+        /// at most that, plus `anycast.stop_limit`, plus 30 seconds for the mesh. The service manager must allow
         /// it (systemd: `TimeoutStopSec`, 90 s by default; with `Type=notify` the node asks for the time).
         drain_timeout as "/node.drain_timeout_ms": Duration = duration().default("30s"),
     }

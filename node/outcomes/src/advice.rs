@@ -70,12 +70,12 @@ impl Advice {
             ),
             FreshnessUnsaid => (
                 "The response has neither a lifetime nor a validator.",
-                "Have the origin send `Cache-Control: max-age=600`, or set `policy.default_ttl_ms`, or `ttl_ms` in a \
+                "Have the origin send `Cache-Control: max-age=600`, or set `policy.default_ttl`, or `ttl` in a \
                  route or rule.",
             ),
             NoUse => (
                 "The response is stale at once, and has no `ETag` or `Last-Modified` to revalidate it by.",
-                "Have the origin send a lifetime above 0, or set `ttl_ms` and `ignore_no_cache` in a route or rule.",
+                "Have the origin send a lifetime above 0, or set `ttl` and `ignore_no_cache` in a route or rule.",
             ),
             TooLarge => ("The body is larger than the store accepts.", "Raise `store.object_bytes_max`."),
             Tags => (
@@ -109,19 +109,19 @@ impl Advice {
             ),
             "stale" | "stale-while-revalidate" => (
                 "The stored response has expired.",
-                "Raise its lifetime at the origin, or with `ttl_ms` in a route or rule. With \
-                 `policy.stale_while_revalidate_ms`, clients do not wait for the origin.",
+                "Raise its lifetime at the origin, or with `ttl` in a route or rule. With \
+                 `policy.stale_while_revalidate`, clients do not wait for the origin.",
             ),
             "no-cache" => (
                 "The response has `no-cache`, so each request revalidates it.",
-                "Remove `no-cache` at the origin, or set `ttl_ms` and `ignore_no_cache` in a route or rule.",
+                "Remove `no-cache` at the origin, or set `ttl` and `ignore_no_cache` in a route or rule.",
             ),
             "purged" | "soft-purged" => {
                 ("The stored response was purged.", "The next request fetches it again.")
             }
             "too-old" => (
                 "The stored response is older than any object may be.",
-                "Raise `store.object_lifetime_max_ms`, and the policy's key of that name.",
+                "Raise `store.object_lifetime_max`, and the policy's key of that name.",
             ),
             "may-be-purged" | "not-caught-up" | "unfenced" => (
                 "The node may have missed a purge, so it revalidates the stored response.",

@@ -51,7 +51,7 @@ ipv6: false
 
 # A stopping pod serves for this long, while Services and load balancers stop sending to it.
 stopDelaySeconds: 5
-# This must exceed `stopDelaySeconds`, plus twice `node.drain_timeout_ms`, plus five seconds.
+# This must exceed `stopDelaySeconds`, plus twice `node.drain_timeout`, plus five seconds.
 terminationGracePeriodSeconds: 90
 
 podSecurityContext:

@@ -21,7 +21,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 starling_proto::settings! {
     /// A route changes the settings of a service for some requests. The first route whose conditions all hold applies,
     /// and the service supplies whatever that route does not set, including `origins`. Paths are compared after
-    /// decoding, without the query, and with `.` and `..` resolved. For `bypass` and `ttl_ms`, [other
+    /// decoding, without the query, and with `.` and `..` resolved. For `bypass` and `ttl`, [other
     /// readings](caching.md#how-rules-read-a-path) count too.
     ///
     /// The cache key does not include the route, so a purge finds an object whichever origin it came from. After a
@@ -35,7 +35,7 @@ starling_proto::settings! {
     ///
     /// [[services.routes]]
     /// path_endings = [".css", ".js", ".woff2"]
-    /// ttl_ms = "28d"
+    /// ttl = "28d"
     /// ```
     #[derive(Clone, Debug, PartialEq)]
     pub struct Route {
@@ -46,7 +46,7 @@ starling_proto::settings! {
         /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
         /// Errors keep their own.
         ttl_ms: Option<u64> = millis(..).optional(),
-        /// `ttl_ms` also holds for responses with `no-cache`, such as live playlists. Clients still get that directive.
+        /// `ttl` also holds for responses with `no-cache`, such as live playlists. Clients still get that directive.
         ignore_no_cache: bool = boolean().default(false),
         redirect: Option<Redirect> = flatten().convert(RedirectKeys::build),
         /// These edits follow those of the service.
@@ -147,7 +147,7 @@ impl Route {
         section.needs(
             "ignore_no_cache",
             "ttl_ms",
-            "`ttl_ms` is missing: it says how long `no-cache` is ignored",
+            "`ttl` is missing: it says how long `no-cache` is ignored",
         );
         if let Some(pool) = &self.pool {
             pool.require_origins(section);
@@ -157,7 +157,7 @@ impl Route {
         if let Err(why) = Redirect::check(&redirect.to, redirect.pattern.as_ref()) {
             section.problem("redirect", format!("found {:?}, but {why}", redirect.to));
         }
-        let message = "a redirect fetches nothing: leave out `origins`, `bypass` and `ttl_ms`";
+        let message = "a redirect fetches nothing: leave out `origins`, `bypass` and `ttl`";
         section.ensure(self.pool.is_none() && !self.bypass && self.ttl_ms.is_none(), "redirect", message);
     }
 }

@@ -84,7 +84,7 @@ starling_proto::settings! {
         /// includeSubDomains"`.
         hsts: Option<HeaderValue> =
             header_value().rule("it needs a time, as in \"max-age=31536000\"", has_max_age).optional(),
-        /// With `"strict"`, a node revalidates hits while it may have missed a purge (see `region.fence_ms`).
+        /// With `"strict"`, a node revalidates hits while it may have missed a purge (see `region.fence`).
         freshness: Freshness =
             choice(&[("available", Freshness::Available), ("strict", Freshness::Strict)]).default("available"),
         /// Only the shields of this region ask the origin, so it gets one request per object worldwide. If none of them

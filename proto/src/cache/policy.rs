@@ -13,7 +13,7 @@ crate::settings! {
         default_ttl_ms: u64 = millis(..).default(0),
         ttl_override: Vec<TtlOverride> = tables(),
         /// The operator's lifetimes for responses that state none. They are chosen like overrides, and outrank the
-        /// heuristic and `default_ttl_ms`.
+        /// heuristic and `default_ttl`.
         ttl_defaults: Vec<TtlOverride> = internal(Vec::new),
         /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). A
         /// response to a request with [credentials](caching.md#credentials) has none, and an error at most 10 seconds.
@@ -27,7 +27,7 @@ crate::settings! {
         /// The node serves a stale response for this long while the origin is unreachable (RFC 9111 section 4.2.4).
         stale_when_disconnected_ms: u64 = millis(..).default("1d"),
         /// The node never uses an older object, not even to revalidate it. The value cannot exceed the default.
-        object_lifetime_max_ms: u64 = millis(..).default("30d").shown("`store.object_lifetime_max_ms`"),
+        object_lifetime_max_ms: u64 = millis(..).default("30d").shown("`store.object_lifetime_max`"),
         /// The node obeys `Cache-Control` in requests, so any visitor can cause an origin request. It always obeys
         /// `only-if-cached`.
         honour_request_directives: bool = boolean().default(false),
@@ -55,7 +55,7 @@ crate::settings! {
         /// The override applies to paths that begin with this in [every reading](caching.md#how-rules-read-a-path).
         path_prefix: String = url_path().default("/"),
         /// The override applies to these statuses.
-        statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl_ms = 0`"),
+        statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl = 0`"),
         /// Matching responses are fresh for this long after they arrive, whatever their `Age` and `Date` say.
         ttl_ms: u64 = millis(..).required(),
         /// The lifetime also holds for responses with `no-cache`, such as live playlists. Clients still get that directive.

@@ -20,7 +20,7 @@ crate::settings! {
         previous_ring_ms: u64 = millis(..).default("5m"),
         /// The interval between two summaries of a PoP.
         summary_ms: u64 = internal(|| 2_000),
-        /// A copy of `region.fence_ms`.
+        /// A copy of `region.fence`.
         fence_ms: u64 = internal(|| 5_000),
         members_max: usize = internal(|| 20_000),
     }
@@ -31,11 +31,11 @@ impl Settings {
     fn check(&mut self, section: &Section<'_>) {
         self.summary_ms = self.heartbeat_ms.saturating_mul(HEARTBEATS_PER_SUMMARY);
         let message =
-            "the time is less than two heartbeats (`heartbeat_ms`): one lost message would raise suspicion";
+            "the time is less than two heartbeats (`heartbeat`): one lost message would raise suspicion";
         section.ensure(self.suspect_after_ms / 2 >= self.heartbeat_ms, "suspect_after_ms", message);
-        let message = "the time is not more than `suspect_after_ms`: no time is left to probe the node";
+        let message = "the time is not more than `suspect_after`: no time is left to probe the node";
         section.ensure(self.dead_after_ms > self.suspect_after_ms, "dead_after_ms", message);
-        let message = "the time is less than `dead_after_ms`";
+        let message = "the time is less than `dead_after`";
         section.ensure(self.forget_after_ms >= self.dead_after_ms, "forget_after_ms", message);
     }
 

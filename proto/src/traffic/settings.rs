@@ -112,7 +112,7 @@ crate::settings! {
     /// the same headroom. A forced drain begins at once.
     ///
     /// A PoP without `prefixes` drains by DNS. It leaves the answers once its neighbours have room, and it is drained
-    /// when its traffic is gone. Resolvers may cache it for another `dns.zones.ttl_s`. If such a PoP has no neighbour
+    /// when its traffic is gone. Resolvers may cache it for another `dns.zones.ttl`. If such a PoP has no neighbour
     /// and all zones have a `fallback`, that other CDN takes over.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DrainSettings {

@@ -36,7 +36,7 @@ pub fn diagnosis(store: &Store) -> Vec<Problem> {
             "the purge table is {percent} % full; at 100 % old purges become purges of their whole service, as {merged} have \
              since the start"
         );
-        let remedy = "raise `store.memory_bytes_max`, or lower `store.object_lifetime_max_ms`";
+        let remedy = "raise `store.memory_bytes_max`, or lower `store.object_lifetime_max`";
         warnings.push(Problem::warning("PurgeTableFull", text, remedy).in_check("limits"));
     }
     warnings

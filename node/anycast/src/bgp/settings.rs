@@ -93,7 +93,7 @@ impl PeerSettings {
         if let Some(local) = self.local.filter(|local| local.is_ipv4() != self.address.is_ipv4()) {
             section.problem("local", format!("{local} is not of the same family as `address`"));
         }
-        let message = "the time is longer than `retry_max_ms`";
+        let message = "the time is longer than `retry_max`";
         section.ensure(self.retry_min_ms <= self.retry_max_ms, "retry_min_ms", message);
         if let Some(file) = &self.password_file {
             let message = "set only one of `password` and `password_file`";

@@ -75,7 +75,7 @@ starling_proto::settings! {
         /// The data is written as in a zone file, such as `"10 mail.example.com."`. For TXT it is the text itself.
         value: String = text().required(),
         /// The record has this TTL.
-        ttl_s: Option<u32> = seconds(..).optional().shown("`zone_ttl_s`"),
+        ttl_s: Option<u32> = seconds(..).optional().shown("`zone_ttl`"),
     }
 
     /// A zone needs at least one name server. The first is the primary in the SOA record.

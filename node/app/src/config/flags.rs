@@ -64,7 +64,7 @@ impl<const ALL: bool> Args for KeyOptions<ALL> {
             .value_name("KEY=VALUE")
             .value_parser(key_and_value)
             .action(ArgAction::Append)
-            .help("Set any key of the file, such as `limits.head_timeout_ms=5s` [repeatable]");
+            .help("Set any key of the file, such as `limits.head_timeout=5s` [repeatable]");
         command.args(Self::declared().map(argument)).arg(set)
     }
 

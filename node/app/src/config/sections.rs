@@ -121,9 +121,8 @@ impl Config {
         // A commit has half of the grace period. Every node that collects must know of it within the other half.
         let least = 4 * self.mesh.as_ref().map_or(Duration::from_secs(1), |mesh| mesh.region.fence);
         if self.buckets.gc_grace < least && root.is_set("buckets.gc_grace_ms") {
-            let message = format!(
-                "the time must be {least:?} at least; in a mesh that is four times `region.fence_ms`"
-            );
+            let message =
+                format!("the time must be {least:?} at least; in a mesh that is four times `region.fence`");
             root.problem("buckets.gc_grace_ms", message);
         }
         self.buckets.gc_grace = self.buckets.gc_grace.max(least);

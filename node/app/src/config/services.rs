@@ -23,7 +23,7 @@ const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// Reads the table of one `[[services]]` as a document of its own.
 ///
 /// The definition may omit `name` and must not name files. The caller checks whether its hosts are free. `lifetime_max_ms` is
-/// the node's `store.object_lifetime_max_ms`.
+/// the node's `store.object_lifetime_max`.
 pub fn parse_service(name: &str, text: &str, lifetime_max_ms: u64) -> Result<ServiceSettings, ConfigError> {
     let source = if name == ALL { "rules".to_owned() } else { format!("service {name}") };
     if !is_name(name) && name != ALL {
@@ -134,7 +134,7 @@ fn complete(
     if !section.is_set(key) {
         service.policy.object_lifetime_max_ms = lifetime_max_ms;
     } else if service.policy.object_lifetime_max_ms > lifetime_max_ms {
-        let limit = format!("`store.object_lifetime_max_ms` ({lifetime_max_ms})");
+        let limit = format!("`store.object_lifetime_max` ({lifetime_max_ms})");
         section.problem(key, format!("the time is longer than {limit}, after which the node forgets purges"));
     }
 }

@@ -6,7 +6,7 @@ use starling_proto::{NodeId, purge::Region, settings::Section};
 
 starling_proto::settings! {
     /// The Raft group of a region keeps the log of purges and service changes. Its voters are the region's shields,
-    /// which alone ask origins. These keys must be the same on all nodes of a region, and `fence_ms` in the whole mesh.
+    /// which alone ask origins. These keys must be the same on all nodes of a region, and `fence` in the whole mesh.
     #[derive(Clone, Debug)]
     pub struct Settings {
         /// A new region forms its Raft group when this many of its nodes see each other.
@@ -50,7 +50,8 @@ starling_proto::settings! {
 
 impl Settings {
     fn check(&mut self, section: &Section<'_>) {
-        let message = "the time is less than three heartbeats (`heartbeat_ms`): one lost message would cause an election";
+        let message =
+            "the time is less than three heartbeats (`heartbeat`): one lost message would cause an election";
         section.ensure(self.election >= self.heartbeat.saturating_mul(3), "election_ms", message);
         let message = "the time is less than 1000 ms: leases would expire in transit, and services with \
                        freshness = \"strict\" would ask the origin for every hit";

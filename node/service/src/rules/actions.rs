@@ -32,7 +32,7 @@ starling_proto::settings! {
         scope: Scope = choice(&[("node", Scope::Node), ("pop", Scope::Pop), ("mesh", Scope::Mesh)]).default("pop"),
         /// A key that exceeds the limit is refused for this long.
         penalty_ms: u32 = millis(0..=30 * DAY_MS).default(0),
-        /// The client's address also enters this [list](lists.md) on all nodes, for `penalty_ms`.
+        /// The client's address also enters this [list](lists.md) on all nodes, for `penalty`.
         list: Option<String> = text().try_map(|name| list::check_name(&name).map(|()| name)).optional(),
         /// A refusal has this status.
         status: StatusCode = number::<u16>(400..=599).map(status).default(429),
@@ -133,7 +133,7 @@ impl Limit {
         section.needs(
             "list",
             "penalty_ms",
-            "`penalty_ms` is missing: it says how long the address stays in the list",
+            "`penalty` is missing: it says how long the address stays in the list",
         );
     }
 }

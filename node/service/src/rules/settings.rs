@@ -109,9 +109,9 @@ starling_proto::settings! {
         /// The bytes of a URL never change, so its [blocks](large-files.md#versions) are joined whatever their validators
         /// say. This sets no lifetime.
         immutable: bool = boolean().default(false),
-        /// `ttl_ms` and `default_ttl_ms` apply to these statuses.
-        ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl_ms = 0`"),
-        /// `ttl_ms` also holds for responses with `no-cache`.
+        /// `ttl` and `default_ttl` apply to these statuses.
+        ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl = 0`"),
+        /// `ttl` also holds for responses with `no-cache`.
         ignore_no_cache: bool = boolean().default(false),
         /// Browsers get this lifetime in `Cache-Control`, except for errors and for `private` or `no-store` responses.
         browser_ttl_ms: Option<u64> = millis(..).optional(),
@@ -166,7 +166,7 @@ starling_proto::settings! {
         /// The rule only counts its matches and names itself in the access log.
         log_only: bool = boolean().default(false),
         source: Source = internal(|| Source::Written),
-        /// The meaning of `ttl_ms` and its kin.
+        /// The meaning of `ttl` and its kin.
         lifetime: Option<TtlOverride> = internal(|| None),
         /// The meaning of `query_allow` or `query_deny`.
         key_rules: Option<KeyRules> = internal(|| None),
@@ -234,7 +234,7 @@ impl Rule {
         section.needs("redirect_status", "redirect", "`redirect` is missing: it names the target");
         for key in ["ttl_statuses", "ignore_no_cache"].into_iter().skip(self.default_ttl_ms.is_some().into())
         {
-            section.needs(key, "ttl_ms", "`ttl_ms` is missing: it names the lifetime");
+            section.needs(key, "ttl_ms", "`ttl` is missing: it names the lifetime");
         }
         for (one, other) in [
             ("respond", "redirect"),
