@@ -12,6 +12,7 @@ pub mod http3;
 mod key;
 pub mod members;
 mod node;
+pub mod places;
 pub mod popularity;
 pub mod purge;
 pub mod ring;

@@ -239,6 +239,7 @@ impl Inner {
                 | wire::Call::Admin(_)
                 | wire::Call::Catalog
                 | wire::Call::Detour { .. }
+                | wire::Call::RoundTrips(_)
                 | wire::Call::Telemetry(_)
                 | wire::Call::Lookups(_)
                 | wire::Call::FullLookups(_)
@@ -453,6 +454,6 @@ fn protocol_of(call: &wire::Call) -> u8 {
         wire::Call::FullLookups(_) => 5,
         wire::Call::Compare(..) | wire::Call::Catalog => 6,
         wire::Call::Counts(_) => 7,
-        wire::Call::Detour { .. } => 8,
+        wire::Call::Detour { .. } | wire::Call::RoundTrips(_) => 8,
     }
 }

@@ -76,6 +76,8 @@ pub enum Call {
         timeout_ms: u32,
         call: Bytes,
     },
+    /// Requests the round trips of the receiver's clients after this position. It needs `starling-link/8`.
+    RoundTrips(u64),
 }
 
 /// The reply to a [`Call`].
@@ -117,6 +119,8 @@ pub enum Reply {
     Counts(Bytes),
     /// A [`Call::Detour`] was passed on and may have arrived, but no reply came.
     Lost,
+    /// The answer to [`Call::RoundTrips`], in the encoding of `anycast`.
+    RoundTrips(Bytes),
 }
 
 /// How a node differs from the one that asks it.

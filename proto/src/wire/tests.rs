@@ -63,6 +63,8 @@ fn every_kind_of_message_is_written_as_it_always_was() {
     let detour = Call::Detour { from, to, timeout_ms: 9, call: Bytes::from_static(b"a") };
     is_written_as(&detour, &[&[VERSION, 18][..], &[1; 32], &[2; 32], &[9, 1, b'a']].concat());
     is_written_as(&Reply::Lost, &[VERSION, 18]);
+    is_written_as(&Call::RoundTrips(7), &[VERSION, 19, 7]);
+    is_written_as(&Reply::RoundTrips(Bytes::new()), &[VERSION, 19, 0]);
     is_written_as(&Call::Counts(Default::default()), &[VERSION, 17, 0]);
     let compared = super::Comparison {
         batches: vec![],

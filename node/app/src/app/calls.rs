@@ -42,7 +42,9 @@ fn class(call: &Call) -> (&'static str, usize) {
         Call::Telemetry(_) => ("telemetry", 128),
         Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
         Call::Lookups(_) | Call::FullLookups(_) => ("lookups", 256),
-        Call::Ping | Call::Leases | Call::Counts(_) | Call::Detour { .. } => ("immediate", 0),
+        Call::Ping | Call::Leases | Call::Counts(_) | Call::RoundTrips(_) | Call::Detour { .. } => {
+            ("immediate", 0)
+        }
     }
 }
 
@@ -111,7 +113,9 @@ impl Calls {
         match call {
             Call::Lookups(lookups) => self.edge.look_up(&lookups),
             Call::FullLookups(lookups) => self.edge.look_up_fully(lookups),
-            Call::Ping | Call::Leases | Call::Counts(_) | Call::Detour { .. } => self.answer_now(&call),
+            Call::Ping | Call::Leases | Call::Counts(_) | Call::RoundTrips(_) | Call::Detour { .. } => {
+                self.answer_now(&call)
+            }
             Call::PingFor(node) => self.prober.answer(node).await,
             Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,
             Call::Push { .. } | Call::Missing(_) | Call::Compare(..) | Call::Catalog => {
