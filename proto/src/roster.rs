@@ -8,11 +8,14 @@
 //! | `revoked` | a node's id | its name |
 //! | `retired` | a region | empty |
 
+mod public;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
 
+pub use self::public::Public;
 use crate::{
     NodeId,
     members::{Addresses, Member, Profile, Status},
@@ -50,6 +53,8 @@ pub struct Expected {
     pub has_left: bool,
     /// The [`RULES_LEVEL`] of its release; 0 if that enforces no rules.
     pub rules_level: u8,
+    /// A node of an earlier release has none.
+    pub public: Option<Public>,
 }
 
 impl Expected {
@@ -68,7 +73,8 @@ impl Expected {
             Addresses { mesh: word("mesh")?.parse().ok()?, link_quic: word("quic")?.parse().ok()? };
         let (services, has_left) = (word("services")?.parse().ok()?, word("left")?.parse().ok()?);
         let rules_level = word("rules").map_or(0, |level| level.parse().unwrap_or(1));
-        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left, rules_level })
+        let public = Public::parse(&words);
+        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left, rules_level, public })
     }
 
     /// The node as a member of which gossip knows nothing.
@@ -81,11 +87,15 @@ impl Expected {
 
 impl fmt::Display for Expected {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left, rules_level } = self;
+        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left, rules_level, public } =
+            self;
         let Claim { name, region, pop, may_shield, expires_ms, .. } = claim;
         write!(out, "name={name} region={region} pop={pop} shield={may_shield} expires={expires_ms} ")?;
         write!(out, "mesh={mesh} quic={link_quic} services={services} left={has_left}")?;
-        if *rules_level > 0 { write!(out, " rules={rules_level}") } else { Ok(()) }
+        if *rules_level > 0 {
+            write!(out, " rules={rules_level}")?;
+        }
+        public.iter().try_for_each(|public| write!(out, " {public}"))
     }
 }
 
@@ -189,6 +199,9 @@ mod tests {
     fn a_record_keeps_its_format_and_may_gain_words() {
         let parsed = Expected::parse(id(1), &format!("{FIXTURE} colour=blue")).expect("it is valid");
         assert_eq!(parsed.to_string(), FIXTURE);
+        let public = "public=192.0.2.1,::2 http=0.0.0.0:80,[::]:80 https= dns=10.0.0.1:53 draining=true sections=acme:7";
+        let text = format!("{FIXTURE} rules=2 {public}");
+        assert_eq!(Expected::parse(id(1), &text).expect("it is valid").to_string(), text);
         assert_eq!(Expected::parse(id(1), "name=lon-1"), None);
     }
 

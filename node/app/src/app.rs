@@ -167,6 +167,14 @@ impl Running {
         }
 
         let addresses = listeners.addresses(&config, core.mesh.as_ref(), &routing);
+        core.public.send_modify(|public| {
+            let Addresses { http, https, dns, .. } = addresses.clone();
+            let advertised = core.mesh.as_ref().map(|mesh| mesh.addresses.mesh.ip());
+            public.addresses = crate::routing::public_addresses(&listeners.front.addresses(), advertised);
+            (public.http, public.https, public.dns) = (http, https, dns);
+            core.roster.iter().for_each(|roster| roster.publish(public.clone()));
+        });
+        core.records.register(&crate::records::Follower::new(starling_proto::purge::kinds::Reader::Settings));
         let Listeners { front, mut admin, .. } = listeners;
         admin.use_tokens(core.tokens.clone());
         core.edge.answer_challenges(Box::new(move |token| acme.answer_to(token)));

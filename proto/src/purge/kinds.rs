@@ -50,6 +50,7 @@ pub enum Reader {
     Lists,
     Firewall,
     Functions,
+    Settings,
 }
 
 const OF_SERVICE: &[Reference] = &[Reference { kind: "service", field: None }];
@@ -60,7 +61,8 @@ pub const SERVICE: Kind = Kind {
         .read_by(Reader::Services)
         .naming(&[Reference { kind: WAF_SET.name, field: Some("waf.rules") }])
 };
-pub const VERSION: Kind = portable("version", "a version of a service", Unit::Latest).naming(OF_SERVICE);
+pub const VERSION: Kind =
+    portable("version", "a version of a service or setting", Unit::Latest).naming(OF_SERVICE);
 pub const STAGED: Kind =
     local("staged", "a change at one PoP", Unit::Whole).read_by(Reader::Services).naming(OF_SERVICE);
 pub const LIST: Kind = portable("list", "list entries from commands", Unit::Lines).read_by(Reader::Lists);
@@ -75,6 +77,8 @@ pub const FUNCTION: Kind =
     portable("function", "a function's versions and secrets", Unit::Members("secrets"))
         .read_by(Reader::Functions)
         .naming(OF_SERVICE);
+pub const SETTING: Kind =
+    portable("setting", "a section of the mesh's settings", Unit::Whole).read_by(Reader::Settings);
 pub const TOKEN: Kind = portable("token", "an issued token", Unit::Whole);
 /// A head is useless without its blocks, so a backup holds buckets apart from the records.
 pub const BUCKET: Kind = local(Record::BUCKET, "the head of a bucket", Unit::Latest);
@@ -95,6 +99,7 @@ pub const CONFLICT: Kind = local("conflict", "a change that lost to a concurrent
 /// A kind comes after those that it refers to, which is the order of a restore.
 pub const ALL: &[Kind] = &[
     KEPT,
+    SETTING,
     WAF_SET,
     LIST,
     BAN,

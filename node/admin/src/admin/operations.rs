@@ -8,7 +8,10 @@ use starling_base::{
     problem::Problem,
     records::{CommitError, Retries},
 };
-use starling_proto::purge::{Catalog, EntryId};
+use starling_proto::{
+    purge::{Catalog, EntryId},
+    roster::Public,
+};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -53,6 +56,11 @@ pub trait Control: Send + Sync {
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus>;
     /// Returns notes on the changes that need a restart.
     fn reload(&self) -> Operation<Vec<String>>;
+
+    /// Where visitors reach this node.
+    fn public(&self) -> Public {
+        Public::default()
+    }
 
     /// The typed form of `problems` in the status.
     fn diagnosis(&self) -> Vec<Problem> {

@@ -49,6 +49,13 @@ impl ResponseLimits {
         Self { settings, seed, shards }
     }
 
+    /// Begins anew if the settings have changed.
+    pub(super) fn renew(&mut self, settings: &RateSettings) {
+        if self.settings != *settings {
+            *self = Self::new(settings.clone(), self.seed);
+        }
+    }
+
     /// Takes a token for a reply to `address`. `now_ms` never goes back.
     pub(super) fn check(&self, address: IpAddr, now_ms: u64) -> Action {
         let settings = &self.settings;

@@ -52,7 +52,6 @@ use std::{
     net::SocketAddr,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
-    thread::available_parallelism,
     time::Instant,
 };
 
@@ -67,18 +66,16 @@ use tokio_util::sync::CancellationToken;
 
 pub use cdns::{Cdn, CdnChooser};
 pub use family::Family;
+pub use listen::Listeners;
 pub use metrics::{Counters, Reason};
 pub use settings::{NameserverSettings, RateSettings, RecordSettings, Settings, TcpSettings, ZoneSettings};
 pub use zone::SettingsError;
 
-use self::{
-    listen::Sockets,
-    responder::{Responder, Secrets, Transport},
-};
+use self::responder::{Responder, Secrets, Transport};
 
 /// A DNS server that is bound but not yet running.
 pub struct Server {
-    sockets: Vec<Sockets>,
+    listeners: Listeners,
     answerer: Arc<Answerer>,
     weights: watch::Receiver<Arc<Weights>>,
 }
@@ -88,9 +85,19 @@ pub struct Server {
 pub struct Names(Arc<Answerer>);
 
 impl Names {
-    /// Applies the zones and `nsid` of these settings. On error nothing changes.
+    /// Applies these settings, except for those of sockets. On error nothing changes.
     pub fn renew(&self, settings: &Settings) -> Result<(), SettingsError> {
         self.0.responder.set_names(settings)
+    }
+
+    /// Whether the server has a zone.
+    pub fn is_serving(&self) -> bool {
+        self.0.responder.has_zones()
+    }
+
+    /// Binds more sockets for this server, by `listen`, `udp_sockets` and `tcp`. On failure nothing is left bound.
+    pub fn listen(&self, settings: &Settings) -> Result<Listeners, BindError> {
+        Listeners::bind(settings, Answerer::new(Arc::clone(&self.0.responder), &settings.tcp, self.0.start))
     }
 
     /// Lets other CDNs answer for names that lead to the PoPs. Only the first call counts.
@@ -147,32 +154,14 @@ impl Server {
         };
         let now = weights.borrow_and_update().clone();
         let responder = Responder::new(settings, &now, secrets)?;
-        let udp_sockets = match settings.udp_sockets {
-            0 => available_parallelism().map_or(1, usize::from),
-            count => count,
-        };
-        let bind = |&address: &SocketAddr| {
-            Sockets::bind(address, udp_sockets).map_err(|source| BindError::Listen { address, source })
-        };
-        let sockets = settings.listen.iter().map(bind).collect::<Result<_, _>>()?;
-        let limits = ConnectionLimits {
-            per_address: settings.tcp.connections_per_address_max,
-            ..ConnectionLimits::total(settings.tcp.connections_max)
-        };
-        let counters = Arc::clone(&responder.counters);
-        let answerer = Answerer {
-            responder,
-            tcp: settings.tcp.clone(),
-            connections: ConnectionLimiter::with_gauge(limits, move |open| counters.tcp_open.set(open)),
-            start: Instant::now(),
-        };
-        Ok(Self { sockets, answerer: Arc::new(answerer), weights })
+        let answerer = Answerer::new(Arc::new(responder), &settings.tcp, Instant::now());
+        Ok(Self { listeners: Listeners::bind(settings, Arc::clone(&answerer))?, answerer, weights })
     }
 
     /// The addresses bound, in the order of the settings, with the ports that the system chose for port 0; each is
     /// for UDP and TCP.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.sockets.iter().map(|sockets| sockets.address).collect()
+        self.listeners.addresses()
     }
 
     pub fn names(&self) -> Names {
@@ -188,17 +177,8 @@ impl Server {
     #[starling_base::boxed]
     pub async fn run(self, shutdown: CancellationToken) {
         let mut tasks = JoinSet::new();
-        for Sockets { tcp, udp, .. } in self.sockets {
-            for socket in udp {
-                tasks.keep(
-                    "DNS over UDP",
-                    &shutdown,
-                    udp::serve(socket, self.answerer.clone(), shutdown.clone()),
-                );
-            }
-            tasks.keep("DNS over TCP", &shutdown, tcp::serve(tcp, self.answerer.clone(), shutdown.clone()));
-        }
         tasks.keep("DNS weights", &shutdown, follow(self.weights, self.answerer, shutdown.clone()));
+        self.listeners.run(shutdown).await;
         while tasks.join_next().await.is_some() {}
     }
 }
@@ -221,13 +201,23 @@ async fn follow(
 
 /// The state that all loops share.
 struct Answerer {
-    responder: Responder,
+    responder: Arc<Responder>,
     tcp: TcpSettings,
     connections: ConnectionLimiter,
     start: Instant,
 }
 
 impl Answerer {
+    fn new(responder: Arc<Responder>, tcp: &TcpSettings, start: Instant) -> Arc<Self> {
+        let limits = ConnectionLimits {
+            per_address: tcp.connections_per_address_max,
+            ..ConnectionLimits::total(tcp.connections_max)
+        };
+        let counters = Arc::clone(&responder.counters);
+        let connections = ConnectionLimiter::with_gauge(limits, move |open| counters.tcp_open.set(open));
+        Arc::new(Self { responder, tcp: tcp.clone(), connections, start })
+    }
+
     fn now_ms(&self) -> u64 {
         self.start.elapsed().as_millis() as u64
     }

@@ -2,7 +2,10 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering::Relaxed},
+    },
 };
 
 use hickory_proto::{
@@ -49,14 +52,15 @@ pub(super) enum Transport {
 pub(super) struct Responder {
     names: RwLock<Arc<Names>>,
     table: RwLock<Arc<Table>>,
-    limiter: ResponseLimits,
-    cookies: Option<Cookies>,
+    limiter: RwLock<ResponseLimits>,
+    cookies: Cookies,
+    has_cookies: AtomicBool,
     pub(super) counters: Arc<Counters>,
     pub(super) proofs: Challenges,
     pub(super) cdns: OnceLock<Box<dyn CdnChooser>>,
-    udp_bytes_max: u16,
-    client_bits_v4: u8,
-    client_bits_v6: u8,
+    udp_bytes_max: AtomicU16,
+    client_bits_v4: AtomicU8,
+    client_bits_v6: AtomicU8,
 }
 
 /// The zones, and the node's name if it may be disclosed.
@@ -87,25 +91,34 @@ impl Responder {
         secrets: Secrets,
     ) -> Result<Self, SettingsError> {
         let counters = Arc::new(Counters::default());
-        let cookies = settings.cookies.then(|| Cookies::new(secrets.cookie_key, secrets.cookie_epoch_s));
         Ok(Self {
             names: RwLock::new(Arc::new(Names::new(settings)?)),
             table: RwLock::new(Arc::new(Table::new(weights, &counters))),
-            limiter: ResponseLimits::new(settings.rate.clone(), secrets.limiter_seed),
-            cookies,
+            limiter: ResponseLimits::new(settings.rate.clone(), secrets.limiter_seed).into(),
+            cookies: Cookies::new(secrets.cookie_key, secrets.cookie_epoch_s),
+            has_cookies: settings.cookies.into(),
             counters,
             proofs: Challenges::default(),
             cdns: OnceLock::new(),
-            udp_bytes_max: settings.udp_bytes_max,
-            client_bits_v4: settings.client_bits_v4,
-            client_bits_v6: settings.client_bits_v6,
+            udp_bytes_max: settings.udp_bytes_max.into(),
+            client_bits_v4: settings.client_bits_v4.into(),
+            client_bits_v6: settings.client_bits_v6.into(),
         })
     }
 
-    /// Replaces the zones. On error nothing changes.
+    pub(super) fn has_zones(&self) -> bool {
+        !self.names.read().zones.is_empty()
+    }
+
+    /// Replaces all settings but those of sockets. On error nothing changes.
     pub(super) fn set_names(&self, settings: &Settings) -> Result<(), SettingsError> {
         let names = Arc::new(Names::new(settings)?);
         *self.names.write() = names;
+        self.limiter.write().renew(&settings.rate);
+        self.has_cookies.store(settings.cookies, Relaxed);
+        self.udp_bytes_max.store(settings.udp_bytes_max, Relaxed);
+        self.client_bits_v4.store(settings.client_bits_v4, Relaxed);
+        self.client_bits_v6.store(settings.client_bits_v6, Relaxed);
         Ok(())
     }
 
@@ -136,7 +149,7 @@ impl Responder {
         };
         let (is_known, cookie) = self.check_cookie(&query, peer, now_ms);
         let action = match transport {
-            Transport::Udp if !is_known => self.limiter.check(peer, now_ms),
+            Transport::Udp if !is_known => self.limiter.read().check(peer, now_ms),
             _ => Action::Send,
         };
         let (mut reply, scope) = match action {
@@ -156,7 +169,7 @@ impl Responder {
         let bytes_max = match transport {
             Transport::Udp => {
                 let client_max = query.edns.as_ref().map_or(UDP_BYTES_MIN, |edns| edns.udp_bytes_max);
-                client_max.clamp(UDP_BYTES_MIN, self.udp_bytes_max.max(UDP_BYTES_MIN)).into()
+                client_max.clamp(UDP_BYTES_MIN, self.udp_bytes_max.load(Relaxed).max(UDP_BYTES_MIN)).into()
             }
             Transport::Tcp => TCP_BYTES_MAX,
         };
@@ -180,8 +193,8 @@ impl Responder {
     /// Whether the client showed a cookie of ours, and the cookie option of the reply.
     fn check_cookie(&self, query: &Query, peer: IpAddr, now_ms: u64) -> (bool, Option<Vec<u8>>) {
         let cookie = query.edns.as_ref().and_then(|edns| edns.cookie.as_ref());
-        let (Some(cookies), Some(cookie)) = (&self.cookies, cookie) else { return (false, None) };
-        let (is_known, option) = cookies.check(cookie, peer, now_ms);
+        let Some(cookie) = cookie.filter(|_| self.has_cookies.load(Relaxed)) else { return (false, None) };
+        let (is_known, option) = self.cookies.check(cookie, peer, now_ms);
         if is_known {
             self.counters.cookies_valid.increment();
         }
@@ -194,7 +207,7 @@ impl Responder {
             query.edns.as_ref().and_then(|edns| edns.cookie.as_ref()).is_some_and(|c| !c.server.is_empty());
         let code = match () {
             // Without cookies it is a query without a question, as any other.
-            () if self.cookies.is_none() => ResponseCode::FormErr,
+            () if !self.has_cookies.load(Relaxed) => ResponseCode::FormErr,
             () if shows_cookie && !is_known => ResponseCode::BADCOOKIE,
             () => ResponseCode::NoError,
         };
@@ -208,7 +221,7 @@ impl Responder {
         let nsid =
             names.node.as_ref().filter(|_| edns.wants_nsid).map(|node| (NSID, node.as_bytes().to_vec()));
         ReplyEdns {
-            udp_bytes_max: self.udp_bytes_max,
+            udp_bytes_max: self.udp_bytes_max.load(Relaxed),
             is_dnssec_ok: edns.is_dnssec_ok,
             options: subnet.into_iter().chain(cookie).chain(nsid).collect(),
         }
@@ -277,7 +290,7 @@ impl Responder {
     }
 
     fn client_bits(&self, address: IpAddr) -> u8 {
-        if address.is_ipv4() { self.client_bits_v4 } else { self.client_bits_v6 }
+        if address.is_ipv4() { self.client_bits_v4.load(Relaxed) } else { self.client_bits_v6.load(Relaxed) }
     }
 
     fn count(&self, reply: &Reply) {

@@ -113,6 +113,10 @@ impl Zones {
         Ok(Self(zones))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The closest zone of ours that a zone lies in.
     pub(super) fn above(&self, zone: &Zone) -> Option<&Zone> {
         self.0.iter().find(|above| above.apex != zone.apex && above.apex.zone_of(&zone.apex))

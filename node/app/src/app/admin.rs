@@ -60,6 +60,7 @@ impl Deps<'_> {
             control: Arc::new(NodeControl {
                 services: Arc::new(reconciler.setter(core.identity.id, core.clock, purges.committer())),
                 edge: edge.clone(),
+                public: core.public.subscribe(),
                 draining: core.draining.clone(),
                 routes: routing.routes(),
                 reload: Arc::clone(self.reload),

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use starling_base::problem::Problem;
-use starling_proto::purge::{Catalog, EntryId};
+use starling_proto::{
+    purge::{Catalog, EntryId},
+    roster::Public,
+};
 use tokio::sync::watch;
 
 use super::reload::Reload;
@@ -22,6 +25,7 @@ use crate::{
 pub struct NodeControl {
     pub services: Arc<Setter>,
     pub edge: Edge,
+    pub public: watch::Receiver<Public>,
     pub draining: watch::Sender<bool>,
     pub routes: Option<Routes>,
     pub reporter: Arc<Reporter>,
@@ -50,6 +54,10 @@ impl Control for NodeControl {
 
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus> {
         routing::set_draining(self.routes.clone(), self.draining.clone(), draining, body).boxed()
+    }
+
+    fn public(&self) -> Public {
+        self.public.borrow().clone()
     }
 
     fn diagnosis(&self) -> Vec<Problem> {

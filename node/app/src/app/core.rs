@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use starling_base::tasks::Tasks;
-use starling_proto::{members::View, purge::Region, traffic::PopName};
+use starling_proto::{members::View, purge::Region, roster::Public, traffic::PopName};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -56,6 +56,8 @@ pub struct Core {
     pub purges: Purges,
     pub records: Records,
     pub roster: Option<RosterManager>,
+    /// Where visitors reach this node.
+    pub public: watch::Sender<Public>,
     pub(crate) admissions: Arc<crate::join::Counters>,
     /// A reload updates it.
     pub services_digest: watch::Sender<u64>,
@@ -230,6 +232,7 @@ impl Core {
             purges,
             records,
             roster,
+            public: watch::Sender::default(),
             admissions: Arc::default(),
             services_digest,
             tokens,

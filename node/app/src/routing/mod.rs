@@ -3,6 +3,7 @@
 mod drain;
 mod drain_watcher;
 mod leave;
+mod public;
 mod reloader;
 mod reporter;
 mod warm_up;
@@ -25,6 +26,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
+pub(crate) use self::public::public_addresses;
 pub use self::{
     drain::set_draining,
     reloader::{Reloader, fixed},

@@ -57,6 +57,7 @@ impl RosterManager {
             services: *services.borrow(),
             has_left: false,
             rules_level: RULES_LEVEL,
+            public: self.0.public.lock().clone(),
         };
         if roster.revoked.contains(&view.me) {
             return Ok(());

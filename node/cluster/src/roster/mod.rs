@@ -18,7 +18,7 @@ use starling_base::records::Records;
 use starling_proto::{
     NodeId,
     members::{Status, View},
-    roster::Roster,
+    roster::{Public, Roster},
 };
 use tokio::{
     sync::watch,
@@ -55,6 +55,7 @@ pub struct RosterManager(Arc<Inner>);
 
 struct Inner {
     parts: Parts,
+    public: Mutex<Option<Public>>,
     /// Since when this node has seen each absent member in its present status.
     absent: Mutex<BTreeMap<NodeId, (Status, Instant)>>,
     /// The problems of the last tick, and when each began.
@@ -63,7 +64,17 @@ struct Inner {
 
 impl RosterManager {
     pub fn new(parts: Parts) -> Self {
-        Self(Arc::new(Inner { parts, absent: Mutex::default(), problems: Mutex::default() }))
+        Self(Arc::new(Inner {
+            parts,
+            public: Mutex::default(),
+            absent: Mutex::default(),
+            problems: Mutex::default(),
+        }))
+    }
+
+    /// Sets what this node's record says about its addresses and listeners.
+    pub fn publish(&self, public: Public) {
+        *self.0.public.lock() = Some(public);
     }
 
     /// Runs until it is dropped.
