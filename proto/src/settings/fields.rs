@@ -119,8 +119,12 @@ pub fn table<T: Declared>() -> Field<T> {
     nested::<T, T>(Shape::Table, |section| Some(T::read(section)))
 }
 
+/// The default of a table that turns a feature on.
+pub const OFF: &str = "off";
+
 pub fn optional_table<T: Declared>() -> Field<Option<T>> {
     nested::<T, _>(Shape::Table, |section| Some(section.value?.is_table().then(|| T::read(section))))
+        .shown(OFF)
 }
 
 /// Declares an array of tables.
