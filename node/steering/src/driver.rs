@@ -239,6 +239,7 @@ fn log_changes(before: &Shares, plan: &Plan) {
 fn explain(share: &Share, plan: &Plan) -> String {
     let cdn = plan.settings.cdns.iter().find(|cdn| cdn.name == share.cdn);
     let price = cdn.map_or(0.0, |cdn| cdn.price_per_gb);
+    let has_weight = cdn.is_some_and(|cdn| cdn.weight().is_some());
     let is_unchecked = plan
         .settings
         .cdns
@@ -247,6 +248,8 @@ fn explain(share: &Share, plan: &Plan) -> String {
         .any(|(cdn, is_unchecked)| *is_unchecked && cdn.name == share.cdn);
     let why = match (share.role, share.p75_ms) {
         _ if is_unchecked => "not checked yet".to_owned(),
+        (Role::Committed, _) if has_weight => "its weight".to_owned(),
+        (Role::Preferred, _) if has_weight => "no other CDN has room".to_owned(),
         (Role::Preferred, _) => format!("preferred at {price} per GB"),
         (Role::Standby, _) => format!("standby at {price} per GB"),
         (Role::Committed, _) => "its commitment".to_owned(),

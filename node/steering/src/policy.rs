@@ -1,9 +1,13 @@
 //! The share of each CDN: by health first, then by speed, then by price.
 //!
-//! Every healthy CDN gets the standby share. The fast ones then get the shares that their commitments have paid for, and the
+//! A healthy CDN with a weight gets just that share.
+//! Every other healthy CDN gets the standby share. The fast ones then get the shares that their commitments have paid for, and the
 //! cheapest of them gets the rest. What this mesh has no capacity for goes to the next in that order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,7 +44,7 @@ pub struct Share {
 pub enum Role {
     /// It is the cheapest of the fast CDNs that have room.
     Preferred,
-    /// It gets what its commitment has paid for.
+    /// It gets its weight, or what its commitment has paid for.
     Committed,
     /// It is this mesh, which has no capacity for more.
     Full,
@@ -212,28 +216,45 @@ fn divide(
 ) -> Vec<Share> {
     let cdns = &settings.cdns;
     let mut order: Vec<usize> = (0..cdns.len()).collect();
-    let rank = |cdn: usize| (!healthy[cdn], unchecked[cdn], slow[cdn]);
+    let rank = |cdn: usize| (!healthy[cdn], unchecked[cdn], cdns[cdn].weight().map(Reverse), slow[cdn]);
     order.sort_by(|a, b| {
         rank(*a).cmp(&rank(*b)).then(cdns[*a].price_per_gb.total_cmp(&cdns[*b].price_per_gb))
     });
+    let usable = (0..cdns.len()).filter(|cdn| healthy[*cdn] && !unchecked[*cdn]);
+    let whole = usable.map(|cdn| cdns[cdn].weight()).sum::<Option<u64>>().unwrap_or(100).max(1);
+    let mut left = ALL;
+    let mut fixed = vec![None; cdns.len()];
+    for &cdn in order.iter().rev().filter(|cdn| healthy[**cdn] && !unchecked[**cdn]) {
+        let Some(weight) = cdns[cdn].weight() else { continue };
+        let wanted = weight.saturating_mul(ALL.into()).div_ceil(whole).min(left.into()) as u32;
+        let (permille, role) = if cdns[cdn].is_own() && own_max < wanted {
+            (own_max, Role::Full)
+        } else {
+            (wanted, Role::Committed)
+        };
+        fixed[cdn] = Some((permille, role));
+        left -= permille;
+    }
     let share = |&cdn: &usize| {
         let (permille, role) = match (healthy[cdn], slow[cdn]) {
             (false, _) => (0, Role::Down),
             _ if unchecked[cdn] => (0, Role::Standby),
+            _ if let Some(fixed) = fixed[cdn] => fixed,
             (true, is_slow) => {
-                (settings.standby_percent * 10, if is_slow { Role::Slow } else { Role::Standby })
+                let standby = left.min(settings.standby_percent * 10);
+                left -= standby;
+                (standby, if is_slow { Role::Slow } else { Role::Standby })
             }
         };
         Share { cdn: cdns[cdn].name.clone(), permille, role, p75_ms: times[cdn] }
     };
     let mut shares: Vec<Share> = order.iter().map(share).collect();
-    let mut left = ALL.saturating_sub(shares.iter().map(|share| share.permille).sum());
     for role in [Role::Committed, Role::Preferred] {
         for (share, &cdn) in shares.iter_mut().zip(&order).filter(|(_, cdn)| healthy[**cdn]) {
             let paid =
                 cdns[cdn].commitment_gb.saturating_mul(ALL.into()) / settings.monthly_gb.unwrap_or(u64::MAX);
             let wanted = match role {
-                Role::Committed if slow[cdn] || unchecked[cdn] => 0,
+                Role::Committed if slow[cdn] || unchecked[cdn] || fixed[cdn].is_some() => 0,
                 Role::Committed => paid.min(ALL.into()) as u32,
                 _ => ALL,
             };
@@ -377,6 +398,30 @@ mod tests {
         assert_eq!(fixture.shares(&Scope::World, 2), [20, 0, 980]);
         fixture.healthy = [false; 3];
         assert_eq!(fixture.shares(&Scope::World, 3), [1_000, 0, 0]);
+    }
+
+    #[test]
+    fn a_weight_is_a_share_that_only_health_and_capacity_change() {
+        for (weights, healthy, limit, expected) in [
+            ([None, Some(10), None], [true; 3], ALL, [20, 100, 880]),
+            ([None, Some(1), Some(0)], [true; 3], ALL, [990, 10, 0]),
+            ([None, Some(100), None], [true; 3], ALL, [0, 1_000, 0]),
+            ([Some(10), None, Some(5)], [true; 3], ALL, [100, 850, 50]),
+            ([None, Some(10), Some(0)], [true, false, true], ALL, [1_000, 0, 0]),
+            ([None, Some(10), Some(30)], [false, true, true], ALL, [0, 250, 750]),
+            ([Some(3), Some(1), Some(0)], [true; 3], ALL, [750, 250, 0]),
+            ([Some(3), Some(1), Some(0)], [true; 3], 500, [500, 500, 0]),
+            ([Some(3), Some(1), Some(0)], [false, false, true], ALL, [0, 0, 1_000]),
+        ] {
+            let mut fixture = Fixture { healthy, limit: Some(limit), ..Fixture::new() };
+            for (cdn, weight) in fixture.settings.cdns.iter_mut().zip(weights) {
+                if let Some(weight) = weight {
+                    (cdn.price_per_gb, cdn.commitment_gb) = (f64::INFINITY, weight);
+                }
+            }
+            fixture.measure(&Scope::World, [50, 500, 50]);
+            assert_eq!(fixture.shares(&Scope::World, 0), expected, "{weights:?} {healthy:?}");
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ starling_proto::settings! {
         /// The DNS server steers these names, such as `"www.cdn.example"`. Each must lead to the PoPs in one of its zones,
         /// and not be the apex.
         names: Vec<String> = dns_name().list(),
-        cdns: Vec<CdnSettings> = tables(),
+        cdns: Vec<CdnSettings> = tables_of(CdnKeys::build),
         health: HealthSettings = table(),
         /// A CDN is slow if it takes this much longer than the fastest, and 10 ms more.
         margin_percent: u32 = number(0..=1_000).default(20),
@@ -33,6 +33,15 @@ starling_proto::settings! {
     then Self::check;
 
     /// There are two to eight CDNs. The one without a `cname` is this mesh.
+    #[derive(Debug)]
+    struct CdnKeys {
+        cdn: CdnSettings = flatten(),
+        /// The CDN gets [this percentage of the visitors](multi-cdn.md#a-trial) while it is healthy, whatever its speed. If all
+        /// CDNs have a weight, they share the visitors in that proportion.
+        weight: Option<u64> = number(0..=1_000).optional(),
+    }
+
+    /// One CDN. A [weight](Self::weight) is held as a commitment beyond which the price is infinite.
     #[derive(Clone, Debug, PartialEq)]
     pub struct CdnSettings {
         /// The name is also its pathway in HLS and its service location in DASH.
@@ -69,14 +78,45 @@ impl Settings {
             let is_loop = cdn.cname.as_ref().is_some_and(|cname| self.names.contains(cname));
             at.ensure(!is_loop, "cname", "the name is steered itself");
             let message = "`monthly_gb` is missing: a commitment counts as its share of that";
-            at.ensure(cdn.commitment_gb == 0 || self.monthly_gb.is_some(), "commitment_gb", message);
+            at.ensure(
+                cdn.commitment_gb == 0 || cdn.weight().is_some() || self.monthly_gb.is_some(),
+                "commitment_gb",
+                message,
+            );
+        }
+        let weights: u64 = self.cdns.iter().filter_map(CdnSettings::weight).sum();
+        if self.cdns.iter().any(|cdn| cdn.weight().is_none()) {
+            let message = format!("the weights add up to {weights} %: lower them, or give each CDN one");
+            section.ensure(weights <= 100, "cdns", message);
+        } else {
+            section.ensure(
+                weights > 0 || self.cdns.is_empty(),
+                "cdns",
+                "at least one weight must be above 0",
+            );
         }
         let is_path = self.health.path.parse::<http::uri::PathAndQuery>().is_ok();
         section.ensure(is_path, "health.path", "this cannot be the target of a request");
     }
 }
 
+impl CdnKeys {
+    fn build(self, section: &Section<'_>) -> Option<CdnSettings> {
+        let Some(weight) = self.weight else { return Some(self.cdn) };
+        section.ensure(
+            self.cdn.commitment_gb == 0,
+            "weight",
+            "`commitment_gb` sets a share too: remove one of them",
+        );
+        Some(CdnSettings { price_per_gb: f64::INFINITY, commitment_gb: weight, ..self.cdn })
+    }
+}
+
 impl CdnSettings {
+    pub fn weight(&self) -> Option<u64> {
+        self.price_per_gb.is_infinite().then_some(self.commitment_gb)
+    }
+
     pub fn is_own(&self) -> bool {
         self.cname.is_none()
     }

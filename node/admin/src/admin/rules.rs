@@ -186,6 +186,10 @@ pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> 
 
 /// The level of rules that a definition needs, and the key or preset that raises it above the first.
 fn level_of(definition: &toml::Table) -> (u8, &'static str) {
+    let cdns = definition.get("steering").and_then(|steering| steering.get("cdns")?.as_array());
+    if cdns.into_iter().flatten().any(|cdn| cdn.get("weight").is_some()) {
+        return (2, "weight");
+    }
     let preset = definition.get("preset").and_then(toml::Value::as_str);
     let rules = definition.get("rules").and_then(toml::Value::as_array);
     let is_used = |name: &&str| {
@@ -240,6 +244,7 @@ mod tests {
             ("hosts = ['video']", (0, "")),
             ("preset = 'drupal'\nrules = [{ respond = 403 }]", (1, "")),
             ("preset = 'registry'", (2, "registry")),
+            ("steering.cdns = [{ weight = 10 }]", (2, "weight")),
             ("rules = [{ last = true }, { bandwidth.parallel = 1 }]", (2, "bandwidth")),
         ] {
             assert_eq!(level_of(&definition.parse().unwrap()), level);
