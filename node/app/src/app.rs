@@ -124,6 +124,7 @@ impl Running {
             config.front.secret.clone(),
             announcers.names(),
         )?;
+        certificates.acme.configure(config.acme.clone(), &config.outline.added.acme)?;
         // This is the last step that can fail, so `stop` ends every task that starts from here on.
         let (core, unstarted) =
             Core::open(&config, identity, clock, access_log, store, tasks, (services, reconciler.views()))

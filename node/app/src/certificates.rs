@@ -55,8 +55,6 @@ impl Certificates {
 pub struct CertificateManager {
     pub acme: Acme,
     orderer: Orderer,
-    /// Whether there is an authority to order from.
-    orders: bool,
     secret: Option<ClusterSecret>,
 }
 
@@ -72,9 +70,8 @@ impl CertificateManager {
     ) -> anyhow::Result<Self> {
         let prove = names.map(|names| -> Prove { Box::new(move |name, texts| names.prove(name, texts)) });
         let acme = Acme::open(settings.as_ref(), data, clock, managed, prove)?;
-        let orders = settings.is_some();
         let orderer = Orderer::new(acme.clone(), settings)?;
-        Ok(Self { acme, orderer, orders, secret })
+        Ok(Self { acme, orderer, secret })
     }
 
     /// The handle that answers peers' calls.
@@ -103,9 +100,7 @@ impl CertificateManager {
             tasks: tasks.clone(),
         };
         let (hosts, following) = hosts(services);
-        if self.orders {
-            tasks.keep_until("certificate hosts", stop, following);
-        }
+        tasks.keep_until("certificate hosts", stop, following);
         tasks.keep(
             "certificates",
             stop,
@@ -140,6 +135,10 @@ impl admin::Certificates for AdminCertificates {
             }
         };
         self.shown.validity().into_iter().map(status).collect()
+    }
+
+    fn pending(&self) -> Vec<admin::PendingCertificate> {
+        self.acme.pending()
     }
 
     fn hand_over(&self) -> BoxFuture<'_, bool> {

@@ -19,6 +19,11 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 pub trait Certificates: Send + Sync {
     fn list(&self) -> Vec<CertificateStatus>;
 
+    /// The hosts whose first certificate is still to come.
+    fn pending(&self) -> Vec<PendingCertificate> {
+        Vec::new()
+    }
+
     /// Uploads a chain with its key to all nodes, or deletes the upload if `pem` is `None`. Returns the nodes that it
     /// could not reach, each with the reason.
     fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>>;
@@ -60,6 +65,37 @@ pub struct CertificateStatus {
     pub problem: Option<String>,
 }
 
+/// A host for which HTTPS is refused until its certificate is issued.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PendingCertificate {
+    pub host: String,
+    pub state: PendingState,
+    /// Why the last order failed.
+    pub cause: Option<String>,
+    /// The DNS records to add, as lines of a zone file.
+    pub records: Vec<String>,
+}
+
+/// How far the order of a certificate is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PendingState {
+    /// No order has failed.
+    Ordering,
+    /// DNS does not lead to the nodes yet.
+    WaitingForDns,
+    /// An order has failed for another reason, and will be repeated.
+    Failed,
+}
+
+impl PendingCertificate {
+    pub fn new(host: String, state: PendingState, cause: Option<String>, records: Vec<String>) -> Self {
+        Self { host, state, cause, records }
+    }
+}
+
 /// The result of a change.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateSet {
@@ -71,10 +107,14 @@ pub struct CertificateSet {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct CertificateList {
     certificates: Vec<CertificateStatus>,
+    pending: Vec<PendingCertificate>,
 }
 
 pub(super) async fn list(State(api): State<Api>) -> Json<CertificateList> {
-    Json(CertificateList { certificates: api.state.certificates.list() })
+    Json(CertificateList {
+        certificates: api.state.certificates.list(),
+        pending: api.state.certificates.pending(),
+    })
 }
 
 pub(super) async fn upload(

@@ -74,7 +74,9 @@ pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use audit::AuditReport;
 pub use backup::{Backup, Restored, SavedRecord};
 pub use blackholes::{BlackholeStatus, Blackholes};
-pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
+pub use certificates::{
+    CertificateSet, CertificateSource, CertificateStatus, Certificates, PendingCertificate, PendingState,
+};
 pub use doctor::{
     DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,
 };

@@ -235,7 +235,13 @@ impl Responder {
                 return (identify(query, question, names.node.as_deref()), 0);
             }
             (ResponseCode::NoError, Some(question)) => {
-                names.zones.find(&question.name).map(|zone| (zone, question)).ok_or(ResponseCode::Refused)
+                let zone = names.zones.find(&question.name);
+                if zone.is_none()
+                    && let Some(reply) = self.proofs.delegated(query, &names.zones, now_ms)
+                {
+                    return (reply, 0);
+                }
+                zone.map(|zone| (zone, question)).ok_or(ResponseCode::Refused)
             }
             (code, _) => Err(*code),
         };
@@ -259,7 +265,7 @@ impl Responder {
         }
         reply.is_authoritative = true;
         let lookup = Lookup { responder: self, zone, question, edns: query.edns.as_ref(), peer };
-        let proofs = self.proofs.at(&question.name, now_ms);
+        let proofs = self.proofs.in_zone(question, zone, now_ms);
         let scope = match zone.node(&question.name) {
             _ if above.is_some() => 0,
             node if let Some(texts) = proofs => {

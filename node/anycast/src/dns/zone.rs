@@ -122,6 +122,10 @@ impl Zones {
         self.0.iter().find(|above| above.apex != zone.apex && above.apex.zone_of(&zone.apex))
     }
 
+    pub(super) fn first(&self) -> Option<&Zone> {
+        self.0.first()
+    }
+
     /// The closest zone that a name is in.
     pub(super) fn find(&self, name: &Name) -> Option<&Zone> {
         self.0.iter().find(|zone| zone.apex.zone_of(name))

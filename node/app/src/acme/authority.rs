@@ -51,8 +51,10 @@ pub struct Failure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The CA could not validate the challenge, or does not offer it.
+    /// The CA could not validate the challenge, or does not offer it, or its response cannot be published.
     Invalid,
+    /// The CA could not validate it, because it found nothing in DNS.
+    Unresolved,
     /// The CA reported a rate limit, perhaps with its `Retry-After`.
     Limited(Option<Duration>),
     /// The CA has forgotten or deactivated the account.
@@ -62,6 +64,12 @@ pub enum FailureKind {
     /// The name was ordered on demand, and the operator allows it no more.
     Unwanted,
     Other,
+}
+
+impl FailureKind {
+    pub fn is_of_challenge(self) -> bool {
+        matches!(self, Self::Invalid | Self::Unresolved)
+    }
 }
 
 /// A 429 of the CA. The library's error would lack the header.
@@ -124,7 +132,7 @@ impl AcmeClient {
 
     /// Orders a certificate for one name to replace `former`. When `publish` returns, every node that the CA may
     /// contact must have the challenge response.
-    pub async fn order<F: Future<Output = ()> + Send>(
+    pub async fn order<F: Future<Output = Result<(), String>> + Send>(
         &self,
         account: &Account,
         name: &str,
@@ -156,12 +164,17 @@ impl AcmeClient {
                 authorization: question.key_authorization().as_str().to_owned(),
                 is_in_dns: challenge == Challenge::Dns01,
             })
-            .await;
+            .await
+            .map_err(|why| Failure { why, kind: FailureKind::Invalid })?;
             question.set_ready().await.map_err(failure)?;
         }
-        if order.poll_ready(&POLLING).await.map_err(failure)? != OrderStatus::Ready {
-            return Err(self.refused(why_invalid(&mut order, name).await, FailureKind::Invalid));
+        let polled = order.poll_ready(&POLLING).await;
+        // Some authorities put the error of the challenge on the order, which makes the poll fail.
+        if order.state().status == OrderStatus::Invalid {
+            let (why, kind) = why_invalid(&mut order, name).await;
+            return Err(self.refused(why, kind));
         }
+        polled.map_err(failure)?;
         let key = order.finalize().await.map_err(failure)?;
         // The certificate counts against the CA's limits from here on, so a failed download is repeated.
         let mut pauses = DOWNLOAD_PAUSES.into_iter();
@@ -265,15 +278,19 @@ fn root_cause<'a>(mut error: &'a (dyn std::error::Error + 'static)) -> &'a dyn s
 }
 
 /// Returns the CA's validation error.
-async fn why_invalid(order: &mut Order, name: &str) -> String {
+async fn why_invalid(order: &mut Order, name: &str) -> (String, FailureKind) {
+    let mut error = order.state().error.clone();
     let mut authorizations = order.authorizations();
     while let Some(Ok(mut authorization)) = authorizations.next().await {
         let Ok(state) = authorization.refresh().await else { continue };
-        if let Some(error) = state.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
-            return error.detail.clone().unwrap_or_else(|| error.to_string());
-        }
+        error = state.challenges.iter().find_map(|challenge| challenge.error.clone()).or(error);
     }
-    format!("{name} was not proved")
+    let Some(error) = error else { return (format!("{name} was not proved"), FailureKind::Invalid) };
+    let why = error.detail.clone().unwrap_or_else(|| error.to_string());
+    // Pebble does not use the type of RFC 8555 section 6.7.
+    let is_unresolved = error.r#type.is_some_and(|kind| kind.ends_with(":dns"))
+        || ["not resolve ", "while resolving "].iter().any(|words| why.contains(words));
+    (why, if is_unresolved { FailureKind::Unresolved } else { FailureKind::Invalid })
 }
 
 /// The ACME library's HTTP client, with time and size limits.

@@ -84,14 +84,18 @@ impl AllowList {
 }
 
 impl Acme {
-    /// Serves the handshakes that wait for a certificate.
+    /// Serves the handshakes that wait for a certificate. Without `demands`, none waits until the settings first allow it.
     pub(super) async fn serve_demands(
         &self,
-        mut demands: mpsc::Receiver<Demand>,
-        allow_list: &AllowList,
+        demands: Option<mpsc::Receiver<Demand>>,
         exchange: Option<&Exchange>,
     ) {
+        let mut changes = self.0.issuer.subscribe();
+        while demands.is_none() && !self.orders_on_demand() && changes.changed().await.is_ok() {}
+        let mut demands = demands.unwrap_or_else(|| self.0.front.demands());
         let serve = async |demand: Demand| {
+            let Some(issuer) = self.issuer() else { return };
+            let Some(allow_list) = &issuer.allow_list else { return };
             // The handshake goes on either way.
             let _ = timeout(WAIT_TIMEOUT, self.serve_demand(&demand.name, allow_list, exchange)).await;
         };

@@ -67,6 +67,8 @@ pub struct Exchange {
 #[serde(default)]
 struct SyncMessage {
     answers: Vec<Answer>,
+    /// Where the `_acme-challenge` of their name leads.
+    alias: Option<String>,
     records: BTreeMap<String, String>,
     /// The timestamps of the sender's records. The receiver sends newer ones in its next message.
     has: Option<BTreeMap<String, UnixMs>>,
@@ -108,8 +110,9 @@ impl Acme {
     }
 
     /// Sends a challenge response to all nodes. If the CA contacts one that missed it, the order fails and is retried.
-    pub(super) async fn publish(&self, exchange: &Exchange, answer: Answer) {
-        self.send_to_all(exchange, &SyncMessage { answers: vec![answer], ..SyncMessage::default() }).await;
+    pub(super) async fn publish(&self, exchange: &Exchange, answer: Answer, alias: Option<String>) {
+        self.send_to_all(exchange, &SyncMessage { answers: vec![answer], alias, ..SyncMessage::default() })
+            .await;
     }
 
     /// Passes on an operator's retry, if there was one.
@@ -200,7 +203,7 @@ impl Acme {
             self.want(name);
         }
         for answer in message.answers {
-            self.keep_answer(answer);
+            self.keep_answer(answer, message.alias.clone());
         }
         for (name, text) in message.records {
             match Record::parse(&text).filter(|_| records::is_name(&name)) {
@@ -241,5 +244,22 @@ impl Acme {
                 has_room
             })
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_with_and_without_dns_members_are_read() {
+        let read = |text| serde_json::from_str::<SyncMessage>(text).unwrap();
+        let released = read(r#"{"problems":{"a.test":{"at_ms":1,"why":"no"}}}"#);
+        assert!(released.alias.is_none() && released.problems["a.test"].wait.is_none());
+        let current = read(
+            r#"{"alias":"b.test","problems":{"a.test":{"at_ms":1,"why":"no","wait":{"reason":"r","records":["x"]}}}}"#,
+        );
+        assert_eq!(current.alias.as_deref(), Some("b.test"));
+        assert_eq!(current.problems["a.test"].wait.as_ref().unwrap().records, ["x"]);
     }
 }

@@ -15,6 +15,10 @@
 //! | [`plan`] | order scheduling, as pure functions |
 //! | `orderer` | the task that orders |
 //! | `authority` | the ACME client |
+//! | `issuer` | the settings in effect |
+//! | `attempt` | one order, from its challenge to the cause of its failure |
+//! | `dns` | DNS-01 at other name servers |
+//! | `waiting` | hosts that wait for DNS |
 //! | `demand` | names that a handshake asks for |
 //! | [`answers`] | challenge responses |
 //! | [`records`] | storage on disk |
@@ -22,9 +26,12 @@
 //! | [`uploads`] | uploaded certificates |
 
 pub mod answers;
+mod attempt;
 mod authority;
 mod demand;
+mod dns;
 mod exchange;
+mod issuer;
 mod metrics;
 mod orderer;
 pub mod plan;
@@ -32,20 +39,21 @@ pub mod problems;
 pub mod records;
 pub mod settings;
 pub mod uploads;
+mod waiting;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     ops::Range,
     path::Path,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use starling_base::tasks::spawn_blocking;
 use starling_proto::UnixMs;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 pub use self::{
     answers::ChallengeResponder,
@@ -58,6 +66,7 @@ use self::{
     answers::{Answer, Answers},
     records::{ACCOUNT, Record, RecordStore, StoredRecord, UPLOADED},
 };
+pub(crate) use self::{dns::DnsSettings, waiting::Targets};
 use crate::{clock::Clock, front::Managed, pem::PemError};
 
 /// Why certificates cannot be ordered at all.
@@ -79,8 +88,8 @@ pub type Prove = Box<dyn Fn(&str, Vec<String>) + Send + Sync>;
 pub struct Acme(Arc<Inner>);
 
 struct Inner {
-    /// The CA's directory URL; `None` if ACME is off.
-    directory: Option<String>,
+    issuer: watch::Sender<Option<Arc<issuer::Issuer>>>,
+    targets: OnceLock<Box<dyn Fn() -> Targets + Send + Sync>>,
     store: RecordStore,
     clock: Clock,
     front: Arc<Managed>,
@@ -127,8 +136,12 @@ struct Name {
     /// Retry immediately if the current attempt fails.
     is_asked_again: bool,
     failures: u32,
-    /// Those of them in which the CA could not validate the challenge.
+    /// Those of them in which a challenge failed.
     invalid: usize,
+    /// The last failure of each challenge at this node.
+    causes: Vec<attempt::Cause>,
+    /// What this node has seen of the name in DNS, since a challenge failed.
+    dns_steps: Option<u8>,
     rests_until: UnixMs,
     problem: Option<Problem>,
     /// The CA's suggested renewal window, and when to poll it again.
@@ -136,11 +149,20 @@ struct Name {
     asks_window_at: UnixMs,
 }
 
+impl Name {
+    fn retry(&mut self) {
+        (self.failures, self.invalid, self.rests_until, self.is_asked_again) = (0, 0, 0, self.is_busy);
+        self.causes.clear();
+    }
+}
+
 /// The last failure of a name, at any node.
 #[derive(Clone, Serialize, Deserialize)]
 struct Problem {
     at_ms: UnixMs,
     why: String,
+    /// Earlier releases neither send nor read it.
+    wait: Option<waiting::Wait>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,14 +187,14 @@ impl Acme {
         let failed = |source| AcmeError::Disk { data: data.to_owned(), source };
         let store = RecordStore::of(data);
         let records = store.read(clock.wall_ms()).map_err(failed)?;
-        let budget = plan::Budget::new(settings.map_or(1, |settings| settings.orders_per_hour));
         let this = Self(Arc::new(Inner {
-            directory: settings.map(|settings| settings.directory.clone()),
+            issuer: watch::Sender::new(None),
+            targets: OnceLock::new(),
             store,
             clock,
             front,
             prove,
-            state: Mutex::new(State { records, budget, ..State::default() }),
+            state: Mutex::new(State { records, ..State::default() }),
             writing: Mutex::new(()),
             changed: Notify::new(),
             progressed: Notify::new(),
@@ -187,19 +209,18 @@ impl Acme {
                 tracing::error!(%error, "a certificate cannot be shown");
             }
         }
+        this.configure(settings.cloned(), &DnsSettings::default())?;
         Ok(this)
     }
 
     /// Retries all failed orders immediately, at whichever node orders, since the operator may have fixed the cause.
     pub fn retry(&self) {
-        self.0.state.lock().owes_retry = self.0.directory.is_some();
+        self.0.state.lock().owes_retry = self.issuer().is_some();
         self.retry_here();
     }
 
     fn retry_here(&self) {
-        for name in self.0.state.lock().names.values_mut() {
-            (name.failures, name.rests_until, name.is_asked_again) = (0, 0, name.is_busy);
-        }
+        self.0.state.lock().names.values_mut().for_each(Name::retry);
         self.0.changed.notify_one();
     }
 
@@ -212,8 +233,8 @@ impl Acme {
         self.0.state.lock().answers.of(token).map(|answer| answer.authorization.clone())
     }
 
-    /// Starts serving this challenge response.
-    fn keep_answer(&self, answer: Answer) {
+    /// Starts serving this challenge response. `alias` is where the name's `_acme-challenge` leads.
+    fn keep_answer(&self, answer: Answer, alias: Option<String>) {
         let (name, is_in_dns) = (answer.name.clone(), answer.is_in_dns);
         if plan::is_orderable(&name)
             && let Err(error) = self.0.front.set_answer(&name, Some(&answer.digest()))
@@ -221,7 +242,7 @@ impl Acme {
             tracing::warn!(name, %error, "authorities are not answered over TLS");
         }
         let mut state = self.0.state.lock();
-        let forgotten = state.answers.keep(answer);
+        let forgotten = state.answers.keep(answer, alias.clone());
         if let Some(name) = &forgotten {
             // Without a digest nothing can fail.
             let _ = self.0.front.set_answer(name, None);
@@ -229,8 +250,9 @@ impl Acme {
         if let Some(prove) = &self.0.prove
             && is_in_dns
         {
-            let base = answers::base_of(&name);
-            prove(&format!("_acme-challenge.{base}"), state.answers.texts(base));
+            for owner in alias.into_iter().chain([answers::challenge_name(&name)]) {
+                prove(&owner, state.answers.texts(&owner));
+            }
         }
     }
 

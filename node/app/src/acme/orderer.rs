@@ -7,21 +7,18 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use instant_acme::{Account, CertificateIdentifier, Error};
 use starling_proto::UnixMs;
-use tokio::{
-    sync::{Mutex, watch},
-    task::JoinSet,
-    time::Instant,
-};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Acme, Challenge, Exchange, Name, Problem, Settings, State,
-    answers::Answer,
+    attempt::Attempt,
     authority::{AcmeClient, Failure, FailureKind},
-    demand::AllowList,
+    dns::{DnsSettings, Publisher},
+    issuer::Issuer,
     plan,
     records::{ACCOUNT, StoredRecord},
 };
@@ -29,8 +26,8 @@ use crate::{front::Certificates, pem::PemError};
 
 /// Concurrent orders.
 const ORDERS_MAX: usize = 8;
-/// An order that takes longer is given up.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// An order that takes longer is given up. It includes the wait for name servers.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 /// The longest interval between checks for due certificates.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The check interval until a peer has replied.
@@ -52,11 +49,6 @@ pub struct Channels {
 #[derive(Clone)]
 pub struct Orderer {
     acme: Acme,
-    /// `None` if ACME is off; the orderer then only replicates from peers.
-    authority: Option<Arc<AcmeClient>>,
-    allow_list: Option<Arc<AllowList>>,
-    /// The cached account. The lock is held while it is created.
-    account: Arc<Mutex<Option<Account>>>,
     /// The other nodes; none when this one stands alone.
     exchange: Option<Exchange>,
 }
@@ -64,9 +56,8 @@ pub struct Orderer {
 impl Orderer {
     /// Creates an orderer for the configured CA, if any.
     pub fn new(acme: Acme, settings: Option<Settings>) -> Result<Self, PemError> {
-        let authority = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
-        let allow_list = authority.as_ref().and_then(AllowList::of).map(Arc::new);
-        Ok(Self { acme, authority, allow_list, account: Arc::default(), exchange: None })
+        acme.configure(settings, &DnsSettings::default())?;
+        Ok(Self { acme, exchange: None })
     }
 
     /// Enables replication, and ordering in turn with other nodes.
@@ -78,38 +69,41 @@ impl Orderer {
     /// Installs stored certificates before it returns. The future orders until `stop`, which cancels pending orders.
     pub fn run(self, wires: Channels, stop: CancellationToken) -> impl Future<Output = ()> + Send {
         self.update_names(&wires);
-        let demands = self.allow_list.clone().map(|allow_list| (allow_list, self.acme.0.front.demands()));
+        let demands = self.acme.orders_on_demand().then(|| self.acme.0.front.demands());
         async move {
-            let serve_demands = async {
-                if let Some((allow_list, demands)) = demands {
-                    self.acme.serve_demands(demands, &allow_list, self.exchange.as_ref()).await;
-                }
-            };
-            stop.run_until_cancelled_owned(join(self.follow(wires), serve_demands)).await;
+            let serve_demands = self.acme.serve_demands(demands, self.exchange.as_ref());
+            stop.run_until_cancelled_owned(join3(self.follow(wires), serve_demands, self.acme.watch_dns()))
+                .await;
         }
     }
 
     /// Updates the set of names that need certificates.
     fn update_names(&self, wires: &Channels) {
         let hosts = Arc::clone(&wires.hosts.borrow());
-        let challenges = self.authority.as_ref().map_or(&[][..], |authority| &authority.settings.challenges);
+        let (issuer, has_demands) = (self.acme.issuer(), self.acme.orders_on_demand());
+        let challenges = issuer.as_ref().map_or(&[][..], |issuer| &issuer.client.settings.challenges);
         let has_wildcards = challenges.contains(&Challenge::Dns01);
         let is_covered = |host: &str| {
             let wildcard = plan::wildcard_over(host).filter(|name| hosts.contains(name));
             // Each host keeps its own certificate until the wildcard is issued.
-            has_wildcards && wildcard.is_some_and(|wildcard| self.acme.has_valid(&wildcard))
+            wildcard.is_some_and(|wildcard| self.acme.has_valid(&wildcard))
         };
         let is_wanted = |host: &&String| {
-            let is_orderable = plan::is_orderable(host) && !is_covered(host);
-            let is_orderable = is_orderable || (has_wildcards && plan::is_wildcard(host));
-            !challenges.is_empty() && is_orderable && !wires.files.is_given_for_long(host)
+            let is_orderable = if plan::is_wildcard(host) {
+                has_wildcards
+            } else {
+                !challenges.is_empty() && plan::is_orderable(host)
+            };
+            // What has been issued is served until its end, also if the settings order it no more.
+            (is_orderable || self.acme.has_valid(host))
+                && (plan::is_wildcard(host) || !is_covered(host))
+                && !wires.files.is_given_for_long(host)
         };
-        let on_demand = self.allow_list.as_ref().map(|_| self.acme.names_on_demand()).unwrap_or_default();
+        let on_demand = if has_demands { self.acme.names_on_demand() } else { BTreeSet::new() };
         let names: BTreeSet<String> = hosts.iter().chain(&on_demand).filter(is_wanted).cloned().collect();
         self.acme.0.front.bridge(names.iter().filter(|name| wires.files.is_given(name)).cloned().collect());
         self.acme.expect(&names);
-        self.acme.0.state.lock().is_idle =
-            names.is_empty() && self.allow_list.is_none() && wires.files.lack_any();
+        self.acme.0.state.lock().is_idle = names.is_empty() && !has_demands && wires.files.lack_any();
         self.acme.0.progressed.notify_waiters();
     }
 
@@ -123,7 +117,7 @@ impl Orderer {
                 self.acme.relay_retry(exchange).await;
             }
             let place = self.exchange.as_ref().map_or(Some(0), |exchange| exchange.peers.place());
-            let has_to_do = self.acme.take_place(place);
+            let has_to_do = self.acme.take_place(place) && self.acme.issuer().is_some();
             if let Some(exchange) = &self.exchange
                 && (has_to_do || compared.is_none_or(|at| at.elapsed() > COMPARE_EVERY))
             {
@@ -136,9 +130,13 @@ impl Orderer {
             let pause =
                 if compared.is_none() && self.exchange.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
             self.acme.write_down().await;
-            for name in self.acme.begin_due(ORDERS_MAX.saturating_sub(orders.len())) {
-                let is_on_demand = !wires.hosts.borrow().contains(&name);
-                orders.spawn(self.clone().attend(name, is_on_demand));
+            if let Some(issuer) =
+                self.acme.issuer().filter(|issuer| !issuer.client.settings.challenges.is_empty())
+            {
+                for name in self.acme.begin_due(ORDERS_MAX.saturating_sub(orders.len())) {
+                    let is_on_demand = !wires.hosts.borrow().contains(&name);
+                    orders.spawn(self.clone().attend(Arc::clone(&issuer), name, is_on_demand));
+                }
             }
             tokio::select! {
                 Some(ended) = orders.join_next() => if let Err(error) = ended {
@@ -152,38 +150,41 @@ impl Orderer {
     }
 
     /// Fetches a name's renewal window if unknown, and orders a certificate if due.
-    async fn attend(self, name: String, is_on_demand: bool) {
-        let Some(authority) = self.authority.clone() else { return };
-        let outcome =
-            tokio::time::timeout(ORDER_TIMEOUT, self.order_if_due(&name, is_on_demand, &authority)).await;
+    async fn attend(self, issuer: Arc<Issuer>, name: String, is_on_demand: bool) {
+        let publisher = Publisher::new(&issuer.dns, self.acme.0.clock, &name).await;
+        let attempt = Attempt {
+            acme: &self.acme,
+            exchange: self.exchange.as_ref(),
+            issuer: &issuer,
+            name: &name,
+            publisher,
+        };
+        let outcome = tokio::time::timeout(ORDER_TIMEOUT, self.order_if_due(&attempt, is_on_demand)).await;
+        attempt.publisher.remove().await;
         let timed_out = || {
-            let why = format!("{} did not finish the order in time", authority.settings.directory);
+            let why = format!("{} did not finish the order in time", issuer.client.settings.directory);
             Err(Failure { why, kind: FailureKind::Other })
         };
         match outcome.unwrap_or_else(|_| timed_out()) {
             Ok(()) => self.acme.end(&name, None),
             Err(failure) => {
                 if failure.kind == FailureKind::NoAccount {
-                    *self.account.lock().await = None;
+                    *issuer.account.lock().await = None;
                 }
                 self.acme.end(&name, Some(failure));
             }
         }
     }
 
-    async fn order_if_due(
-        &self,
-        name: &str,
-        is_on_demand: bool,
-        authority: &AcmeClient,
-    ) -> Result<(), Failure> {
+    async fn order_if_due(&self, attempt: &Attempt<'_>, is_on_demand: bool) -> Result<(), Failure> {
+        let Attempt { name, issuer, .. } = *attempt;
         let now = self.acme.0.clock.wall_ms();
         let known = {
             let state = self.acme.0.state.lock();
             let kept = self.acme.current(&state.records, name);
             kept.and_then(|kept| kept.leaf.as_ref()).map(|(leaf, _)| leaf.clone())
         };
-        let account = self.account(authority).await;
+        let account = self.account(issuer).await;
         if let Some(leaf) = &known {
             let (window, wait_ms) = match &account {
                 Ok(account) => window_of(account, leaf).await,
@@ -195,7 +196,7 @@ impl Orderer {
             }
         }
         let account = account?;
-        if let Some(allow_list) = self.allow_list.as_ref().filter(|_| is_on_demand)
+        if let Some(allow_list) = issuer.allow_list.as_ref().filter(|_| is_on_demand)
             && !allow_list.allows(name).await.map_err(|why| Failure { why, kind: FailureKind::Other })?
         {
             return Err(Failure {
@@ -203,21 +204,9 @@ impl Orderer {
                 kind: FailureKind::Unwanted,
             });
         }
-        let invalid = self.acme.0.state.lock().names.get(name).map_or(0, |about| about.invalid);
-        let challenges = &authority.settings.challenges;
-        let challenge = match plan::is_wildcard(name) {
-            true => Challenge::Dns01,
-            false => challenges[invalid % challenges.len()],
-        };
-        let publish = async |answer: Answer| {
-            self.acme.keep_answer(answer.clone());
-            if let Some(exchange) = &self.exchange {
-                self.acme.publish(exchange, answer).await;
-            }
-        };
-        let issued = authority.order(&account, name, known.as_ref(), challenge, publish).await?;
+        let issued = attempt.order(&account, known.as_ref()).await?;
         let former_ms = self.acme.record(name).filter(|_| known.is_some()).map_or(0, |former| former.at_ms);
-        self.keep(name, authority, issued.key + &issued.chain).await;
+        self.keep(name, &issuer.client, issued.key + &issued.chain).await;
         self.acme.0.counters.issued.increment();
         tracing::info!(name, "a certificate is there");
         // Without a pause, either would be ordered again and again.
@@ -241,8 +230,9 @@ impl Orderer {
     }
 
     /// Loads the stored account, or creates one.
-    async fn account(&self, authority: &AcmeClient) -> Result<Account, Failure> {
-        let mut known = self.account.lock().await;
+    async fn account(&self, issuer: &Issuer) -> Result<Account, Failure> {
+        let authority = &*issuer.client;
+        let mut known = issuer.account.lock().await;
         if let Some(account) = &*known {
             return Ok(account.clone());
         }
@@ -325,7 +315,8 @@ impl Acme {
         records: &'a BTreeMap<String, StoredRecord>,
         name: &str,
     ) -> Option<&'a StoredRecord> {
-        records.get(name).filter(|kept| Some(&kept.record.directory) == self.0.directory.as_ref())
+        let issuer = self.issuer()?;
+        records.get(name).filter(|kept| kept.record.directory == issuer.client.settings.directory)
     }
 
     fn is_due(&self, name: &str) -> bool {
@@ -350,14 +341,27 @@ impl Acme {
         let Some(about) = names.get_mut(name) else { return };
         about.is_busy = false;
         let Some(Failure { why, kind }) = failure else { return };
-        if matches!(kind, FailureKind::Limited(_)) {
+        let is_limited = matches!(kind, FailureKind::Limited(_));
+        // A CA limits failed validations, which does not change what the name waits for.
+        let (why, wait) = match about.explain() {
+            Some(explained) if kind.is_of_challenge() => explained,
+            explained => (why, explained.filter(|_| is_limited).and_then(|(_, wait)| wait)),
+        };
+        let challenges = self.issuer().map_or(0, |issuer| issuer.challenges(name).len());
+        if is_limited {
             budget.exhaust(now);
         } else {
-            about.failures = about.failures.saturating_add(1);
-            about.invalid += usize::from(kind == FailureKind::Invalid);
+            about.invalid += usize::from(kind.is_of_challenge());
+            // The first round of challenges counts as one failure.
+            let is_counted = kind.is_of_challenge() && (2..=challenges).contains(&about.invalid);
+            about.failures = about.failures.saturating_add((!is_counted).into());
         }
         let pause = match kind {
-            _ if std::mem::take(&mut about.is_asked_again) => Duration::ZERO,
+            _ if about.is_asked_again => {
+                about.retry();
+                Duration::ZERO
+            }
+            _ if kind.is_of_challenge() && about.invalid < challenges => Duration::ZERO,
             FailureKind::Limited(Some(retry_after)) => retry_after,
             _ => {
                 let is_long = matches!(kind, FailureKind::Limited(_) | FailureKind::DueAtOnce);
@@ -370,7 +374,7 @@ impl Acme {
             return tracing::info!(name, why, "no certificate is ordered");
         }
         tracing::warn!(name, why, again_in = ?pause, "there is no certificate");
-        about.problem = Some(Problem { at_ms: now, why });
+        about.problem = Some(Problem { at_ms: now, why, wait });
         self.0.counters.failed.increment();
     }
 }

@@ -32,6 +32,10 @@ impl Budget {
         Self { order_ms: 3_600_000 / orders_per_hour.max(1), empty_at: 0 }
     }
 
+    pub(super) fn set_rate(&mut self, orders_per_hour: u64) {
+        self.order_ms = Self::new(orders_per_hour).order_ms;
+    }
+
     /// Takes one order. Names that have failed leave half of the budget to the others.
     pub fn take(&mut self, has_failed: bool, now: UnixMs) -> bool {
         self.empty_at = self.empty_at.clamp(now.saturating_sub(BUDGET_MS), now);

@@ -2,7 +2,8 @@
 
 use starling_base::problem::Problem;
 
-use super::{Acme, Name};
+use super::{Acme, Name, waiting::Wait};
+use crate::admin::{PendingCertificate, PendingState};
 
 /// Problems listed individually in the status.
 const PROBLEMS_MAX: usize = 20;
@@ -13,6 +14,21 @@ impl Acme {
     /// Lines for `problems` in the status.
     pub fn problems(&self) -> Vec<String> {
         Problem::lines(self.diagnosis())
+    }
+
+    /// The names for which HTTPS is refused until their first certificate is there.
+    pub(crate) fn pending(&self) -> Vec<PendingCertificate> {
+        let state = self.0.state.lock();
+        let pending = |(name, about): (&String, &Name)| {
+            let (state, cause, records) =
+                match about.problem.clone().map(|problem| (problem.why, problem.wait)) {
+                    None => (PendingState::Ordering, None, Vec::new()),
+                    Some((_, Some(wait))) => (PendingState::WaitingForDns, Some(wait.reason), wait.records),
+                    Some((why, None)) => (PendingState::Failed, Some(why), Vec::new()),
+                };
+            PendingCertificate::new(name.clone(), state, cause, records)
+        };
+        state.names.iter().filter(|(name, _)| self.0.front.is_awaited(name)).map(pending).collect()
     }
 
     pub fn diagnosis(&self) -> Vec<Problem> {
@@ -30,6 +46,8 @@ impl Acme {
                 stale(format!("the certificate of {name} is not renewed, and tried again: {}", why?))
             } else if !self.0.front.is_awaited(name) {
                 stale(format!("your certificate of {name} is not replaced: {}", why?))
+            } else if let Some(wait) = about.problem.as_ref().and_then(|problem| problem.wait.as_ref()) {
+                waiting(name, wait)
             } else {
                 let state = why.unwrap_or("it is being ordered");
                 let problem =
@@ -38,7 +56,7 @@ impl Acme {
             };
             Some(problem.about("host", name))
         };
-        let idle = state.is_idle.then(|| match &self.0.directory {
+        let idle = state.is_idle.then(|| match self.issuer() {
             Some(_) => missing("HTTPS is refused: no service names a host for which a certificate can be ordered".to_owned()),
             None => {
                 let text = "HTTPS is refused: there is no certificate; `starling certificates set` gives one to all nodes";
@@ -57,6 +75,8 @@ impl Acme {
         problems.extend(
             stranger.into_iter().chain(state.ask_problem.clone().map(stale)).chain(names.filter_map(of_name)),
         );
+        // Hosts that only wait must not crowd out a failure.
+        problems.sort_by_key(|problem| problem.code == "WaitingForDns");
         let more = problems.len().saturating_sub(PROBLEMS_MAX);
         problems.truncate(PROBLEMS_MAX);
         problems.extend(
@@ -64,6 +84,16 @@ impl Acme {
                 stale(format!("{more} more names have no certificate, or an old one")).without_alert()
             }),
         );
-        problems.into_iter().map(|problem| problem.terse().in_check("certificates")).collect()
+        let shown =
+            |problem: Problem| if problem.code == "WaitingForDns" { problem } else { problem.terse() };
+        problems.into_iter().map(|problem| shown(problem).in_check("certificates")).collect()
     }
+}
+
+fn waiting(name: &str, Wait { reason, records }: &Wait) -> Problem {
+    let remedy = match records.is_empty() {
+        true => "add A or AAAA records with the addresses of the nodes".to_owned(),
+        false => format!("add `{}`", records.join("`, `")),
+    };
+    Problem::warning("WaitingForDns", format!("{name} is waiting for DNS: {reason}"), remedy).without_alert()
 }

@@ -24,7 +24,7 @@ starling_proto::settings! {
         external_account: Option<ExternalAccount> = flatten().convert(AccountKeys::build),
         /// The node orders certificates of this profile, such as `"shortlived"`.
         profile: Option<String> = text().optional().shown("the authority's default"),
-        /// The authority validates a host on port 80, on port 443, or through the nodes' own DNS. Wildcards need
+        /// The authority validates a host on port 80, on port 443, or [by a TXT record](certificates.md#wildcards-and-dns-elsewhere). Wildcards need
         /// `"dns-01"`. After a failure the node tries the next challenge.
         challenges: Vec<Challenge> = choice(&[
             ("http-01", Challenge::Http01),
@@ -73,7 +73,7 @@ pub enum Challenge {
     Http01,
     /// A TLS handshake on port 443 (RFC 8737).
     TlsAlpn01,
-    /// A TXT record in the nodes' DNS server (RFC 8555 section 8.4). Required for wildcards.
+    /// A TXT record (RFC 8555 section 8.4). Required for wildcards.
     Dns01,
 }
 

@@ -53,6 +53,8 @@ impl Deps<'_> {
         let following = telemetry.start(peers, observe, stop.child_token());
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
         let (adverts, files) = (Arc::clone(&routes), listeners.front.certificates());
+        let zones = routing.zones();
+        self.acme.point_at(move || crate::acme::Targets { addresses: Vec::new(), zones: zones.all() });
         let mut metrics = self.metrics();
         metrics.register(Arc::clone(&reporter));
         AdminState {
@@ -155,7 +157,7 @@ impl Deps<'_> {
         metrics.register(StagedMetrics(core.records.clone()));
         metrics.register(listeners.front.counters());
         listeners.certificates().into_iter().for_each(|set| metrics.register(set));
-        metrics.register(config.acme.is_some().then(|| acme.clone()));
+        metrics.register(acme.clone());
         metrics.register(routing.routes());
         metrics.register(routing.bgp());
         metrics.register(routing.dns_counters());

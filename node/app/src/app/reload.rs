@@ -51,9 +51,8 @@ pub struct Reload {
 
 /// The sections that need a restart, in a comparable form.
 pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
-    let Config {
-        node, front, store, admin, admin_certificate, acme, log, mesh, anycast, capacity, dns, ..
-    } = config;
+    let Config { node, front, store, admin, admin_certificate, log, mesh, anycast, capacity, dns, .. } =
+        config;
     let mesh = mesh.as_ref().map(|mesh| MeshSettings { ticket: None, ..mesh.clone() });
     let listeners =
         (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
@@ -70,7 +69,6 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
         ("prefetch", format!("{:?}", config.prefetch)),
         ("relay", format!("{:?}", config.relay)),
-        ("acme", format!("{acme:?}")),
         ("log", format!("{log:?}")),
         ("anycast (capacity and limits)", format!("{capacity:?}")),
     ]);
@@ -150,6 +148,11 @@ impl Reload {
                 let ticket = self.identity.renewed(file).map_err(|error| error.to_string())?;
                 changes.push(Box::new(move || gossip.renew_ticket(ticket)));
             }
+        }
+        if let Some(Config { acme, outline, .. }) = &config {
+            self.acme
+                .configure(acme.clone(), &outline.added.acme)
+                .map_err(|error| format!("acme.ca_file {error}"))?;
         }
         // Nothing can fail from here on.
         changes.into_iter().for_each(|change| change());

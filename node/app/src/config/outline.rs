@@ -51,6 +51,7 @@ starling_proto::settings! {
         /// The node sends to clients and peers with this [congestion control](long-links.md#congestion-control) of TCP,
         /// such as `"bbr"` or `"cubic"`.
         tcp_congestion as "node.tcp_congestion": Option<String> = text().optional().shown("the system's"),
+        acme: crate::acme::DnsSettings = flatten(),
     }
 }
 

@@ -15,6 +15,10 @@ impl Zones {
         self.0.lock().clone_from(&settings.zones);
     }
 
+    pub(crate) fn all(&self) -> Vec<ZoneSettings> {
+        self.0.lock().clone()
+    }
+
     /// Whether this node serves DNS, but never chooses a CDN for the name, which is in lower case without the last dot.
     pub fn cannot_steer(&self, name: &str) -> bool {
         let zones = self.0.lock();

@@ -3,12 +3,16 @@
 use serde_json::Value;
 
 use super::read;
-use crate::admin::{CertificateSet, CertificateSource, CertificateStatus};
+use crate::admin::{CertificateSet, CertificateSource, CertificateStatus, PendingCertificate, PendingState};
+use crate::text::printable;
 
 pub(in crate::cli) fn certificates(answer: &Value) -> String {
-    read(&answer["certificates"], |certificates: Vec<CertificateStatus>| match certificates.is_empty() {
-        true => "the node has no certificates".to_owned(),
-        false => certificates.iter().map(line).collect::<Vec<_>>().join("\n"),
+    // An earlier release lists no pending hosts.
+    let pending: Vec<PendingCertificate> =
+        serde_json::from_value(answer["pending"].clone()).unwrap_or_default();
+    read(&answer["certificates"], |certificates: Vec<CertificateStatus>| {
+        let lines: Vec<_> = certificates.iter().map(line).chain(pending.iter().map(pending_lines)).collect();
+        if lines.is_empty() { "the node has no certificates".to_owned() } else { lines.join("\n") }
     })
 }
 
@@ -20,6 +24,18 @@ pub(in crate::cli) fn certificate_set(answer: &Value) -> String {
             format!("{}: these nodes will catch up later:\n  {}", set.name, set.missed.join("\n  "))
         }
     })
+}
+
+fn pending_lines(PendingCertificate { host, state, cause, records, .. }: &PendingCertificate) -> String {
+    let cause = printable(cause.as_deref().unwrap_or_default());
+    match state {
+        PendingState::Ordering => format!("{host}: being ordered"),
+        PendingState::WaitingForDns if records.is_empty() => format!("{host}: waiting for DNS: {cause}"),
+        PendingState::WaitingForDns => {
+            format!("{host}: waiting for DNS: {cause}; add:\n  {}", records.join("\n  "))
+        }
+        _ => format!("{host}: not issued: {cause}"),
+    }
 }
 
 fn line(certificate: &CertificateStatus) -> String {

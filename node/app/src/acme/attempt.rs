@@ -1,0 +1,94 @@
+//! One order: the choice of its challenge, the response to it, and the cause of a failure.
+
+use instant_acme::Account;
+use rustls_pki_types::CertificateDer;
+
+use super::{
+    Acme, Challenge, Exchange, Name,
+    answers::{Answer, challenge_name},
+    authority::{Failure, FailureKind, Issued},
+    dns::Publisher,
+    issuer::Issuer,
+    waiting::{Lookup, Wait},
+};
+
+const NO_WAY: &str =
+    "nothing publishes its TXT record: turn on the nodes' DNS, or set [[acme.rfc2136]] or node.acme_hook";
+
+pub(super) struct Attempt<'a> {
+    pub acme: &'a Acme,
+    pub exchange: Option<&'a Exchange>,
+    pub issuer: &'a Issuer,
+    pub name: &'a str,
+    pub publisher: Publisher<'a>,
+}
+
+/// Why a challenge failed.
+pub(super) struct Cause {
+    challenge: Challenge,
+    why: String,
+    wait: Option<Wait>,
+    /// Nothing is set up for this challenge, so the others decide whether the name waits.
+    has_no_way: bool,
+}
+
+impl Attempt<'_> {
+    pub async fn order(
+        &self,
+        account: &Account,
+        former: Option<&CertificateDer<'static>>,
+    ) -> Result<Issued, Failure> {
+        let invalid = self.acme.0.state.lock().names.get(self.name).map_or(0, |about| about.invalid);
+        let challenges = self.issuer.challenges(self.name);
+        let challenge = challenges[invalid % challenges.len()];
+        let issued = self
+            .issuer
+            .client
+            .order(account, self.name, former, challenge, |answer| self.publish(answer))
+            .await;
+        if let Err(failure) = &issued
+            && failure.kind.is_of_challenge()
+        {
+            self.note_cause(challenge, failure).await;
+        }
+        issued
+    }
+
+    async fn publish(&self, answer: Answer) -> Result<(), String> {
+        let alias = match answer.is_in_dns {
+            true => self.publisher.resolver.alias(&challenge_name(self.name)).await,
+            false => None,
+        };
+        self.acme.keep_answer(answer.clone(), alias.clone());
+        if let Some(exchange) = self.exchange {
+            self.acme.publish(exchange, answer.clone(), alias.clone()).await;
+        }
+        if answer.is_in_dns { self.publisher.add(alias, answer.text()).await } else { Ok(()) }
+    }
+
+    async fn note_cause(&self, challenge: Challenge, failure: &Failure) {
+        let (targets, has_added) = (self.acme.targets(), self.publisher.has_added());
+        let lookup = Lookup::of(self.name, &self.publisher.resolver, &targets).await;
+        let wait = lookup.wait(self.name, challenge, failure.kind == FailureKind::Unresolved, &targets);
+        let has_no_way = challenge == Challenge::Dns01 && !has_added && targets.zones.is_empty();
+        let why = if has_no_way { format!("{} ({NO_WAY})", failure.why) } else { failure.why.clone() };
+        if let Some(about) = self.acme.0.state.lock().names.get_mut(self.name) {
+            *about.dns_steps.get_or_insert(0) |= lookup.steps();
+            about.causes.retain(|cause| cause.challenge != challenge);
+            about.causes.push(Cause { challenge, why, wait: wait.filter(|_| !has_added), has_no_way });
+            about.causes.sort_by_key(|cause| {
+                self.issuer.challenges(self.name).iter().position(|one| *one == cause.challenge)
+            });
+        }
+    }
+}
+
+impl Name {
+    /// The causes of all failed challenges, and what the name waits for if DNS explains them all.
+    pub(super) fn explain(&self) -> Option<(String, Option<Wait>)> {
+        let why =
+            self.causes.iter().map(|cause| cause.why.clone()).reduce(|all, why| format!("{all}; {why}"))?;
+        let waits = self.causes.iter().all(|cause| cause.wait.is_some() || cause.has_no_way);
+        Some((why, self.causes.iter().find_map(|cause| cause.wait.clone()).filter(|_| waits)))
+    }
+}

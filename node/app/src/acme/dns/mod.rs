@@ -1,0 +1,117 @@
+//! DNS-01 for a host whose zone is at other name servers.
+//!
+//! The nodes' own DNS always serves the proof, which suffices if `_acme-challenge` is delegated to it. Otherwise a
+//! dynamic update or the hook adds the record, and removes it after the order.
+
+mod hook;
+pub(super) mod resolver;
+mod settings;
+mod update;
+
+use std::{net::SocketAddr, sync::OnceLock, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use self::resolver::{Resolver, has_text, is_within};
+pub(crate) use self::settings::DnsSettings;
+use super::answers::{base_of, challenge_name};
+use crate::clock::Clock;
+
+/// After this time the CA validates, even if a name server still lacks the record.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(120);
+const PROPAGATION_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A TXT record.
+struct Proof {
+    name: String,
+    value: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Add,
+    Remove,
+}
+
+/// Publishes the proof of one order.
+pub(super) struct Publisher<'a> {
+    settings: &'a DnsSettings,
+    clock: Clock,
+    host: &'a str,
+    pub resolver: Resolver,
+    /// It is set before the change, which may take effect although it fails.
+    added: OnceLock<Proof>,
+}
+
+impl<'a> Publisher<'a> {
+    pub async fn new(settings: &'a DnsSettings, clock: Clock, host: &'a str) -> Self {
+        let resolver = Resolver::of(&settings.resolvers, host).await;
+        Self { settings, clock, host, resolver, added: OnceLock::new() }
+    }
+
+    /// Returns when the CA can find the value, or at once if the settings have no way to its zone. `alias` is where the
+    /// host's `_acme-challenge` leads.
+    pub async fn add(&self, alias: Option<String>, value: String) -> Result<(), String> {
+        // A CNAME that only a wildcard makes gives way to the new record.
+        let name = match alias {
+            Some(alias)
+                if self.resolver.alias(&format!("*.{}", base_of(self.host))).await.as_ref()
+                    != Some(&alias) =>
+            {
+                alias
+            }
+            _ => challenge_name(self.host),
+        };
+        if self.zone_of(&name).is_none() && self.settings.hook.is_none() {
+            return Ok(());
+        }
+        let (servers, proof) = (self.resolver.server_addresses(&name).await, Proof { name, value });
+        if proof.is_at(&servers).await == Some(true) {
+            return Ok(());
+        }
+        let proof = self.added.get_or_init(|| proof);
+        self.change(Change::Add, proof).await?;
+        let deadline = Instant::now() + PROPAGATION_TIMEOUT;
+        while proof.is_at(&servers).await == Some(false) && Instant::now() < deadline {
+            sleep(PROPAGATION_INTERVAL).await;
+        }
+        sleep(Duration::from_millis(self.settings.delay_ms)).await;
+        Ok(())
+    }
+
+    pub fn has_added(&self) -> bool {
+        self.added.get().is_some()
+    }
+
+    pub async fn remove(self) {
+        if let Some(proof) = self.added.get()
+            && let Err(why) = self.change(Change::Remove, proof).await
+        {
+            tracing::warn!(name = proof.name, why, "the TXT record of a challenge may remain");
+        }
+    }
+
+    async fn change(&self, change: Change, proof: &Proof) -> Result<(), String> {
+        match (self.zone_of(&proof.name), &self.settings.hook) {
+            (Some(zone), _) => zone.update(change, proof, self.clock.wall_ms() / 1_000).await,
+            (None, Some(program)) => hook::run(program, change, proof).await,
+            (None, None) => Ok(()),
+        }
+    }
+
+    fn zone_of(&self, name: &str) -> Option<&settings::UpdatedZone> {
+        self.settings.zones.iter().filter(|one| is_within(name, &one.zone)).max_by_key(|one| one.zone.len())
+    }
+}
+
+impl Proof {
+    /// Whether all servers that answer have it. It is `None` if none answers.
+    async fn is_at(&self, servers: &[SocketAddr]) -> Option<bool> {
+        join_all(servers.iter().map(|server| has_text(*server, &self.name, &self.value)))
+            .await
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}

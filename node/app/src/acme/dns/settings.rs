@@ -1,0 +1,117 @@
+//! The keys for DNS-01 at other name servers.
+
+use std::{fmt, net::SocketAddr, os::unix::fs::PermissionsExt as _, path::PathBuf};
+
+use aws_lc_rs::hmac;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_proto::settings::{Format, Section};
+
+use super::resolver::{PORT, plain};
+
+static ALGORITHMS: [(&str, hmac::Algorithm); 4] = [
+    ("hmac-sha1", hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
+    ("hmac-sha256", hmac::HMAC_SHA256),
+    ("hmac-sha384", hmac::HMAC_SHA384),
+    ("hmac-sha512", hmac::HMAC_SHA512),
+];
+
+starling_proto::settings! {
+    /// These keys are read from the top of the file.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct DnsSettings {
+        /// The node asks these resolvers where a host and its `_acme-challenge` lead.
+        resolvers as "acme.resolvers": Vec<SocketAddr> =
+            Format::new("an IP address, with a port unless that is 53", socket).list().shown("those of `/etc/resolv.conf`"),
+        /// Once the name servers have the record of `rfc2136` or the hook, the node waits this long for their other sites.
+        delay_ms as "acme.dns_delay_ms": u64 = millis(..=300_000).default("5s"),
+        zones as "acme.rfc2136": Vec<UpdatedZone> = tables(),
+        /// This program [adds and removes the TXT records](certificates.md#a-hook) that prove a host to the certificate
+        /// authority.
+        hook as "node.acme_hook": Option<PathBuf> = file().try_map(program).optional(),
+    }
+    then Self::check;
+
+    /// The node proves the hosts of these zones by [dynamic updates](certificates.md#dynamic-updates) (RFC 2136).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct UpdatedZone {
+        /// The zone has this name, such as `"example.org"`.
+        zone: String = dns_name().required(),
+        /// This primary name server takes the updates, over TCP.
+        server: String = Format::new("a host or an IP address, with a port unless that is 53", server).required(),
+        /// The server knows the TSIG key by this name.
+        key_name: String = dns_name().required(),
+        /// The key is for this algorithm.
+        algorithm: (&'static str, hmac::Algorithm) = choice(&ALGORITHMS.map(|one| (one.0, one))).default("hmac-sha256"),
+        /// This is the key's secret, in base64.
+        secret: Option<Secret> = text().try_map(Secret::decode).optional(),
+        /// This file holds the secret instead.
+        secret_file: Option<Secret> = file().try_map(|file| Secret::decode(crate::text::read_configured(&file)?)).optional(),
+    }
+    then Self::check;
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Secret(Vec<u8>);
+
+impl DnsSettings {
+    /// Whether the node can change records at other name servers.
+    pub fn can_publish(&self) -> bool {
+        self.hook.is_some() || !self.zones.is_empty()
+    }
+
+    fn check(&mut self, root: &Section<'_>) {
+        root.at_most("acme.resolvers", super::resolver::RESOLVERS_MAX);
+        root.unique("acme.rfc2136", "zone", self.zones.iter().map(|zone| &zone.zone));
+    }
+}
+
+impl UpdatedZone {
+    pub(super) fn key(&self) -> hmac::Key {
+        let secret = self.secret.as_ref().or(self.secret_file.as_ref());
+        hmac::Key::new(self.algorithm.1, secret.map_or(&[][..], |secret| &secret.0))
+    }
+
+    fn check(&mut self, section: &Section<'_>) {
+        let has_one = section.is_set("secret") != section.is_set("secret_file");
+        section.ensure(has_one, "secret", "the key needs either `secret` or `secret_file`");
+    }
+}
+
+impl Secret {
+    fn decode(text: String) -> Result<Self, String> {
+        let bytes = STANDARD.decode(text.trim()).ok().filter(|bytes| !bytes.is_empty());
+        bytes.map(Self).ok_or_else(|| "the secret is not in base64".to_owned())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+fn dns_name() -> Format<String> {
+    Format::new("a DNS name, such as \"example.org\"", plain)
+}
+
+fn socket(text: &str) -> Option<SocketAddr> {
+    text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, PORT)))
+}
+
+fn server(text: &str) -> Option<String> {
+    match (socket(text), text.split_once(':')) {
+        (Some(address), _) => Some(address.to_string()),
+        (None, Some((host, port))) => Some(format!("{}:{}", plain(host)?, port.parse::<u16>().ok()?)),
+        (None, None) => Some(format!("{}:{PORT}", plain(text)?)),
+    }
+}
+
+/// The path is made absolute, since a bare name would be looked up in `PATH`.
+fn program(file: PathBuf) -> Result<PathBuf, String> {
+    let failed = |error| format!("{} cannot be run: {error}", file.display());
+    let found = file.metadata().map_err(failed)?;
+    if !found.is_file() || found.permissions().mode() & 0o111 == 0 {
+        return Err(format!("{} is not an executable file", file.display()));
+    }
+    std::path::absolute(&file).map_err(failed)
+}

@@ -1,0 +1,72 @@
+//! The settings in effect, which may change while the node runs. An order ends with those that it began with.
+
+use std::sync::Arc;
+
+use instant_acme::Account;
+use tokio::sync::Mutex;
+
+use super::{Acme, Challenge, DnsSettings, Settings, authority::AcmeClient, demand::AllowList, plan};
+use crate::pem::PemError;
+
+pub(super) struct Issuer {
+    pub client: Arc<AcmeClient>,
+    pub dns: DnsSettings,
+    pub allow_list: Option<AllowList>,
+    /// The cached account. The lock is held while it is created.
+    pub account: Mutex<Option<Account>>,
+}
+
+impl Issuer {
+    /// The challenges that can prove this name, in the order in which they are tried.
+    pub fn challenges(&self, name: &str) -> &[Challenge] {
+        if plan::is_wildcard(name) { &[Challenge::Dns01] } else { &self.client.settings.challenges }
+    }
+}
+
+impl Acme {
+    /// Turns ordering on or off, or changes it, and retries what has failed. After an error nothing has changed.
+    pub(crate) fn configure(
+        &self,
+        mut settings: Option<Settings>,
+        dns: &DnsSettings,
+    ) -> Result<(), PemError> {
+        if let Some(Settings { challenges, .. }) = &mut settings
+            && dns.can_publish()
+            && !challenges.contains(&Challenge::Dns01)
+        {
+            challenges.insert(0, Challenge::Dns01);
+        }
+        let former = self.issuer();
+        if former.as_ref().map(|former| (&former.client.settings, &former.dns))
+            == settings.as_ref().zip(Some(dns))
+        {
+            return Ok(());
+        }
+        let client = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
+        {
+            let mut state = self.0.state.lock();
+            client.iter().for_each(|client| state.budget.set_rate(client.settings.orders_per_hour));
+            state.names.values_mut().for_each(|about| about.problem = None);
+            state.ask_problem = None;
+        }
+        self.0.issuer.send_replace(client.map(|client| {
+            Arc::new(Issuer {
+                allow_list: AllowList::of(&client),
+                client,
+                dns: dns.clone(),
+                account: Mutex::default(),
+            })
+        }));
+        self.retry_here();
+        Ok(())
+    }
+
+    /// It is `None` if ACME is off.
+    pub(super) fn issuer(&self) -> Option<Arc<Issuer>> {
+        self.0.issuer.borrow().clone()
+    }
+
+    pub(super) fn orders_on_demand(&self) -> bool {
+        self.issuer().is_some_and(|issuer| issuer.allow_list.is_some())
+    }
+}

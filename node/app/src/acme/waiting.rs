@@ -1,0 +1,230 @@
+//! Hosts that the CA cannot validate until somebody adds DNS records.
+//!
+//! The node that ordered looks such a host up again and again, and ends its backoff when DNS has come closer.
+
+use std::{net::IpAddr, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Acme, Challenge,
+    answers::{base_of, challenge_name},
+    dns::resolver::{Resolver, is_within, plain},
+};
+use crate::anycast::dns::ZoneSettings;
+
+/// A round of lookups follows the last after this time, and that for each of its hosts.
+const ROUND_PAUSE: Duration = Duration::from_secs(5);
+const HOST_PAUSE: Duration = Duration::from_millis(200);
+const LOOKUPS_MAX: usize = 8;
+const RECORDS_MAX: usize = 16;
+
+/// What DNS records can point at.
+#[derive(Default)]
+pub(crate) struct Targets {
+    /// Visitors reach the nodes at these.
+    pub addresses: Vec<IpAddr>,
+    /// The zones of the nodes' own DNS.
+    pub zones: Vec<ZoneSettings>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Wait {
+    pub reason: String,
+    /// As lines of a zone file.
+    pub records: Vec<String>,
+}
+
+/// What the node's resolver says of a host.
+#[derive(Clone, Default)]
+pub(super) struct Lookup {
+    addresses: Vec<IpAddr>,
+    leads_here: bool,
+    /// Whether its `_acme-challenge` leads to the nodes' DNS, and whether it has any CNAME.
+    is_delegated: bool,
+    has_alias: bool,
+}
+
+impl Lookup {
+    pub async fn of(host: &str, resolver: &Resolver, targets: &Targets) -> Self {
+        let name = challenge_name(host);
+        let (addresses, alias) = tokio::join!(resolver.addresses(host), resolver.alias(&name));
+        let own = || {
+            targets.zones.iter().flat_map(|zone| &zone.nameservers).filter_map(|server| plain(&server.name))
+        };
+        let servers = match targets.zones.is_empty() {
+            true => Vec::new(),
+            false => resolver.servers(alias.as_ref().unwrap_or(&name)).await,
+        };
+        Self {
+            leads_here: addresses.iter().any(|address| targets.addresses.contains(address)),
+            addresses,
+            is_delegated: own().any(|server| servers.contains(&server)),
+            has_alias: alias.is_some(),
+        }
+    }
+
+    /// The steps that DNS has taken, as bits. Each causes one retry, so answers that alternate use up no orders.
+    pub fn steps(&self) -> u8 {
+        let steps = [!self.addresses.is_empty(), self.leads_here, self.has_alias, self.is_delegated];
+        steps.into_iter().fold(0, |bits, step| bits << 1 | u8::from(step))
+    }
+
+    /// What the host waits for, if DNS explains why the challenge failed. `is_unresolved` is the CA's view.
+    pub fn wait(
+        &self,
+        host: &str,
+        challenge: Challenge,
+        is_unresolved: bool,
+        targets: &Targets,
+    ) -> Option<Wait> {
+        // Behind NAT the nodes do not know the address that leads to them.
+        let is_private = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if v4.is_private());
+        let is_foreign = |found| targets.addresses.iter().any(|own| is_private(found) || !is_private(own));
+        let (reason, mut records) = match (challenge, self.addresses.first()) {
+            (Challenge::Dns01, _) if self.is_delegated => return None,
+            (Challenge::Dns01, _) => (
+                format!("{} does not lead to the nodes' DNS", challenge_name(host)),
+                targets.for_challenge(host)?,
+            ),
+            _ if self.leads_here => return None,
+            _ if is_unresolved => ("it has no address".to_owned(), targets.for_host(host)),
+            (_, Some(found)) if is_foreign(found) => {
+                (format!("it leads to {found}, which no node has"), targets.for_host(host))
+            }
+            _ => return None,
+        };
+        records.truncate(RECORDS_MAX);
+        Some(Wait { reason, records })
+    }
+}
+
+impl Targets {
+    fn for_host(&self, host: &str) -> Vec<String> {
+        // A name of two labels is an apex, which cannot have a CNAME.
+        let steered = self
+            .zones
+            .iter()
+            .find_map(|zone| steered_name(zone, host))
+            .filter(|_| host.split('.').count() > 2);
+        let records = self.delegation(host).or_else(|| Some(vec![format!("{host}. CNAME {}.", steered?)]));
+        records
+            .unwrap_or_else(|| self.addresses.iter().map(|address| address_record(host, address)).collect())
+    }
+
+    fn for_challenge(&self, host: &str) -> Option<Vec<String>> {
+        let (name, apex) = (challenge_name(host), plain(&self.zones.first()?.name)?);
+        Some(self.delegation(base_of(host)).unwrap_or_else(|| vec![format!("{name}. CNAME {name}.{apex}.")]))
+    }
+
+    /// The records that the parent zone needs, if the host is in a zone of the nodes.
+    fn delegation(&self, host: &str) -> Option<Vec<String>> {
+        let mut zones = self.zones.iter().filter_map(|zone| Some((plain(&zone.name)?, zone)));
+        let (apex, zone) = zones.find(|(apex, _)| is_within(host, apex))?;
+        let mut records = Vec::new();
+        for server in &zone.nameservers {
+            let name = plain(&server.name)?;
+            records.push(format!("{apex}. NS {name}."));
+            records.extend(server.addresses.iter().map(|address| address_record(&name, address)));
+        }
+        Some(records)
+    }
+}
+
+/// A name of the zone that leads to the PoPs.
+fn steered_name(zone: &ZoneSettings, host: &str) -> Option<String> {
+    let name = zone.names.iter().min_by_key(|name| *name == "@")?.replace('*', host.split('.').next()?);
+    match &*name {
+        "@" => plain(&zone.name),
+        _ if name.ends_with('.') => plain(&name),
+        _ => plain(&format!("{name}.{}", zone.name)),
+    }
+}
+
+fn address_record(name: &str, address: &IpAddr) -> String {
+    format!("{name}. {} {address}", if address.is_ipv4() { "A" } else { "AAAA" })
+}
+
+impl Acme {
+    /// Sets the source of the records to add. Only the first call counts.
+    pub(crate) fn point_at(&self, targets: impl Fn() -> Targets + Send + Sync + 'static) {
+        self.0.targets.get_or_init(|| Box::new(targets));
+    }
+
+    pub(super) fn targets(&self) -> Targets {
+        self.0.targets.get().map(|targets| targets()).unwrap_or_default()
+    }
+
+    pub(super) async fn watch_dns(&self) {
+        loop {
+            let hosts: Vec<String> = {
+                let state = self.0.state.lock();
+                state
+                    .names
+                    .iter()
+                    .filter(|(_, about)| about.dns_steps.is_some())
+                    .map(|(name, _)| name.clone())
+                    .collect()
+            };
+            let pause = ROUND_PAUSE + HOST_PAUSE * hosts.len() as u32;
+            stream::iter(hosts).for_each_concurrent(LOOKUPS_MAX, |host| self.look_again(host)).await;
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn look_again(&self, host: String) {
+        let Some(issuer) = self.issuer() else { return };
+        let resolver = Resolver::of(&issuer.dns.resolvers, &host).await;
+        let steps = Lookup::of(&host, &resolver, &self.targets()).await.steps();
+        if let Some(about) = self.0.state.lock().names.get_mut(&host)
+            && let Some(known) = about.dns_steps.as_mut().filter(|known| steps & !**known != 0)
+        {
+            *known |= steps;
+            about.retry();
+            self.0.changed.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::anycast::dns::NameserverSettings;
+
+    #[test]
+    fn a_host_waits_only_if_dns_explains_the_failure() {
+        for (own, found, is_unresolved, waits) in [
+            ("192.0.2.1", "", true, true),
+            ("192.0.2.1", "", false, false),
+            ("192.0.2.1", "192.0.2.9", false, true),
+            ("192.0.2.1", "192.0.2.1", true, false),
+            ("10.0.0.1", "192.0.2.9", false, false),
+            ("10.0.0.1", "10.0.0.9", false, true),
+        ] {
+            let targets = Targets { addresses: vec![own.parse().unwrap()], zones: Vec::new() };
+            let lookup = Lookup {
+                addresses: found.parse().into_iter().collect(),
+                leads_here: own == found,
+                ..Lookup::default()
+            };
+            let wait = lookup.wait("example.org", Challenge::Http01, is_unresolved, &targets);
+            assert_eq!(wait.is_some(), waits, "{own} {found} {is_unresolved}");
+        }
+    }
+
+    #[test]
+    fn the_records_to_add_use_the_zone_of_the_nodes_where_they_can() {
+        let addresses = vec!["2001:db8::1".parse().unwrap()];
+        let nameservers =
+            vec![NameserverSettings { name: "ns.cdn.example.".to_owned(), addresses: addresses.clone() }];
+        let zone = ZoneSettings { name: "cdn.example.".to_owned(), nameservers, ..ZoneSettings::default() };
+        let targets = Targets { addresses, zones: vec![zone] };
+        assert_eq!(targets.for_host("www.example.org"), ["www.example.org. CNAME www.cdn.example."]);
+        assert_eq!(targets.for_host("example.org"), ["example.org. AAAA 2001:db8::1"]);
+        assert_eq!(
+            targets.for_host("a.cdn.example"),
+            ["cdn.example. NS ns.cdn.example.", "ns.cdn.example. AAAA 2001:db8::1"]
+        );
+    }
+}
