@@ -52,12 +52,12 @@ pub fn bytes<T: TryFrom<u64> + 'static>(range: impl RangeBounds<u64>) -> Format<
 }
 
 pub fn millis<T: TryFrom<u64> + 'static>(range: impl RangeBounds<u64>) -> Format<T> {
-    quantity("a time", ": milliseconds, or text such as \"5s\"", range, units::millis, units::show_millis)
+    quantity("a time", ", such as \"5s\"", range, units::millis, units::show_millis)
 }
 
 /// A time that a protocol carries in whole seconds.
 pub fn seconds<T: TryFrom<u64> + 'static>(range: impl RangeBounds<u64>) -> Format<T> {
-    quantity("a time", ": whole seconds, or text such as \"5m\"", range, units::seconds, |s| format!("{s}s"))
+    quantity("a time", ": whole seconds, such as \"5m\"", range, units::seconds, |s| format!("{s}s"))
 }
 
 /// A time above zero.

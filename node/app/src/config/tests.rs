@@ -54,7 +54,7 @@ fn all_problems_are_reported_together_in_file_order() {
                 origin.retry_percent = 101\n";
     let found = problems(text);
     let expected = [
-        "site.toml:2:19: limits.head_timeout_ms: found \"soon\", but this is a time above zero: milliseconds, or text such as \"5s\"",
+        "site.toml:2:19: limits.head_timeout_ms: found \"soon\", but this is a time above zero, such as \"5s\"",
         "site.toml:6:11: services[0].origins: no usable origin is left",
         "site.toml:8:8: services[1].name: another service is called \"a\" already",
         "site.toml:9:10: services[1].hosts[0]: \"a.example\" belongs to the service \"a\" already",
