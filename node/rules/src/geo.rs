@@ -96,6 +96,12 @@ impl Geo {
         })
     }
 
+    /// An address in each of the first networks of each file, to find out which kinds of values the files have.
+    pub fn samples(&self) -> impl Iterator<Item = IpAddr> {
+        let networks = self.files.iter().filter_map(|file| file.networks(Default::default()).ok());
+        networks.flat_map(|all| all.take(256)).filter_map(|found| Some(found.ok()?.network().ok()?.ip()))
+    }
+
     /// The ISO 3166-2 code, such as `GB-ENG`.
     pub fn subdivision(&self, address: IpAddr) -> Option<String> {
         let code: &str = self.find(address, &[&[Key("subdivisions"), Index(0), Key("iso_code")]])?;

@@ -212,7 +212,9 @@ pub(crate) fn conclude<'a>(
     is_bypassed: bool,
 ) -> Routed<'a> {
     let action = action.unwrap_or_else(|| {
-        if service.has_origin_prefix && leaves_root(request.origin_target()) {
+        if service.only_answers {
+            Action::Answer(Box::new(Synthetic::of_missing_source()))
+        } else if service.has_origin_prefix && leaves_root(request.origin_target()) {
             Action::Answer(Box::new(Synthetic::of_dot_segments()))
         } else if !matches!(request.method, Method::GET | Method::HEAD) {
             Action::Pass(FetchReason::Method.as_fwd())

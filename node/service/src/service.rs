@@ -29,6 +29,8 @@ pub struct Service {
     pub is_plain: bool,
     /// The URL of an origin has a path.
     pub(crate) has_origin_prefix: bool,
+    /// It has neither origins nor a bucket.
+    pub(crate) only_answers: bool,
     /// The source may find a response under another name than it is asked for.
     pub(crate) has_aliases: bool,
     #[doc(hidden)]
@@ -187,6 +189,7 @@ impl Service {
             name_for_peers: [&*settings.name, &mark, if rules.has_written { ";" } else { "" }].concat(),
             html_mark: crate::key::html_mark(&settings),
             recipes: Default::default(),
+            only_answers: settings.only_answers(),
             has_origin_prefix: settings.pool.origins.iter().any(|origin| {
                 origin.url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/').contains('/'))
             }),

@@ -203,7 +203,7 @@ impl ServiceSettings {
         }
         let has_hosts = section.at("hosts").items().next().is_some();
         section.ensure(has_hosts, "hosts", "the list is empty, so no request would come here");
-        if self.bucket.is_none() || PoolSettings::is_set(section) {
+        if (self.bucket.is_none() && !self.only_answers()) || PoolSettings::is_set(section) {
             self.pool.require_origins(section);
         }
         // A release purges by the tags in this field.
@@ -215,6 +215,18 @@ impl ServiceSettings {
 
 #[doc(hidden)]
 impl ServiceSettings {
+    /// Whether it has no source, and its rules or routes answer in the place of one.
+    pub fn only_answers(&self) -> bool {
+        let answers = |rule: &Arc<Rule>| {
+            (rule.redirect.is_some() || rule.respond.is_some_and(|status| status != 403))
+                && !rule.is_of_response()
+                && !rule.log_only
+        };
+        self.pool.origins.is_empty()
+            && self.bucket.is_none()
+            && (self.rules.iter().any(answers) || self.routes.iter().any(|route| route.redirect.is_some()))
+    }
+
     /// Whether HTML and XML are templates without the origin's announcement.
     pub fn always_has_esi(&self) -> bool {
         self.esi.unwrap_or(self.preset == Some("magento"))

@@ -64,6 +64,11 @@ impl Synthetic {
         Self::new(StatusCode::BAD_REQUEST, "dot-segments", "the path has a `..` segment")
     }
 
+    #[cold]
+    pub(crate) fn of_missing_source() -> Self {
+        Self::new(StatusCode::NOT_FOUND, "no-source", "no rule answers, and the service has no origin")
+    }
+
     pub(crate) fn of_endless_rules() -> Self {
         Self::new(
             StatusCode::INTERNAL_SERVER_ERROR,

@@ -12,10 +12,10 @@ use serde_json::json;
 use super::{
     ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
     client::{Client, ClientError},
-    services::as_toml,
+    services::{as_toml, stored},
     show, staged,
 };
-use crate::{output::complain, text};
+use crate::{config, output::complain, text};
 
 /// The time that all changes may take together.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -25,7 +25,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1_800);
     after_help = "Examples:\n  starling apply services/ --dry-run\n  starling apply services/ --prune\n  starling apply services/ --stage lon --for 10m --wait\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: it is not known which changes are committed."
 )]
 pub struct ApplyOptions {
-    /// The directory; each NAME.toml or NAME.json below it defines the service NAME
+    /// The directory; each NAME.toml or NAME.json below it defines the service NAME, or those of its `[[services]]`
     pub dir: PathBuf,
     /// Show the differences, and change nothing
     #[arg(long, conflicts_with = "wait")]
@@ -99,17 +99,23 @@ fn read(dir: &Path) -> Result<BTreeMap<String, String>, Vec<String>> {
         if path.extension().is_none_or(|extension| extension != "toml" && extension != "json") {
             continue;
         }
-        let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        if let Some(other) = paths.insert(name.clone(), path.clone()) {
-            problems.push(format!(
-                "{}: {} defines the service {name} already",
-                path.display(),
-                other.display()
-            ));
+        let text = text::read(&path).map_err(|error| error.to_string()).and_then(as_toml);
+        let mut names = text.as_deref().map(config::service_names).unwrap_or_default();
+        if names.is_empty() {
+            names.push(path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
         }
-        match text::read(&path).map_err(|error| error.to_string()).and_then(as_toml) {
-            Ok(definition) => drop(services.insert(name, definition)),
-            Err(why) => problems.push(format!("{}: {why}", path.display())),
+        for name in names {
+            if let Some(other) = paths.insert(name.clone(), path.clone()) {
+                problems.push(format!(
+                    "{}: {} defines the service {name} already",
+                    path.display(),
+                    other.display()
+                ));
+            }
+            match &text {
+                Ok(text) => drop(services.insert(name.clone(), stored(&name, text.clone()))),
+                Err(why) => problems.push(format!("{}: {why}", path.display())),
+            }
         }
     }
     if paths.is_empty() && problems.is_empty() {

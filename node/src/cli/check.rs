@@ -4,36 +4,61 @@ use std::path::Path;
 
 use clap::{Args, FromArgMatches};
 
-use super::{DONE, FAILED, NodeOptions, show};
+use super::{DONE, FAILED, NodeOptions, services::as_toml, show};
 use crate::{
-    config::{self, Sources},
+    config::{self, Config, Form, Sources},
     doctor::{self, Needs},
+    edge::{Protection, Services, Simulator},
     output::{complain, print_line},
     text,
 };
 
-/// Reads a file as `starling node --config` would on this machine.
+const TRIED_SERVICES_MAX: usize = 256;
+
+/// Reads a file as `starling node --config` would on this machine, but also takes a part of one.
 pub(super) fn check(file: &Path) -> u8 {
     let (sources, is_input) = (sources_of(file, &[]), file.as_os_str() == "-");
     let name = if is_input { "standard input".to_owned() } else { file.display().to_string() };
-    let loaded = match is_input.then(|| text::read_or_input(file)) {
-        None => config::load(&sources),
-        Some(Ok(text)) => config::parse(&name, &text, &sources),
-        Some(Err(error)) => {
-            complain(format_args!("{name} cannot be read: {error}"));
+    let text = text::read_or_input(file).map_err(|error| format!("the file cannot be read: {error}"));
+    let text = match text.and_then(as_toml) {
+        Ok(text) => text,
+        Err(why) => {
+            complain(format_args!("{name}: {why}\n{name}: 1 problem"));
             return FAILED;
         }
     };
+    // Variables, or the mesh that the machine has joined, may make a whole of it.
+    let (loaded, form) = match (config::parse(&name, &text, &sources), Form::of(&text)) {
+        (Err(_), form @ (Form::PartOfService | Form::Sections)) if sources.origins.is_empty() => {
+            (config::parse_part(&name, &text, &sources), form)
+        }
+        (loaded, Form::Service) => (loaded, Form::Service),
+        (loaded, _) => (loaded, Form::File),
+    };
     match loaded {
-        Ok(config) => {
+        Ok(mut config) => {
             let mut findings = Needs::of(&config).sizes(None);
-            findings.extend(doctor::unreadable_files(&config, (!is_input).then_some(file)));
+            findings.retain(|_| form == Form::File || form == Form::Sections);
+            findings
+                .extend(doctor::unreadable_files(&config, (!is_input && form == Form::File).then_some(file)));
+            let summary = match form {
+                Form::File => show::config(&config),
+                Form::Service => {
+                    let refused = config::parse_service(&config.services[0].name, &text, u64::MAX).err();
+                    config
+                        .notes
+                        .extend(refused.map(|why| format!("`starling services set` would refuse it: {why}")));
+                    show::configured_services(&config)
+                }
+                _ => "it is a part of a configuration, and has nothing to serve by itself".to_owned(),
+            };
+            let loops = redirect_loops(&mut config);
             let of_machine =
                 findings.iter().map(|finding| format!("{}: {}", finding.problem, finding.remedy));
-            for note in config.notes.iter().cloned().chain(of_machine) {
+            for note in config.notes.iter().cloned().chain(loops).chain(of_machine) {
                 complain(format_args!("{name}: note: {note}"));
             }
-            print_line(format_args!("{name}: ok\n{}", show::config(&config)));
+            print_line(format_args!("{name}: ok\n{}", summary.trim_start()));
             DONE
         }
         Err(error) => {
@@ -42,6 +67,18 @@ pub(super) fn check(file: &Path) -> u8 {
             FAILED
         }
     }
+}
+
+/// Takes the services out of the configuration.
+fn redirect_loops(config: &mut Config) -> Vec<String> {
+    let mut services = config.take_services();
+    services.truncate(TRIED_SERVICES_MAX);
+    let simulator = Simulator::new(Services::build(services).unwrap_or_default(), Protection::default());
+    simulator
+        .services()
+        .iter()
+        .filter_map(|service| Some(simulator.redirect_loop(service)?.to_string()))
+        .collect()
 }
 
 /// The sources of a node that starts with this file, and with these variables beside those of this process.

@@ -8,7 +8,7 @@ use super::{Cli, ClusterCommand, Command, client::IF_MATCH, invites, records, re
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
-    let matches = command().get_matches();
+    let matches = arguments();
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
     }
@@ -31,6 +31,22 @@ pub(super) fn command() -> clap::Command {
         .mut_subcommand("services", records::with_if_match)
         .mut_subcommand("rules", records::with_if_match)
         .mut_subcommand("restore", restore::Selection::augment_args)
+}
+
+/// A command that lists things does so with and without the word `list`.
+fn arguments() -> ArgMatches {
+    let (command, mut words) = (command(), Vec::from_iter(std::env::args_os()));
+    if let Some(at) = words.iter().skip(1).position(|word| word == "list")
+        && let Some(noun) =
+            words[1..=at].iter().try_fold(&command, |parent, word| parent.find_subcommand(word))
+        && noun.find_subcommand("list").is_none()
+        && !noun.is_subcommand_required_set()
+        && (noun.has_subcommands()
+            || ["receipts", "routes", "blackhole", "audit", "steering"].contains(&noun.get_name()))
+    {
+        words.remove(at + 1);
+    }
+    command.get_matches_from(words)
 }
 
 fn parsed<T: FromArgMatches>(matches: &ArgMatches) -> T {

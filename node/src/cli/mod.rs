@@ -217,7 +217,7 @@ pub enum Command {
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check a file, and print a summary or every problem with its line
+    /// Check a node's file, a service or a part of either, and print a summary or every problem with its line
     Check {
         /// The file, or `-` for standard input
         file: PathBuf,

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{
     ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape, read_file},
+    client::{Client, ClientError, escape},
     get_and_print, services, show,
     warm::input::Base,
     why::TrialOptions,
@@ -120,7 +120,11 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
         }
         RulesCommand::Set { file, client } => {
             let answer = Client::new(&client)?
-                .put("/v1/rules", services::body_of(read_file(&file)?), 2 * NETWORK_TIMEOUT)
+                .put(
+                    "/v1/rules",
+                    services::body_of(services::stored(ALL, services::read_toml(&file)?)),
+                    2 * NETWORK_TIMEOUT,
+                )
                 .await;
             services::changed(ALL, answer, &client)
         }
@@ -154,7 +158,7 @@ async fn explain(file: &Path, trial: &TrialRequest, client: &ClientOptions) -> R
 
 /// A draft's rules, with its own lists and those of the node that `--admin` names.
 async fn simulator(file: &Path, client: &ClientOptions) -> Result<(Simulator, replay::Replaced)> {
-    let text = read_file(file)?;
+    let text = services::read_toml(file)?;
     let (services, lists) = config::parse_draft(&file.display().to_string(), &text)?;
     let services = Services::build(services)?;
     let mut protection = Protection::default();

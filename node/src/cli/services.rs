@@ -2,7 +2,7 @@
 
 use std::{
     io::{IsTerminal, stdin},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use clap::{Args, Subcommand};
@@ -40,7 +40,7 @@ pub enum ServicesCommand {
     Set {
         /// The name
         name: String,
-        /// The definition: one `[[services]]` table as TOML or JSON; `-` is standard input
+        /// The service's keys as TOML or JSON, or a file with it among its `[[services]]`; `-` is standard input
         file: PathBuf,
         #[command(flatten)]
         staging: StageOptions,
@@ -159,13 +159,9 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
         }
         ServicesCommand::Abort { name, client } => post_staged(&name, "/abort", &json!({}), &client).await,
         ServicesCommand::Set { name, file, staging, client } => {
-            let definition = read_file(&file)?;
+            let definition = stored(&name, read_toml(&file)?);
             if let Some(mut body) = staging.body() {
-                let unreadable = |why| ClientError::File {
-                    path: file.display().to_string(),
-                    source: std::io::Error::other(why),
-                };
-                body["definition"] = as_toml(definition).map_err(unreadable)?.into();
+                body["definition"] = definition.into();
                 let code = post_staged(&name, "", &body, &client).await?;
                 return if staging.wait && code == DONE {
                     staged::wait(&[&name], &client).await
@@ -253,32 +249,32 @@ pub(super) fn path_of(name: &str) -> String {
     format!("/v1/services/{}", escape(name))
 }
 
-/// The definition in one `[[services]]` of a configuration, with the tables below it, as a document of its own.
-fn unwrapped(definition: String) -> String {
-    let is_start = |line: &str| line.split('#').next().is_some_and(|line| line.trim() == "[[services]]");
-    if definition.lines().filter(|line| is_start(line)).count() != 1 {
-        return definition;
-    }
-    let line = |line: &str| match line.trim_start() {
-        _ if is_start(line) => String::new(),
-        table if table.starts_with("[[services.") => table.replacen("[[services.", "[[", 1),
-        table if table.starts_with("[services.") => table.replacen("[services.", "[", 1),
-        _ => line.to_owned(),
-    };
-    definition.lines().map(line).collect::<Vec<_>>().join("\n")
+/// Reads configuration in TOML or JSON.
+pub(super) fn read_toml(file: &Path) -> Result<String, ClientError> {
+    as_toml(read_file(file)?).map_err(|why| ClientError::File {
+        path: file.display().to_string(),
+        source: std::io::Error::other(why),
+    })
+}
+
+/// The form that nodes of earlier releases read too. The node judges a text that seems invalid, since it may be newer.
+pub(super) fn stored(name: &str, text: String) -> String {
+    let Ok(definition) = crate::config::definition(name, &text) else { return text };
+    definition
+        .left_out
+        .iter()
+        .for_each(|warning| complain(format_args!("starling: warning: service {name}: {warning}")));
+    definition.text
+}
+
+pub(super) fn body_of(definition: String) -> Body {
+    Body { kind: "application/toml", bytes: definition.into() }
 }
 
 /// No TOML document begins with a brace, and every JSON object does.
-pub(super) fn body_of(definition: String) -> Body {
-    let definition = unwrapped(definition);
-    let kind = if definition.trim_start().starts_with('{') { "application/json" } else { "application/toml" };
-    Body { kind, bytes: definition.into() }
-}
-
-/// The definition as a node stores it.
 pub(super) fn as_toml(definition: String) -> Result<String, String> {
     if !definition.trim_start().starts_with('{') {
-        return Ok(unwrapped(definition));
+        return Ok(definition);
     }
     let object: serde_json::Map<String, Value> =
         serde_json::from_str(&definition).map_err(|error| format!("not JSON: {error}"))?;
@@ -315,18 +311,18 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_is_sent_as_what_it_is() {
-        assert_eq!(body_of(" {\"hosts\": []}".to_owned()).kind, "application/json");
-        assert_eq!(body_of("# {\nhosts = []\n".to_owned()).kind, "application/toml");
+    fn a_definition_is_sent_as_toml() {
+        assert_eq!(as_toml(" {\"hosts\": []}".to_owned()).unwrap(), "hosts = []\n");
+        assert_eq!(as_toml("# {\nhosts = []\n".to_owned()).unwrap(), "# {\nhosts = []\n");
         assert_eq!(path_of("a/b"), "/v1/services/a%2Fb");
     }
 
     #[test]
     fn a_service_may_be_taken_out_of_a_configuration_as_it_stands_there() {
-        let block = "[[services]] # the shop\nhosts = ['a']\n[services.origin]\nsni = 'b'\n[[services.routes]]\npath = '/'";
-        let expected = "\nhosts = ['a']\n[origin]\nsni = 'b'\n[[routes]]\npath = '/'";
-        assert_eq!(unwrapped(block.to_owned()), expected);
+        let block = "[[services]] # the shop\nhosts = ['a']\norigins = ['http://b']\n[services.origin]\nsni = 'b'\n[[services.routes]]\npath = '/'";
+        let expected = "\nhosts = ['a']\norigins = ['http://b']\n[origin]\nsni = 'b'\n[[routes]]\npath = '/'";
+        assert_eq!(stored("shop", block.to_owned()), expected);
         let two = "[[services]]\n[[services]]".to_owned();
-        assert_eq!(unwrapped(two.clone()), two, "which one is meant is not for us to say");
+        assert_eq!(stored("shop", two.clone()), two, "which one is meant is not for us to say");
     }
 }

@@ -48,6 +48,11 @@ use crate::{admin::StatusReport, config::Config, output::print_line};
 
 /// Prints `answer` as JSON, or formats it with `human`.
 pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
+    for warning in
+        answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).filter(|_| !json)
+    {
+        crate::output::complain(format_args!("starling: warning: {warning}"));
+    }
     if json { print_line(format_args!("{answer:#}")) } else { print_line(human(answer).trim_end()) }
 }
 
@@ -179,9 +184,21 @@ pub(super) fn config(config: &Config) -> String {
             group.fence.as_millis()
         );
     }
+    text + &configured_services(config)
+}
+
+/// Each line begins with a line break.
+pub(super) fn configured_services(config: &Config) -> String {
+    let mut text = String::new();
     for service in &config.services {
         let urls = service.pool.origins.iter().map(|origin| origin.url.as_str());
-        let origins: Vec<&str> = service.bucket.iter().map(|_| "bucket").chain(urls).collect();
+        let origins: Vec<&str> = service
+            .bucket
+            .iter()
+            .map(|_| "bucket")
+            .chain(urls)
+            .chain(service.only_answers().then_some("its rules"))
+            .collect();
         let _ = write!(
             text,
             "\nservice {}: {} -> {}",

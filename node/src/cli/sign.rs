@@ -90,7 +90,7 @@ pub(super) fn sign(options: &SignOptions) -> Result<String> {
 }
 
 fn simulator(file: &Path) -> Result<Simulator> {
-    let (services, _) = config::parse_draft(&file.display().to_string(), &read_file(file)?)?;
+    let (services, _) = config::parse_draft(&file.display().to_string(), &super::services::read_toml(file)?)?;
     Ok(Simulator::new(Services::build(services)?, Protection::default()))
 }
 

@@ -148,7 +148,7 @@ impl Steering {
                 let why = match table.by_dns_name.get(name).filter(|first| first.service != *service) {
                     Some(first) => format!("service {} steers it", first.service),
                     None if is_unserved(name) => {
-                        "it must be among the `names` of a DNS zone of this node, and not be its apex"
+                        "it must be among the `names` of a DNS zone of this node, and not be its apex, or no DNS server steers it"
                             .to_owned()
                     }
                     None => continue,

@@ -32,6 +32,7 @@ use super::{
     extract::{Empty, JsonBody, Params, body_within, demand_type, json_within},
     openapi::{BODY_ERRORS, JSON, opaque, schema},
     overview::Relayed,
+    review::{self, Reviewed},
     router::{
         Access::{Global, PerService},
         Route, route,
@@ -211,10 +212,12 @@ async fn put(
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
     request: Request,
-) -> Answer<Json<FunctionChange>> {
+) -> Answer<Json<Reviewed<FunctionChange>>> {
     let deployment: Deployment = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     demand_current_release(&api.state, "run functions").await?;
-    settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await
+    let warnings = review::function(&api.state, &name, deployment.when.as_deref())?;
+    let Json(result) = settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await?;
+    Ok(Json(Reviewed { result, warnings }))
 }
 
 async fn roll_back(

@@ -16,6 +16,7 @@ use super::{
     Answer, Api, ApiError,
     conditions::{ETag, IfMatch},
     extract::{JsonBody, Params, json_within},
+    review::{self, Reviewed},
 };
 use crate::lists::{Entry, Feed, Lists, Origin, without_query};
 
@@ -161,9 +162,12 @@ pub(super) async fn delete(
     State(api): State<Api>,
     Path(name): Path<String>,
     condition: IfMatch,
-) -> Answer<Json<ListChange>> {
+) -> Answer<Json<Reviewed<ListChange>>> {
     known(&api, &name)?;
-    change(&api, name, condition, |lists, name| async move { lists.delete(&name).await }).await
+    let warnings = review::list_deletion(&api.state, &name)?;
+    let Json(result) =
+        change(&api, name, condition, |lists, name| async move { lists.delete(&name).await }).await?;
+    Ok(Json(Reviewed { result, warnings }))
 }
 
 /// Only the entries from commands count, since the others come and go by themselves.

@@ -32,6 +32,7 @@ mod plan;
 mod problems;
 mod purge;
 mod records;
+mod review;
 mod roster;
 mod router;
 mod routes;
@@ -92,6 +93,7 @@ pub use purge::{
     preview::{NodePreview, OriginLoad, PurgePreview},
 };
 pub use records::{RecordConflict, RecordKind, RecordMetrics, RecordsReport};
+pub use review::mesh_serves_dns;
 pub use roster::{Recovery, Regions};
 pub use rules::{RulesReport, TrialRequest, without_rules};
 pub use services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus};

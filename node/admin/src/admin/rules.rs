@@ -30,7 +30,11 @@ use super::{
     services::{self, Changed},
     target_url,
 };
-use crate::{analytics::Peers, lists::Lists, services::FROM_FILE};
+use crate::{
+    analytics::Peers,
+    lists::Lists,
+    services::{FROM_FILE, definition::as_written},
+};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node reports the matches of at most so many rules.
@@ -151,7 +155,8 @@ pub(super) async fn list(
     }
     let definition = state.services.borrow().shared.as_ref().and_then(|shared| shared.definition.clone());
     let etag = services::shown_tag(definition.as_deref()).0.filter(|_| may_set);
-    let report = RulesReport { rules, missing, definition: definition.filter(|_| may_set) };
+    let report =
+        RulesReport { rules, missing, definition: definition.as_deref().filter(|_| may_set).map(as_written) };
     Ok((ETag(etag.clone()), Json(TaggedRules { report, etag })))
 }
 
@@ -177,7 +182,12 @@ const OF_SECOND_LEVEL: &str = "bandwidth default_ttl_ms every_name grace_ms immu
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
-    match definition.parse().map_or((0, ""), |table| level_of(&table)) {
+    let table: toml::Table = definition.parse().unwrap_or_default();
+    let has = |key: &str| table.contains_key(key);
+    if has("hosts") && (has("rules") || has("routes")) && !has("origins") && !has("bucket") {
+        return demand_level(state, 2, "understand a service without `origins`").await;
+    }
+    match level_of(&table) {
         (0, _) => Ok(()),
         (1, _) => demand_current_release(state, "enforce rules").await,
         (level, what) => demand_level(state, level, &format!("understand `{what}`")).await,

@@ -22,9 +22,11 @@ use super::{
     auth::Permit,
     conditions::{ETag, IfMatch},
     extract::{Empty, JsonBody, body_of, demand_type, json},
+    review::{self, Reviewed},
 };
 use crate::services::{
     FROM_FILE,
+    definition::as_written,
     history::{self, Cause},
 };
 
@@ -70,6 +72,8 @@ pub(super) struct TaggedService {
     /// The value for `If-Match` in a change that begins from `definition`.
     #[serde(skip_serializing_if = "Option::is_none")]
     etag: Option<String>,
+    /// Whether it serves pushed content.
+    has_bucket: bool,
 }
 
 /// The result of a change of a service.
@@ -90,7 +94,7 @@ pub(super) struct ServiceList {
     services: Vec<TaggedService>,
 }
 
-pub(super) type Changed = (StatusCode, Json<ServiceSet>);
+pub(super) type Changed = (StatusCode, Json<Reviewed<ServiceSet>>);
 
 impl AdminState {
     /// The definition as the catalog would have it. A service that does not exist has none.
@@ -189,14 +193,19 @@ pub(super) fn may_set(api: &Api, headers: &HeaderMap) -> bool {
 pub(super) async fn set(
     api: &Api,
     name: String,
-    definition: String,
+    written: String,
     condition: IfMatch,
     done: StatusCode,
 ) -> Answer<Changed> {
-    check(api, &name, &definition).await?;
-    change(api, name, Some(definition), condition, done).await
+    let (definition, warnings) = check(api, &name, &written).await?;
+    let cause = Cause::of(audit::current().author, Some(&definition));
+    Ok((
+        done,
+        Json(Reviewed { result: commit(api, name, Some(definition), cause, condition).await?, warnings }),
+    ))
 }
 
+/// Deletes a service, or returns it to the file.
 pub(super) async fn change(
     api: &Api,
     name: String,
@@ -204,8 +213,9 @@ pub(super) async fn change(
     condition: IfMatch,
     done: StatusCode,
 ) -> Answer<Changed> {
+    let warnings = review::services(&api.state, vec![(name.clone(), definition.clone())]).await?;
     let cause = Cause::of(audit::current().author, definition.as_deref());
-    Ok((done, Json(commit(api, name, definition, cause, condition).await?)))
+    Ok((done, Json(Reviewed { result: commit(api, name, definition, cause, condition).await?, warnings })))
 }
 
 async fn commit(
@@ -225,10 +235,13 @@ async fn commit(
     Ok(ServiceSet { name, id: id.to_string(), version, problem })
 }
 
-async fn check(api: &Api, name: &str, definition: &str) -> Answer<()> {
-    (api.state.check)(name, definition).map_err(invalid)?;
-    super::waf::demand_set(&api.state, definition)?;
-    super::rules::demand_enforcement(&api.state, definition).await
+/// Returns the stored form of a text, and the warnings about it.
+async fn check(api: &Api, name: &str, written: &str) -> Answer<(String, Vec<String>)> {
+    let (definition, mut warnings) = api.state.editor.read(name, written).map_err(invalid)?;
+    (api.state.check)(name, &definition).map_err(invalid)?;
+    warnings.extend(review::services(&api.state, vec![(name.to_owned(), Some(definition.clone()))]).await?);
+    super::rules::demand_enforcement(&api.state, &definition).await?;
+    Ok((definition, warnings))
 }
 
 fn invalid(why: String) -> ApiError {
@@ -249,17 +262,18 @@ fn none(name: &str) -> ApiError {
 
 /// Definitions may hold secrets, such as a header that authenticates the node to an origin.
 fn status(service: &ServiceView, with_definition: bool) -> TaggedService {
+    let stored = service.definition.as_deref().filter(|_| with_definition);
     let status = ServiceStatus {
         name: service.name.clone(),
         hosts: service.hosts.clone(),
         origins: service.origins.clone(),
         source: service.source,
-        definition: service.definition.clone().filter(|_| with_definition),
+        definition: stored.map(as_written),
         file_definition: None,
         version: None,
         problem: service.problem.clone(),
     };
-    TaggedService { etag: ETag::of(status.definition.as_deref()).0, status }
+    TaggedService { etag: ETag::of(stored).0, has_bucket: service.bucket.is_some(), status }
 }
 
 /// Reads the body, and converts JSON to TOML.
@@ -286,6 +300,8 @@ fn name_of(definition: &str) -> Result<String, ApiError> {
         let message = format!("the body is not TOML: {}", error.message());
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
     })?;
-    let name = table.get("name").and_then(toml::Value::as_str).map(str::to_owned);
+    let only = table.get("services").and_then(toml::Value::as_array).filter(|all| all.len() == 1);
+    let name =
+        table.get("name").or_else(|| only?[0].get("name")).and_then(toml::Value::as_str).map(str::to_owned);
     name.ok_or_else(|| ApiError::field("name", "the service's name is missing"))
 }

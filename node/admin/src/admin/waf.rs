@@ -13,10 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{records::CommitError, tasks::spawn_blocking};
 use starling_firewall::{EXCLUSIONS, Exclusion, Files, Firewall, SETS, Set};
-use starling_proto::{
-    purge::kinds::SERVICE,
-    settings::formats::{NAME_RULE, is_name},
-};
+use starling_proto::settings::formats::{NAME_RULE, is_name};
 
 pub use self::matches::{WafMatches, WafSuggestions};
 use super::{
@@ -221,19 +218,6 @@ pub(super) async fn remove_exclusion(
         return Err(ApiError::not_found(format!("the service {service:?} has no exclusion {id:?}")));
     }
     commit(&api, Some(&service), format!("removed {id}"), EXCLUSIONS, vec![(key, None)]).await
-}
-
-/// Refuses a definition that names a set which the mesh lacks, since a slip would close the service.
-pub(super) fn demand_set(state: &AdminState, definition: &str) -> Answer<()> {
-    let is_kept = |name: &str| state.firewall().is_ok_and(|firewall| firewall.sets().contains_key(name));
-    let mut named = references::of(SERVICE.name, "", definition).into_iter();
-    match named.find(|(kind, name)| !has(state, kind, name) && !is_kept(name)) {
-        Some((_, name)) => Err(ApiError::field(
-            "waf.rules",
-            format!("the mesh has no set {name:?}: `starling waf rules set` gives it one"),
-        )),
-        None => Ok(()),
-    }
 }
 
 fn has(state: &AdminState, kind: &str, key: &str) -> bool {

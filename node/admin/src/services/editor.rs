@@ -11,13 +11,16 @@ use starling_edge::{Service, ServiceSettings};
 use starling_proto::purge::{Catalog, ServiceChange, kinds::SERVICE};
 use tokio::sync::{Notify, watch};
 
-use super::{FROM_FILE, Reconciler, registry::Registry, staging::STAGED};
+use super::{FROM_FILE, Reconciler, definition::Definition, registry::Registry, staging::STAGED};
 
 /// Services share so many locks.
 pub(super) const TURNS: usize = 64;
 
 /// The name of a service, and its new definition or none to delete it.
 pub type Edit = (String, Option<String>);
+
+/// Gives a service's text its stored form. The error is a message for the operator.
+type Read = fn(&str, &str) -> Result<Definition, String>;
 
 /// A cheap handle.
 #[derive(Clone)]
@@ -27,6 +30,8 @@ pub struct Editor {
     follower: Follower,
     changed: Arc<Notify>,
     turns: Arc<[tokio::sync::Mutex<()>]>,
+    read: Read,
+    cannot_steer: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 impl Reconciler {
@@ -37,6 +42,8 @@ impl Reconciler {
             follower: self.follower.clone(),
             changed: Arc::clone(&self.file_changed),
             turns: Arc::clone(&self.turns),
+            read: |_, text| Ok(Definition::new(text.to_owned())),
+            cannot_steer: Arc::new(|_| false),
         }
     }
 
@@ -48,6 +55,34 @@ impl Reconciler {
 }
 
 impl Editor {
+    #[doc(hidden)]
+    pub fn with_reader(self, read: Read) -> Self {
+        Self { read, ..self }
+    }
+
+    /// Takes the test of whether this node's DNS zones lack a name.
+    #[doc(hidden)]
+    pub fn with_zones(self, cannot_steer: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self { cannot_steer: Arc::new(cannot_steer), ..self }
+    }
+
+    /// Returns the stored form of a text, and the warnings about it.
+    pub(crate) fn read(&self, name: &str, text: &str) -> Result<(String, Vec<String>), String> {
+        let Definition { text, doubts, left_out } = (self.read)(name, text)?;
+        Ok((
+            text,
+            left_out.iter().chain(&doubts).map(|warning| format!("service {name}: {warning}")).collect(),
+        ))
+    }
+
+    pub(crate) fn parse(&self, name: &str, definition: &str) -> Result<ServiceSettings, String> {
+        self.registry.lock().parse(name, definition)
+    }
+
+    pub(crate) fn cannot_steer(&self, name: &str) -> bool {
+        (self.cannot_steer)(name)
+    }
+
     /// Serialises this node's changes of a service.
     pub async fn turn(&self, name: &str) -> tokio::sync::MutexGuard<'_, ()> {
         self.turns[usize::from(blake3::hash(name.as_bytes()).as_bytes()[0]) % TURNS].lock().await
@@ -140,7 +175,7 @@ impl Editor {
                 Ok(self.of_file(name).map(|settings| settings.hosts.clone()).unwrap_or_default())
             }
             Some(definition) => {
-                let settings = self.registry.lock().parse(name, definition)?;
+                let settings = self.parse(name, definition)?;
                 let hosts = settings.hosts.clone();
                 Service::check(settings).map(|()| hosts).map_err(|error| error.to_string())
             }

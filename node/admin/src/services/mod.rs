@@ -8,6 +8,8 @@
 //! [`begin`] builds the initial services from the file and the stored catalog. [`Reconciler::run`] then follows the
 //! catalog, and a [`Setter`] proposes changes.
 
+#[doc(hidden)]
+pub mod definition;
 pub mod diff;
 mod editor;
 pub mod history;

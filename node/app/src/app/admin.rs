@@ -57,6 +57,7 @@ impl Deps<'_> {
         self.acme.point_at(move || crate::acme::Targets { addresses: Vec::new(), zones: zones.all() });
         let mut metrics = self.metrics();
         metrics.register(Arc::clone(&reporter));
+        let zones = routing.zones();
         AdminState {
             purges: Arc::new(self.forwarder.clone()),
             control: Arc::new(NodeControl {
@@ -74,7 +75,12 @@ impl Deps<'_> {
             status: Arc::new(move || reporter.report()),
             services: reconciler.views(),
             check: reconciler.check(),
-            editor: reconciler.editor(),
+            editor: reconciler
+                .editor()
+                .with_reader(|name, text| {
+                    crate::config::definition(name, text).map_err(|error| error.to_string())
+                })
+                .with_zones(move |name| zones.cannot_steer(name)),
             audit: core.audit.clone(),
             follow: Arc::new(move |filter, services| following.follow(filter, services)),
             alerts: Arc::new(move || telemetry.alerts()),

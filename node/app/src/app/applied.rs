@@ -54,7 +54,7 @@ impl Applied {
             fixed(config).into_iter().filter(|(section, now)| sections.get(section) != Some(now))
         {
             let own: Vec<_> = keys.iter().filter(|key| section_of(key) == section).collect();
-            changed.extend(own.iter().map(|key| format!("`{key}`")));
+            changed.extend(own.iter().map(|key| format!("`{}`", crate::config::spelled(key))));
             // A whole table has come or gone, or a file that it names has changed.
             changed.extend(own.is_empty().then(|| format!("[{section}]")));
         }

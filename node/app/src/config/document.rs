@@ -1,15 +1,16 @@
 //! A TOML text as a tree of values. It finds unknown keys, and gives each problem its line and column.
 
+use std::{borrow::Cow, path::Path, sync::LazyLock};
+
+use regex::{Captures, Regex};
 use starling_proto::settings::{Content, Entry, Reader, Section, Shape, Source, Value, join, steps};
-use toml::{
-    Spanned,
-    de::{DeTable, DeValue},
-};
+use toml::de::DeTable;
 
 use super::{
-    ConfigError, Place, Problem, aliases,
+    ConfigError, Place, Problem, is_name, layout,
     problem::{PRINTED_MAX, Positions, did_you_mean},
     schema::{SCHEMA, split},
+    spelling::{self, Edits},
 };
 
 pub(super) struct Document<'a> {
@@ -19,15 +20,31 @@ pub(super) struct Document<'a> {
     table: &'static str,
     pub root: Value,
     pub problems: Vec<Problem>,
+    /// Whether the text has its service in another place than `table` says.
+    pub is_rearranged: bool,
+    /// Warnings of what that has left out.
+    pub left_out: Vec<String>,
+    pub edits: Edits,
 }
 
 impl<'a> Document<'a> {
     /// Fails on syntax errors, because the keys after one may be missing or misplaced.
     pub fn parse(name: &'a str, text: &'a str, table: &'static str) -> Result<Self, ConfigError> {
-        let (toml, errors) = DeTable::parse_recoverable(text);
-        let root =
-            Value { content: entries(toml.into_inner(), table), source: Source::Named(name.to_owned()) };
-        let document = Self { name, positions: Positions::new(text), table, root, problems: Vec::new() };
+        let stem = Path::new(name).file_stem().and_then(|stem| stem.to_str());
+        Self::new(name, text, table, stem.filter(|stem| is_name(stem)).unwrap_or("default"))
+    }
+
+    pub fn of_service(name: &'a str, text: &'a str, service: &str) -> Result<Self, ConfigError> {
+        Self::new(name, text, "services", service)
+    }
+
+    fn new(name: &'a str, text: &'a str, table: &'static str, service: &str) -> Result<Self, ConfigError> {
+        let root = Value { content: Content::Table(Vec::new()), source: Source::Named(name.to_owned()) };
+        let (positions, (problems, is_rearranged, left_out, edits)) =
+            (Positions::new(text), Default::default());
+        let mut document = Self { name, positions, table, root, problems, is_rearranged, left_out, edits };
+        let body = without_heading(text, &mut document.edits);
+        let (toml, errors) = DeTable::parse_recoverable(&body);
         let problems = errors.iter().enumerate().map(|(number, error)| {
             let offset = error.span().map_or(0, |span| span.start);
             let hint = if number < PRINTED_MAX { typographic(text, offset) } else { None };
@@ -35,7 +52,19 @@ impl<'a> Document<'a> {
             Problem::new(document.place(&Source::File(offset)), "", &message)
         });
         ConfigError::unless_empty(problems.collect())?;
-        Ok(document)
+        let toml = toml.into_inner();
+        document.is_rearranged =
+            if table.is_empty() { layout::is_service(&toml) } else { toml.contains_key("services") };
+        let arranged = match (document.is_rearranged, table) {
+            (false, _) => Ok((toml, Vec::new())),
+            (true, "") => layout::as_file(toml, service).map(|file| (file, Vec::new())),
+            (true, _) => layout::as_service(toml, service),
+        };
+        let (toml, left_out) = arranged.map_err(|(offset, message)| ConfigError {
+            problems: vec![Problem::new(document.place(&Source::File(offset)), "", &message)],
+        })?;
+        document.root.content = spelling::entries(toml, table, &mut document.edits);
+        Ok(Self { left_out, ..document })
     }
 
     /// Drops everything but these keys and tables.
@@ -59,17 +88,20 @@ impl<'a> Document<'a> {
             let message = format!("found {value}, but this is a table: write [{path}]");
             return problems.push(Problem::new(self.place(&value.source), path, &message));
         };
-        for Entry { name, alias, offset, value } in entries {
+        for entry @ Entry { name, alias, offset, value } in entries {
             let shown = join(path, alias.unwrap_or(name));
-            match SCHEMA.keys(table).iter().find(|key| split(&key.path).1 == name) {
+            match SCHEMA.key(table, name) {
                 Some(key) if key.shape == Shape::Table => self.check_keys(value, &key.path, &shown, problems),
                 Some(key) if key.shape == Shape::Tables => {
                     for (index, item) in value.items().iter().enumerate().filter(|(_, item)| item.is_table())
                     {
-                        self.check_keys(item, &key.path, &format!("{shown}[{index}]"), problems);
+                        self.check_keys(item, &key.path, &self.item(&shown, index), problems);
                     }
                 }
-                Some(_) => {}
+                Some(key) => problems.extend(
+                    spelling::missing_unit(key, entry)
+                        .map(|message| Problem::new(self.place(&value.source), &shown, &message)),
+                ),
                 None => {
                     let place = self.place(&Source::File(*offset));
                     problems.push(Problem::new(place, &shown, &unknown(name, table, path)));
@@ -81,20 +113,28 @@ impl<'a> Document<'a> {
     /// Places a problem at its value, or at the nearest table if the key is not set. The key is spelled as it was written.
     fn locate(&self, path: &str, message: &str) -> Problem {
         let (mut value, mut source, mut shown) = (Some(&self.root), &self.root.source, String::new());
+        let mut declared = self.table.to_owned();
         for (name, index) in steps(path) {
             let entry = value.and_then(|table| table.entry(name));
-            shown = join(&shown, entry.and_then(|entry| entry.alias).unwrap_or(name));
+            declared = join(&declared, name);
+            let written = entry.map(|entry| entry.alias.unwrap_or(name));
+            shown = join(&shown, written.unwrap_or_else(|| split(spelling::spelled(&declared)).1));
             value = entry.map(|entry| &entry.value);
             if let (Some(index), Some(list)) = (index, value) {
                 if let (Content::List(_) | Content::Table(_), Source::File(_)) = (&list.content, &list.source)
                 {
-                    shown = format!("{shown}[{index}]");
+                    shown = self.item(&shown, index);
                 }
                 value = list.items().get(index);
             }
             source = value.map_or(source, |value| &value.source);
         }
         Problem::new(self.place(source), &shown, message)
+    }
+
+    /// The path of an item in a list. A service that stands at the top has none.
+    fn item(&self, list: &str, index: usize) -> String {
+        if self.is_rearranged && list == "services" { String::new() } else { format!("{list}[{index}]") }
     }
 
     fn place(&self, source: &Source) -> Place {
@@ -108,37 +148,15 @@ impl<'a> Document<'a> {
     }
 }
 
-/// Gives each alias today's name, unless the table has that name too.
-fn entries(toml: DeTable<'_>, table: &str) -> Content {
-    let renamed: Vec<_> = aliases::of(table).filter(|(_, today)| !toml.contains_key(*today)).collect();
-    let entries = toml.into_iter().map(|(key, toml)| {
-        let written: &str = key.get_ref();
-        let (alias, today) = renamed.iter().copied().find(|(released, _)| *released == written).unzip();
-        let name = today.unwrap_or(written);
-        let known = SCHEMA.keys(table).iter().find(|known| split(&known.path).1 == name);
-        let value = value(toml, known.map(|known| known.path.as_str()));
-        Entry { name: name.to_owned(), alias, offset: key.span().start, value }
+/// Blanks the lines that `starling services show` prints above a definition.
+fn without_heading<'t>(text: &'t str, edits: &mut Edits) -> Cow<'t, str> {
+    static HEADING: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"\A[-.0-9A-Z_a-z]+ \((?:file|mesh)\): (?:.+\n)+\n").expect("the pattern is valid")
     });
-    Content::Table(entries.collect())
-}
-
-/// Skips the content of a key that has no `path` in the schema.
-fn value(toml: Spanned<DeValue<'_>>, path: Option<&str>) -> Value {
-    let source = Source::File(toml.span().start);
-    let Some(table) = path else { return Value { content: Content::Table(Vec::new()), source } };
-    let content = match toml.into_inner() {
-        DeValue::String(text) => Content::Text(text.into_owned()),
-        DeValue::Integer(number) => {
-            let decimal = i128::from_str_radix(&number.as_str().replace('_', ""), number.radix());
-            Content::Bare(decimal.map_or_else(|_| number.to_string(), |decimal| decimal.to_string()))
-        }
-        DeValue::Float(number) => Content::Bare(number.as_str().to_owned()),
-        DeValue::Boolean(boolean) => Content::Bare(boolean.to_string()),
-        DeValue::Datetime(_) => Content::Date,
-        DeValue::Array(items) => Content::List(items.into_iter().map(|item| value(item, path)).collect()),
-        DeValue::Table(toml) => entries(toml, table),
-    };
-    Value { content, source }
+    HEADING.replace(text, |heading: &Captures<'_>| {
+        edits.push((0..heading[0].len(), String::new()));
+        "\n".repeat(heading[0].len())
+    })
 }
 
 fn retain(table: &mut Value, path: &str, wanted: &[&str]) {
@@ -154,12 +172,24 @@ fn retain(table: &mut Value, path: &str, wanted: &[&str]) {
 }
 
 fn unknown(name: &str, table: &str, path: &str) -> String {
-    if let Some((_, today)) = aliases::of(table).find(|(released, _)| *released == name) {
-        return format!("this is an older name of `{today}`, which is set too; remove one of them");
+    if let Some((key, _)) = spelling::find(table, name) {
+        let today = spelling::name(key);
+        let what = if today == name {
+            format!("another name of `{}`", split(&key.path).1)
+        } else {
+            format!("an older name of `{today}`")
+        };
+        return format!("this is {what}, which is set too; remove one of them");
+    }
+    if table == "services" && SCHEMA.key("", name).is_some() {
+        return layout::ELSEWHERE.to_owned();
+    }
+    if table == "services" && ["ttl", "ttl_ms"].contains(&name) {
+        return "a lifetime is `ttl` in [[services.rules]], or `default_ttl` in [services.policy]".to_owned();
     }
     let here = if path.is_empty() { "at the top".to_owned() } else { format!("in `{path}`") };
-    let names: Vec<&str> = SCHEMA.keys(table).iter().map(|key| split(&key.path).1).collect();
-    match did_you_mean(name, names.iter().copied()) {
+    let names: Vec<&str> = SCHEMA.keys(table).iter().map(spelling::name).collect();
+    match did_you_mean(name.trim_end_matches("_ms"), names.iter().copied()) {
         Some(meant) => format!("there is no such key {here}; did you mean `{meant}`?"),
         None => format!("there is no such key {here}; it takes {}", names.join(", ")),
     }

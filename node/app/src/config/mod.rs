@@ -8,6 +8,8 @@
 //! | `sections`, `services` | which module reads which section, and the rules that span modules |
 //! | `schema`, `aliases` | all declared keys, and their released spellings |
 //! | `document`, `overrides` | the values of the file, and those of flags and variables |
+//! | `spelling`, `layout`, `part` | the ways to write a key, the places of a service, and texts that are less than a file |
+//! | `definition` | the form in which the mesh stores a service |
 //! | `flags` | the options of `starling node` |
 //! | `machine` | the values that come from the data directory and the size of the machine |
 //! | `shown` | the services of the file as the API shows them |
@@ -16,16 +18,20 @@
 //! | `tests/reference` | the generator of `docs/configuration.md` |
 
 mod aliases;
+mod definition;
 mod document;
 pub mod flags;
+mod layout;
 mod machine;
 mod outline;
 mod overrides;
+mod part;
 mod problem;
 mod schema;
 mod sections;
 mod services;
 mod shown;
+mod spelling;
 #[cfg(test)]
 mod tests;
 mod waf;
@@ -44,6 +50,9 @@ pub use starling_proto::settings::{
 
 use self::document::Document;
 pub use self::machine::{Disk, Given, given};
+pub(crate) use self::spelling::spelled;
+#[doc(hidden)]
+pub use self::{definition::definition, layout::service_names, part::Form};
 pub use self::{
     outline::{Outline, without_url_details},
     problem::{ConfigError, Place, Problem},
@@ -154,8 +163,20 @@ pub fn load_admin(sources: &Sources) -> Result<SocketAddr, ConfigError> {
 
 /// Checks a text that takes the place of the file.
 pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
+    read(Document::parse(name, text, "")?, sources)
+}
+
+/// The same for a text that lacks its service.
+#[doc(hidden)]
+pub fn parse_part(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
     let mut document = Document::parse(name, text, "")?;
-    let notes = overrides::apply(&mut document.root, sources);
+    document.add_service("example.org");
+    read(document, sources)
+}
+
+fn read(mut document: Document<'_>, sources: &Sources) -> Result<Config, ConfigError> {
+    let mut notes = overrides::apply(&mut document.root, sources);
+    notes.extend(spelling::doubts(&document.root, "", ""));
     document.problems.extend(machine::apply(&mut document.root));
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
@@ -165,7 +186,6 @@ pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, Config
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
     config.services_digest = services_digest;
     shown::add(&mut config.services, written);
-    config.notes.extend(outline.notes());
     config.outline = outline.with(config.outline.added);
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)

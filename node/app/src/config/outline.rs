@@ -111,17 +111,6 @@ impl Outline {
     fn get(&self, path: &str) -> Option<&Setting> {
         self.settings.binary_search_by(|setting| (*setting.path).cmp(path)).ok().map(|at| &self.settings[at])
     }
-
-    /// Warns of lifetimes such as 300 or 3600, which are seconds in HTTP and milliseconds here.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        self.settings.iter().filter_map(|setting| {
-            let (path, name) = (&setting.path, split(setting.key).1);
-            let number: u64 = setting.shown.as_ref()?.parse().ok()?;
-            ((name.ends_with("ttl_ms") || name.starts_with("stale_")) && !number.is_multiple_of(1_000)).then(|| {
-                format!("`{path}` is {number} milliseconds: write \"{number}s\" for seconds, or \"{number}ms\"")
-            })
-        })
-    }
 }
 
 /// Cuts each URL in a text down to its scheme, host and port. User names, paths and queries often hold secrets.

@@ -3,9 +3,10 @@
 use starling_proto::settings::{Content, Entry, Key, Shape, Source, Value, join, steps};
 
 use super::{
-    Place, Problem, Sources, aliases,
+    Place, Problem, Sources,
     problem::did_you_mean,
     schema::{settable_keys, split, variable},
+    spelling,
 };
 
 /// These variables belong to flags that stand for no key.
@@ -22,28 +23,44 @@ pub(super) fn apply(root: &mut Value, sources: &Sources) -> Vec<String> {
         OPT_IN_TABLES.into_iter().filter(|table| !has_table(root, sources, table)).collect();
     let mut notes = Vec::new();
     for key in settable_keys() {
-        let flag = spellings(key).find_map(|path| sources.flags.get(&path));
-        let given = flag.map(|given| (&given.flag, &given.values[..])).or_else(|| {
-            let (name, value) =
-                spellings(key).find_map(|path| sources.environment.get_key_value(&variable(&path)))?;
-            Some((name, std::slice::from_ref(value)))
+        let flag = spellings(key).find_map(|path| Some((sources.flags.get(&path)?, path)));
+        let given = flag.map(|(given, path)| (&given.flag, &given.values[..], path)).or_else(|| {
+            let ((name, value), path) = spellings(key)
+                .find_map(|path| Some((sources.environment.get_key_value(&variable(&path))?, path)))?;
+            Some((name, std::slice::from_ref(value), path))
         });
-        let Some((name, texts)) = given else { continue };
+        let Some((name, texts, path)) = given else { continue };
         if let Some(table) = absent.iter().find(|table| is_below(&key.path, table)) {
             notes.push(format!("the variable {name} sets nothing, because there is no [{table}]"));
             continue;
         }
         let value = |content| Value { content, source: Source::Named(name.clone()) };
         let content = if key.shape == Shape::List {
-            let items =
-                texts.iter().flat_map(|text| text.split(',')).map(str::trim).filter(|text| !text.is_empty());
-            Content::List(items.map(|text| value(Content::Text(text.to_owned()))).collect())
+            Content::List(
+                texts.iter().flat_map(|text| items(text)).map(|text| value(Content::Text(text))).collect(),
+            )
         } else {
-            Content::Text(texts.last().cloned().unwrap_or_default())
+            // Quotes may be a part of other values.
+            let is_quantity = ["a time", "a size"].iter().any(|kind| key.values.starts_with(kind));
+            let text = texts.last().map_or("", String::as_str);
+            Content::Text(if is_quantity { text.trim_matches('"') } else { text }.to_owned())
         };
-        set(root, &key.path, value(content));
+        if let Some(entry) = entry(root, &key.path) {
+            entry.alias = spelling::names(key).find(|name| path != key.path && *name == split(&path).1);
+            entry.value = value(content);
+        }
     }
     notes
+}
+
+/// A list is `a,b`, or as in a file.
+fn items(text: &str) -> Vec<String> {
+    match text.parse() {
+        Ok(toml::Value::Array(items)) => {
+            items.iter().map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned)).collect()
+        }
+        _ => text.split(',').map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned).collect(),
+    }
 }
 
 pub(super) fn unknown_flags(sources: &Sources) -> Vec<Problem> {
@@ -51,7 +68,7 @@ pub(super) fn unknown_flags(sources: &Sources) -> Vec<Problem> {
     let known: Vec<String> = keys.iter().copied().flat_map(spellings).collect();
     let unknown = sources.flags.iter().filter(|(path, _)| !known.contains(path));
     let problems = unknown.map(|(path, given)| {
-        let message = match did_you_mean(path, keys.iter().map(|key| key.path.as_str())) {
+        let message = match did_you_mean(path, keys.iter().map(|key| spelling::path(key))) {
             Some(meant) => format!("there is no such key; did you mean `{meant}`?"),
             None => "there is no such key, or it can be set in a file only".to_owned(),
         };
@@ -64,7 +81,8 @@ pub(super) fn unknown_flags(sources: &Sources) -> Vec<Problem> {
 pub(super) fn unknown_variables(sources: &Sources) -> Vec<String> {
     let keys = settable_keys();
     let short = || keys.iter().filter_map(|key| key.flag?.variable).chain(OTHER_VARIABLES).map(str::to_owned);
-    let documented: Vec<String> = keys.iter().map(|key| variable(&key.path)).chain(short()).collect();
+    let documented: Vec<String> =
+        keys.iter().map(|key| variable(spelling::path(key))).chain(short()).collect();
     let mut known: Vec<String> =
         keys.iter().copied().flat_map(spellings).map(|path| variable(&path)).collect();
     known.extend(short());
@@ -85,9 +103,14 @@ pub(super) fn find<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 pub(super) fn set(root: &mut Value, path: &str, value: Value) {
-    if let Some(slot) = steps(path).try_fold(root, |table, (name, _)| slot(table, name)) {
-        *slot = value;
+    if let Some(entry) = entry(root, path) {
+        entry.value = value;
     }
+}
+
+fn entry<'a>(root: &'a mut Value, path: &str) -> Option<&'a mut Entry> {
+    let (table, name) = split(path);
+    slot(steps(table).try_fold(root, |table, (name, _)| Some(&mut slot(table, name)?.value))?, name)
 }
 
 fn has_table(root: &Value, sources: &Sources, table: &str) -> bool {
@@ -99,19 +122,17 @@ fn is_below(path: &str, table: &str) -> bool {
 }
 
 /// The path of a key, and then its aliases.
-fn spellings(key: &Key) -> impl Iterator<Item = String> {
-    let (table, name) = split(&key.path);
-    let released = aliases::of(table).filter(move |(_, today)| *today == name);
-    [key.path.clone()].into_iter().chain(released.map(move |(released, _)| join(table, released)))
+fn spellings(key: &'static Key) -> impl Iterator<Item = String> {
+    spelling::names(key).map(|name| join(split(&key.path).0, name))
 }
 
-/// The value of a key, which begins as an empty table. There is none if `table` is something else.
-fn slot<'a>(table: &'a mut Value, name: &str) -> Option<&'a mut Value> {
+/// The entry of a key, which begins as an empty table. There is none if `table` is something else.
+fn slot<'a>(table: &'a mut Value, name: &str) -> Option<&'a mut Entry> {
     let Content::Table(entries) = &mut table.content else { return None };
     let index = entries.iter().position(|entry| entry.name == name).unwrap_or(entries.len());
     if index == entries.len() {
         let value = Value { content: Content::Table(Vec::new()), source: table.source.clone() };
         entries.push(Entry { name: name.to_owned(), alias: None, offset: 0, value });
     }
-    Some(&mut entries[index].value)
+    Some(&mut entries[index])
 }

@@ -22,6 +22,11 @@ impl Schema {
         self.0.get(table).map_or(&[], Vec::as_slice)
     }
 
+    /// The key with this declared name.
+    pub fn key(&self, table: &str, name: &str) -> Option<&Key> {
+        self.keys(table).iter().find(|key| key.path.ends_with(name) && split(&key.path).1 == name)
+    }
+
     /// The keys below a table that flags and variables can set, which are all outside arrays of tables.
     pub fn settable(&self, table: &str) -> Vec<&Key> {
         let below = self.keys(table).iter().flat_map(|key| match key.shape {

@@ -10,7 +10,7 @@ use starling_proto::{
     settings::{Content, Declared, Section, Value, fields, formats::NAME_RULE},
 };
 
-use super::{ConfigError, Place, Problem, document::Document, is_name};
+use super::{ConfigError, Form, Place, Problem, document::Document, is_name};
 use crate::{
     edge::{ALL, PRESETS, Rule, ServiceSettings, Source},
     lists,
@@ -25,7 +25,7 @@ const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// The definition may omit `name` and must not name files. The caller checks whether its hosts are free. `lifetime_max_ms` is
 /// the node's `store.object_lifetime_max`.
 pub fn parse_service(name: &str, text: &str, lifetime_max_ms: u64) -> Result<ServiceSettings, ConfigError> {
-    let source = if name == ALL { "rules".to_owned() } else { format!("service {name}") };
+    let source = source(name);
     if !is_name(name) && name != ALL {
         return Err(ConfigError::about(&source, NAME_RULE));
     }
@@ -33,10 +33,23 @@ pub fn parse_service(name: &str, text: &str, lifetime_max_ms: u64) -> Result<Ser
         let message = format!("its definition has {} bytes, and may have {DEFINITION_BYTES_MAX}", text.len());
         return Err(ConfigError::about(&source, &message));
     }
+    read(Document::of_service(&source, text, name)?, name, lifetime_max_ms)
+}
+
+/// What messages call a definition.
+pub(super) fn source(name: &str) -> String {
+    if name == ALL { "rules".to_owned() } else { format!("service {name}") }
+}
+
+pub(super) fn read(
+    document: Document<'_>,
+    name: &str,
+    lifetime_max_ms: u64,
+) -> Result<ServiceSettings, ConfigError> {
     if name == ALL {
-        return parse_rules(&source, text).map(ServiceSettings::of_shared_rules);
+        return read_rules(document).map(ServiceSettings::of_shared_rules);
     }
-    Document::parse(&source, text, "services")?.read(|section| {
+    document.read(|section| {
         let mut service = ServiceSettings::read(section);
         let found = std::mem::replace(&mut service.name, name.to_owned());
         if section.is_set("name") && found != name {
@@ -50,13 +63,8 @@ pub fn parse_service(name: &str, text: &str, lifetime_max_ms: u64) -> Result<Ser
 /// Reads the services, rules and lists of a node's file, one service, or rules alone. Those apply to a service for all hosts.
 pub fn parse_draft(source: &str, text: &str) -> Result<(Vec<ServiceSettings>, lists::Settings), ConfigError> {
     let mut document = Document::parse(source, text, "")?;
-    if document.root.entry("hosts").is_some() {
-        let name =
-            text.parse::<toml::Table>().ok().and_then(|table| Some(table.get("name")?.as_str()?.to_owned()));
-        return Ok((
-            vec![parse_service(name.as_deref().unwrap_or("draft"), text, u64::MAX)?],
-            lists::Settings::default(),
-        ));
+    if document.form() == Form::PartOfService {
+        document.add_service("*");
     }
     document.retain(&["services", "rules", "lists", "geo"]);
     document.read(|root| {
@@ -73,8 +81,7 @@ pub fn parse_draft(source: &str, text: &str) -> Result<(Vec<ServiceSettings>, li
 }
 
 /// Reads a document that has only `[[rules]]`.
-fn parse_rules(source: &str, text: &str) -> Result<Arc<[Arc<Rule>]>, ConfigError> {
-    let document = Document::parse(source, text, "services")?;
+fn read_rules(document: Document<'_>) -> Result<Arc<[Arc<Rule>]>, ConfigError> {
     let Content::Table(entries) = &document.root.content else { return Ok(Arc::default()) };
     let others: Vec<_> =
         entries.iter().map(|entry| entry.name.clone()).filter(|name| name != "rules").collect();
@@ -98,7 +105,8 @@ fn preset_rules(name: &str) -> Arc<[Arc<Rule>]> {
         return Arc::default();
     };
     Arc::clone(parsed.get_or_init(|| {
-        let rules = parse_rules(name, text).expect("the presets are valid");
+        let rules =
+            Document::of_service(name, text, ALL).and_then(read_rules).expect("the presets are valid");
         rules.iter().map(|rule| Arc::new(Rule { source: Source::Preset, ..Rule::clone(rule) })).collect()
     }))
 }

@@ -14,7 +14,7 @@ pub(super) fn written(root: &settings::Value) -> HashMap<String, Arc<str>> {
     let services = root.entry("services").map_or(&[][..], |services| services.value.items());
     let named =
         |mut table: Value| Some((table.as_table_mut()?.remove("name")?.as_str()?.to_owned(), text(table)?));
-    services.iter().map(to_toml).filter_map(named).collect()
+    services.iter().map(|service| to_toml(service, true)).filter_map(named).collect()
 }
 
 /// Gives each service its TOML.
@@ -29,15 +29,21 @@ fn text(mut table: Value) -> Option<Arc<str>> {
     table.as_table().map(|table| table.to_string().into())
 }
 
-fn to_toml(value: &settings::Value) -> Value {
+/// The keys are as they were written, or else as they are declared.
+pub(super) fn to_toml(value: &settings::Value, is_as_written: bool) -> Value {
     match &value.content {
         Content::Text(text) => text.as_str().into(),
         Content::Bare(text) => text.parse().unwrap_or_else(|_| text.as_str().into()),
         // No key takes one.
         Content::Date => HIDDEN.into(),
-        Content::List(items) => Value::Array(items.iter().map(to_toml).collect()),
+        Content::List(items) => Value::Array(items.iter().map(|item| to_toml(item, is_as_written)).collect()),
         Content::Table(entries) => {
-            Value::Table(entries.iter().map(|entry| (entry.name.clone(), to_toml(&entry.value))).collect())
+            let name = |entry: &settings::Entry| {
+                entry.alias.filter(|_| is_as_written).unwrap_or(&entry.name).to_owned()
+            };
+            Value::Table(
+                entries.iter().map(|entry| (name(entry), to_toml(&entry.value, is_as_written))).collect(),
+            )
         }
     }
 }

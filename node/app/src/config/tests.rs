@@ -5,6 +5,7 @@ mod first_release;
 mod mesh;
 mod reference;
 mod services;
+mod spelling;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 

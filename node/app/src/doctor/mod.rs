@@ -168,7 +168,9 @@ impl Examiner {
 
     fn of_configuration(&self, config: &Config) -> Vec<Finding> {
         let mut findings: Vec<_> = config.notes.iter().map(|note| of_note(note)).collect();
-        let changed = Vec::from_iter(config.outline.changed_since(&self.reporter.applied.outline()));
+        let changed = Vec::from_iter(
+            config.outline.changed_since(&self.reporter.applied.outline()).into_iter().map(config::spelled),
+        );
         if !changed.is_empty() {
             let problem = format!("the file has changes that are not loaded: {}", changed.join(", "));
             findings.push(Finding::warning("configuration", problem, "run `starling reload`"));

@@ -122,7 +122,10 @@ impl Reporter {
             problem.terse().quoting("a definition is not in effect").in_check("configuration")
         };
         let services = self.services.borrow().clone();
-        let mut problems = self.edge.steering().diagnosis(|name| self.zones.cannot_steer(name));
+        let lacks_dns = std::cell::LazyCell::new(|| {
+            self.zones.all().is_empty() && !crate::admin::mesh_serves_dns(&self.records.catalog())
+        });
+        let mut problems = self.edge.steering().diagnosis(|name| *lacks_dns || self.zones.cannot_steer(name));
         problems.extend(self.edge.firewall().diagnosis(self.edge.services().firewalls()));
         let shared = services.shared.iter().flat_map(|shared| &shared.problem);
         problems.extend(shared.map(|text| invalid(format!("the rules for all services: {text}"))));

@@ -89,7 +89,7 @@ impl<'a> Advisor<'a> {
     fn lifetimes(&mut self) {
         let seconds = self.lifetime_s;
         let header = format!("CDN-Cache-Control: max-age={seconds}\n");
-        let ttl = format!("ttl_ms = \"{seconds}s\"\n");
+        let ttl = format!("ttl = \"{seconds}s\"\n");
         // A page that was made for a visitor's cookies must not become everybody's.
         let shared = format!("keep_cookies = []\n{ttl}ignore_no_cache = true\n");
         let unshared = [&UNSTORED[..], &["cookie"]].concat();

@@ -137,9 +137,7 @@ impl Services {
     pub fn needs(&self) -> (BTreeSet<String>, bool) {
         let (mut lists, mut reads_place) = (BTreeSet::new(), false);
         for rule in self.rule_sets().flat_map(|(_, set)| &set.rules).map(|compiled| &compiled.rule) {
-            for uses in
-                rule.request_expressions().map(|expression| expression.uses()).chain([rule.when.uses()])
-            {
+            for uses in rule.uses() {
                 use Fact::*;
                 lists.extend(uses.lists.iter().cloned());
                 let reads_crawlers =
@@ -239,7 +237,7 @@ impl Simulator {
         Some(self.route(RoutedRequest::clean(request, &self.protection), Caller::Draft, now)?.0)
     }
 
-    fn route(
+    pub(super) fn route(
         &self,
         mut request: RoutedRequest,
         caller: Caller,

@@ -85,7 +85,7 @@ impl ServiceSettings {
 }
 
 /// The beginnings of the paths and patterns that a condition names.
-fn paths_in(condition: &Condition) -> impl Iterator<Item = &str> {
+pub(super) fn paths_in(condition: &Condition) -> impl Iterator<Item = &str> {
     let texts = condition
         .text()
         .split('"')

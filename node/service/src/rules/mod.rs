@@ -20,6 +20,7 @@ mod edit;
 mod explain;
 pub(crate) mod implied;
 mod internal;
+mod loops;
 mod names;
 pub(crate) mod overrides;
 mod pass;

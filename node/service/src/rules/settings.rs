@@ -13,7 +13,11 @@ use starling_proto::{
     settings::{Field, Format, Section, formats},
 };
 use starling_rules::{
-    Condition, Expression, facts::Fact, index, language::wildcard::Wildcard, signature::Signatures,
+    Condition, Expression,
+    facts::Fact,
+    index,
+    language::{Uses, wildcard::Wildcard},
+    signature::Signatures,
     template::Template,
 };
 
@@ -214,6 +218,12 @@ impl Rule {
         self.respond.is_some_and(|status| status.as_u16() >= 400)
     }
 
+    /// What its condition and its actions on the request read.
+    #[doc(hidden)]
+    pub fn uses(&self) -> impl Iterator<Item = &Uses<Fact>> {
+        self.request_expressions().map(|expression| expression.uses()).chain([self.when.uses()])
+    }
+
     /// Everything but the condition that it evaluates on the request.
     pub(super) fn request_expressions(&self) -> impl Iterator<Item = &Expression> {
         let templates = self.rewrite.iter().chain(self.redirect.iter().filter(|_| !self.is_of_response()));
@@ -228,7 +238,10 @@ impl Rule {
 
     fn check(&mut self, section: &Section<'_>) {
         self.actions = ACTIONS.into_iter().filter(|key| section.is_set(key)).collect();
-        let message = format!("the rule has no action: set `log_only`, or one of {}", ACTIONS.join(", "));
+        let message = format!(
+            "the rule has no action: set `log_only`, or one of {}",
+            ACTIONS.join(", ").replace("_ms", "")
+        );
         section.ensure(!self.actions.is_empty() || section.is_set("log_only"), "when", message);
         section.needs("body", "respond", "`respond` is missing: it names the status");
         section.needs("redirect_status", "redirect", "`redirect` is missing: it names the target");
@@ -257,8 +270,10 @@ impl Rule {
             "a rewrite is a path: `origins` chooses the server",
         );
         for key in self.actions.iter().filter(|key| self.is_of_response() && !OF_RESPONSE.contains(key)) {
-            let message =
-                format!("the condition reads the response, which leaves only {}", OF_RESPONSE.join(", "));
+            let message = format!(
+                "the condition reads the response, which leaves only {}",
+                OF_RESPONSE.join(", ").replace("_ms", "")
+            );
             section.problem(key, message);
         }
         let reads_response =

@@ -193,7 +193,8 @@ impl<'a> Importer<'a> {
             |name| place.setting(name).inspect(|one| self.report.translated(one)).map(|one| one.argument(0));
         let (status, is_trial) =
             (setting("limit_req_status").unwrap_or("503"), setting("limit_req_dry_run") == Some("on"));
-        let (per, by, name) = (requests * unit_ms / count, string(&by), string(name));
+        let (per, by, name) =
+            (string(&units::show_millis(requests * unit_ms / count)), string(&by), string(name));
         let limit = format!(
             "{{ requests = {requests}, per = {per}, by = [{by}], counter = {name}, status = {status} }}"
         );

@@ -240,9 +240,9 @@ impl<'a> Importer<'a> {
         let mut keys = vec![("origins", list(upstream.origins.iter().map(written)))];
         keys.extend(host.map(|host| ("origin.host_header", string(&host))));
         for (name, key) in [
-            ("proxy_connect_timeout", "origin.connect_timeout_ms"),
-            ("proxy_read_timeout", "origin.head_timeout_ms"),
-            ("proxy_read_timeout", "origin.body_idle_timeout_ms"),
+            ("proxy_connect_timeout", "origin.connect_timeout"),
+            ("proxy_read_timeout", "origin.head_timeout"),
+            ("proxy_read_timeout", "origin.body_idle_timeout"),
         ] {
             let ms = place.setting(name).and_then(|one| self.report.attempt(one, millis(one.argument(0))));
             keys.extend(ms.map(|ms| (key, string(&show_millis(ms.max(1))))));
@@ -351,7 +351,7 @@ impl<'a> Importer<'a> {
                 "it also replaces a lifetime that the origin states",
             );
             return Ok(Some(
-                place.rule([("ttl_ms", string(&show_millis(millis(time)?))), ("ttl_statuses", statuses)]),
+                place.rule([("ttl", string(&show_millis(millis(time)?))), ("ttl_statuses", statuses)]),
             ));
         }
         if directive.is("proxy_cache_key") {

@@ -45,7 +45,7 @@ const ADVICE: [(&str, &str); 8] = [
     ("limit_conn limit_rate", "a rule's bandwidth limits all downloads of a client together"),
     ("sub_filter", "a rule's replace changes every match, and respects letter case"),
     ("fastcgi_ uwsgi_ scgi_", "an origin must speak HTTP"),
-    ("proxy_ignore_headers", "a rule's ttl_ms overrides the origin's lifetime"),
+    ("proxy_ignore_headers", "a rule's ttl overrides the origin's lifetime"),
     ("charset", "the origin's Content-Type is passed on"),
 ];
 

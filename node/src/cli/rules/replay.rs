@@ -12,6 +12,7 @@ use crate::{
         access_log::Record,
         input::{self, Base},
     },
+    config::Form,
     edge::{Explanation, RuleReport, Simulator, types::Request},
     output::complain,
 };
@@ -50,9 +51,9 @@ pub(super) enum Replaced {
 impl Replaced {
     pub fn by(draft: &str) -> Self {
         let keys = draft.parse::<toml::Table>().unwrap_or_default();
-        match (keys.contains_key("hosts"), keys.contains_key("services")) {
-            (true, _) => Self::OfService,
-            (_, true) => Self::All,
+        match Form::of(draft) {
+            Form::Service | Form::PartOfService => Self::OfService,
+            _ if keys.contains_key("services") => Self::All,
             _ => Self::Shared,
         }
     }

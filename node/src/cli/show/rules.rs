@@ -37,7 +37,7 @@ pub(in crate::cli) fn explanation(answer: &Value, shows_all: bool) -> String {
         };
         for rule in found.rules.iter().filter(|rule| is_shown(&rule.result)) {
             let result = match &*rule.result {
-                "matches" => format!("matches: {}", rule.actions.join(", ")),
+                "matches" => format!("matches: {}", rule.actions.join(", ").replace("_ms", "")),
                 "matches-another-reading" => {
                     "matches another reading of the path, which is enough for protective actions".to_owned()
                 }
@@ -134,7 +134,7 @@ fn rule_table(rules: Vec<RuleReport>) -> String {
         if let Some((end, _)) = when.char_indices().nth(CONDITION_CHARACTERS_MAX) {
             when.replace_range(end.., "...");
         }
-        [rule.service, rule.name, rule.matches.to_string(), rule.actions.join(","), when]
+        [rule.service, rule.name, rule.matches.to_string(), rule.actions.join(",").replace("_ms", ""), when]
     };
     table(
         [Left("SERVICE"), Left("RULE"), Right("MATCHES"), Left("ACTIONS"), Left("WHEN")],

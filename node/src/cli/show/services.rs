@@ -17,13 +17,18 @@ use crate::{
 
 pub(in crate::cli) fn services(answer: &Value) -> String {
     read(&answer["services"], |services: Vec<ServiceStatus>| {
-        services.iter().map(line).collect::<Vec<_>>().join("\n")
+        services
+            .iter()
+            .enumerate()
+            .map(|(at, service)| line(service, &answer["services"][at]))
+            .collect::<Vec<_>>()
+            .join("\n")
     })
 }
 
 pub(in crate::cli) fn service(answer: &Value) -> String {
     read(answer, |service: ServiceStatus| {
-        let mut text = line(&service);
+        let mut text = line(&service, answer);
         if let Some(version) = service.version {
             let _ = write!(text, "\n  version {version}");
         }
@@ -139,14 +144,14 @@ pub(in crate::cli) fn staged(answer: &Value) -> String {
     })
 }
 
-fn line(service: &ServiceStatus) -> String {
+fn line(service: &ServiceStatus, answer: &Value) -> String {
     let source = match service.source {
         ServiceSource::File => "file",
         ServiceSource::Mesh => "mesh",
     };
     let (hosts, origins) = (service.hosts.join(", "), service.origins.join(", "));
-    // Only a service with a bucket can be without origins.
-    let origins = if origins.is_empty() { "bucket" } else { &origins };
+    let other = if answer["has_bucket"] == false { "its rules" } else { "bucket" };
+    let origins = if origins.is_empty() { other } else { &origins };
     let mut text = match hosts.is_empty() {
         true => format!("{} ({source}): not served", service.name),
         false => format!("{} ({source}): {hosts} -> {origins}", service.name),

@@ -24,8 +24,8 @@ use crate::{
         Answer, Api, ApiError, audit,
         conditions::{ETag, IfMatch},
         extract::json_within,
+        review::{self, Reviewed},
         rules::demand_enforcement,
-        waf::demand_set,
     },
     audit::AuditEntry,
     services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
@@ -70,7 +70,10 @@ pub struct AppliedChange {
     pub version: Option<u64>,
 }
 
-pub(in crate::admin) async fn apply(State(api): State<Api>, request: Request) -> Answer<Json<ApplyReport>> {
+pub(in crate::admin) async fn apply(
+    State(api): State<Api>,
+    request: Request,
+) -> Answer<Json<Reviewed<ApplyReport>>> {
     let Apply { services, prune, dry_run, stage } =
         json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     // Each change gets an entry of its own.
@@ -78,8 +81,10 @@ pub(in crate::admin) async fn apply(State(api): State<Api>, request: Request) ->
     if !(api.state.status)().caught_up {
         return Err(ApiError::unavailable("this node has not caught up with the mesh"));
     }
+    let (services, mut warnings) = read(&api, services).await?;
     let catalog = api.state.records.catalog();
     let (edits, mut unchanged) = check(&api, &catalog, services, prune).await?;
+    warnings.extend(review::services(&api.state, edits.clone()).await?);
     let template = match &stage {
         Some(stage) => Some(stage.template(&api).await?),
         None => None,
@@ -115,11 +120,31 @@ pub(in crate::admin) async fn apply(State(api): State<Api>, request: Request) ->
         staged::add_baselines(&api, &mut records).await?;
         execute(&api, &catalog, &mut planned, records).await?;
     }
-    Ok(Json(ApplyReport {
-        dry_run,
-        changes: planned.into_iter().map(|(change, _)| change).collect(),
-        unchanged,
-    }))
+    let changes = planned.into_iter().map(|(change, _)| change).collect();
+    Ok(Json(Reviewed { result: ApplyReport { dry_run, changes, unchanged }, warnings }))
+}
+
+/// Returns the stored forms, and the warnings about them. An invalid text stays, so that one check reports all problems.
+async fn read(
+    api: &Api,
+    mut services: BTreeMap<String, String>,
+) -> Answer<(BTreeMap<String, String>, Vec<String>)> {
+    let editor = api.state.editor.clone();
+    let read = spawn_blocking(move || {
+        let mut warnings = Vec::new();
+        for (name, text) in &mut services {
+            match editor.read(name, text) {
+                Ok((stored, own)) => {
+                    *text = stored;
+                    warnings.extend(own);
+                }
+                Err(why) if editor.parse(name, text).is_ok() => return Err(invalid(why)),
+                Err(_) => {}
+            }
+        }
+        Ok((services, warnings))
+    });
+    read.await.map_err(|error| ApiError::unavailable(error.to_string()))?
 }
 
 /// Returns the valid edits in their order, and the names that need none.
@@ -153,7 +178,6 @@ async fn check(
         {
             unchanged.push(name);
         } else {
-            demand_set(&api.state, &definition)?;
             demand_enforcement(&api.state, &definition).await?;
             edits.push((name, Some(definition)));
         }

@@ -13,7 +13,7 @@ use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError}
 use starling_edge::ALL;
 use starling_proto::purge::Catalog;
 
-use super::{check, invalid, watch::PopReport};
+use super::{Reviewed, check, invalid, watch::PopReport};
 use crate::{
     admin::{
         Answer, Api, ApiError, audit,
@@ -117,8 +117,8 @@ pub(in crate::admin) async fn create(
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(NewStagedChange { definition, pop, duration_ms, manual }): JsonBody<NewStagedChange>,
-) -> Answer<(StatusCode, Json<StagedStatus>)> {
-    check(&api, &name, &definition).await?;
+) -> Answer<(StatusCode, Json<Reviewed<StagedStatus>>)> {
+    let (definition, warnings) = check(&api, &name, &definition).await?;
     let template = Staging { pop, duration_ms, manual }.template(&api).await?;
     let record = prepare(&api, &template, name.clone(), definition)?;
     condition.check(&api.state.service_tag(&api.state.records.catalog(), &name))?;
@@ -126,7 +126,7 @@ pub(in crate::admin) async fn create(
         add_baselines(&api, std::slice::from_mut(&mut record)).await?;
         begin(&api, record).await?;
     }
-    Ok((StatusCode::CREATED, Json(status(&api, &name).await?)))
+    Ok((StatusCode::CREATED, Json(Reviewed { result: status(&api, &name).await?, warnings })))
 }
 
 /// Promotes or aborts.

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
 
-use super::{ServiceSet, check, commit, file_definition, may_set, none};
+use super::{Reviewed, ServiceSet, as_written, check, commit, file_definition, may_set, none};
 use crate::{
     admin::{
         Answer, Api, ApiError, audit,
@@ -120,7 +120,7 @@ pub(in crate::admin) async fn roll_back(
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(ServiceRollback { version }): JsonBody<ServiceRollback>,
-) -> Answer<Json<ServiceSet>> {
+) -> Answer<Json<Reviewed<ServiceSet>>> {
     let tag = api.state.service_tag(&api.state.records.catalog(), &name);
     condition.check(&tag)?;
     let versions = versions(&api, &name)?;
@@ -145,15 +145,16 @@ pub(in crate::admin) async fn roll_back(
             wanted.version
         )));
     };
-    if definition != FROM_FILE {
-        check(&api, &name, &definition).await?;
-    }
+    let warnings =
+        if definition == FROM_FILE { Vec::new() } else { check(&api, &name, &definition).await?.1 };
     let cause = Cause {
         author: audit::current().author,
         action: VersionAction::Rollback,
         restores: Some(wanted.version),
     };
-    commit(&api, name, Some(definition), cause, IfMatch::any_of([tag])).await.map(Json)
+    commit(&api, name, Some(definition), cause, IfMatch::any_of([tag]))
+        .await
+        .map(|result| Json(Reviewed { result, warnings }))
 }
 
 /// Compares two definitions as the catalog has them. The file's has lost its layout, so the other one loses its own too.
@@ -169,7 +170,11 @@ pub(super) fn between(api: &Api, name: &str, old: Option<String>, new: Option<St
 }
 
 fn shown(api: &Api, name: &str, definition: Option<String>) -> Option<String> {
-    if definition.as_deref() == Some(FROM_FILE) { file_definition(api, name) } else { definition }
+    if definition.as_deref() == Some(FROM_FILE) {
+        file_definition(api, name)
+    } else {
+        definition.as_deref().map(as_written)
+    }
 }
 
 /// At least one version, the newest first, with the definitions as the catalog has them.

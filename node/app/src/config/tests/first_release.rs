@@ -63,5 +63,5 @@ fn a_problem_names_the_key_as_it_was_written() {
     let found = problems(&FILE.replace("share = 2", "share = 0"));
     assert!(found[0].starts_with("site.toml:10:34: anycast.takers[0].share: found 0"), "{found:?}");
     let found = problems(&FILE.replace("hot_ms = 14", "hot_ms = 14, shed_after_ms = 1"));
-    assert!(found[0].contains("anycast.load.hot_ms: this is an older name of `shed_after_ms`"), "{found:?}");
+    assert!(found[0].contains("anycast.load.hot_ms: this is an older name of `shed_after`"), "{found:?}");
 }

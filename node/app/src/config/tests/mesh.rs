@@ -240,7 +240,7 @@ fn invalid_region_settings_are_reported_with_their_consequence() {
     let expected = [
         "site.toml:6:17: node.region_expect: found 0, but this is a whole number from 1 to 65535",
         "site.toml:8:14: region.voters_max: found 4, but this is an odd number: one more voter survives no more losses",
-        "site.toml:10:15: region.election_ms: the time is less than three heartbeats (`heartbeat_ms`): one lost message \
+        "site.toml:10:15: region.election_ms: the time is less than three heartbeats (`heartbeat`): one lost message \
          would cause an election",
         "site.toml:11:12: region.fence_ms: the time is less than 1000 ms: leases would expire in transit, and services with \
          freshness = \"strict\" would ask the origin for every hit",

@@ -2,7 +2,7 @@
 
 use starling_proto::settings::{Key, Shape};
 
-use crate::config::schema::{SCHEMA, split};
+use crate::config::{schema::SCHEMA, spelling};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const COMMAND: &str = "UPDATE_DOCS=1 cargo test --workspace --lib config::tests::reference";
@@ -56,7 +56,7 @@ fn row(key: &Key) -> String {
         description = format!("{description} The flag is `--{}`{variable}.", flag.name);
     }
     let default = if key.default.is_empty() { "none" } else { &key.default };
-    format!("\n| `{}` | {default} | {} | {description} |", split(&key.path).1, key.values)
+    format!("\n| `{}` | {default} | {} | {description} |", spelling::name(key), key.values)
 }
 
 fn prose(doc: &str) -> String {

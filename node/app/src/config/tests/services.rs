@@ -49,7 +49,7 @@ fn a_mistake_in_a_service_is_reported_with_its_line() {
         ),
         (
             "hosts = '*'\norigins = 'http://a'\npolicy.object_lifetime_max_ms = '2d'\n",
-            "is longer than `store.object_lifetime_max_ms` (86400000)",
+            "is longer than `store.object_lifetime_max` (86400000)",
         ),
         ("hosts = \n", "service shop:1:"),
         ("", "service shop: hosts: missing: the key is required. The service answers for these hosts"),
