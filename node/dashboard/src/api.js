@@ -33,8 +33,21 @@ export async function request(method, path, body, options = {}) {
   } catch {
     throw new Error(`The node did not answer.${isChange ? ' The change may still have been made.' : ''}`);
   }
+  if (response.ok && isChange) changes.dispatchEvent(new CustomEvent('warnings', { detail: answer?.warnings }));
   if (response.ok) return answer;
   throw refusal(response, answer);
+}
+
+/** The warnings of the last change that was made on this page. */
+export function useWarnings(page) {
+  const [warnings, setWarnings] = useState();
+  useEffect(() => {
+    const keep = ({ detail }) => setWarnings(detail);
+    setWarnings();
+    changes.addEventListener('warnings', keep);
+    return () => changes.removeEventListener('warnings', keep);
+  }, [page]);
+  return warnings ?? [];
 }
 
 /** Passes the lines of an endless response to `receive`. It always ends with an error. */

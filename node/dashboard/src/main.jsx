@@ -6,7 +6,7 @@ import 'uplot/dist/uPlot.min.css';
 import './style/base.css';
 import './style/layout.css';
 import './style/parts.css';
-import { hasToken, refresh, request, setToken, usePoll } from './api.js';
+import { hasToken, refresh, request, setToken, usePoll, useWarnings } from './api.js';
 import { moment, plural } from './format.js';
 import { failingOrigins, popsOf, problemsOf } from './mesh.js';
 import { Audit } from './pages/audit.jsx';
@@ -118,6 +118,7 @@ function Dashboard({ status }) {
   const pages = PAGES.filter((page) => !(page.needsAll && mesh.isLimited));
   const { id, title, View, hasRange } = pages.find((page) => page.id === route.page) ?? pages[0];
   const problems = mesh.problems.filter(({ tone }) => tone !== 'info').length;
+  const warnings = useWarnings(id);
   const isGone = Boolean(health.error);
   useEffect(() => {
     document.title = `${problems ? `(${problems}) ` : ''}${title} · Starling`;
@@ -173,6 +174,11 @@ function Dashboard({ status }) {
         </div>
         <div class={isGone ? 'stack outdated' : 'stack'}>
           <Failure error={mesh.error} />
+          {warnings.map((warning) => (
+            <p class="notice warn" role="alert">
+              <b>Saved with a warning:</b> {warning}
+            </p>
+          ))}
           <View route={route} mesh={mesh} />
         </div>
       </main>

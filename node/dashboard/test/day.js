@@ -255,9 +255,10 @@ async function stageAChange(page) {
   for (const [verb, confirmation, state] of ends) {
     await button(page, 'Edit blog').click();
     const definition = dialog.getByLabel('Definition');
-    await definition.fill(`debug = true\n${await definition.inputValue()}`);
+    await definition.fill(`debug = true\n${await definition.inputValue()}\n[[services.rules]]\ngrace_ms = 300`);
     await dialog.getByLabel('Where').selectOption('eu/fra');
     await button(dialog, 'Stage on eu/fra').click();
+    await page.getByText(/Saved with a warning.*300 milliseconds/).waitFor();
     await button(page, verb).click();
     await dialog.getByText('+debug = true').waitFor();
     await button(dialog, confirmation).click();

@@ -21,7 +21,7 @@ export function Rules({ mesh }) {
     { title: 'Rule', cell: ({ name }) => name },
     { title: 'Service', cell: ({ service }) => (service === '*' ? 'all' : service) },
     { title: 'Condition', kind: 'long', cell: ({ when }) => <code>{when}</code> },
-    { title: 'Actions', cell: ({ actions }) => actions.join(', ') },
+    { title: 'Actions', cell: ({ actions }) => actions.join(', ').replaceAll('_ms', '') },
     {
       title: 'Matches',
       kind: 'number',
