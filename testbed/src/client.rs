@@ -20,6 +20,8 @@ use parking_lot::Mutex;
 use tower_service::Service;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pool may hold a connection that it has never used. A node closes that after 10 s, which could cross a request.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -154,6 +156,7 @@ impl Client {
             let to = format!("http://{to}/").parse().expect("an address makes a URI");
             Pooled::builder(TokioExecutor::new())
                 .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(IDLE_MAX)
                 .timer(TokioTimer::new())
                 .retry_canceled_requests(false)
                 .http2_only(protocol == Protocol::H2)
