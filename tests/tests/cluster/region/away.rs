@@ -186,3 +186,22 @@ mod long {
         all_purge(&mesh).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_staged_on_a_pop_with_a_silent_node() {
+    let origin = VersionedOrigin::start().await.origin;
+    let mut mesh = Mesh::builder().pop("eu", "lon", 3).patient().origin(origin.url()).start().await;
+    let leader = mesh.led("eu", 3).await;
+    all_enrolled(&mesh).await;
+    let file = mesh.node(&leader).dir().join("shop.toml");
+    let write = |more| {
+        std::fs::write(&file, format!("hosts = ['shop.test']\norigins = [{:?}]\n{more}", origin.url()))
+    };
+    let set = ["services", "set", "shop", file.to_str().expect("text")];
+    write("").expect("written");
+    command(mesh.node(&leader), &set).await;
+
+    mesh.kill9(&mesh.others_of_pop(&leader)[0]).await;
+    write("esi = true").expect("written");
+    command(mesh.node(&leader), &[&set[..], &["--stage", "lon", "--manual"]].concat()).await;
+}

@@ -21,6 +21,7 @@ use crate::{
         conditions::IfMatch,
         extract::{Empty, JsonBody},
         operations::SET_TIMEOUT,
+        rules::without_rules,
     },
     analytics::{Filter, Group, Window},
     audit::Author,
@@ -181,7 +182,10 @@ impl Staging {
                 format!("{:?} does not name one PoP with live nodes; these are {all}", self.pop),
             ));
         };
-        let silent = api.state.ask_pop(region, pop).await.silent();
+        // A node that is only away serves the change when it returns. Staging and rules came with one release.
+        let doubtful = without_rules(&view, &api.state.records.catalog());
+        let mut silent = api.state.ask_pop(region, pop).await.silent();
+        silent.retain(|name| doubtful.iter().any(|id| view.name_of(id) == *name));
         if !silent.is_empty() {
             let message = format!(
                 "these nodes of {pop} do not answer, or run a release without staged changes: {}",
