@@ -1,4 +1,25 @@
 {{- $name := include "starling.name" . -}}
+{{- $live := lookup "v1" "Service" .Release.Namespace $name -}}
+{{- if and $live .Values.https .Values.http3 -}}
+  {{- /* A client-side patch merges ports by their number alone. Helm 4 keeps using it for releases of Helm 3. */ -}}
+  {{- $isServerSide := false -}}
+  {{- range $live.metadata.managedFields -}}
+    {{- $isServerSide = or $isServerSide (and (hasPrefix "helm" .manager) (eq .operation "Apply")) -}}
+  {{- end -}}
+  {{- $missing := dict "https" "TCP" "http3" "UDP" -}}
+  {{- range $live.spec.ports -}}
+    {{- $missing = omit $missing .name -}}
+  {{- end -}}
+  {{- $patch := list -}}
+  {{- range $port := list "https" "http3" -}}
+    {{- with get $missing $port -}}
+      {{- $patch = append $patch (dict "op" "add" "path" "/spec/ports/-" "value" (dict "name" $port "port" 443 "targetPort" $port "protocol" .)) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if and $patch (or (not $isServerSide) (hasPrefix "v3." .Capabilities.HelmVersion.Version)) -}}
+    {{- fail (printf "Helm's client-side patch would put UDP port 443 in the place of HTTPS. Run this, and then upgrade again: kubectl --namespace %s patch service %s --type=json --patch '%s'" .Release.Namespace $name (toJson $patch)) -}}
+  {{- end -}}
+{{- end -}}
 apiVersion: v1
 kind: Service
 metadata:

@@ -38,6 +38,23 @@ def read(kind: str, name: str) -> dict:
     return json.loads(run("kubectl", "get", kind, name, "--output=json"))
 
 
+def turn_on_http3(*install: str, is_refused: bool) -> None:
+    def ports() -> list[str]:
+        return [f"{port['port']}/{port['protocol']}" for port in read("service", "quic-starling")["spec"]["ports"]]
+
+    run("helm", "install", "quic", CHART, *install)
+    upgrade = ["helm", "upgrade", "quic", CHART, "--reuse-values", "--set=https=true"]
+    first = attempt(*upgrade, "--set=http3=true")
+    assert bool(first.returncode) == is_refused, (first.stderr, ports())
+    if is_refused:
+        run("sh", "-c", first.stderr.split("upgrade again: ")[1].splitlines()[0])
+        run(*upgrade, "--set=http3=true")
+    assert ports() == ["80/TCP", "443/TCP", "443/UDP"], ports()
+    run(*upgrade, "--set=http3=false")
+    assert ports() == ["80/TCP", "443/TCP"], ports()
+    run("helm", "uninstall", "quic")
+
+
 def scenario(work: pathlib.Path) -> None:
     start_control_plane(work)
     run("kubectl", "create", "namespace", "edge")
@@ -57,6 +74,11 @@ def scenario(work: pathlib.Path) -> None:
     run("helm", "uninstall", "cdn")
     run("helm", "install", "cdn", CHART)
     assert read("secret", "cdn-starling-keys")["data"] == keys
+
+    turn_on_http3("--set=https=true", is_refused=False)
+    # Such a release is patched as Helm 3 does it.
+    for https in ["true", "false"]:
+        turn_on_http3(f"--set=https={https}", "--server-side=false", is_refused=True)
 
 
 if __name__ == "__main__":
