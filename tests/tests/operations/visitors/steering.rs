@@ -95,6 +95,25 @@ async fn report(node: &Node, network: u8, times: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn dns_gives_a_cdn_its_weight_while_it_is_healthy() {
+    require("dig");
+    let a = TestOrigin::start(|_| Reply::new(200)).await;
+    let site = service(&a.url(), "names = ['www.cdn.test']", &[("a", &a, 1)])
+        .replace("price_per_gb = 1", "weight = 10");
+    let node = Node::builder()
+        .args(&["--pop", "lon"])
+        .toml(format!("{DNS}[[services]]\nname = 'shop'\n{site}"))
+        .start()
+        .await;
+    let share = [("service", "shop"), ("cdn", "a")];
+    node.metric_is("starling_steering_share_ratio", &share, 0.1).await;
+    let all = moves(&node, "with a weight", [OWN, OWN]).await;
+    assert!((10..=30).contains(&all.iter().filter(|answer| *answer == "a").count()), "{all:?}");
+    a.answer(|_| Reply::new(503));
+    node.metric_is("starling_steering_share_ratio", &share, 0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dns_clients_leave_a_slow_a_dead_and_a_dear_cdn_once_each() {
     require("dig");
     let mock = async || TestOrigin::start(|_| Reply::new(200)).await;
