@@ -28,7 +28,8 @@ export function healthOf(node) {
   if (!node.report) return { tone: 'warn', text: 'no report' };
   const drain = [drainOf(node), routesOf(node)?.drain_pop.state].find((state) => state && state !== 'off');
   if (drain) return { tone: 'info', text: drain };
-  return complaintsOf(node.report.status).length
+  // The state of a host's certificate is the same at all nodes.
+  return complaintsOf(node.report.status).some(({ code, subject }) => !subject?.host && code !== 'WaitingForDns')
     ? { tone: 'warn', text: 'degraded' }
     : { tone: 'good', text: 'healthy' };
 }

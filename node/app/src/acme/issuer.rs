@@ -45,8 +45,10 @@ impl Acme {
         let client = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
         {
             let mut state = self.0.state.lock();
-            client.iter().for_each(|client| state.budget.set_rate(client.settings.orders_per_hour));
-            state.names.values_mut().for_each(|about| about.problem = None);
+            match &client {
+                Some(client) => state.budget.set_rate(client.settings.orders_per_hour),
+                None => state.names.values_mut().for_each(|about| about.problem = None),
+            }
             state.ask_problem = None;
         }
         self.0.issuer.send_replace(client.map(|client| {

@@ -7,6 +7,7 @@ use crate::admin::{PendingCertificate, PendingState};
 
 /// Problems listed individually in the status.
 const PROBLEMS_MAX: usize = 20;
+const WAITING: &str = "WaitingForDns";
 const REMEDY: &str =
     "for ACME, the host must resolve to the nodes, with port 80 or 443 open; `starling reload` tries again";
 
@@ -76,16 +77,18 @@ impl Acme {
             stranger.into_iter().chain(state.ask_problem.clone().map(stale)).chain(names.filter_map(of_name)),
         );
         // Hosts that only wait must not crowd out a failure.
-        problems.sort_by_key(|problem| problem.code == "WaitingForDns");
-        let more = problems.len().saturating_sub(PROBLEMS_MAX);
-        problems.truncate(PROBLEMS_MAX);
-        problems.extend(
-            (more > 0).then(|| {
-                stale(format!("{more} more names have no certificate, or an old one")).without_alert()
-            }),
-        );
-        let shown =
-            |problem: Problem| if problem.code == "WaitingForDns" { problem } else { problem.terse() };
+        problems.sort_by_key(|problem| problem.code == WAITING);
+        let more = problems.split_off(problems.len().min(PROBLEMS_MAX));
+        let summary = |first: &Problem| match first.code {
+            WAITING => Problem::warning(
+                WAITING,
+                format!("{} more hosts are waiting for DNS", more.len()),
+                "`starling certificates` lists the records to add",
+            ),
+            _ => stale(format!("{} more names have no certificate, or an old one", more.len())),
+        };
+        problems.extend(more.first().map(summary).map(Problem::without_alert));
+        let shown = |problem: Problem| if problem.code == WAITING { problem } else { problem.terse() };
         problems.into_iter().map(|problem| shown(problem).in_check("certificates")).collect()
     }
 }
@@ -95,5 +98,5 @@ fn waiting(name: &str, Wait { reason, records }: &Wait) -> Problem {
         true => "add A or AAAA records with the addresses of the nodes".to_owned(),
         false => format!("add `{}`", records.join("`, `")),
     };
-    Problem::warning("WaitingForDns", format!("{name} is waiting for DNS: {reason}"), remedy).without_alert()
+    Problem::warning(WAITING, format!("{name} is waiting for DNS: {reason}"), remedy).without_alert()
 }

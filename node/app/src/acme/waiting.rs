@@ -25,6 +25,8 @@ const RECORDS_MAX: usize = 16;
 pub(crate) struct Targets {
     /// Visitors reach the nodes at these.
     pub addresses: Vec<IpAddr>,
+    /// The nodes announce these by BGP.
+    pub prefixes: Vec<ipnet::IpNet>,
     /// The zones of the nodes' own DNS.
     pub zones: Vec<ZoneSettings>,
 }
@@ -58,7 +60,10 @@ impl Lookup {
             false => resolver.servers(alias.as_ref().unwrap_or(&name)).await,
         };
         Self {
-            leads_here: addresses.iter().any(|address| targets.addresses.contains(address)),
+            leads_here: addresses.iter().any(|address| {
+                targets.addresses.contains(address)
+                    || targets.prefixes.iter().any(|prefix| prefix.contains(address))
+            }),
             addresses,
             is_delegated: own().any(|server| servers.contains(&server)),
             has_alias: alias.is_some(),
@@ -202,7 +207,7 @@ mod tests {
             ("10.0.0.1", "192.0.2.9", false, false),
             ("10.0.0.1", "10.0.0.9", false, true),
         ] {
-            let targets = Targets { addresses: vec![own.parse().unwrap()], zones: Vec::new() };
+            let targets = Targets { addresses: vec![own.parse().unwrap()], ..Targets::default() };
             let lookup = Lookup {
                 addresses: found.parse().into_iter().collect(),
                 leads_here: own == found,
@@ -219,7 +224,7 @@ mod tests {
         let nameservers =
             vec![NameserverSettings { name: "ns.cdn.example.".to_owned(), addresses: addresses.clone() }];
         let zone = ZoneSettings { name: "cdn.example.".to_owned(), nameservers, ..ZoneSettings::default() };
-        let targets = Targets { addresses, zones: vec![zone] };
+        let targets = Targets { addresses, zones: vec![zone], ..Targets::default() };
         assert_eq!(targets.for_host("www.example.org"), ["www.example.org. CNAME www.cdn.example."]);
         assert_eq!(targets.for_host("example.org"), ["example.org. AAAA 2001:db8::1"]);
         assert_eq!(

@@ -1,8 +1,8 @@
 //! Connects the admin API, the metrics and the alerts to the modules.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use starling_proto::Key;
+use starling_proto::{Key, roster::Roster};
 
 use super::{
     control::NodeControl,
@@ -11,7 +11,7 @@ use super::{
     reload::Reload,
 };
 use crate::{
-    acme::Acme,
+    acme::{Acme, Targets},
     admin::{AdminState, Operations, RecordMetrics, TargetUrl},
     analytics::Analytics,
     certificates::CertificateManager,
@@ -53,8 +53,7 @@ impl Deps<'_> {
         let following = telemetry.start(peers, observe, stop.child_token());
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
         let (adverts, files) = (Arc::clone(&routes), listeners.front.certificates());
-        let zones = routing.zones();
-        self.acme.point_at(move || crate::acme::Targets { addresses: Vec::new(), zones: zones.all() });
+        self.acme.point_at(self.dns_targets(Arc::clone(&routes)));
         let mut metrics = self.metrics();
         metrics.register(Arc::clone(&reporter));
         let zones = routing.zones();
@@ -98,6 +97,23 @@ impl Deps<'_> {
             clock: core.clock,
             metrics: Arc::new(metrics),
             certificates: certificates.run(reconciler.views(), files, mesh.as_ref(), tasks, stop),
+        }
+    }
+
+    fn dns_targets(&self, routes: Arc<crate::routing::RoutesReporter>) -> impl Fn() -> Targets + use<> {
+        let (zones, own, catalog) =
+            (self.routing.zones(), self.core.public.subscribe(), self.core.store.catalog());
+        move || {
+            let (roster, report) = (Roster::of(&catalog.borrow()), routes.report().unwrap_or_default());
+            let nodes =
+                roster.nodes.values().filter_map(|node| node.public.clone()).chain([own.borrow().clone()]);
+            let mut addresses: BTreeSet<IpAddr> = nodes.flat_map(|node| node.addresses).collect();
+            for pop in report.weights.pops {
+                addresses
+                    .extend(pop.ipv4.into_iter().map(IpAddr::V4).chain(pop.ipv6.into_iter().map(IpAddr::V6)));
+            }
+            let prefixes = report.adverts.iter().map(|advert| advert.prefix).collect();
+            Targets { addresses: Vec::from_iter(addresses), prefixes, zones: zones.all() }
         }
     }
 

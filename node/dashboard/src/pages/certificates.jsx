@@ -28,6 +28,32 @@ const CERTIFICATE_COLUMNS = [
     cell: (row) => row.name && <DialogButton label="Remove" subject={row.name} dialog={Remove} {...row} />,
   },
 ];
+const STATES = {
+  ordering: { tone: 'info', text: 'being ordered' },
+  waiting_for_dns: { tone: 'info', text: 'waiting for DNS' },
+  failed: { tone: 'bad', text: 'not issued' },
+};
+const PENDING_COLUMNS = [
+  { title: 'Host', cell: ({ host }) => <b>{host}</b> },
+  {
+    title: 'State',
+    cell: ({ state, cause }) => (
+      <>
+        <Badge {...STATES[state]} />
+        {cause && <small>{cause}</small>}
+      </>
+    ),
+  },
+  {
+    title: 'Records to add',
+    cell: ({ records }) =>
+      records.map((record) => (
+        <div>
+          <code>{record}</code>
+        </div>
+      )),
+  },
+];
 const TICKET_COLUMNS = [
   { title: 'Node', cell: ({ node }) => <b>{node}</b> },
   { title: 'PoP', cell: ({ region, pop }) => `${region}/${pop}` },
@@ -43,6 +69,11 @@ export function Certificates({ mesh }) {
   return (
     <>
       <Failure error={error} />
+      {data?.pending?.length > 0 && (
+        <Card title="Hosts without a certificate" note="The nodes try again by themselves.">
+          <Table columns={PENDING_COLUMNS} rows={data.pending} rowKey={({ host }) => host} />
+        </Card>
+      )}
       <Card
         title="TLS certificates"
         note="as this node presents them"

@@ -7,7 +7,7 @@ use starling_tests::Received;
 use super::*;
 
 /// Three nodes of which the CA reaches the first. Returns the name of one that does not order.
-async fn three_nodes(pebble: &Pebble, dir: &Path, acme: &str, services: &str) -> (Mesh, String) {
+pub async fn three_nodes(pebble: &Pebble, dir: &Path, acme: &str, services: &str) -> (Mesh, String) {
     let secret = dir.join("cluster.secret");
     std::fs::write(&secret, "s".repeat(40)).unwrap();
     std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).unwrap();

@@ -1,6 +1,8 @@
 //! ACME issuance and renewal against Pebble on loopback, and uploaded certificates.
 
 mod arrivals;
+mod elsewhere;
+mod knot;
 mod pebble;
 mod uploaded;
 
@@ -104,6 +106,18 @@ async fn a_name_that_fails_keeps_no_other_from_its_certificate() {
     pebble.lead("lost.test", "127.0.0.1").await;
     reload(&node).await;
     trusted(&roots, node.https(), "lost.test").await;
+}
+
+/// Pebble puts the error on the order, which once counted as a failure of the CA and not of the challenge.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_http_port_is_followed_by_the_next_challenge() {
+    let mut pebble = Pebble::prepare();
+    pebble.start().await;
+    let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
+    let node =
+        node(&pebble, &service("site", "'a.test'", &origin)).http(([127, 0, 0, 1], 0).into()).start().await;
+    trusted(&pebble.roots().await, node.https(), "a.test").await;
+    assert_eq!(node.metrics().await.get("starling_acme_orders_total", &[("result", "failed")]), Some(1.0));
 }
 
 /// A certificate in its last third, as the node would have written it.

@@ -146,7 +146,7 @@ pub fn kept(data: &Path) -> Vec<String> {
     names
 }
 
-fn quiet(mut command: Command) -> Child {
+pub fn quiet(mut command: Command) -> Child {
     let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.kill_on_drop(true).spawn().expect("it starts")
 }
