@@ -109,6 +109,7 @@ pub enum DrainScope {
 }
 
 enum Command {
+    Withdraw { withdrawn: crate::Withdrawn, reply: oneshot::Sender<Arc<Snapshot>> },
     Drain { what: DrainScope, wanted: Option<Drain>, reply: oneshot::Sender<Arc<Snapshot>> },
     Leave { reply: oneshot::Sender<Arc<Snapshot>> },
     Renew { settings: Box<Settings>, reply: oneshot::Sender<Arc<Snapshot>> },
@@ -149,6 +150,11 @@ impl Routes {
         self.ask(|reply| Command::Drain { what, wanted, reply }).await
     }
 
+    /// Replaces what this node's DNS leaves out.
+    pub async fn withdraw(&self, withdrawn: crate::Withdrawn) -> Option<Arc<Snapshot>> {
+        self.ask(|reply| Command::Withdraw { withdrawn, reply }).await
+    }
+
     /// Withdraws all routes permanently. The node keeps serving.
     pub async fn leave(&self) -> Option<Arc<Snapshot>> {
         self.ask(|reply| Command::Leave { reply }).await
@@ -176,6 +182,7 @@ pub struct Driver {
     asks: mpsc::Receiver<Command>,
     news: watch::Sender<Arc<Snapshot>>,
     rate: Rate,
+    withdrawn: crate::Withdrawn,
     drain_node: Option<Drain>,
     drain_pop: PopDrain,
     is_leaving: bool,
@@ -194,6 +201,7 @@ impl Driver {
             asks,
             news,
             rate: Rate::default(),
+            withdrawn: Default::default(),
             drain_node: None,
             drain_pop: PopDrain::default(),
             is_leaving: false,
@@ -245,6 +253,10 @@ impl Driver {
                 self.drain_pop.set(wanted, self.parts.clock.now_ms());
                 reply
             }
+            Command::Withdraw { withdrawn, reply } => {
+                self.withdrawn = withdrawn;
+                reply
+            }
             Command::Leave { reply } => {
                 self.is_leaving = true;
                 reply
@@ -294,7 +306,8 @@ impl Driver {
             is_met: self.is_met,
         };
         let mut decision = self.policy.decide(&inputs, now);
-        let weights = self.policy.weights(&inputs, now);
+        let weights =
+            self.withdrawn.weigh(&self.parts.pop, &inputs, |inputs| self.policy.weights(inputs, now));
         let (mut problems, rpki) =
             (self.withhold(&mut decision), self.rpki.as_ref().map(rpki::Monitor::report));
         problems.extend(rpki.iter().flat_map(rpki::Report::problems));

@@ -12,6 +12,7 @@
 //! | [`sidecar`] | for the latter two: an external health check that withdraws a silent node's routes |
 //! | [`rpki`] | the validity of the prefixes, by RTR |
 //! | [`blackhole`] | host routes that ask neighbours to drop traffic |
+//! | `withdrawn` | the nodes that DNS leaves out, because they fail real requests |
 //! | [`dns`] | an authoritative DNS responder, weighted by load |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -28,9 +29,11 @@ pub mod rpki;
 mod settings;
 pub mod sidecar;
 mod wait;
+mod withdrawn;
 
 pub use self::{
     driver::{Clients, DrainScope, Driver, Parts, Routes, Snapshot},
     local_address::WithoutAddress,
     settings::{Capacity, Settings, Sidecar},
+    withdrawn::Withdrawn,
 };

@@ -159,6 +159,7 @@ impl Running {
         let admin_state = deps.admin_state(view, certificates);
         core.start_services(reconciler, lifetime_max_ms);
         core.start_changes(&admin_state);
+        core.start_checks(&admin_state, &routing);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
             let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());
             mesh.start(unstarted, local, core.on_fetch(), calls.into_handler());

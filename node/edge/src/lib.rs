@@ -22,6 +22,7 @@
 //! | `trust` | whether stored objects may be trusted, by service |
 //! | `request_log`, `metrics` | the access log, and the counters of the node |
 //! | `recorder` | the request id, the record for the access log, spans |
+//! | `check` | the signed requests by which nodes check each other |
 //! | `inspect` | for operators: what is stored for a request, and how its last fetch ended |
 //!
 //! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
@@ -31,6 +32,8 @@
 
 mod blocks;
 mod changes;
+#[doc(hidden)]
+pub mod check;
 mod collapse;
 mod compress;
 pub mod content;
@@ -153,6 +156,7 @@ struct Shared {
     services: ArcSwap<Services>,
     protection: ArcSwap<protection::Current>,
     changes: changes::Changes,
+    checks: check::State,
     limiter: rules::limiter::Limiter,
     pacer: rules::pacer::Pacer,
     hashing: rules::authenticate::Hashing,
@@ -215,6 +219,7 @@ impl Edge {
             services: ArcSwap::from_pointee(parts.services),
             protection: ArcSwap::default(),
             changes: Default::default(),
+            checks: check::State::new(),
             limiter: Default::default(),
             pacer: Default::default(),
             hashing: Default::default(),

@@ -71,6 +71,16 @@ impl RequestLog {
 }
 
 impl LogEntry {
+    /// An entry that records nothing, for a [check](crate::check).
+    pub fn of_check() -> Self {
+        Self(None)
+    }
+
+    #[inline]
+    pub fn is_of_check(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Names the rule of the request, if the request is logged.
     #[inline]
     pub fn note_rule(&mut self, name: impl FnOnce() -> Option<String>) {

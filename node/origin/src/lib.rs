@@ -76,6 +76,8 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod tls;
+#[doc(hidden)]
+pub mod visitor;
 mod window;
 
 pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};

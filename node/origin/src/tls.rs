@@ -35,7 +35,7 @@ use tokio_rustls::TlsConnector;
 use tracing::warn;
 
 /// The system's roots, read once: there may be hundreds, and every pool trusts them.
-static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+pub(super) static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
@@ -45,7 +45,8 @@ static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     Arc::new(roots)
 });
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
 /// A pool's trust anchors and its client certificate.
 pub(super) struct Trust {
@@ -218,7 +219,7 @@ fn is_nameless(error: &Error) -> bool {
 }
 
 #[derive(Debug)]
-struct Verifier {
+pub(super) struct Verifier {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     listed: Arc<[CertificateDer<'static>]>,
@@ -226,6 +227,18 @@ struct Verifier {
     also: Option<ServerName<'static>>,
     /// Whether the certificate is verified. The peer must hold its key in any case.
     is_verified: bool,
+}
+
+impl Verifier {
+    pub(super) fn of_key_only() -> Self {
+        Self {
+            provider: PROVIDER.clone(),
+            roots: SYSTEM_ROOTS.clone(),
+            listed: Arc::default(),
+            also: None,
+            is_verified: false,
+        }
+    }
 }
 
 impl ServerCertVerifier for Verifier {

@@ -20,7 +20,7 @@ use crate::{
     answers::{self, Node},
     content::recipe,
     key,
-    rules::{Decision, Protection, readings},
+    rules::{Decision, Kind, Protection, readings},
     synthetic::Synthetic,
     types::{CHALLENGES, Request, login},
 };
@@ -39,6 +39,8 @@ pub enum Caller {
     Dictionary,
     /// `starling warm`.
     Operator,
+    /// Another node, which checks what a visitor gets.
+    Check,
     /// A client's request that is not sent.
     Trial,
     /// The same where no authenticating server can be asked, so the request's own fields stand for its answer.
@@ -60,7 +62,10 @@ impl Caller {
 
     #[inline]
     fn gets_node_answers(self) -> bool {
-        matches!(self, Self::Client | Self::Fragment | Self::Operator | Self::Trial | Self::Draft)
+        matches!(
+            self,
+            Self::Client | Self::Fragment | Self::Operator | Self::Check | Self::Trial | Self::Draft
+        )
     }
 
     /// Whether it may set the fields that an authenticating server vouches for.
@@ -164,10 +169,17 @@ pub fn route<'a>(
     if action.is_none() && !cx.protection.functions.is_empty() && cx.caller.is_guarded() {
         action = function(service, cx, request, decision).map(Action::Function);
     }
-    let mut routed =
-        conclude(service.with_parts(&decision.parts), request, action, decision.bypassed_by.is_some());
+    let mut routed = conclude(
+        service.with_parts(&decision.parts),
+        request,
+        action,
+        decision.bypassed_by.is_some() || cx.caller == Caller::Check,
+    );
     match (cx.caller, cx.visitor, &mut routed.action) {
         (Caller::Operator, ..) => decision.waf = starling_firewall::Mode::Off,
+        (Caller::Check, ..) => {
+            decision.checks.retain(|check| !matches!(check.kind, Kind::Limit(_) | Kind::Bandwidth(_)))
+        }
         (Caller::Function | Caller::TrustedFunction, Some(visitor), _) => {
             (decision.waf, request.notes.is_for_function) = (visitor.waf, true);
             request.notes.urls = visitor.urls.iter().filter(|url| **url != routed.key.url).cloned().collect();

@@ -38,6 +38,7 @@ mod staged;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod verdict;
 mod waf;
 mod warm;
 mod watch;

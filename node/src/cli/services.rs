@@ -36,7 +36,7 @@ pub enum ServicesCommand {
         #[command(flatten)]
         client: ClientOptions,
     },
-    /// Create or change a service on all nodes
+    /// Create or change a service on all nodes, and check it by real requests
     Set {
         /// The name
         name: String,
@@ -171,7 +171,10 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
             }
             let answer =
                 Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * NETWORK_TIMEOUT).await;
-            changed(&name, answer, &client)
+            match answer {
+                Ok(change) => super::verdict::print(&name, change, &client).await,
+                failure => changed(&name, failure, &client),
+            }
         }
         ServicesCommand::Reset { name, client } => {
             let answer = Client::new(&client)?

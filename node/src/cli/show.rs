@@ -3,6 +3,7 @@
 mod analytics;
 mod audit;
 mod certificates;
+mod check;
 mod doctor;
 mod functions;
 mod invites;
@@ -29,6 +30,7 @@ pub(super) use self::{
     analytics::{stats, top},
     audit::audit,
     certificates::{certificate_set, certificates},
+    check::check,
     doctor::diagnosis,
     functions::{function, function_change, functions},
     invites::{invite, invites},

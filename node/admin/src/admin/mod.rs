@@ -13,6 +13,7 @@ mod backup;
 mod blackholes;
 mod buckets;
 mod certificates;
+mod check;
 mod conditions;
 mod connections;
 mod dashboard;
@@ -78,6 +79,7 @@ pub use blackholes::{BlackholeStatus, Blackholes};
 pub use certificates::{
     CertificateSet, CertificateSource, CertificateStatus, Certificates, PendingCertificate, PendingState,
 };
+pub use check::{CHECK_TIMEOUT, CheckReport, CheckResult, CheckState, Checker, HostCertificate};
 pub use doctor::{
     DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,
 };

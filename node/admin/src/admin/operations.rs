@@ -62,6 +62,11 @@ pub trait Control: Send + Sync {
         Public::default()
     }
 
+    /// Without one, the node takes no part in checks.
+    fn checker(&self) -> Option<&super::Checker> {
+        None
+    }
+
     /// The typed form of `problems` in the status.
     fn diagnosis(&self) -> Vec<Problem> {
         Vec::new()

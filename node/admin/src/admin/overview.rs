@@ -46,6 +46,7 @@ const PATHS_MAX: usize = 16;
 pub(super) enum Relayed {
     Report,
     Examine(super::ExaminationRequest),
+    Check(super::check::CheckCall),
     Recover,
     Matches,
     Staged,
@@ -249,6 +250,7 @@ impl AdminState {
         let answer = match request {
             Relayed::Report => Ok(self.report()),
             Relayed::Examine(request) => Ok(json!((self.examine)(request).await?)),
+            Relayed::Check(call) => self.answer_check(call).await,
             Relayed::Matches => self.matches().map(|matches| json!(matches)),
             Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),
             Relayed::Survey { service, selectors } => {

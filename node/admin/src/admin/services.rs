@@ -34,6 +34,7 @@ pub(super) mod apply;
 pub(super) mod staged;
 #[cfg(test)]
 mod tests;
+mod trial;
 pub(super) mod versions;
 mod watch;
 
@@ -252,11 +253,11 @@ fn file_definition(api: &Api, name: &str) -> Option<String> {
     api.state.editor.of_file(name)?.shown.as_deref().map(str::to_owned)
 }
 
-fn find(api: &Api, name: &str) -> Option<ServiceView> {
+pub(super) fn find(api: &Api, name: &str) -> Option<ServiceView> {
     api.state.services.borrow().get(name).cloned()
 }
 
-fn none(name: &str) -> ApiError {
+pub(super) fn none(name: &str) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "no-service", format!("there is no service {name:?}"))
 }
 

@@ -9,6 +9,8 @@ const ERRORS_MIN: f64 = 5.0;
 const DEVIATIONS: f64 = 4.0;
 /// Fewer requests promote nothing.
 const REQUESTS_MIN: u64 = 20;
+/// The share of 2xx has collapsed below this part of what it was. A new redirect before every page only halves it.
+const COLLAPSE: f64 = 0.25;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcomes {
@@ -31,7 +33,47 @@ struct Comparison {
     tolerated: f64,
 }
 
+/// The requests that got a 2xx. Under a staged change, a 304 counts too.
+#[derive(Clone, Copy)]
+pub(crate) struct Successes {
+    pub count: u64,
+    pub requests: u64,
+}
+
+impl Successes {
+    pub fn may_have_collapsed(self) -> bool {
+        self.requests >= REQUESTS_MIN && self.share() < COLLAPSE
+    }
+
+    /// Describes a collapse that chance does not explain.
+    pub fn collapse_from(self, baseline: Self) -> Option<String> {
+        let (Self { count, requests }, usual) = (self, baseline.share());
+        let expected = usual * requests as f64;
+        let is_certain =
+            expected - count as f64 >= ERRORS_MIN.max(DEVIATIONS * (expected * (1.0 - usual)).sqrt());
+        (is_certain && baseline.count as f64 >= ERRORS_MIN && self.share() < COLLAPSE * usual).then(|| {
+            format!(
+                "{count} of {requests} requests got a 2xx, against {:.1} % of {} before",
+                100.0 * usual,
+                baseline.requests
+            )
+        })
+    }
+
+    fn share(self) -> f64 {
+        self.count as f64 / self.requests.max(1) as f64
+    }
+}
+
 impl Outcomes {
+    pub(crate) fn successes(self, redirects: u64) -> Successes {
+        let others = [self.server_errors, self.client_errors, self.unanswered, redirects];
+        Successes {
+            count: others.into_iter().fold(self.requests, u64::saturating_sub),
+            requests: self.requests,
+        }
+    }
+
     pub fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
         Self {
             requests: operation(self.requests, other.requests),
@@ -93,6 +135,16 @@ impl Outcomes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_more_redirect_is_no_collapse_and_neither_is_a_site_of_redirects() {
+        let of = |count| Successes { count, requests: 100 };
+        for (before, now, expected) in
+            [(100, 0, true), (100, 20, true), (40, 2, true), (100, 50, false), (0, 0, false), (8, 1, false)]
+        {
+            assert_eq!(of(now).collapse_from(of(before)).is_some(), expected, "{now} after {before}");
+        }
+    }
 
     #[test]
     fn a_rise_is_judged_against_the_baseline_and_little_evidence_promotes_nothing() {

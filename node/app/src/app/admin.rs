@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     acme::{Acme, Targets},
-    admin::{AdminState, Operations, RecordMetrics, TargetUrl},
+    admin::{AdminState, Checker, HostCertificate, Operations, RecordMetrics, TargetUrl},
     analytics::Analytics,
     certificates::CertificateManager,
     config::Config,
@@ -129,6 +129,7 @@ impl Deps<'_> {
             services: self.reconciler.views(),
             certificates: self.listeners.certificates(),
             acme: self.acme.clone(),
+            checker: self.checker(),
             forwarder: self.forwarder.clone(),
             telemetry: core.telemetry.clone(),
             draining: core.draining.subscribe(),
@@ -154,6 +155,20 @@ impl Deps<'_> {
             standing: self.standing.cloned(),
             was_ready: false.into(),
         }
+    }
+
+    fn checker(&self) -> Checker {
+        let front = &self.config.front;
+        let (managed, certificates) = (Arc::clone(&front.managed), self.listeners.front.certificates());
+        Checker::new(front.trusted_proxies.clone(), front.proxy_protocol == Some(true), move |host| {
+            if certificates.lacks(host) {
+                HostCertificate::Absent
+            } else if managed.is_awaited(host) && !certificates.is_given(host) {
+                HostCertificate::Awaited
+            } else {
+                HostCertificate::Present
+            }
+        })
     }
 
     fn metrics(&self) -> Metrics {

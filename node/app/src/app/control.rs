@@ -60,6 +60,10 @@ impl Control for NodeControl {
         self.public.borrow().clone()
     }
 
+    fn checker(&self) -> Option<&crate::admin::Checker> {
+        Some(&self.reporter.checker)
+    }
+
     fn diagnosis(&self) -> Vec<Problem> {
         self.reporter.diagnosis()
     }

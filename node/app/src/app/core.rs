@@ -347,6 +347,10 @@ impl Core {
         self.tasks.keep_until("staged changes", &self.stop, admin.clone().watch_staged());
     }
 
+    pub(super) fn start_checks(&self, admin: &AdminState, routing: &Routing) {
+        self.tasks.keep_until("checks", &self.stop, admin.clone().watch_nodes(routing.routes()));
+    }
+
     /// Starts what keeps lists and functions current. The node of the first rank does their periodic work.
     pub(super) fn start_followers(&self, view: ReadView) {
         let rank = move || {

@@ -54,6 +54,7 @@ pub struct Reporter {
     /// The certificates for clients come first, then those of the admin API.
     pub certificates: Vec<front::Certificates>,
     pub acme: Acme,
+    pub checker: crate::admin::Checker,
     pub telemetry: Telemetry,
     pub draining: watch::Receiver<bool>,
     pub trust: Trust,

@@ -27,6 +27,7 @@ impl Reporter {
         problems.extend(crate::admin::RecordsReport::diagnosis(&self.records.catalog()));
         problems.extend(self.edge.firewall().kept_sets());
         problems.extend(self.buckets.diagnosis());
+        problems.extend(self.checker.diagnosis());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems.extend(self.store.space_problem());
         problems

@@ -20,6 +20,7 @@ use super::{
 use crate::{
     Caller, Outcome, RoutedRequest, Service, Shared,
     cache_result::{CacheResult, Path},
+    check,
     content::recipe,
     mesh::Mesh,
     request_log::{Labels, LogEntry},
@@ -174,8 +175,17 @@ impl Exit<'_> {
         if request.method == Method::HEAD && status != StatusCode::SWITCHING_PROTOCOLS {
             body = ClientBody::empty();
         }
+        if entry.is_of_check() {
+            check::explain(service, decision, &result, &mut fields);
+            return Response { status, fields, body };
+        }
         if let Some(change) = service.and_then(Service::staged) {
             change.count(status);
+            if status.is_redirection() && status != StatusCode::NOT_MODIFIED {
+                // A path may hold a signature.
+                let target = if decision.signed.is_empty() { decision.asked_target(request) } else { "/" };
+                shared.checks.note_redirect(change, request, target);
+            }
         }
         let labels = Labels { service, key: key.map(|key| &key.key), url: key.map_or("", |key| &key.url) };
         Response { status, fields, body: body.with_on_end(entry.decided(status, &result, labels)) }

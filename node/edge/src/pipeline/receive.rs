@@ -29,6 +29,7 @@ use super::{
 use crate::{
     Outcome, Service, Shared,
     cache_result::Path,
+    check::{self, Depth},
     content::esi,
     lookup,
     protection::Current,
@@ -76,11 +77,16 @@ pub(super) struct Site<'a> {
 /// Takes a request as far as it gets without waiting.
 pub fn begin(
     shared: &Arc<Shared>,
-    request: Request,
+    mut request: Request,
     arrived: Instant,
     has_shortcuts: bool,
     caller: Caller,
 ) -> Begun {
+    if request.fields.has(check::FIELD)
+        && let Some(depth) = check::verify(shared, &mut request)
+    {
+        return begin_check(shared, request, depth);
+    }
     let (current, services) = (shared.protection.load(), shared.services.load());
     let request = RoutedRequest::clean(request, &current);
     let requester = shared.recorder.identify(&request);
@@ -105,6 +111,31 @@ pub fn begin(
         Ok(response) => Begun::Answered(response),
         Err(progress) => received.go_on(site, routed, progress),
     }
+}
+
+#[cold]
+fn begin_check(shared: &Arc<Shared>, request: Request, depth: Depth) -> Begun {
+    let (current, services) = (shared.protection.load(), shared.services.load());
+    let received = Received {
+        request: RoutedRequest::clean(request, &current),
+        requester: Requester::client(starling_base::access_log::request_id(), None),
+        decision: Decision::default(),
+        sender: Sender {
+            caller: Caller::Check,
+            recipient: Recipient::Client(LogEntry::of_check()),
+            has_shortcuts: false,
+        },
+        held: None,
+    };
+    let answer = match services.for_authority(&received.request.authority) {
+        None => answers::without_service(&**shared, &received.request),
+        Some(service) if depth == Depth::Node => check::reached(service),
+        Some(service) => {
+            let service = service.unstaged.as_ref().filter(|_| depth == Depth::Unstaged).unwrap_or(service);
+            return received.begin(Site { shared, current: &current, service });
+        }
+    };
+    Begun::Answered(received.answer(shared, None, answer.into()))
 }
 
 /// Waits for the rest of a request.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::admin::{Diagnosis, Finding, Severity};
+use crate::admin::{Diagnosis, Severity};
 use crate::text::printable;
 
 /// A finding names at most this many nodes.
@@ -18,7 +18,7 @@ pub(in crate::cli) fn diagnosis(diagnosis: &Diagnosis) -> String {
         let lines = [(severity, format!("{}: {}", finding.check, finding.problem))]
             .into_iter()
             .chain(finding.detail.clone().map(|detail| ("", detail)))
-            .chain(nodes(finding).map(|nodes| ("seen at", nodes)))
+            .chain(nodes(&finding.nodes).map(|nodes| ("seen at", nodes)))
             .chain([("remedy", finding.remedy.clone())]);
         for (label, line) in lines {
             let _ = writeln!(text, "{label:>7}  {}", printable(&line));
@@ -40,15 +40,15 @@ pub(in crate::cli) fn diagnosis(diagnosis: &Diagnosis) -> String {
     text + "\n"
 }
 
-fn nodes(finding: &Finding) -> Option<String> {
-    let named = finding.nodes[..finding.nodes.len().min(NODES_MAX)].join(", ");
-    match finding.nodes.len() {
+pub(super) fn nodes(names: &[String]) -> Option<String> {
+    let named = names[..names.len().min(NODES_MAX)].join(", ");
+    match names.len() {
         0 => None,
         1..=NODES_MAX => Some(named),
         all => Some(format!("{named} and {} more", all - NODES_MAX)),
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

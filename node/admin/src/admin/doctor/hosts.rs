@@ -22,7 +22,7 @@ const RESERVED: [&str; 4] = ["test", "example", "invalid", "localhost"];
 /// A lookup cannot be cancelled. This bounds the threads that a silent resolver holds.
 static LOOKUPS: Semaphore = Semaphore::const_new(HOSTS_MAX);
 
-pub(super) struct Hosts {
+pub struct Hosts {
     resolved: Vec<(String, Result<BTreeSet<IpAddr>, String>)>,
     skipped: usize,
 }
@@ -40,6 +40,11 @@ impl Hosts {
 
     pub fn count(&self) -> usize {
         self.resolved.len()
+    }
+
+    /// Whether this name is known not to resolve.
+    pub fn lacks(&self, name: &str) -> bool {
+        name.ends_with(".invalid") || self.resolved.iter().any(|(host, found)| host == name && found.is_err())
     }
 
     pub fn addresses(&self) -> Vec<IpAddr> {
@@ -86,7 +91,7 @@ impl Hosts {
     }
 }
 
-fn is_public_name(host: &str) -> bool {
+pub fn is_public_name(host: &str) -> bool {
     let top = host.rsplit('.').next().unwrap_or(host);
     !host.contains('*') && !RESERVED.contains(&top) && Authority::split(host).ip().is_none()
 }

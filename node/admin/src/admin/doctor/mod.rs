@@ -1,7 +1,7 @@
 //! `/v1/doctor`: every node examines itself, and the node that was asked compares and merges the results.
 
 mod clocks;
-mod hosts;
+pub(super) mod hosts;
 mod report;
 
 use std::{
@@ -62,11 +62,21 @@ pub(super) async fn diagnose(
     State(api): State<Api>,
     Params(Parameters { service, details }): Params<Parameters>,
 ) -> Answer<Json<Diagnosis>> {
-    let (state, deadline) = (&api.state, Instant::now() + DIAGNOSIS_TIMEOUT);
-    let (view, services) = ((state.view)(), Arc::clone(&state.services.borrow()));
-    if let Some(name) = service.as_ref().filter(|name| services.get(name).is_none()) {
+    let state = &api.state;
+    if let Some(name) = service.as_ref().filter(|name| state.services.borrow().get(name).is_none()) {
         return Err(ApiError::field("service", format!("there is no service {name:?}")));
     }
+    let (mut diagnosis, of_requests) = tokio::join!(
+        examine_all(state, service.clone(), details),
+        state.findings_of_requests(service.as_deref())
+    );
+    diagnosis.findings = merge([diagnosis.findings, of_requests].concat());
+    Ok(Json(diagnosis))
+}
+
+async fn examine_all(state: &AdminState, service: Option<String>, details: bool) -> Diagnosis {
+    let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
+    let (view, services) = ((state.view)(), Arc::clone(&state.services.borrow()));
     let chosen = services.sorted().filter(|one| service.as_ref().is_none_or(|name| *name == one.name));
     let hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
     let request = ExaminationRequest { service, addresses: hosts.addresses(), details };
@@ -80,7 +90,7 @@ pub(super) async fn diagnose(
         let claim = &member.profile.ticket.claim;
         (&claim.region, &claim.pop, &claim.name)
     });
-    Ok(Json(combine(outcomes, &hosts)))
+    combine(outcomes, &hosts)
 }
 
 async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationRequest) -> Outcome {
@@ -154,7 +164,7 @@ fn combine(outcomes: Vec<(&Member, Outcome)>, hosts: &Hosts) -> Diagnosis {
     findings.extend(of_versions(&nodes));
     findings.extend(clocks::findings(&offsets));
     findings.extend(hosts.findings(&served, &absent));
-    Diagnosis { findings: merge(findings), nodes, hosts: hosts.count() }
+    Diagnosis { findings, nodes, hosts: hosts.count() }
 }
 
 fn of_absent(member: &Member) -> Finding {

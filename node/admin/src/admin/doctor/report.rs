@@ -19,8 +19,8 @@ pub struct Diagnosis {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     pub severity: Severity,
-    /// One of `nodes`, `ports`, `congestion`, `clocks`, `limits`, `dns`, `certificates`, `origins`, `configuration` and `status`.
-    /// Later releases may add others.
+    /// One of `nodes`, `ports`, `congestion`, `clocks`, `limits`, `dns`, `certificates`, `origins`, `requests`, `configuration`
+    /// and `status`. Later releases may add others.
     pub check: String,
     pub problem: String,
     /// The cause as it was reported. Support bundles leave it out.

@@ -1,6 +1,6 @@
 //! Stages a change on one PoP, shows how it fares, and ends it by command.
 
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{cmp::Reverse, collections::BTreeSet, ops::Range};
 
 use axum::{
     Extension, Json,
@@ -16,7 +16,7 @@ use starling_proto::purge::Catalog;
 use super::{Reviewed, check, invalid, watch::PopReport};
 use crate::{
     admin::{
-        Answer, Api, ApiError, audit,
+        AdminState, Answer, Api, ApiError, audit,
         auth::Permit,
         conditions::IfMatch,
         extract::{Empty, JsonBody},
@@ -34,7 +34,7 @@ use crate::{
 
 const DURATION_MS: u64 = 300_000;
 const DURATION_MS_MAX: u64 = 7 * 86_400_000;
-const BASELINE_MS: u64 = 600_000;
+pub(super) const BASELINE_MS: u64 = 600_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "StagedChange")]
@@ -227,17 +227,28 @@ pub(super) fn prepare(
     Ok(Some(StagedRecord { name, base, definition, ..template.clone() }))
 }
 
+impl AdminState {
+    /// The requests of these services at their one PoP.
+    pub(super) async fn traffic_at_pop(
+        &self,
+        records: &[StagedRecord],
+        time_ms: Range<u64>,
+    ) -> Answer<Vec<Group>> {
+        let Some(pop) = records.first().map(|record| format!("{}/{}", record.region, record.pop)) else {
+            return Ok(Vec::new());
+        };
+        let time = time_ms.start / 1_000..time_ms.end / 1_000 + 1;
+        let window =
+            Window::of_traffic(time, None, self.clock.now_ms() / 1_000).map_err(ApiError::unavailable)?;
+        let services = Some(records.iter().map(|record| record.name.clone()).collect());
+        Ok(self.analytics()?.traffic(window, Filter { services, pop: Some(pop), node: None }).await.services)
+    }
+}
+
 /// Fills in the recent outcomes of these services at their one PoP.
 pub(super) async fn add_baselines(api: &Api, records: &mut [StagedRecord]) -> Answer<()> {
-    let Some(pop) = records.first().map(|record| format!("{}/{}", record.region, record.pop)) else {
-        return Ok(());
-    };
-    let now = api.state.clock.now_ms() / 1_000;
-    let window =
-        Window::of_traffic(now - BASELINE_MS / 1_000..now + 1, None, now).map_err(ApiError::unavailable)?;
-    let services = Some(records.iter().map(|record| record.name.clone()).collect());
-    let report =
-        api.state.analytics()?.traffic(window, Filter { services, pop: Some(pop), node: None }).await;
+    let now_ms = api.state.clock.now_ms();
+    let traffic = api.state.traffic_at_pop(records, now_ms - BASELINE_MS..now_ms).await?;
     let outcomes = |Group { figures, .. }: &Group| {
         let class = |name| figures.status.get(name).copied().unwrap_or(0);
         Outcomes {
@@ -253,7 +264,7 @@ pub(super) async fn add_baselines(api: &Api, records: &mut [StagedRecord]) -> An
         let recent = StagedRecord::of(&catalog, &record.name)
             .filter(|last| last.is_at(&record.region, &record.pop) && last.at.ms + BASELINE_MS > unix_ms())
             .map(|last| if last.state == StagedState::Promoted { last.observed } else { last.baseline });
-        let measured = report.services.iter().find(|group| group.name == record.name).map(outcomes);
+        let measured = traffic.iter().find(|group| group.name == record.name).map(outcomes);
         record.baseline = recent.or(measured).unwrap_or_default();
     }
     Ok(())

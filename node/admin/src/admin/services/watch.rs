@@ -16,12 +16,14 @@ use starling_base::{
     clock::unix_ms,
     records::{CommitError, Retries},
 };
+use starling_edge::check::Redirects;
 use starling_proto::{
     NodeId,
     members::{Status, View},
     purge::{EntryId, ServiceChange},
 };
 
+use super::trial::{Progress, Trial};
 use crate::{
     admin::{AdminState, overview::Relayed, rules::demand_enforcement},
     analytics::Peers,
@@ -49,6 +51,8 @@ const ENDED_KEPT_MS: u64 = 7 * 86_400_000;
 pub(in crate::admin) struct NodeOutcomes {
     outcomes: Outcomes,
     served_ms: u64,
+    #[serde(default)]
+    redirects: Redirects,
 }
 
 /// For each live node of a PoP that answered, the changes that it serves, by their ids.
@@ -60,10 +64,12 @@ struct Watched {
     /// Whether `totals` are those of the whole PoP.
     is_of_pop: bool,
     totals: VecDeque<Outcomes>,
-    /// The description of a rise, with the totals at that moment.
+    /// The reason for an undo, with the totals at that moment.
     rise: Option<(String, Outcomes)>,
     /// The ticks since the change should have ended.
     overdue_ticks: u32,
+    /// Only the PoP's first node runs it.
+    trial: Trial,
 }
 
 impl AdminState {
@@ -117,10 +123,10 @@ impl AdminState {
     }
 
     pub(in crate::admin) fn staged_here(&self) -> HashMap<String, NodeOutcomes> {
-        let Some(services) = self.lists.as_ref().map(|lists| lists.edge().services()) else {
+        let Some(edge) = self.lists.as_ref().map(|lists| lists.edge()) else {
             return HashMap::new();
         };
-        let catalog = self.records.catalog();
+        let (services, catalog) = (edge.services(), self.records.catalog());
         let changes = catalog.records(STAGED).filter_map(|record| services.by_name(&record.key)?.staged());
         let counted = changes.map(|change| {
             let (server_errors, client_errors) = (change.server_errors.get(), change.client_errors.get());
@@ -133,7 +139,11 @@ impl AdminState {
             };
             (
                 change.id.clone(),
-                NodeOutcomes { outcomes, served_ms: change.since.elapsed().as_millis() as u64 },
+                NodeOutcomes {
+                    outcomes,
+                    served_ms: change.since.elapsed().as_millis() as u64,
+                    redirects: edge.redirects_under(change),
+                },
             )
         });
         counted.collect()
@@ -240,6 +250,18 @@ impl AdminState {
             watched.totals.clear();
         }
         watched.observe(record.observed, record.baseline);
+        let mut is_cleared = false;
+        if is_first && watched.rise.is_none() {
+            // The nodes measure the time themselves, so no wrong clock promotes a change early.
+            let is_due =
+                report.serving(record).any(|node| record.duration_ms.is_some_and(|ms| node.served_ms >= ms));
+            let is_ready = is_due && self.obstacle(report, record).await.is_none();
+            match watched.trial.tick(self, record, report.redirects(record), is_ready) {
+                Progress::Open => {}
+                Progress::Cleared => is_cleared = is_ready,
+                Progress::Broken(fault) => watched.rise = Some((fault, record.observed)),
+            }
+        }
         if let Some((rise, observed)) = &watched.rise {
             watched.overdue_ticks += 1;
             if !is_first && watched.overdue_ticks <= GRACE_TICKS {
@@ -249,11 +271,7 @@ impl AdminState {
             record.observed = *observed;
             return Some((StagedState::Undone, rise.clone()));
         }
-        // The nodes measure the time themselves, so no wrong clock promotes a change early.
-        let is_due =
-            report.serving(record).any(|node| record.duration_ms.is_some_and(|ms| node.served_ms >= ms));
-        let is_ready = is_first && is_due && self.obstacle(report, record).await.is_none();
-        is_ready.then(|| {
+        is_cleared.then(|| {
             (StagedState::Promoted, format!("errors did not rise in {} requests", record.observed.requests))
         })
     }
@@ -320,6 +338,15 @@ impl PopReport {
 
     pub fn silent(&self) -> Vec<String> {
         self.0.iter().filter(|(_, changes)| changes.is_none()).map(|(node, _)| node.clone()).collect()
+    }
+
+    fn redirects(&self, record: &StagedRecord) -> Redirects {
+        let mut all = Redirects::default();
+        for NodeOutcomes { redirects, .. } in self.serving(record) {
+            all.count = all.count.saturating_add(redirects.count);
+            all.latest.extend(redirects.latest.iter().cloned());
+        }
+        all
     }
 
     fn serving<'a>(&'a self, record: &'a StagedRecord) -> impl Iterator<Item = &'a NodeOutcomes> {

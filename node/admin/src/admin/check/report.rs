@@ -1,0 +1,231 @@
+//! `/v1/services/{name}/check`, and the same verdict as findings of `doctor`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_edge::check::Depth;
+use tokio::time::timeout;
+
+use super::{
+    CheckState::{self, Failed, Passed, Unchecked, Waiting, Warning},
+    outcome::Outcome,
+    survey::{Page, Seen, Survey},
+};
+use crate::{
+    admin::{
+        AdminState, Answer, Api, ApiError, Finding, PendingCertificate,
+        auth::Permit,
+        doctor::hosts::{Hosts, is_public_name},
+        extract::Params,
+        purge, services,
+    },
+    analytics::Missing,
+};
+
+/// A check ends within this time, however many nodes are silent.
+pub const CHECK_TIMEOUT: Duration = Duration::from_secs(24);
+const HOSTS_MAX: usize = 256;
+/// A line names so many URLs.
+const URLS_MAX: usize = 4;
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Check")]
+#[non_exhaustive]
+pub struct CheckReport {
+    /// The gravest state among the results.
+    pub verdict: CheckState,
+    /// The number of hosts that were requested.
+    pub hosts: usize,
+    /// The number of hosts beyond the limit of one check.
+    pub skipped_hosts: usize,
+    /// The number of nodes at which they were requested.
+    pub nodes: usize,
+    /// The gravest come first.
+    pub results: Vec<CheckResult>,
+    /// The hosts that wait for a certificate, with the DNS records to add.
+    pub pending: Vec<PendingCertificate>,
+    /// The live nodes that took no part.
+    pub missing: Vec<Missing>,
+}
+
+/// URLs that fared alike at the same nodes.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct CheckResult {
+    pub state: CheckState,
+    pub urls: Vec<String>,
+    pub nodes: Vec<String>,
+    /// The cause, such as `port-closed`, `redirect-loop` or `origin`. Later releases may add others.
+    pub code: String,
+    /// The status of the last response.
+    pub status: Option<u16>,
+    pub text: String,
+    /// The redirects on the way, and the rule that answered.
+    pub detail: Option<String>,
+    pub remedy: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin) struct Parameters {
+    /// The `id` of a change. The check waits up to five seconds for all nodes to apply it.
+    after: Option<String>,
+}
+
+pub(in crate::admin) async fn check(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+    Params(Parameters { after }): Params<Parameters>,
+) -> Answer<Json<CheckReport>> {
+    permit.demand(&name)?;
+    if let Some(id) = after {
+        api.applied(purge::id(&id)?).await;
+    }
+    api.state.editor.settle(&name).await;
+    services::find(&api, &name).ok_or_else(|| services::none(&name))?;
+    api.state.check_hosts(Some(&name)).await.map(Json)
+}
+
+impl AdminState {
+    /// The nodes that took no part, and certificates that are awaited, have findings of their own.
+    pub(in crate::admin) async fn findings_of_requests(&self, service: Option<&str>) -> Vec<Finding> {
+        let skipped =
+            |problem| Finding::warning("requests", problem, "check one service at a time, with --service");
+        let report = match self.check_hosts(service).await {
+            Ok(report) => report,
+            Err(error) => return vec![skipped(format!("the hosts were not requested: {}", error.message))],
+        };
+        let finding = |result: CheckResult| {
+            let finding = Finding::warning("requests", result.summary(), result.remedy?)
+                .failing_if(result.state == Failed);
+            (result.state != Waiting).then_some(Finding {
+                detail: result.detail,
+                nodes: result.nodes,
+                ..finding
+            })
+        };
+        let rest = (report.skipped_hosts > 0)
+            .then(|| skipped(format!("{} more hosts were not requested", report.skipped_hosts)));
+        report.results.into_iter().filter_map(finding).chain(rest).collect()
+    }
+
+    async fn check_hosts(&self, service: Option<&str>) -> Answer<CheckReport> {
+        let (checker, mut hosts) = (self.checker()?, self.hosts_of(service));
+        let mut pending = self.certificates.pending();
+        pending.retain(|one| service.is_none() || hosts.contains(&one.host));
+        let skipped_hosts = hosts.drain(hosts.len().min(HOSTS_MAX)..).count();
+        let pages = Vec::from_iter(hosts.iter().map(|host| Page::of(host)));
+        let run = async {
+            let _permit = checker.reports.acquire().await;
+            let survey = self.survey_of(service, &pages).await;
+            let mut all = survey.everywhere(&pages, Depth::Origin).await;
+            resolve_redirects(&mut all).await;
+            (results(&survey, all), survey)
+        };
+        let late = |_| ApiError::unavailable("the check did not end in time");
+        let (results, Survey { nodes, missing, .. }) = timeout(CHECK_TIMEOUT, run).await.map_err(late)?;
+        let verdict = results.first().map_or(Unchecked, |result| result.state);
+        Ok(CheckReport {
+            verdict,
+            hosts: hosts.len(),
+            skipped_hosts,
+            nodes: nodes.len(),
+            results,
+            pending,
+            missing,
+        })
+    }
+
+    /// The first hosts of all services come first.
+    pub(super) fn hosts_of(&self, service: Option<&str>) -> Vec<String> {
+        let services = Arc::clone(&self.services.borrow());
+        if let Some(name) = service {
+            return services.get(name).map(|service| service.hosts.clone()).unwrap_or_default();
+        }
+        let mut hosts = Vec::from_iter(services.iter().flat_map(|service| service.hosts.iter().enumerate()));
+        hosts.sort_unstable();
+        hosts.into_iter().map(|(_, host)| host.clone()).collect()
+    }
+}
+
+impl CheckResult {
+    /// The first URLs and the text, in one line.
+    pub fn summary(&self) -> String {
+        let (named, rest) = self.urls.split_at(self.urls.len().min(URLS_MAX));
+        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        format!("{}{more}: {}", named.join(", "), self.text)
+    }
+}
+
+/// This node's resolver may know less than that of visitors, so a name that it does not find is only a warning.
+async fn resolve_redirects(all: &mut [Seen]) {
+    let away = Vec::from_iter(
+        all.iter_mut().map(|seen| &mut seen.outcome).filter(|outcome| outcome.code == "redirect-away"),
+    );
+    let names = BTreeSet::from_iter(away.iter().map(|outcome| outcome.subject.clone()));
+    let hosts = Hosts::resolve(Vec::from_iter(names)).await;
+    for outcome in away.into_iter().filter(|outcome| hosts.lacks(&outcome.subject)) {
+        (outcome.state, outcome.code) = (Warning, "redirect-unresolved".to_owned());
+    }
+}
+
+fn results(survey: &Survey<'_>, all: Vec<Seen>) -> Vec<CheckResult> {
+    let mut by_url = BTreeMap::<_, BTreeSet<_>>::new();
+    for seen in all {
+        let (url, node) = (seen.url.clone(), survey.view.name_of(&seen.node));
+        by_url.entry((weigh(survey, seen), url)).or_default().insert(node);
+    }
+    let mut by_nodes = BTreeMap::<_, Vec<_>>::new();
+    for ((outcome, url), nodes) in by_url {
+        by_nodes.entry((outcome, nodes)).or_default().push(url);
+    }
+    let result = |((outcome, nodes), urls): ((Outcome, _), _)| CheckResult {
+        state: outcome.state,
+        urls,
+        nodes: Vec::from_iter(nodes),
+        status: outcome.status,
+        text: outcome.text(),
+        detail: outcome.details(),
+        remedy: outcome.remedy().map(str::to_owned),
+        code: outcome.code,
+    };
+    by_nodes.into_iter().map(result).collect()
+}
+
+/// Allows for the ways in which a check differs from a visitor.
+fn weigh(survey: &Survey<'_>, Seen { node, address, page, outcome, .. }: Seen) -> Outcome {
+    let Some((_, listeners)) = survey.nodes.iter().find(|(id, _)| *id == node) else { return outcome };
+    let is_hidden = address.is_none() && listeners.is_loopback_only() && !listeners.is_behind_proxy();
+    let state = match (outcome.state, &*outcome.code, outcome.status) {
+        // Only the proxy may be admitted to the port.
+        _ if outcome.is_unreachable() && listeners.is_behind_proxy() => Warning,
+        (_, "origin" | "rule" | "rule-for-all" | "redirect-unresolved", Some(..500)) if page.is_made_up() => {
+            Passed
+        }
+        (_, "no-certificate", _) if page.is_made_up() => Unchecked,
+        (Failed, "origin" | "tls" | "reset" | "redirect-dead-end", _)
+            if page.is_made_up() && outcome.status != Some(508) =>
+        {
+            Warning
+        }
+        (Passed, ..)
+            if is_hidden
+                && is_public_name(&page.host)
+                && let Some(bound) = listeners.http.iter().chain(&listeners.https).next() =>
+        {
+            return Outcome { status: outcome.status, ..Outcome::new(Warning, "loopback", bound) };
+        }
+        (state, ..) => state,
+    };
+    Outcome { state, ..outcome }
+}

@@ -1,0 +1,239 @@
+//! Has pages requested at all nodes.
+//!
+//! Each node is visited by the next one, from another PoP if there is one. If that cannot reach it, a second node tries, so a
+//! node whose own network is at fault accuses nobody.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use starling_edge::check::Depth;
+use starling_proto::{NodeId, members::View, ticket::Claim};
+
+use super::{
+    CheckCall,
+    CheckState::{Failed, Unchecked},
+    listeners::Listeners,
+    outcome::Outcome,
+    visit::{ANY_LABEL, ORDER_TIMEOUT, Order},
+};
+use crate::{
+    admin::{
+        AdminState,
+        overview::{Relayed, UNKNOWN_REQUEST},
+    },
+    analytics::{EARLIER_RELEASE, Missing, Peers},
+};
+
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Page {
+    pub host: String,
+    pub path: String,
+}
+
+/// One URL at one address of one node.
+#[derive(Clone, Debug)]
+pub(super) struct Seen {
+    pub node: NodeId,
+    pub address: Option<IpAddr>,
+    pub page: Page,
+    pub url: String,
+    pub outcome: Outcome,
+}
+
+/// The nodes that take part. It serves for a minute, since their keys expire.
+pub(super) struct Survey<'a> {
+    state: &'a AdminState,
+    pub view: Arc<View>,
+    /// By id.
+    pub nodes: Vec<(NodeId, Listeners)>,
+    pub missing: Vec<Missing>,
+}
+
+impl Page {
+    /// The front page of one of a service's `hosts`.
+    pub fn of(host: &str) -> Self {
+        let host = if host == "*" { "*.invalid" } else { host };
+        Self { host: host.replace('*', ANY_LABEL), path: "/".to_owned() }
+    }
+
+    /// Whether its name stands for a wildcard, so that the origin may not know it.
+    pub fn is_made_up(&self) -> bool {
+        self.host.split('.').next() == Some(ANY_LABEL)
+    }
+}
+
+impl AdminState {
+    pub(super) async fn survey_of(&self, service: Option<&str>, pages: &[Page]) -> Survey<'_> {
+        let hosts = Vec::from_iter(BTreeSet::from_iter(pages.iter().map(|page| page.host.clone())));
+        let (view, call) =
+            (&(self.view)(), &CheckCall::Listeners { service: service.map(str::to_owned), hosts });
+        let live =
+            view.members.iter().filter(|(_, member)| member.status.is_in_ring()).map(|(id, _)| *id).collect();
+        let mut answers = Peers::each(live, |id| async move {
+            (id, self.call_checker(view, id, call.clone(), CALL_TIMEOUT).await)
+        })
+        .await;
+        answers.sort_by_key(|(id, _)| *id);
+        let mut survey =
+            Survey { state: self, view: Arc::clone(view), nodes: Vec::new(), missing: Vec::new() };
+        for (id, answer) in answers {
+            match answer {
+                Ok(listeners) => survey.nodes.push((id, listeners)),
+                Err(reason) => survey.missing.push(Missing { node: view.name_of(&id), reason }),
+            }
+        }
+        survey
+    }
+
+    pub(super) async fn call_checker<T: DeserializeOwned>(
+        &self,
+        view: &View,
+        node: NodeId,
+        call: CheckCall,
+        limit: Duration,
+    ) -> Result<T, String> {
+        let answer = self.relay(view, node, Relayed::Check(call), limit).await;
+        let answer = answer.map_err(|why| why.replace(UNKNOWN_REQUEST, EARLIER_RELEASE))?;
+        serde_json::from_value(answer).map_err(|error| error.to_string())
+    }
+}
+
+impl Survey<'_> {
+    pub fn claim(&self, node: &NodeId) -> &Claim {
+        &self.view.members[node].profile.ticket.claim
+    }
+
+    /// Visits all nodes, and compares what the origins answer them.
+    pub async fn everywhere(&self, pages: &[Page], depth: Depth) -> Vec<Seen> {
+        let mut all = self.at(self.nodes.iter().map(|(id, _)| *id).collect(), pages, depth).await;
+        let served: HashSet<_> =
+            all.iter().filter(|seen| seen.outcome.is_page()).map(|seen| seen.url.clone()).collect();
+        for Seen { url, outcome, .. } in &mut all {
+            if outcome.code == "origin"
+                && matches!(outcome.status, Some(401 | 403 | 404))
+                && served.contains(url)
+            {
+                (outcome.state, outcome.code) = (Failed, "origin-refuses-node".to_owned());
+            }
+        }
+        all
+    }
+
+    #[starling_base::boxed]
+    pub async fn at(&self, nodes: Vec<NodeId>, pages: &[Page], depth: Depth) -> Vec<Seen> {
+        let urls = &self.urls(pages);
+        let of_node = |id| async move {
+            let Ok(index) = self.nodes.binary_search_by_key(&id, |(id, _)| *id) else { return Vec::new() };
+            let addresses = self.nodes[index].1.addresses.clone();
+            if addresses.is_empty() || self.nodes.len() == 1 {
+                return self.visit(index, None, urls, depth).await;
+            }
+            join_all(addresses.into_iter().map(|address| self.visit(index, Some(address), urls, depth)))
+                .await
+                .concat()
+        };
+        Peers::each(nodes, of_node).await.concat()
+    }
+
+    /// What one node offers to visitors, all must offer.
+    fn urls(&self, pages: &[Page]) -> Vec<(Page, String)> {
+        let all = || self.nodes.iter().map(|(_, listeners)| listeners);
+        let is_local = all().all(Listeners::is_loopback_only);
+        let offers = |node: &Listeners, is_tls| {
+            node.of(is_tls).iter().any(|bound| is_local || !bound.ip().is_loopback())
+        };
+        let has_http = all().any(|node| offers(node, false));
+        let mut urls = Vec::new();
+        for page in pages {
+            let has_https =
+                !has_http || all().any(|node| offers(node, true) && !node.lacks_certificate(&page.host));
+            for (scheme, _) in
+                [("http", has_http), ("https", has_https)].into_iter().filter(|(_, is_on)| *is_on)
+            {
+                urls.push((page.clone(), format!("{scheme}://{}{}", page.host, page.path)));
+            }
+        }
+        urls
+    }
+
+    async fn visit(
+        &self,
+        index: usize,
+        address: Option<IpAddr>,
+        urls: &[(Page, String)],
+        depth: Depth,
+    ) -> Vec<Seen> {
+        let (node, listeners) = &self.nodes[index];
+        let unchecked = |(page, url)| Seen {
+            node: *node,
+            address,
+            page,
+            url,
+            outcome: Outcome::new(Unchecked, "no-checker", ""),
+        };
+        let mut all = Vec::from_iter(urls.iter().cloned().map(unchecked));
+        for visitor in self.visitors(index, address) {
+            let open = Vec::from_iter(all.iter_mut().filter(|seen| seen.outcome.needs_second_opinion()));
+            if open.is_empty() {
+                break;
+            }
+            let urls = open.iter().map(|seen| (seen.url.clone(), self.depth_at(seen, depth))).collect();
+            let order =
+                Order { listeners: listeners.clone(), address: address.filter(|_| visitor != *node), urls };
+            let call = CheckCall::Visit(Box::new(order));
+            let outcomes = self.state.call_checker(&self.view, visitor, call, ORDER_TIMEOUT).await;
+            let outcomes = outcomes.unwrap_or_else(|why| {
+                vec![Outcome::new(Unchecked, "no-checker", "").because(why); open.len()]
+            });
+            for (seen, outcome) in open.into_iter().zip(outcomes) {
+                if outcome.state != Unchecked || seen.outcome.state == Unchecked {
+                    seen.outcome = outcome;
+                }
+            }
+        }
+        all
+    }
+
+    /// A node visits itself if no other could address it: behind a proxy on its machine, or at an address that others share.
+    fn visitors(&self, index: usize, address: Option<IpAddr>) -> Vec<NodeId> {
+        let (node, own) = &self.nodes[index];
+        let mut others = Vec::from_iter(self.nodes[index + 1..].iter().chain(&self.nodes[..index]));
+        let sockets = |listeners: &Listeners| [false, true].map(|is_tls| listeners.socket(address, is_tls));
+        let is_shared = |address| {
+            others
+                .iter()
+                .any(|(_, other)| other.addresses.contains(&address) && sockets(other) == sockets(own))
+        };
+        if address.is_none_or(is_shared) || (own.is_behind_proxy() && sockets(own) == [None; 2]) {
+            return vec![*node];
+        }
+        others.sort_by_key(|(other, _)| self.claim(other).shares_pop(self.claim(node)));
+        // The nodes of one PoP are likely to be cut off together.
+        let first = others.remove(0).0;
+        let second =
+            others.iter().map(|(id, _)| *id).min_by_key(|id| self.claim(id).shares_pop(self.claim(&first)));
+        [first].into_iter().chain(second).collect()
+    }
+
+    /// With a `shield_region`, the nodes of other regions need not reach the origin, unless they serve a staged change.
+    fn depth_at(&self, seen: &Seen, wanted: Depth) -> Depth {
+        let Some(services) = self.state.lists.as_ref().map(|lists| lists.edge().services()) else {
+            return wanted;
+        };
+        let service = services.for_authority(&seen.page.host).filter(|service| service.staged().is_none());
+        let region =
+            service.and_then(|service| service.settings.shield_region.as_ref()).map(|region| region.as_str());
+        let is_there = |node| Some(self.claim(node).region.as_str()) == region;
+        let is_shielded =
+            region.is_some() && !is_there(&seen.node) && self.nodes.iter().any(|(id, _)| is_there(id));
+        if is_shielded { Depth::Node } else { wanted }
+    }
+}

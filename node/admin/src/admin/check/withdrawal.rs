@@ -1,0 +1,349 @@
+//! Takes a node out of DNS while it fails a check that other nodes pass.
+//!
+//! Each node that serves DNS asks the mesh's first live node for the result, and that node checks while it is asked. Most of its
+//! requests end at the nodes. They go on to an origin now and then, and when a node has seen that origin fail.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use starling_anycast::{Routes, Withdrawn};
+use starling_base::problem::Problem;
+use starling_edge::check::Depth;
+use starling_proto::{NodeId, members::Status, traffic::PopName};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    CheckCall,
+    CheckState::Failed,
+    Checker, Inner,
+    survey::{CALL_TIMEOUT, Page, Seen, Survey},
+};
+use crate::admin::AdminState;
+
+const POLL: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(2);
+/// A node stops checking when nobody has asked for so long.
+const IDLE: Duration = Duration::from_secs(10);
+/// A round takes so many hosts in turn, besides those that fail somewhere.
+const HOSTS_PER_ROUND: usize = 4;
+/// Every so many rounds, the requests go on to the origins.
+const ORIGIN_ROUNDS: u32 = 15;
+/// A node leaves after so many failures in a row, and returns after as many rounds without one.
+const ROUNDS: u32 = 2;
+/// A failure that may be the origin's needs more rounds, since it may hit nodes at random.
+const SITE_ROUNDS: u32 = 4;
+
+#[derive(Default)]
+pub(super) struct State {
+    asked: Option<Instant>,
+    /// The result of this node's own rounds, once they are enough.
+    found: Option<Verdict>,
+    /// What this node's DNS follows.
+    applied: Verdict,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Verdict {
+    withdrawn: Withdrawn,
+    /// By the name of the node.
+    causes: BTreeMap<String, Cause>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Cause {
+    text: String,
+    remedy: String,
+}
+
+type Place = (NodeId, Option<IpAddr>);
+
+#[derive(Default)]
+struct Rounds {
+    count: u32,
+    next_host: usize,
+    suspects: BTreeMap<Place, Suspect>,
+    /// Pages whose origin was asked lately, and singled out no node.
+    cleared: BTreeSet<Page>,
+}
+
+struct Suspect {
+    first: Seen,
+    depth: Depth,
+    failures: u32,
+    passes: u32,
+}
+
+impl State {
+    pub fn ask(&mut self) -> Option<Verdict> {
+        self.asked = Some(Instant::now());
+        self.found.clone()
+    }
+}
+
+impl Checker {
+    pub fn diagnosis(&self) -> Vec<Problem> {
+        let problem = |(node, Cause { text, remedy }): (&String, &Cause)| {
+            let text =
+                format!("{node} is withdrawn from DNS, because it fails a request that others serve: {text}");
+            Problem::failure("NodeWithdrawn", text, remedy).about("node", node).in_check("requests")
+        };
+        self.0.withdrawal.lock().applied.causes.iter().map(problem).collect()
+    }
+}
+
+impl AdminState {
+    /// Runs until it is dropped.
+    #[starling_base::boxed]
+    pub async fn watch_nodes(self, routes: Option<Routes>) {
+        let Ok(checker) = self.checker() else { return };
+        tokio::join!(self.check_while_asked(checker), self.follow_verdicts(checker, routes));
+    }
+
+    async fn follow_verdicts(&self, checker: &Inner, routes: Option<Routes>) {
+        let Some(routes) = routes else { return };
+        loop {
+            sleep(POLL).await;
+            let Some(verdict) = self.verdict().await else { continue };
+            let before = std::mem::replace(&mut checker.withdrawal.lock().applied, verdict.clone());
+            for (node, cause) in verdict.causes.iter().filter(|(node, _)| !before.causes.contains_key(*node))
+            {
+                tracing::warn!(node, cause = cause.text, "a node is withdrawn from DNS");
+            }
+            for node in before.causes.keys().filter(|node| !verdict.causes.contains_key(*node)) {
+                tracing::info!(node, "a node is no longer withdrawn from DNS");
+            }
+            if verdict.withdrawn != before.withdrawn {
+                routes.withdraw(verdict.withdrawn).await;
+            }
+        }
+    }
+
+    /// There is none while a node that has just taken over runs its first rounds.
+    async fn verdict(&self) -> Option<Verdict> {
+        if self.control.public().dns.is_empty() {
+            return Some(Verdict::default());
+        }
+        let view = (self.view)();
+        let alive = Vec::from_iter(
+            view.members.iter().filter(|(_, member)| member.status == Status::Alive).map(|(id, _)| *id),
+        );
+        if alive.len() > 1 {
+            for id in alive {
+                if let Ok(verdict) = self.call_checker(&view, id, CheckCall::Withdrawn, CALL_TIMEOUT).await {
+                    return verdict;
+                }
+            }
+        }
+        Some(Verdict::default())
+    }
+
+    async fn check_while_asked(&self, checker: &Inner) {
+        let mut rounds = Rounds::default();
+        loop {
+            sleep(PAUSE).await;
+            let is_asked = checker.withdrawal.lock().asked.is_some_and(|at| at.elapsed() < IDLE);
+            let found = if is_asked {
+                let verdict = self.round(&mut rounds).await;
+                (rounds.count >= SITE_ROUNDS || rounds.suspects.values().all(Suspect::is_out))
+                    .then_some(verdict)
+            } else {
+                rounds = Rounds::default();
+                None
+            };
+            checker.withdrawal.lock().found = found;
+        }
+    }
+
+    async fn round(&self, rounds: &mut Rounds) -> Verdict {
+        let pages = self.pages_of_round(rounds);
+        let survey = self.survey_of(None, &pages).await;
+        let at_nodes = survey.everywhere(&pages, Depth::Node).await;
+        let further = rounds.pages_for_origins(&at_nodes);
+        let at_origins = survey.everywhere(&further, Depth::Origin).await;
+        rounds.note(&at_nodes, &at_origins);
+        verdict(&survey, rounds.out(survey.nodes.len()))
+    }
+
+    fn pages_of_round(&self, rounds: &mut Rounds) -> Vec<Page> {
+        let services = Arc::clone(&self.services.borrow());
+        let hosts = || services.iter().flat_map(|service| &service.hosts);
+        let in_turn =
+            hosts().skip(rounds.next_host).chain(hosts()).take(HOSTS_PER_ROUND).map(|host| Page::of(host));
+        rounds.next_host = (rounds.next_host + HOSTS_PER_ROUND) % hosts().count().max(1);
+        let failing = rounds.suspects.values().map(|suspect| suspect.first.page.clone());
+        Vec::from_iter(BTreeSet::from_iter(in_turn.chain(failing)))
+    }
+}
+
+impl Rounds {
+    fn pages_for_origins(&mut self, at_nodes: &[Seen]) -> Vec<Page> {
+        self.count += 1;
+        let is_due = self.count.is_multiple_of(ORIGIN_ROUNDS);
+        if is_due {
+            self.cleared.clear();
+        }
+        let failing = self.suspects.values().filter(|suspect| suspect.depth == Depth::Origin);
+        let mut pages = BTreeSet::from_iter(failing.map(|suspect| suspect.first.page.clone()));
+        for Seen { page, outcome, .. } in at_nodes {
+            if (outcome.code == "origin-suspect" && self.cleared.insert(page.clone()))
+                || (is_due && !page.is_made_up())
+            {
+                pages.insert(page.clone());
+            }
+        }
+        Vec::from_iter(pages)
+    }
+
+    fn note(&mut self, at_nodes: &[Seen], at_origins: &[Seen]) {
+        let mut blamed = BTreeMap::new();
+        for (all, depth) in [(at_nodes, Depth::Node), (at_origins, Depth::Origin)] {
+            for seen in all.iter().filter(|seen| is_to_blame(seen, all, depth)) {
+                blamed.entry((seen.node, seen.address)).or_insert((seen, depth));
+            }
+        }
+        self.suspects.retain(|place, suspect| {
+            suspect.passes += 1;
+            blamed.contains_key(place) || (suspect.is_out() && suspect.passes < ROUNDS)
+        });
+        for (place, (seen, depth)) in blamed {
+            let new = || Suspect { first: seen.clone(), depth, failures: 0, passes: 0 };
+            let suspect = self.suspects.entry(place).or_insert_with(new);
+            // The text of the problem stays the same while the cause does.
+            if (suspect.depth, &suspect.first.outcome.code) != (depth, &seen.outcome.code) {
+                (suspect.first, suspect.depth) = (seen.clone(), depth);
+            }
+            (suspect.failures, suspect.passes) = (suspect.failures.saturating_add(1), 0);
+        }
+    }
+
+    /// Single sites withdraw at most half of the nodes together, and nothing withdraws all.
+    fn out(&self, nodes: usize) -> Vec<&Seen> {
+        let mut out = Vec::from_iter(
+            self.suspects.values().filter(|suspect| suspect.is_out()).map(|suspect| &suspect.first),
+        );
+        let count = |out: &[&Seen]| BTreeSet::from_iter(out.iter().map(|seen| seen.node)).len();
+        if 2 * count(&out) > nodes {
+            out.retain(|seen| is_closed(seen));
+        }
+        if count(&out) < nodes { out } else { Vec::new() }
+    }
+}
+
+impl Suspect {
+    fn is_out(&self) -> bool {
+        self.failures >= if self.depth == Depth::Node { ROUNDS } else { SITE_ROUNDS }
+    }
+}
+
+/// Whether the node takes no visitors of any site at this port.
+fn is_closed(seen: &Seen) -> bool {
+    seen.outcome.is_unreachable() || seen.outcome.code == "loopback"
+}
+
+/// A closed port needs one node that passes. Any other failure needs as many as fail.
+fn is_to_blame(seen: &Seen, all: &[Seen], depth: Depth) -> bool {
+    if seen.outcome.state != Failed || (seen.page.is_made_up() && seen.outcome.code == "unknown-host") {
+        return false;
+    }
+    let is_ipv6 = |seen: &Seen| seen.address.is_some_and(|address| address.is_ipv6());
+    let alike = || all.iter().filter(|other| other.url == seen.url && is_ipv6(other) == is_ipv6(seen));
+    let passes =
+        |other: &&Seen| other.outcome.works() && other.outcome.ends_at_node() == (depth == Depth::Node);
+    let failing = alike().filter(|other| other.outcome.state == Failed && !is_closed(other));
+    alike().filter(passes).count() >= if is_closed(seen) { 1 } else { failing.count() }
+}
+
+fn verdict(survey: &Survey<'_>, mut out: Vec<&Seen>) -> Verdict {
+    let mut verdict = Verdict::default();
+    out.retain(|seen| survey.view.members.get(&seen.node).is_some_and(|member| member.status.is_in_ring()));
+    let addresses = |node: &NodeId| {
+        survey.nodes.iter().find(|(id, _)| id == node).map_or(&[][..], |(_, own)| &own.addresses)
+    };
+    let stays = |node: &NodeId, address: &IpAddr| {
+        !out.iter().any(|seen| seen.node == *node && seen.address == Some(*address))
+    };
+    let serves = |node: &NodeId| {
+        out.iter().all(|seen| seen.node != *node)
+            || addresses(node).iter().any(|address| stays(node, address))
+    };
+    let live =
+        || survey.view.members.iter().filter(|(_, member)| member.status.is_in_ring()).map(|(id, _)| id);
+    for Seen { node, address, url, outcome, .. } in &out {
+        let claim = survey.claim(node);
+        let is_needed =
+            |address: &IpAddr| live().any(|id| addresses(id).contains(address) && stays(id, address));
+        verdict.withdrawn.addresses.extend(address.filter(|address| !is_needed(address)));
+        if !live().any(|id| survey.claim(id).shares_pop(claim) && serves(id)) {
+            verdict.withdrawn.pops.insert(PopName::of(claim));
+        }
+        let cause = Cause {
+            text: format!("{url}: {}", outcome.text()),
+            remedy: outcome.remedy().unwrap_or_default().to_owned(),
+        };
+        verdict.causes.insert(claim.name.clone(), cause);
+    }
+    verdict
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::outcome::Outcome, *};
+
+    /// A word is a site, with a letter for each node: it serves (`.`), is closed (`c`), gets a 502 (`e`) or a 404 (`n`).
+    fn withdrawn(history: &[&str]) -> Vec<u8> {
+        let (mut rounds, nodes) = (Rounds::default(), history[0].split(' ').next().unwrap().len());
+        for round in history {
+            let [at_nodes, at_origins] = [Depth::Node, Depth::Origin].map(|depth| {
+                let letters = round
+                    .split(' ')
+                    .enumerate()
+                    .flat_map(|(site, word)| (0..).zip(word.chars()).map(move |one| (site, one)));
+                Vec::from_iter(letters.map(|(site, (node, letter))| Seen {
+                    node: NodeId::from_bytes([node; _]),
+                    address: Some([192, 0, 2, node].into()),
+                    page: Page::of(&site.to_string()),
+                    url: site.to_string(),
+                    outcome: match (letter, depth) {
+                        ('c', _) => Outcome::new(Failed, "port-closed", ""),
+                        (_, Depth::Node) => Outcome::of_response(204, "reached"),
+                        ('e', _) => Outcome::of_response(502, "connect"),
+                        ('n', _) => Outcome::of_response(404, "origin"),
+                        _ => Outcome::of_response(200, "origin"),
+                    },
+                }))
+            });
+            rounds.note(&at_nodes, &at_origins);
+        }
+        rounds.out(nodes).iter().map(|seen| seen.node.as_bytes()[0]).collect()
+    }
+
+    #[test]
+    fn only_a_lasting_failure_that_others_lack_withdraws_a_node() {
+        let cases: [(&[&str], &[u8]); _] = [
+            (&["c.."], &[]),
+            (&["c.."; 2], &[0]),
+            (&["c..", "...", "c.."], &[]),
+            (&["c..", "c..", "..."], &[0]),
+            (&["c..", "c..", "...", "..."], &[]),
+            (&["cc."; 2], &[0, 1]),
+            (&["ccc"; 4], &[]),
+            (&["c. .c"; 4], &[]),
+            (&[".e"; 3], &[]),
+            (&[".e"; 4], &[1]),
+            (&["nne"; 4], &[2]),
+            (&["eee ..."; 4], &[]),
+            (&["cee"; 4], &[0]),
+            (&["ee."; 4], &[]),
+            (&["e.. .e."; 4], &[]),
+            (&["e..", ".e.", "e..", "..e", "e..", "e.."], &[]),
+        ];
+        for (history, expected) in cases {
+            assert_eq!(withdrawn(history), expected, "{history:?}");
+        }
+    }
+}
