@@ -112,3 +112,31 @@ impl AdminState {
         Ok(&checker.0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_and_their_answers_keep_their_form() {
+        fn keeps<T: Serialize + serde::de::DeserializeOwned>(fixture: Value) {
+            assert_eq!(json!(serde_json::from_value::<T>(fixture.clone()).unwrap()), fixture);
+        }
+        let listeners = json!({
+            "key": vec![7; 32], "addresses": ["192.0.2.1"], "http": ["0.0.0.0:80"], "https": [],
+            "proxies": ["10.0.0.0/8"], "needs_proxy_header": true, "certificates": { "a.test": "awaited" },
+        });
+        keeps::<Vec<CheckCall>>(json!([
+            { "listeners": { "service": "a", "hosts": ["a.test"] } },
+            { "visit": { "listeners": listeners, "address": null, "urls": [["http://a.test/", "unstaged"]] } },
+            "withdrawn",
+        ]));
+        keeps::<outcome::Outcome>(
+            json!({ "state": "failed", "code": "origin", "status": 500, "subject": "", "detail": [] }),
+        );
+        keeps::<withdrawal::Verdict>(json!({
+            "withdrawn": { "addresses": ["192.0.2.1"], "pops": [{ "region": "eu", "pop": "lon" }] },
+            "causes": { "lon-1": { "text": "closed", "remedy": "open it" } },
+        }));
+    }
+}
