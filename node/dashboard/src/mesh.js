@@ -28,8 +28,10 @@ export function healthOf(node) {
   if (!node.report) return { tone: 'warn', text: 'no report' };
   const drain = [drainOf(node), routesOf(node)?.drain_pop.state].find((state) => state && state !== 'off');
   if (drain) return { tone: 'info', text: drain };
-  // The state of a host's certificate is the same at all nodes.
-  return complaintsOf(node.report.status).some(({ code, subject }) => !subject?.host && code !== 'WaitingForDns')
+  // All nodes report the state of a host's certificate, and the nodes that DNS leaves out.
+  const isOwn = ({ code, subject }) =>
+    code === 'NodeWithdrawn' ? subject.node === node.node : !subject?.host && code !== 'WaitingForDns';
+  return complaintsOf(node.report.status).some(isOwn)
     ? { tone: 'warn', text: 'degraded' }
     : { tone: 'good', text: 'healthy' };
 }

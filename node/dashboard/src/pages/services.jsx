@@ -7,6 +7,7 @@ import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link, navigate } from '../route.js';
 import { CertificateFields, upload } from './certificates.jsx';
+import { Check } from './check.jsx';
 import { Releases } from './releases.jsx';
 import { History, Staged, isStaged, pathOf } from './versions.jsx';
 
@@ -27,6 +28,7 @@ export function Services({ route, mesh }) {
         {service && !mesh.isLimited && <Actions service={service} mesh={mesh} />}
       </div>
       {change && <Staged staged={change} />}
+      {service && <Check name={name} version={`${service.etag} ${Boolean(change && isStaged(change))}`} />}
       <History key={name} name={name} />
       <Releases key={`bucket ${name}`} name={name} />
     </>

@@ -140,3 +140,15 @@ async fn a_browser_shows_plans_that_follow_their_sliders() {
     let saved = starling(&["plan", "hit-ratio", "--json", "--log", &log.display().to_string()]).await.stdout;
     browser.play("plan.js", &json!({ "admin": node.admin_url(), "saved": saved })).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_shows_the_check_of_a_service() {
+    let (browser, has_failed) = (Browser::find(), std::sync::OnceLock::new());
+    let origin =
+        TestOrigin::start(move |_| Reply::new(if has_failed.set(()).is_ok() { 500 } else { 200 })).await;
+    let service =
+        format!("[[services]]\nname = 'shop'\nhosts = ['shop.test']\norigins = ['{}']", origin.url());
+    let node = Node::builder().toml(service).start().await;
+    browser.play("check.js", &json!({ "admin": node.admin_url() })).await;
+    assert_eq!(origin.total(), 2);
+}

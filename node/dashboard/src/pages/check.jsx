@@ -1,0 +1,65 @@
+// What the nodes get when they request a service's hosts from each other.
+
+import { useEffect, useState } from 'preact/hooks';
+import { request } from '../api.js';
+import { plural, some } from '../format.js';
+import { Badge, Card, Failure, Missing, Prose, Table } from '../parts/basics.jsx';
+import { pathOf } from './versions.jsx';
+
+const TONES = { failed: 'bad', waiting: 'info', warning: 'warn', passed: 'good', unchecked: 'info' };
+
+const COLUMNS = [
+  { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]} text={state} /> },
+  { title: 'URLs', kind: 'long', cell: ({ urls }) => some(urls) },
+  { title: 'Nodes', cell: ({ nodes }) => some(nodes) },
+  {
+    title: 'Result',
+    kind: 'long',
+    cell: ({ text, detail, remedy }) => (
+      <>
+        <Prose text={text} />
+        {[detail, remedy].filter(Boolean).map((line) => (
+          <small>
+            <Prose text={line} />
+          </small>
+        ))}
+      </>
+    ),
+  },
+];
+
+/** Each check reaches the origin, so it runs only for a new `version` of the service, or on request. */
+export function Check({ name, version }) {
+  const [{ data, error }, setState] = useState({});
+  const [turn, setTurn] = useState(0);
+  useEffect(() => {
+    let isLatest = true;
+    const keep = (key) => (value) => isLatest && setState({ [key]: value });
+    setState({});
+    request('GET', `${pathOf(name)}/check`).then(keep('data'), keep('error'));
+    return () => (isLatest = false);
+  }, [name, version, turn]);
+  const skipped = data?.skipped_hosts ? `, without ${plural(data.skipped_hosts, 'more host')}` : '';
+  return (
+    <Card
+      title="Check"
+      note={data && `${plural(data.hosts, 'host')} at ${plural(data.nodes, 'node')}${skipped}`}
+      actions={
+        <button disabled={!data && !error} onClick={() => setTurn(turn + 1)}>
+          Check again
+        </button>
+      }
+    >
+      <Failure error={error} />
+      {!error && <Table columns={COLUMNS} rows={data?.results} empty="No host was requested." />}
+      {data?.pending
+        .filter(({ records }) => records.length > 0)
+        .map(({ host, records }) => (
+          <div class="notice info">
+            {host} is waiting for DNS. Add these records:<pre>{records.join('\n')}</pre>
+          </div>
+        ))}
+      {data && <Missing nodes={data.missing} />}
+    </Card>
+  );
+}
