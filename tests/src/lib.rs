@@ -29,6 +29,7 @@ mod load;
 mod logs;
 mod mesh;
 mod metrics;
+pub mod mmdb;
 mod needs;
 pub mod netns;
 mod node;

@@ -7,5 +7,6 @@ pub mod invites;
 pub mod lists;
 mod references;
 pub mod services;
+pub mod settings;
 
 pub use starling_analytics as analytics;

@@ -78,14 +78,15 @@ starling_proto::settings! {
         share: u32 = number(1..).default(1),
     }
 
-    /// DNS sends clients to these PoPs. Each needs at least one address.
+    /// DNS takes PoPs and their addresses [from the roster](settings.md#dns), and these tables add to that. If a node's file
+    /// has tables that all have addresses, the node answers only with those PoPs.
     #[derive(Debug)]
     struct PlaceKeys {
         name: PopKeys = flatten(),
         /// A records have these addresses.
-        ipv4: Vec<Ipv4Addr> = ipv4().list(),
+        ipv4: Vec<Ipv4Addr> = ipv4().list().shown("those of its nodes"),
         /// AAAA records have these addresses.
-        ipv6: Vec<Ipv6Addr> = ipv6().list(),
+        ipv6: Vec<Ipv6Addr> = ipv6().list().shown("those of its nodes"),
         /// The PoP lies this many degrees north.
         latitude: Option<f64> = decimal(-90.0, 90.0).optional(),
         /// The PoP lies this many degrees east.
@@ -203,9 +204,6 @@ impl PlaceKeys {
         if latitude.is_some() != longitude.is_some() {
             let key = if latitude.is_some() { "longitude" } else { "latitude" };
             section.problem(key, "missing: `latitude` and `longitude` belong together");
-        }
-        if ipv4.is_empty() && ipv6.is_empty() {
-            section.problem("ipv4", "missing: set `ipv4` or `ipv6`, to which clients are sent");
         }
         traffic::check_prefixes(section, "clients", &clients);
         let places = Places { ipv4, ipv6, location: latitude.zip(longitude), clients };

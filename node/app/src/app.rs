@@ -14,7 +14,9 @@ mod core;
 mod joining;
 mod listeners;
 mod process;
+mod public;
 mod reload;
+mod settings;
 mod steering;
 #[cfg(test)]
 mod tests;
@@ -27,7 +29,7 @@ use starling_base::tasks::{Supervisor, named, spawn_blocking};
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub(crate) use self::applied::Applied;
+pub(crate) use self::{applied::Applied, settings::Settings};
 use self::{
     calls::Calls,
     core::Core,
@@ -115,7 +117,7 @@ impl Running {
         let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
         let listeners = Listeners::bind(&config, &identity, sources.is_some())?;
         let tasks = TaskTracker::new();
-        let announcers = Announcers::open(config.anycast.take(), config.dns.as_ref(), clock, &tasks)?;
+        let announcers = Announcers::open(config.anycast.clone(), config.dns.as_ref(), clock, &tasks)?;
         let certificates = CertificateManager::open(
             config.acme.clone(),
             &config.node.data,
@@ -132,17 +134,24 @@ impl Running {
 
         let congestion = config.outline.added.tcp_congestion.as_deref();
         crate::congestion::apply(congestion, &listeners.front, core.link().as_ref());
-        let local = core.start_health(&config, announcers.routes());
+        let local = core.start_health(&config, Some(announcers.driver()));
+        public::start(&core, &config, &listeners);
         let view = core.view(Arc::clone(&local));
         let names = announcers.names();
-        let routing = core.start_routing(announcers, &view, &listeners);
+        let routing = core.start_routing(
+            announcers.at(core.public.clone(), config.outline.added.dns_port),
+            &view,
+            &listeners,
+        );
         let analytics = core.start_analytics(&config, &view);
         steering::start(&core, &view, &analytics, names);
         let forwarder = core.start_forwarder(&config, &view);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
+        let settings =
+            Settings::start(&config, &core, &view, (routing.reloader(), acme.clone(), forwarder.clone()))
+                .await;
         let standing = joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources)).await;
-        let reload =
-            Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme, &forwarder));
+        let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &acme, settings));
         let deps = admin::Deps {
             config: &config,
             core: &core,
@@ -168,15 +177,7 @@ impl Running {
             }
         }
 
-        let addresses = listeners.addresses(&config, core.mesh.as_ref(), &routing);
-        core.public.send_modify(|public| {
-            let Addresses { http, https, dns, .. } = addresses.clone();
-            let advertised = core.mesh.as_ref().map(|mesh| mesh.addresses.mesh.ip());
-            public.addresses = crate::routing::public_addresses(&listeners.front.addresses(), advertised);
-            (public.http, public.https, public.dns) = (http, https, dns);
-            core.roster.iter().for_each(|roster| roster.publish(public.clone()));
-        });
-        core.records.register(&crate::records::Follower::new(starling_proto::purge::kinds::Reader::Settings));
+        let addresses = listeners.addresses(core.public.borrow().clone(), core.mesh.as_ref());
         let Listeners { front, mut admin, .. } = listeners;
         admin.use_tokens(core.tokens.clone());
         core.edge.answer_challenges(Box::new(move |token| acme.answer_to(token)));

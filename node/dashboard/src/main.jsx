@@ -20,6 +20,7 @@ import { Plan } from './pages/plan.jsx';
 import { Purges } from './pages/purges.jsx';
 import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
+import { Settings } from './pages/settings.jsx';
 import { Tokens } from './pages/tokens.jsx';
 import { Traffic } from './pages/traffic.jsx';
 import { Visitors } from './pages/visitors.jsx';
@@ -45,6 +46,7 @@ const PAGES = [
   { id: 'network', title: 'Network', View: Network, needsAll: true },
   { id: 'plan', title: 'Plan', View: Plan, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
+  { id: 'settings', title: 'Settings', View: Settings, needsAll: true },
   { id: 'tokens', title: 'Tokens', View: Tokens, needsAll: true },
   { id: 'audit', title: 'Audit', View: Audit, needsAll: true },
 ];

@@ -11,7 +11,7 @@ use starling_telemetry::Endpoint;
 const TARGETS_MAX: usize = 256;
 
 starling_proto::settings! {
-    /// The mesh [sends a service's purges](purge-forwarding.md) to each of these CDNs too. Give all nodes the same tables.
+    /// The mesh [sends a service's purges](purge-forwarding.md) to each of these CDNs too. [Set them for the mesh](settings.md).
     #[derive(Clone, Debug)]
     pub struct Target {
         /// The CDN has this API.

@@ -175,7 +175,7 @@ impl Client {
         self.within(timeout, self.send(Method::GET, path, None)).await
     }
 
-    async fn ask(
+    pub async fn ask(
         &self,
         method: Method,
         path: &str,

@@ -4,13 +4,20 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
-use super::{Cli, ClusterCommand, Command, client::IF_MATCH, invites, records, restore};
+use super::{Cli, ClusterCommand, Command, client::IF_MATCH, invites, records, restore, settings};
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = arguments();
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
+    }
+    if let Some(("settings", options)) = matches.subcommand() {
+        let command = settings::run(parsed(options));
+        return match records::if_match(&matches) {
+            Some(etag) => super::finish(IF_MATCH.scope(etag, command)),
+            None => super::finish(command),
+        };
     }
     if let Some(etag) = records::if_match(&matches) {
         return super::finish(IF_MATCH.scope(etag, super::ask(parsed::<Cli>(&matches).command)));
@@ -28,6 +35,7 @@ pub(super) fn command() -> clap::Command {
     Cli::command()
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
         .subcommand(records::RecordsOptions::command())
+        .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("services", records::with_if_match)
         .mut_subcommand("rules", records::with_if_match)
         .mut_subcommand("restore", restore::Selection::augment_args)

@@ -157,15 +157,18 @@ impl Machine {
 
     fn found(self, acme_email: Option<&str>) -> anyhow::Result<Self> {
         self.ensure_no_member()?;
-        let file = self.file.display();
-        ensure!(
-            self.is_untouched || acme_email.is_none(),
-            "{file} is yours and stays as it is: add [acme] with `email` there"
-        );
+        let acme = acme_email.map(|email| format!("[acme]\nemail = {}\n", toml::Value::from(email)));
+        acme.as_deref().map(config::check_settings).transpose().context("--acme-email")?;
+        let first = config_file::first(&self.data, None);
         let member = self.member(self.names()?, default_address, None, Vec::new())?;
         self.as_owner(|| {
             self.membership.take_next_key(&member.name)?;
             self.membership.found(&member)?;
+            self.membership.inherit_acme(acme.as_deref().unwrap_or_default())?;
+            // A mesh on loopback is a trial on one machine.
+            if !member.mesh.ip().is_loopback() {
+                self.membership.inherit_listeners(&first)?;
+            }
             self.membership.store(&member, self.fix(Fixed::default()))
         })?;
         print_line(format_args!(
@@ -173,7 +176,7 @@ impl Machine {
             describe(&member),
             self.membership.key_file().display()
         ));
-        self.configure(&config_file::first(&self.data, acme_email))?;
+        self.configure(&first)?;
         Ok(self)
     }
 
@@ -208,6 +211,9 @@ impl Machine {
                 self.membership.take_next_key(&member.name)?;
             }
             self.membership.enter(token.cluster, &grant, &member)?;
+            if !self.is_untouched {
+                self.membership.inherit_acme(grant.config.as_deref().unwrap_or_default())?;
+            }
             self.membership.store(&member, self.fix(Fixed::default()))
         })?;
         let kind = if granted.ticket.claim.may_shield { "" } else { " as a pure cache" };
@@ -303,10 +309,18 @@ impl Machine {
         } else {
             print_line(format_args!("{file} is yours and stays as it is"));
         }
-        let checked = config::load(&sources(Some(&self.file))).map(drop);
-        checked.with_context(|| {
+        let config = config::load(&sources(Some(&self.file))).with_context(|| {
             format!("the machine is a member, but correct {file} before you restart its node")
-        })
+        })?;
+        let listeners = [config.front.http, config.front.https].concat();
+        let shown = Vec::from_iter(listeners.iter().map(ToString::to_string)).join(", ");
+        print_line(match listeners.iter().all(|address| address.ip().is_loopback()) {
+            true => {
+                format!("no visitor reaches the node at {shown}: set `http` and `https` in [node] of {file}")
+            }
+            false => format!("the node serves visitors at {shown}"),
+        });
+        Ok(())
     }
 
     /// Restarts the package's service, and waits until its node is ready.

@@ -32,6 +32,7 @@ mod restore;
 mod routes;
 mod rules;
 mod services;
+mod settings;
 mod show;
 mod sign;
 mod staged;
@@ -43,6 +44,7 @@ mod waf;
 mod warm;
 mod watch;
 mod why;
+mod zones;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 

@@ -15,6 +15,7 @@ mod records;
 mod routes;
 mod rules;
 mod services;
+pub(super) mod settings;
 mod table;
 mod tokens;
 mod visitors;

@@ -12,4 +12,5 @@ mod region;
 mod relays;
 mod routes;
 mod rules;
+mod settings;
 mod variants;

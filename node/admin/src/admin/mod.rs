@@ -24,6 +24,7 @@ mod functions;
 mod invites;
 mod lists;
 mod mesh;
+mod mesh_settings;
 mod node;
 mod openapi;
 mod operations;
@@ -51,6 +52,7 @@ mod tokens;
 mod vendors;
 mod waf;
 mod why;
+mod zones;
 
 use std::{
     io,
@@ -88,6 +90,7 @@ pub use functions::{FunctionChange, FunctionsReport};
 pub use invites::{Cluster, InviteStatus, NewInvite};
 pub use lists::{ListChange, ListEntries, ListsReport};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
+pub use mesh_settings::{SettingChange, SettingStatus, SettingsChange, SettingsReport};
 pub use operations::{Control, ControlError, Operation, Operations};
 pub use paths::PathStatus;
 pub use purge::{
@@ -103,8 +106,10 @@ pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusRepo
 pub use tokens::{TokenChange, TokenStatus};
 pub use waf::{WafChange, WafMatches, WafReport, WafSuggestions};
 pub use why::{WhyReport, span};
+pub use zones::{ZoneStatus, ZonesReport};
 
 pub use crate::services::{CheckService, ServiceSource, ServiceView, ServiceViews};
+pub use crate::settings::{Departure, DepartureState};
 pub use starling_cluster::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};
 
 /// The time that a region's Raft group has to remove a member.

@@ -57,6 +57,10 @@ pub trait Control: Send + Sync {
     /// Returns notes on the changes that need a restart.
     fn reload(&self) -> Operation<Vec<String>>;
 
+    fn settings(&self) -> Option<Arc<dyn crate::settings::Applier>> {
+        None
+    }
+
     /// Where visitors reach this node.
     fn public(&self) -> Public {
         Public::default()
@@ -190,7 +194,7 @@ impl Operations {
     }
 
     /// Runs a change of a region's log. A change that has begun and has no result may still be committed.
-    async fn commit<T: Send + 'static>(
+    pub(super) async fn commit<T: Send + 'static>(
         &self,
         timeout: Duration,
         change: impl Future<Output = Result<T, CommitError>> + Send + 'static,

@@ -57,6 +57,7 @@ pub(super) enum Relayed {
     Survey { service: String, selectors: Vec<Selector> },
     Functions(Option<String>),
     WafSettle,
+    Settings(bool),
     WafEvents { services: Option<BTreeSet<String>>, limit: usize },
 }
 
@@ -261,6 +262,7 @@ impl AdminState {
             Relayed::WafEvents { services, limit } => {
                 self.observed(services, limit).map(|found| json!(found))
             }
+            Relayed::Settings(after_change) => self.departures(after_change).await.map(|all| json!(all)),
             Relayed::Staged => Ok(json!(self.staged_here())),
             Relayed::Audit(filter) => match self.audit.read(filter).await {
                 Ok(entries) => Ok(json!(entries)),

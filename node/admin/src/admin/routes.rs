@@ -37,6 +37,8 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         super::blackholes::routes(),
         catalog(),
         super::records::routes(),
+        super::mesh_settings::routes(),
+        super::zones::routes(),
         changes::routes(),
         protection::routes(),
         waf::routes(),

@@ -151,6 +151,13 @@ pub(super) fn check_url(url: &str) -> Result<(Uri, OriginSettings), String> {
 }
 
 async fn entries_at(url: &str) -> Result<Vec<String>, String> {
+    let body = fetch(url, BODY_BYTES_MAX).await?;
+    let parsed = spawn_blocking(move || list::entries_in(&text::lossy(body))).await;
+    parsed.map_err(|error| error.to_string())?
+}
+
+/// The body at a URL, after redirects.
+pub(super) async fn fetch(url: &str, bytes_max: usize) -> Result<Vec<u8>, String> {
     let mut url = url.to_owned();
     for _ in 0..=REDIRECTS_MAX {
         let (uri, server) = check_url(&url)?;
@@ -180,12 +187,11 @@ async fn entries_at(url: &str) -> Result<Vec<String>, String> {
         let mut body = Vec::new();
         while let Some(chunk) = response.body.next().await {
             body.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
-            if body.len() > BODY_BYTES_MAX {
-                return Err("it exceeds 32 MiB".to_owned());
+            if body.len() > bytes_max {
+                return Err(format!("it exceeds {} MiB", bytes_max >> 20));
             }
         }
-        let parsed = spawn_blocking(move || list::entries_in(&text::lossy(body))).await;
-        return parsed.map_err(|error| error.to_string())?;
+        return Ok(body);
     }
     Err("it redirects too often".to_owned())
 }

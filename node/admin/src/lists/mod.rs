@@ -11,7 +11,9 @@
 //! | `settings` | the keys of `[[lists]]` and `[geo]` |
 //! | `segments` | the entries of lists as records |
 //! | `feeds` | lists that follow URLs |
+//! | `downloads` | copies of MMDB files |
 
+mod downloads;
 mod feeds;
 mod segments;
 mod settings;
@@ -41,6 +43,7 @@ use tokio::{
 
 use self::segments::{Change, FOR_EVER};
 pub use self::{
+    downloads::GeoSource,
     feeds::{Feed, without_query},
     segments::Origin,
     settings::{GeoSettings, ListSettings, Settings},

@@ -91,8 +91,17 @@ pub fn change_id(at: Hlc) -> String {
 
 /// The versions of a service, the oldest first, and the number of the one in effect.
 pub fn of(catalog: &Catalog, name: &str) -> (Vec<Version>, Option<u64>) {
+    with_current(catalog, name, catalog.service(name))
+}
+
+/// The same for anything else that keeps its history under this name.
+pub(crate) fn with_current(
+    catalog: &Catalog,
+    name: &str,
+    current: Option<&ServiceChange>,
+) -> (Vec<Version>, Option<u64>) {
     let mut versions = stored(catalog, name);
-    let current = catalog.service(name).map(|change| include(&mut versions, change));
+    let current = current.map(|change| include(&mut versions, change));
     let number = current.map(|at| versions[at].number);
     (versions, number)
 }

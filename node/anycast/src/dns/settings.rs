@@ -12,7 +12,7 @@ starling_proto::settings! {
     pub struct Settings {
         /// The server listens on these addresses, on UDP and TCP. A reply leaves from the address that received the
         /// query, also on `0.0.0.0` and `[::]`.
-        listen: Vec<SocketAddr> = address().list().required(),
+        listen: Vec<SocketAddr> = address().list().shown("the node's public addresses, at `port`"),
         /// Each address has this many UDP sockets; 0 means one per core.
         udp_sockets: usize = number(0..=256).default(0),
         /// No UDP reply is larger. The default passes everywhere unfragmented, and the maximum passes Ethernet over
@@ -78,7 +78,8 @@ starling_proto::settings! {
         ttl_s: Option<u32> = seconds(..).optional().shown("`zone_ttl`"),
     }
 
-    /// A zone needs at least one name server. The first is the primary in the SOA record.
+    /// Without these tables, [nodes of the mesh](settings.md#dns) are the name servers. The first is the primary in the SOA
+    /// record.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NameserverSettings {
         /// The server has this absolute name.
@@ -125,17 +126,20 @@ starling_proto::settings! {
 impl Settings {
     /// Checks the zones and the PoPs of `[anycast]`, and tells the routes whether there is a fallback.
     pub fn complete(&self, section: &Section<'_>, routes: Option<&mut traffic::Settings>) {
-        if let Err(error) = self.check() {
+        // The roster supplies those that are not written.
+        let mut named = self.clone();
+        for zone in named.zones.iter_mut().filter(|zone| zone.nameservers.is_empty()) {
+            zone.nameservers
+                .push(NameserverSettings { name: "ns.invalid.".to_owned(), addresses: Vec::new() });
+        }
+        if let Err(error) = named.check() {
             section.problem(&error.key, error.message);
         }
-        section.ensure(!self.listen.is_empty(), "listen", "the server needs at least one address");
         section.ensure(!self.zones.is_empty(), "zones", "there is nothing to answer for: add [[dns.zones]]");
         if self.rate.replies_per_second > 0 && self.rate.burst == 0 {
             section.problem("rate.burst", "found 0, but a rate limit needs a burst of at least 1");
         }
-        let Some(routes) = routes.filter(|routes| !routes.places.is_empty()) else {
-            return section.problem("zones", "no PoP has addresses to answer with: add [[anycast.pops]]");
-        };
+        let Some(routes) = routes else { return };
         routes.has_fallback = self.zones.iter().all(|zone| zone.fallback.is_some());
         for (pop, places) in &routes.places {
             for message in places.clients.iter().filter_map(|prefix| self.check_clients(prefix).err()) {

@@ -64,7 +64,7 @@ impl Deps<'_> {
                 edge: edge.clone(),
                 public: core.public.subscribe(),
                 draining: core.draining.clone(),
-                routes: routing.routes(),
+                routes: routing.reloader(),
                 reload: Arc::clone(self.reload),
                 reporter: Arc::clone(&reporter),
             }),
@@ -141,7 +141,8 @@ impl Deps<'_> {
                 group: mesh.replication.group.status(),
                 leases: mesh.replication.leases.clone(),
             }),
-            routes: self.routing.routes(),
+            routes: Some(self.routing.driver()),
+            settings: self.reload.settings.clone(),
             zones: self.routing.zones(),
             roster: core.roster.clone(),
             buckets: core.buckets.clone(),
@@ -195,9 +196,10 @@ impl Deps<'_> {
         metrics.register(listeners.front.counters());
         listeners.certificates().into_iter().for_each(|set| metrics.register(set));
         metrics.register(acme.clone());
-        metrics.register(routing.routes());
+        metrics.register(routing.driver());
+        metrics.register(self.reload.settings.clone());
         metrics.register(routing.bgp());
-        metrics.register(routing.dns_counters());
+        metrics.register(routing.dns_metrics());
         metrics.register(core.roster.clone());
         if let Some(mesh) = &core.mesh {
             metrics.register(LinkMetrics(mesh.link.clone(), mesh.gossip.view()));

@@ -25,8 +25,8 @@ const SECTIONS: [(&str, &str); 18] = [
     ("anycast.queue_ms", CAPACITY),
     ("anycast.bandwidth_bytes", CAPACITY),
     ("anycast", ""),
-    ("dns.zones", ""),
-    ("dns.nsid", ""),
+    ("node.shared_dirs", ""),
+    ("node.acme_hook", ""),
 ];
 const CAPACITY: &str = "anycast (capacity and limits)";
 

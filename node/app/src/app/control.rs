@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use super::reload::Reload;
 use crate::{
     admin::{Control, ControlError, DrainBody, DrainStatus, Operation, TargetUrl, WarmResult},
-    anycast::Routes,
     edge::Edge,
     records::CommitError,
     routing,
@@ -27,7 +26,7 @@ pub struct NodeControl {
     pub edge: Edge,
     pub public: watch::Receiver<Public>,
     pub draining: watch::Sender<bool>,
-    pub routes: Option<Routes>,
+    pub routes: routing::Reloader,
     pub reporter: Arc<Reporter>,
     pub reload: Arc<Reload>,
 }
@@ -53,7 +52,11 @@ impl Control for NodeControl {
     }
 
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus> {
-        routing::set_draining(self.routes.clone(), self.draining.clone(), draining, body).boxed()
+        routing::set_draining(self.routes.routes(), self.draining.clone(), draining, body).boxed()
+    }
+
+    fn settings(&self) -> Option<Arc<dyn starling_admin::settings::Applier>> {
+        Some(Arc::new(self.reload.settings.clone()))
     }
 
     fn public(&self) -> Public {

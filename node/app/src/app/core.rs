@@ -348,7 +348,7 @@ impl Core {
     }
 
     pub(super) fn start_checks(&self, admin: &AdminState, routing: &Routing) {
-        self.tasks.keep_until("checks", &self.stop, admin.clone().watch_nodes(routing.routes()));
+        self.tasks.keep_until("checks", &self.stop, admin.clone().watch_nodes(Some(routing.driver())));
     }
 
     /// Starts what keeps lists and functions current. The node of the first rank does their periodic work.

@@ -25,6 +25,7 @@ pub(super) async fn start(core: &Core, config: &Config, sources: Option<&Sources
         secret_file: config.outline.file("mesh.secret_file"),
         audit: core.audit.clone(),
         config_file: sources.and_then(|sources| sources.file.clone()),
+        listeners: [config.front.http.clone(), config.front.https.clone()],
         invites: invites.clone(),
         view: mesh.gossip.view(),
         clock: core.clock,

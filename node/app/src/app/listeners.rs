@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
+use starling_proto::roster::Public;
 
 use crate::{
     admin::Admin,
@@ -11,7 +12,6 @@ use crate::{
     identity::Identity,
     mesh::Mesh,
     process::service_manager,
-    routing::Routing,
     secret::ClusterSecret,
 };
 
@@ -58,15 +58,13 @@ impl Listeners {
         vec![self.front.certificates(), self.admin_certificates.clone()]
     }
 
-    pub fn addresses(&self, config: &Config, mesh: Option<&Mesh>, routing: &Routing) -> Addresses {
-        let all = self.front.addresses();
-        let (http, https) = all.split_at(config.front.http.len().min(all.len()));
+    pub fn addresses(&self, public: Public, mesh: Option<&Mesh>) -> Addresses {
         Addresses {
-            http: http.to_vec(),
-            https: https.to_vec(),
+            http: public.http,
+            https: public.https,
             admin: self.admin.addresses(),
             mesh: mesh.map(|mesh| mesh.listen),
-            dns: routing.dns_addresses().to_vec(),
+            dns: public.dns,
         }
     }
 }

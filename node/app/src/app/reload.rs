@@ -1,5 +1,5 @@
-//! Reloads services, rules, lists, certificates, the ticket, routes and routers, DNS zones, the receivers of logs, traces and alerts,
-//! and the file of the access log.
+//! Reloads services, rules, lists, certificates, the ticket, routes and routers, the sections that the mesh can set, and the file
+//! of the access log.
 //!
 //! The sources are read as at startup. An invalid configuration is reported and changes nothing.
 
@@ -8,20 +8,18 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use starling_base::tasks::{Supervisor, spawn_blocking};
 
-use super::{applied::Applied, core::Core, listeners::Listeners};
+use super::{applied::Applied, core::Core, listeners::Listeners, settings::Settings};
 use crate::{
     access_log::AccessLog,
     acme::Acme,
     config::{self, Config, Sources},
-    forward::Forwarder,
     front::{CertificateError, Certificates},
     gossip::Gossip,
     identity::Identity,
     mesh::MeshSettings,
     process::service_manager,
-    routing::{self, Reloader, Routing},
+    routing,
     services::{FileServices, Reconciler},
-    telemetry::Telemetry,
 };
 
 /// The sources of a node's configuration, and what they held at its start.
@@ -31,7 +29,6 @@ pub type Started = (Sources, Applied);
 pub struct Reload {
     pub sources: Option<Sources>,
     services: FileServices,
-    lists: crate::lists::Lists,
     services_digest: tokio::sync::watch::Sender<u64>,
     certificates: Certificates,
     admin_certificates: Certificates,
@@ -39,9 +36,7 @@ pub struct Reload {
     identity: Arc<Identity>,
     gossip: Option<Gossip>,
     access_log: AccessLog,
-    telemetry: Telemetry,
-    forwarder: Forwarder,
-    routes: Reloader,
+    pub(crate) settings: Settings,
     pub applied: Arc<Applied>,
     /// It covers the tasks that a reload starts.
     tasks: Supervisor,
@@ -56,7 +51,7 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
     let mesh = mesh.as_ref().map(|mesh| MeshSettings { ticket: None, ..mesh.clone() });
     let listeners =
         (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
-    let listeners = (listeners, &config.outline.added.tcp_congestion);
+    let listeners = (listeners, &config.outline.added.tcp_congestion, &config.outline.added.public_addresses);
     let mut fixed = BTreeMap::from([
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
         (
@@ -78,20 +73,18 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
 
 impl Reload {
     /// Without sources, a reload only reads the certificates again and reopens the access log.
-    pub fn new(
+    pub(super) fn new(
         started: Option<Started>,
         core: &Core,
         listeners: &Listeners,
         services: &Reconciler,
-        routing: &Routing,
         acme: &Acme,
-        forwarder: &Forwarder,
+        settings: Settings,
     ) -> Self {
         let (sources, applied) = started.unzip();
         Self {
             sources,
             services: services.of_file(),
-            lists: core.lists.clone(),
             services_digest: core.services_digest.clone(),
             certificates: listeners.front.certificates(),
             admin_certificates: listeners.admin_certificates.clone(),
@@ -99,9 +92,7 @@ impl Reload {
             identity: Arc::clone(&core.identity),
             gossip: core.mesh.as_ref().map(|mesh| mesh.gossip.clone()),
             access_log: core.access_log.clone(),
-            telemetry: core.telemetry.clone(),
-            forwarder: forwarder.clone(),
-            routes: routing.reloader(),
+            settings,
             applied: Arc::new(applied.unwrap_or_default()),
             tasks: Supervisor::current(),
             turn: Mutex::default(),
@@ -149,22 +140,15 @@ impl Reload {
                 changes.push(Box::new(move || gossip.renew_ticket(ticket)));
             }
         }
-        if let Some(Config { acme, outline, .. }) = &config {
-            self.acme
-                .configure(acme.clone(), &outline.added.acme)
-                .map_err(|error| format!("acme.ca_file {error}"))?;
-        }
         // Nothing can fail from here on.
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
         let (pending, services) = (self.applied.update(&config), config.take_services());
-        let mut notes = self.routes.run(config.anycast, config.dns.as_ref());
-        self.telemetry.configure(&config.telemetry);
-        self.forwarder.configure(&config.purge_forward);
-        self.lists.configure(config.lists);
+        let digest = config.services_digest;
+        let mut notes = self.settings.reload(config);
         self.services.replace(services);
-        self.services_digest.send_replace(config.services_digest);
+        self.services_digest.send_replace(digest);
         notes.extend([true, false].into_iter().flat_map(|is_deleted| self.services.overridden(is_deleted)));
         notes.extend(pending);
         Ok(notes)

@@ -9,8 +9,13 @@ use super::{
     ConfigError, Place, Problem, Sources,
     document::Document,
     overrides::{self, find, set},
+    services::canonical,
 };
-use crate::{identity::NodeSettings, join::Membership, metrics};
+use crate::{
+    identity::NodeSettings,
+    join::{Membership, config_file::PACKAGED},
+    metrics,
+};
 
 /// What the operator has said about the machine, in a configuration that need not be valid yet.
 pub struct Given {
@@ -45,7 +50,12 @@ pub(super) fn apply(root: &mut Value) -> Option<Problem> {
 
     let membership = Membership::of(&data);
     let file = membership.file().display().to_string();
-    let keys = match membership.keys() {
+    let has_listeners = ["node.http", "node.https"].iter().any(|path| find(root, path).is_some());
+    let listeners = if has_listeners { Ok(Vec::new()) } else { membership.listeners() };
+    if listeners.as_ref().is_ok_and(|keys| !keys.is_empty()) {
+        remove_example(root);
+    }
+    let keys = match listeners.and_then(|listeners| Ok([membership.keys()?, listeners].concat())) {
         Ok(keys) => keys,
         Err(error) => {
             return Some(Problem::new(Place::Named(file), "", &format!("the file cannot be read: {error}")));
@@ -59,6 +69,20 @@ pub(super) fn apply(root: &mut Value) -> Option<Problem> {
         }
     }
     None
+}
+
+/// The package's example serves a local port for all hosts, which the mesh's listeners must not make public.
+fn remove_example(root: &mut Value) {
+    let services = |root: &Value| find(root, "services").map(|all| all.items().to_vec()).unwrap_or_default();
+    let examples = Document::parse("", PACKAGED, "").map(|file| services(&file.root)).unwrap_or_default();
+    let Content::Table(entries) = &mut root.content else { return };
+    entries.retain_mut(|entry| match &mut entry.value.content {
+        Content::List(all) if entry.name == "services" => {
+            all.retain(|service| examples.iter().all(|example| canonical(example) != canonical(service)));
+            !all.is_empty()
+        }
+        _ => true,
+    });
 }
 
 fn node(root: &Value) -> NodeSettings {

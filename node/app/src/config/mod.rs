@@ -12,6 +12,7 @@
 //! | `definition` | the form in which the mesh stores a service |
 //! | `flags` | the options of `starling node` |
 //! | `machine` | the values that come from the data directory and the size of the machine |
+//! | `shared` | the sections that the mesh sets for all nodes |
 //! | `shown` | the services of the file as the API shows them |
 //! | `outline` | the keys that are set, without their secrets |
 //! | `problem` | error messages |
@@ -30,6 +31,7 @@ mod problem;
 mod schema;
 mod sections;
 mod services;
+pub(crate) mod shared;
 mod shown;
 mod spelling;
 #[cfg(test)]
@@ -145,6 +147,11 @@ pub fn load_outline(sources: &Sources) -> Outline {
     Outline::of(&document.root)
 }
 
+/// Checks a text for the settings of a mesh, as a node with the default configuration would. Returns its sections.
+pub fn check_settings(text: &str) -> Result<Vec<&'static str>, ConfigError> {
+    Ok(shared::check(&mut Config::default(), text)?.into_iter().map(|(name, _)| name).collect())
+}
+
 /// Returns the address at which the node's own machine reaches its admin API.
 pub fn load_admin(sources: &Sources) -> Result<SocketAddr, ConfigError> {
     let listen = load_part(sources, &["node.admin"], |root| {
@@ -181,7 +188,8 @@ fn read(mut document: Document<'_>, sources: &Sources) -> Result<Config, ConfigE
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
     let services_digest = services::digest(&document, &sources.origins);
-    let outline = Outline::of(&document.root);
+    let mut outline = Outline::of(&document.root);
+    outline.own = shared::Own::take(&mut document.root);
     let written = shown::written(&document.root);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
     config.services_digest = services_digest;

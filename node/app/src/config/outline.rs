@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeSet,
+    net::IpAddr,
     path::{Path, PathBuf},
     sync::{Arc, LazyLock},
 };
@@ -27,7 +28,7 @@ const SHOWN: &str = "node.name node.region node.pop node.data node.http node.htt
     services.key.query services.policy.store_set_cookie anycast.prefixes anycast.capacity anycast.bgp.asn \
     anycast.rpki.asn purge_forward.api purge_forward.service purge_forward.name \
     anycast.bgp.peers.address anycast.bgp.peers.asn anycast.pops.pop anycast.pops.ipv4 anycast.pops.ipv6 dns.listen \
-    dns.zones.name node.tcp_congestion";
+    dns.zones.name dns.zones.names dns.port logs.name node.public_addresses node.tcp_congestion";
 /// These show their scheme, host and port.
 const SHOWN_URLS: [&str; 2] = ["services.origins", "services.origins.url"];
 /// These name files that the node reads, as do the keys that end in `_file`.
@@ -40,6 +41,7 @@ const WRITTEN_FILES: [&str; 2] = ["log.access_file", "anycast.bird.file"];
 pub struct Outline {
     settings: Arc<Vec<Setting>>,
     pub(crate) added: AddedKeys,
+    pub(super) own: super::shared::Own,
 }
 
 starling_proto::settings! {
@@ -52,6 +54,14 @@ starling_proto::settings! {
         /// such as `"bbr"` or `"cubic"`.
         tcp_congestion as "node.tcp_congestion": Option<String> = text().optional().shown("the system's"),
         acme: crate::acme::DnsSettings = flatten(),
+        /// Visitors reach the node at these addresses, and the mesh's DNS answers with them.
+        public_addresses as "node.public_addresses": Vec<IpAddr> = ip().list().shown("[found](settings.md#addresses)"),
+        /// The [settings of the mesh](settings.md#secrets-and-files) may name files in these directories, and in no others.
+        shared_dirs as "node.shared_dirs": Vec<PathBuf> =
+            file().list_or(&["/etc/starling/shared", "/usr/share/GeoIP", "/var/lib/GeoIP"]),
+        /// Without `listen`, the server uses this port.
+        dns_port as "dns.port": u16 = number(..).default(crate::routing::DNS_PORT),
+        geo: crate::lists::GeoSource = flatten(),
     }
 }
 
@@ -72,7 +82,7 @@ impl Outline {
         let mut settings = Vec::new();
         collect(root, "", "", &mut settings);
         settings.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-        Self { settings: Arc::new(settings), added: AddedKeys::default() }
+        Self { settings: Arc::new(settings), ..Self::default() }
     }
 
     pub(super) fn with(self, added: AddedKeys) -> Self {

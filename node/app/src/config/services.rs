@@ -171,22 +171,23 @@ pub(super) fn catch_all(urls: &[String], document: &mut Document<'_>) -> Option<
 
 /// A hash of the file's services and rules, and of `--origin`. Comments, layout and the order of keys do not count.
 pub(super) fn digest(document: &Document<'_>, origins: &[String]) -> u64 {
-    fn written(value: &Value) -> String {
-        match &value.content {
-            Content::Text(text) | Content::Bare(text) => format!("{text:?}"),
-            Content::Date => String::new(),
-            Content::List(items) => format!("[{}]", items.iter().map(written).collect::<Vec<_>>().join(",")),
-            Content::Table(entries) => {
-                let entries =
-                    entries.iter().map(|entry| format!("{:?}={}", entry.name, written(&entry.value)));
-                format!("{{{}}}", Vec::from_iter(BTreeSet::from_iter(entries)).join(","))
-            }
-        }
-    }
     let tables = ["services", "rules"].into_iter().filter_map(|key| document.root.entry(key));
-    let services: String = tables.map(|table| written(&table.value)).collect();
+    let services: String = tables.map(|table| canonical(&table.value)).collect();
     let hash = blake3::hash(format!("{services} {}", origins.join(" ")).as_bytes());
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
+
+/// A value without its layout and the order of its keys.
+pub(super) fn canonical(value: &Value) -> String {
+    match &value.content {
+        Content::Text(text) | Content::Bare(text) => format!("{text:?}"),
+        Content::Date => String::new(),
+        Content::List(items) => format!("[{}]", items.iter().map(canonical).collect::<Vec<_>>().join(",")),
+        Content::Table(entries) => {
+            let entries = entries.iter().map(|entry| format!("{:?}={}", entry.name, canonical(&entry.value)));
+            format!("{{{}}}", Vec::from_iter(BTreeSet::from_iter(entries)).join(","))
+        }
+    }
 }
 
 /// The host name that all origins share, if there is one. Most sites answer only to their own name, while a first trial

@@ -98,6 +98,7 @@ impl Examiner {
         findings.extend(of_ports.into_iter().chain(of_origins));
         findings.extend(problems::findings(&self.reporter, &status, service, self.has_https));
         findings.extend(self.of_guards(service));
+        findings.extend(self.reporter.settings.findings());
         findings.sort();
         findings.dedup();
         if findings.len() > FINDINGS_MAX {

@@ -4,6 +4,7 @@
 //! write there, which the renewal of its ticket needs.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     net::{IpAddr, SocketAddr},
     os::unix::fs::DirBuilderExt,
@@ -18,7 +19,7 @@ use starling_proto::{
     ticket::{Ticket, cluster_key_from_text, cluster_key_to_text},
 };
 
-use super::{ClusterKey, address, protocol::Grant};
+use super::{ClusterKey, address, config_file, protocol::Grant};
 use crate::{identity, text};
 
 pub const KEY_FILE: &str = "cluster.key";
@@ -28,6 +29,10 @@ const TICKET_FILE: &str = "node.ticket";
 const PERMIT_FILE: &str = "renewal.permit";
 /// The key that the node had alone. It opens the tokens that were sealed then.
 const FORMER_KEY_FILE: &str = "former.key";
+/// The listeners of the mesh, for a node whose configuration names none.
+const LISTENERS_FILE: &str = "listeners.toml";
+/// An `[acme]` that holds until the mesh has that setting.
+const ACME_FILE: &str = "acme.toml";
 /// It is written last, so a directory without it counts as empty.
 const MEMBER_FILE: &str = "member.toml";
 
@@ -109,6 +114,43 @@ impl Membership {
         Ok(keys)
     }
 
+    /// Keeps the public listeners of a configuration, for when the node's own names none.
+    pub fn inherit_listeners(&self, config: &str) -> anyhow::Result<()> {
+        let note =
+            "# The node has these listeners unless its configuration sets `node.http` or `node.https`.";
+        config_file::listeners(&config.parse()?)
+            .map_or(Ok(()), |keys| self.write(LISTENERS_FILE, &format!("{note}\n{keys}")))
+    }
+
+    /// Keeps the `[acme]` of a configuration, until the mesh has that setting.
+    pub fn inherit_acme(&self, config: &str) -> anyhow::Result<()> {
+        let mut tables: toml::Table = config.parse()?;
+        tables.retain(|name, table| name == "acme" && table.get("email").is_some());
+        if tables.is_empty() { Ok(()) } else { self.write(ACME_FILE, &tables.to_string()) }
+    }
+
+    /// The inherited listeners, in the form of [`Self::keys`].
+    pub(crate) fn listeners(&self) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
+        let file = self.0.join(LISTENERS_FILE);
+        if !file.exists() || !self.file().exists() {
+            return Ok(Vec::new());
+        }
+        let mut lists: BTreeMap<String, Vec<String>> =
+            toml::from_str(&text::read(&file)?).context(LISTENERS_FILE)?;
+        Ok([("node.http", "http"), ("node.https", "https")]
+            .map(|(path, key)| (path, lists.remove(key).unwrap_or_default()))
+            .into())
+    }
+
+    pub(crate) fn first_acme(&self) -> Option<String> {
+        text::read(&self.0.join(ACME_FILE)).ok()
+    }
+
+    pub(crate) fn forget_first_acme(&self) {
+        // The next start tries again.
+        let _ = fs::remove_file(self.0.join(ACME_FILE));
+    }
+
     /// The cluster of which the node is a member.
     pub fn cluster(&self) -> Option<NodeId> {
         let text = text::read(&self.0.join(PUBLIC_FILE)).ok().filter(|_| self.file().exists())?;
@@ -141,6 +183,7 @@ impl Membership {
         self.write(TICKET_FILE, &grant.ticket)?;
         self.write(PERMIT_FILE, &grant.permit)?;
         grant.secret.iter().try_for_each(|secret| self.write(SECRET_FILE, secret))?;
+        self.inherit_listeners(grant.listeners.as_deref().or(grant.config.as_deref()).unwrap_or_default())?;
         self.complete(cluster, member)
     }
 

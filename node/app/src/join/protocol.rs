@@ -70,6 +70,8 @@ pub struct Grant {
     pub secret: Option<String>,
     /// The text of the signer's configuration file.
     pub config: Option<String>,
+    /// A configuration with the signer's listeners, which need not come from its file.
+    pub listeners: Option<String>,
     /// The mesh addresses of some live nodes.
     pub peers: Vec<String>,
     /// The address from which the request came.

@@ -45,6 +45,8 @@ pub(crate) struct Signer {
     pub ticket_lifetime_ms: u64,
     pub secret_file: Option<PathBuf>,
     pub config_file: Option<PathBuf>,
+    /// Those for HTTP, and those for HTTPS.
+    pub listeners: [Vec<SocketAddr>; 2],
     pub invites: Invites,
     pub audit: Audit,
     pub view: watch::Receiver<Arc<View>>,
@@ -130,11 +132,14 @@ impl Signer {
         let others = view.nearest(|other| ![view.me, claim.node].contains(&other.node));
         let peers =
             [view.me].into_iter().chain(others).take(PEERS_MAX).filter_map(|id| view.members.get(&id));
+        let [http, https] =
+            self.listeners.each_ref().map(|all| Vec::from_iter(all.iter().map(ToString::to_string)));
         Ok(Grant {
             permit: self.key.sign(&Statement::Permit(claim.node)),
             ticket: self.key.issue(claim)?.to_text(),
             secret: read(&self.secret_file)?,
             config: read(&self.config_file)?,
+            listeners: Some(format!("[node]\nhttp = {http:?}\nhttps = {https:?}\n")),
             peers: peers.map(|peer| peer.profile.addresses.mesh.to_string()).collect(),
             seen_as: None,
         })

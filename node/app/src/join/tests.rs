@@ -61,3 +61,27 @@ fn an_adopted_file_loses_what_describes_the_other_machine() {
     let ours = "node = { data = '/var/lib/starling', weight = 2 }\nmesh = { dead_after_ms = 9 }";
     assert_eq!(config_file::adopted(theirs, data).unwrap().parse::<toml::Table>(), ours.parse());
 }
+
+#[test]
+fn a_changed_file_without_listeners_gets_those_of_the_mesh_and_loses_the_example() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, member) =
+        (dir.path().join("data"), "name = 'a'\nregion = 'eu'\npop = 'lon'\nmesh = '127.0.0.1:7000'");
+    let membership = Membership::of(&data);
+    membership.found(&toml::from_str(member).unwrap()).unwrap();
+    let theirs = "[node]\nhttp = ['203.0.113.1:80', '203.0.113.2:80', '127.0.0.1:81']\nhttps = 443\n[acme]\nemail = 'a@b.test'";
+    membership.inherit_listeners(theirs).and(membership.inherit_acme(theirs)).unwrap();
+    // Later releases must read these.
+    let stored = fs::read_to_string(data.join("mesh/listeners.toml")).unwrap();
+    assert!(stored.ends_with("\nhttp = [\"0.0.0.0:80\"]\nhttps = [\"443\"]\n"), "{stored}");
+    assert_eq!(membership.first_acme().unwrap(), "[acme]\nemail = \"a@b.test\"\n");
+
+    let file = config_file::PACKAGED.replace("/var/lib/starling", data.to_str().unwrap());
+    let served = |file: &str| {
+        let config = load(dir.path(), file);
+        format!("{:?} {:?} {}", config.front.http, config.front.https, config.services.len())
+    };
+    assert_eq!(served(&file), "[0.0.0.0:80] [0.0.0.0:443] 0");
+    assert_eq!(served(&file.replace("\"*\"", "'a.test'")), "[0.0.0.0:80] [0.0.0.0:443] 1");
+    assert_eq!(served(&file.replace("[node]", "[node]\nhttp = 81")), "[0.0.0.0:81] [] 1");
+}

@@ -33,6 +33,8 @@ pub(super) struct DrainTiming {
     pub(super) sidecar_poll: Duration,
     /// The time until cached DNS answers expire, if DNS routes to this PoP.
     dns_ttl: Option<Duration>,
+    /// DNS names this node rather than an address of its whole PoP.
+    pub(super) has_own_address: bool,
 }
 
 impl DrainTiming {
@@ -47,6 +49,7 @@ impl DrainTiming {
                 .min(stop_limit / GRACEFUL_SHUTDOWN_DIVISOR),
             sidecar_poll: if has_sidecar { pause * SIDECAR_POLLS } else { Duration::ZERO },
             dns_ttl,
+            has_own_address: false,
         }
     }
 }
@@ -54,14 +57,14 @@ impl DrainTiming {
 impl Routing {
     /// The longest that [`leave`](Self::leave) takes.
     pub fn stop_limit(&self) -> Duration {
-        self.routes.as_ref().map(|_| self.timing.lock().stop_limit).unwrap_or_default()
+        self.routes().map(|_| self.reloader.timing.lock().stop_limit).unwrap_or_default()
     }
 
     /// Drains within `anycast.stop_limit_ms`. The node signals graceful shutdown, withdraws all routes, and waits for
     /// routers, resolvers and the remaining traffic. It serves requests throughout.
     pub async fn leave(&self) {
-        let Some(routes) = &self.routes else { return };
-        let timing = *self.timing.lock();
+        let Some(routes) = self.routes() else { return };
+        let timing = *self.reloader.timing.lock();
         let limit = Instant::now() + timing.stop_limit;
         let was_announced = routes.now().is_some_and(|news| news.decision.is_announced);
         if was_announced {
@@ -73,12 +76,12 @@ impl Routing {
             // Nodes that stop at the same time have announced it by then.
             sleep_until(limit.min(Instant::now() + GOSSIP_DELAY)).await;
         }
-        let dns_ttl = timing.dns_ttl.filter(|_| self.is_the_last_of_its_pop());
+        let dns_ttl = timing.dns_ttl.filter(|_| self.changes_answers(timing.has_own_address));
         if timeout_at(limit, routes.leave()).await.is_err() || (!was_announced && dns_ttl.is_none()) {
             return;
         }
         let told = async {
-            if let Some(bgp) = &self.bgp {
+            if let Some(bgp) = &self.reloader.bgp {
                 bgp.withdrawn().await;
             }
             // Until then a reconnecting client would return here.
@@ -103,14 +106,18 @@ impl Routing {
         }
     }
 
-    /// Whether DNS sends clients to other PoPs when this node goes, and they have addresses.
-    fn is_the_last_of_its_pop(&self) -> bool {
-        let view = (self.view)();
+    /// Whether DNS sends clients to other addresses when this node goes.
+    fn changes_answers(&self, has_own_address: bool) -> bool {
+        let view = (self.reloader.view)();
         let Some(me) = view.members.get(&view.me) else { return false };
         let serves = |other: &Member| other.status == Status::Alive && !other.health.draining;
         let is_left =
             view.members.iter().any(|(id, other)| *id != view.me && is_near(me, other) && serves(other));
         let own = PopName::of(&me.profile.ticket.claim);
-        !is_left && self.weights.borrow().pops.iter().any(|pop| pop.name != own && pop.is_usable())
+        if is_left {
+            has_own_address
+        } else {
+            self.weights.borrow().pops.iter().any(|pop| pop.name != own && pop.is_usable())
+        }
     }
 }

@@ -3,9 +3,11 @@
 mod drain;
 mod drain_watcher;
 mod leave;
+mod places;
 mod public;
 mod reloader;
 mod reporter;
+mod sockets;
 mod warm_up;
 mod zones;
 
@@ -18,6 +20,7 @@ use starling_proto::{
     NodeId,
     members::{Member, View},
     purge::Catalog,
+    roster::Public,
     traffic::{Advert, PopName, Weights},
 };
 use tokio::sync::watch;
@@ -26,20 +29,24 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-pub(crate) use self::public::public_addresses;
 pub use self::{
     drain::set_draining,
     reloader::{Reloader, fixed},
     reporter::RoutesReporter,
     zones::Zones,
 };
-use self::{drain_watcher::DrainWatcher, leave::DrainTiming, warm_up::WarmUpGate};
+use self::{
+    drain_watcher::DrainWatcher, leave::DrainTiming, reloader::State, sockets::Sockets, warm_up::WarmUpGate,
+};
+pub(crate) use self::{public::public_addresses, reloader::DNS_PORT};
 use crate::{
     anycast::{self, Clients, Driver, Routes, bgp::Bgp, dns, driver::Mailbox},
+    channels::seen,
     clock::Clock,
     edge::Edge,
     front::GracefulClose,
     gossip::Gossip,
+    metrics::{Collector, Scrape},
     region::Group,
     trust::Trust,
 };
@@ -52,16 +59,17 @@ const CONVERGENCE: Duration = Duration::from_millis(500);
 /// The open announcers, before the first decision.
 pub struct Announcers {
     settings: Option<anycast::Settings>,
-    /// A node without prefixes and DNS has nothing to decide.
-    routes: Option<(Routes, Mailbox)>,
-    ttl: Duration,
+    dns: Option<dns::Settings>,
+    routes: (Routes, Mailbox),
     adverts: watch::Sender<Arc<Vec<Advert>>>,
     weights: watch::Sender<Arc<Weights>>,
     bgp: Option<Bgp>,
-    dns: Option<dns::Server>,
+    /// Every node has one, without zones and sockets while DNS is off.
+    server: dns::Server,
+    listeners: Option<dns::Listeners>,
     zones: Zones,
-    dns_addresses: Vec<SocketAddr>,
-    counters: Option<Arc<dns::Counters>>,
+    public: watch::Sender<Public>,
+    dns_port: u16,
     stop: DropGuard,
 }
 
@@ -83,20 +91,17 @@ pub struct Deps {
 
 /// The running driver and announcers.
 pub struct Routing {
-    routes: Option<Routes>,
+    reloader: Reloader,
     weights: watch::Receiver<Arc<Weights>>,
-    bgp: Option<Bgp>,
     dns_addresses: Vec<SocketAddr>,
-    counters: Option<Arc<dns::Counters>>,
-    timing: Arc<Mutex<DrainTiming>>,
-    names: Option<dns::Names>,
-    zones: Zones,
-    pop: PopName,
+    counters: Arc<dns::Counters>,
     graceful_close: GracefulClose,
-    view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     edge: Edge,
     stop: CancellationToken,
 }
+
+/// The counters of the DNS server while it has zones.
+pub(crate) struct DnsMetrics(dns::Names, Arc<dns::Counters>);
 
 impl Announcers {
     /// Binds the DNS listener and starts the BGP sessions, without routes. Dropping the result stops them.
@@ -107,91 +112,130 @@ impl Announcers {
         tasks: &TaskTracker,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
-        let (ttl, zones) = (ttl(dns), Zones::default());
+        let zones = Zones::default();
         dns.inspect(|settings| zones.set(settings));
         let (adverts, wanted) = watch::channel(Arc::default());
         let (weights, weighed) = watch::channel(Arc::default());
-        let dns = dns.map(|settings| dns::Server::bind(settings, weighed)).transpose()?;
+        let server = dns::Server::bind(&no_zones(), weighed)?;
+        // What is not written comes from the roster, once the node runs.
+        let written = dns.filter(|dns| dns.zones.iter().all(|zone| !zone.nameservers.is_empty()));
+        written.map(|dns| server.names().renew(dns)).transpose()?;
+        let listeners = dns.map(|dns| server.names().listen(dns)).transpose()?;
         let speaker = settings.as_ref().and_then(|settings| settings.bgp.as_ref());
         let bgp = speaker
             .map(|speaker| Bgp::start(speaker, &wanted, tasks, &stop))
             .transpose()
             .context("anycast.bgp")?;
-        let dns_addresses = dns.as_ref().map(dns::Server::addresses).unwrap_or_default();
-        let counters = dns.as_ref().map(dns::Server::counters);
-        let stop = stop.drop_guard();
-        let routes = (settings.is_some() || dns.is_some()).then(|| Routes::channel(clock));
-        Ok(Self { settings, routes, ttl, adverts, weights, bgp, dns, zones, dns_addresses, counters, stop })
+        Ok(Self {
+            settings,
+            dns: dns.cloned(),
+            routes: Routes::channel(clock),
+            adverts,
+            weights,
+            bgp,
+            server,
+            listeners,
+            zones,
+            public: watch::Sender::default(),
+            dns_port: DNS_PORT,
+            stop: stop.drop_guard(),
+        })
     }
 
+    /// Gives DNS the node's addresses, and the port for settings without `listen`. It adds its listeners to `public`.
+    pub(crate) fn at(self, public: watch::Sender<Public>, dns_port: u16) -> Self {
+        Self { public, dns_port, ..self }
+    }
+
+    /// A node without prefixes and DNS has nothing to decide.
     pub fn routes(&self) -> Option<Routes> {
-        self.routes.as_ref().map(|(routes, _)| routes.clone())
+        (self.settings.is_some() || self.dns.is_some()).then(|| self.driver())
     }
 
-    /// The DNS names, if this node serves DNS.
+    /// The handle of a driver that may start later, and has no decision until then.
+    pub(crate) fn driver(&self) -> Routes {
+        self.routes.0.clone()
+    }
+
+    /// The handle of the DNS server, which every node has.
     pub fn names(&self) -> Option<dns::Names> {
-        self.dns.as_ref().map(dns::Server::names)
+        Some(self.server.names())
     }
 
-    /// Starts the driver, unless the node has neither prefixes nor DNS.
+    /// Starts DNS, and the driver as soon as the node has prefixes or zones.
     pub fn run(self, pop: PopName, deps: Deps, tasks: &TaskTracker) -> Routing {
-        let names = self.names();
-        let stop = self.stop.disarm();
-        let settings = self.settings;
-        let timing =
-            settings.as_ref().map(|settings| DrainTiming::new(settings, &pop, self.ttl)).unwrap_or_default();
-        let (edge, view, bgp) = (deps.edge.clone(), Arc::clone(&deps.view), self.bgp.clone());
-        let (graceful_close, speaker) = (deps.graceful_close.clone(), self.bgp.clone());
+        let (is_driven, mut starts) = watch::channel(self.routes().is_some());
+        let (names, stop, (routes, mailbox)) = (self.server.names(), self.stop.disarm(), self.routes);
+        let settings = self.settings.unwrap_or_default();
+        let timing = DrainTiming::new(&settings, &pop, ttl(self.dns.as_ref()));
+        let mut sockets = Sockets::new(names.clone(), tasks.clone(), stop.clone());
+        if let Some((listeners, dns)) =
+            self.listeners.zip(self.dns.clone().filter(|dns| !dns.listen.is_empty()))
+        {
+            sockets.serve(listeners, dns);
+        }
+        let dns_addresses = sockets.addresses();
+        let reloader = Reloader {
+            routes: routes.clone(),
+            is_driven,
+            bgp: self.bgp.clone(),
+            names: self.server.names(),
+            zones: self.zones,
+            timing: Arc::new(Mutex::new(timing)),
+            pop: pop.clone(),
+            view: Arc::clone(&deps.view),
+            catalog: deps.catalog.clone(),
+            draining: deps.draining.subscribe(),
+            public: self.public,
+            failure: Arc::default(),
+            state: Arc::new((State::new(settings.clone(), self.dns, self.dns_port), sockets).into()),
+        };
+        let (edge, bgp, weights) = (deps.edge.clone(), self.bgp.clone(), self.weights.subscribe());
         let warm_up = WarmUpGate {
             trust: deps.trust,
             clock: deps.clock,
-            view: Arc::clone(&view),
+            view: Arc::clone(&deps.view),
             is_alone: deps.changes.is_none(),
             began_ms: deps.clock.up_ms(),
         };
-        let weights = self.weights.subscribe();
-        let routes = self.routes.map(|(routes, mailbox)| {
-            let parts = anycast::Parts {
-                me: deps.me,
-                pop: pop.clone(),
-                settings: settings.unwrap_or_default(),
-                view: deps.view,
-                changes: deps.changes,
-                clients: Arc::new(move || clients(&deps.edge)),
-                is_met: Arc::new(move || warm_up.is_open()),
-                is_told: Arc::new(move || bgp.as_ref().is_none_or(Bgp::is_advertised)),
-                clock: deps.clock,
-                adverts: self.adverts,
-                weights: self.weights,
-                catalog: deps.catalog,
-            };
-            tasks.keep("routes", &stop, Driver::new(parts, mailbox).run(stop.clone()));
-            let drain_watcher = DrainWatcher {
-                routes: routes.clone(),
-                draining: deps.draining,
-                graceful_close: deps.graceful_close,
-                bgp: speaker,
-                pause: timing.sidecar_poll.max(CONVERGENCE),
-                mesh: deps.mesh,
-            };
-            tasks.keep_until("drains", &stop, drain_watcher.run());
-            routes
-        });
-        if let Some(server) = self.dns {
-            tasks.keep("DNS", &stop, server.run(stop.clone()));
-        }
-        Routing {
-            routes,
-            weights,
-            bgp: self.bgp,
-            dns_addresses: self.dns_addresses,
-            counters: self.counters,
-            timing: Arc::new(Mutex::new(timing)),
-            names,
-            zones: self.zones,
+        let parts = anycast::Parts {
+            me: deps.me,
             pop,
-            graceful_close,
-            view,
+            settings,
+            view: deps.view,
+            changes: deps.changes,
+            clients: Arc::new(move || clients(&deps.edge)),
+            is_met: Arc::new(move || warm_up.is_open()),
+            is_told: Arc::new(move || bgp.as_ref().is_none_or(Bgp::is_advertised)),
+            clock: deps.clock,
+            adverts: self.adverts,
+            weights: self.weights,
+            catalog: deps.catalog,
+        };
+        let driver = Driver::new(parts, mailbox).run(stop.clone());
+        tasks.keep_until("routes", &stop, async move {
+            if seen(&mut starts, |is_driven| *is_driven).await.is_ok() {
+                driver.await;
+            }
+        });
+        let drain_watcher = DrainWatcher {
+            routes,
+            draining: deps.draining,
+            graceful_close: deps.graceful_close.clone(),
+            bgp: self.bgp,
+            pause: timing.sidecar_poll.max(CONVERGENCE),
+            mesh: deps.mesh,
+        };
+        let counters = self.server.counters();
+        tasks.keep_until("drains", &stop, drain_watcher.run());
+        tasks.keep_until("DNS settings", &stop, reloader.clone().follow());
+        tasks.keep("DNS", &stop, self.server.run(stop.clone()));
+        Routing {
+            reloader,
+            weights,
+            dns_addresses,
+            counters,
+            graceful_close: deps.graceful_close,
             edge,
             stop,
         }
@@ -199,56 +243,66 @@ impl Announcers {
 }
 
 impl Routing {
-    /// The driver's handle, if there is a driver.
+    /// The driver's handle, if the driver runs.
     pub fn routes(&self) -> Option<Routes> {
-        self.routes.clone()
+        self.reloader.routes()
+    }
+
+    /// See [`Announcers::driver`].
+    pub(crate) fn driver(&self) -> Routes {
+        self.reloader.routes.clone()
     }
 
     pub fn reloader(&self) -> Reloader {
-        Reloader {
-            routes: self.routes.clone(),
-            bgp: self.bgp.clone(),
-            names: self.names.clone(),
-            zones: self.zones(),
-            timing: Arc::clone(&self.timing),
-            pop: self.pop.clone(),
-        }
+        self.reloader.clone()
     }
 
     pub fn reporter(&self, name: String, clock: Clock) -> RoutesReporter {
-        let (routes, weights, bgp) = (self.routes.clone(), self.weights.clone(), self.bgp.clone());
-        RoutesReporter {
-            name,
-            pop: self.pop.clone(),
-            routes,
-            view: Arc::clone(&self.view),
-            weights,
-            bgp,
-            clock,
-        }
+        let Reloader { pop, view, bgp, .. } = self.reloader();
+        RoutesReporter { name, pop, routes: self.reloader(), view, weights: self.weights.clone(), bgp, clock }
     }
 
     /// The built-in BGP speaker.
     pub fn bgp(&self) -> Option<Bgp> {
-        self.bgp.clone()
+        self.reloader.bgp.clone()
     }
 
     pub fn zones(&self) -> Zones {
-        self.zones.clone()
+        self.reloader.zones.clone()
     }
 
-    /// Where DNS queries are answered.
+    /// The addresses of `dns.listen` at the start.
     pub fn dns_addresses(&self) -> &[SocketAddr] {
         &self.dns_addresses
     }
 
     pub fn dns_counters(&self) -> Option<Arc<dns::Counters>> {
-        self.counters.clone()
+        self.reloader.names.is_serving().then(|| Arc::clone(&self.counters))
+    }
+
+    pub(crate) fn dns_metrics(&self) -> DnsMetrics {
+        DnsMetrics(self.reloader.names.clone(), Arc::clone(&self.counters))
     }
 
     /// Closes the BGP sessions and stops DNS.
     pub fn end(&self) {
         self.stop.cancel();
+    }
+}
+
+impl Collector for DnsMetrics {
+    fn collect(&self, out: &mut Scrape) {
+        if self.0.is_serving() {
+            self.1.collect(out);
+        }
+    }
+}
+
+/// The settings of a server that is off. It keeps no table for rate limits.
+fn no_zones() -> dns::Settings {
+    dns::Settings {
+        rate: dns::RateSettings { replies_per_second: 0, ..Default::default() },
+        ..Default::default()
     }
 }
 

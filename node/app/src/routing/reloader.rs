@@ -1,67 +1,202 @@
-//! Reloads the settings of routes and DNS.
+//! Keeps routes and DNS at their settings, and at the roster from which those are completed.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use starling_proto::traffic::PopName;
-use tokio::runtime::Handle;
+use starling_proto::{
+    members::View,
+    purge::Catalog,
+    roster::{Public, Roster},
+    traffic::{Drain, Places, PopName},
+};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 
-use super::{leave::DrainTiming, ttl};
-use crate::anycast::{self, Routes, bgp::Bgp, dns};
+use super::{
+    leave::DrainTiming,
+    places,
+    sockets::{Sockets, own_addresses},
+    ttl,
+};
+use crate::anycast::{self, DrainScope, Routes, bgp::Bgp, dns};
+
+const TICK: Duration = Duration::from_millis(500);
+/// An attempt to bind may close the former sockets for a moment.
+const BIND_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const DNS_PORT: u16 = 53;
 
 /// A cheap handle that applies new settings.
 #[derive(Clone)]
 pub struct Reloader {
-    pub(super) routes: Option<Routes>,
+    pub(super) routes: Routes,
+    /// The driver starts when the node first has routes or DNS, and then runs until the node stops.
+    pub(super) is_driven: watch::Sender<bool>,
     pub(super) bgp: Option<Bgp>,
-    pub(super) names: Option<dns::Names>,
-    pub(super) zones: super::Zones,
+    pub(super) names: dns::Names,
+    pub(crate) zones: super::Zones,
     pub(super) timing: Arc<Mutex<DrainTiming>>,
     pub(super) pop: PopName,
+    pub(super) view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+    pub(super) catalog: watch::Receiver<Arc<Catalog>>,
+    pub(super) draining: watch::Receiver<bool>,
+    pub(super) public: watch::Sender<Public>,
+    pub(super) failure: Arc<Mutex<Option<String>>>,
+    pub(super) state: Arc<tokio::sync::Mutex<(State, Sockets)>>,
+}
+
+/// The settings, and what has been made of them so far.
+#[derive(Default)]
+pub(super) struct State {
+    anycast: anycast::Settings,
+    dns: Option<dns::Settings>,
+    port: u16,
+    roster: (Arc<Catalog>, Roster),
+    /// The public addresses at the last attempt to bind, its time and its result.
+    bound: Option<(Vec<IpAddr>, Instant, Result<(), String>)>,
+    served: Option<dns::Settings>,
+    places: Option<BTreeMap<PopName, Places>>,
 }
 
 /// The settings that need a restart, by section, in a comparable form. They include those of sidecars, which are
-/// separate processes.
-pub fn fixed(
-    anycast: Option<&anycast::Settings>,
-    dns: Option<&dns::Settings>,
-) -> [(&'static str, String); 5] {
+/// separate processes. Those of DNS need none.
+pub fn fixed(anycast: Option<&anycast::Settings>, _: Option<&dns::Settings>) -> [(&'static str, String); 5] {
+    let anycast = anycast.filter(|settings| !settings.routes.prefixes.is_empty());
     let announcers = anycast.map(|settings| (settings.bgp.is_some(), &settings.bird, &settings.exabgp));
-    let dns = dns.map(|settings| dns::Settings { zones: Vec::new(), nsid: false, ..settings.clone() });
     [
-        ("anycast", format!("{:?}", announcers.map(|(has_bgp, ..)| has_bgp))),
+        ("anycast", format!("{:?}", announcers.is_some_and(|(has_bgp, ..)| has_bgp))),
         ("anycast.bird", format!("{:?}", announcers.and_then(|(_, bird, _)| bird.as_ref()))),
         ("anycast.exabgp", format!("{:?}", announcers.and_then(|(.., exabgp)| exabgp.as_ref()))),
-        ("anycast.ask", format!("{:?}", anycast.map(|settings| &settings.ask))),
-        ("dns", format!("{dns:?}")),
+        ("anycast.ask", format!("{:?}", anycast.map(|settings| settings.ask.clone()).unwrap_or_default())),
+        ("dns", String::new()),
     ]
+}
+
+impl State {
+    pub fn new(anycast: anycast::Settings, dns: Option<dns::Settings>, port: u16) -> Self {
+        Self { anycast, dns, port, ..Self::default() }
+    }
 }
 
 impl Reloader {
     /// Applies the reloadable settings, and returns the rest. Call it on a blocking thread of the runtime.
     pub fn run(&self, settings: Option<anycast::Settings>, dns: Option<&dns::Settings>) -> Vec<String> {
-        let mut notes = Vec::new();
-        if let (Some(names), Some(settings)) = (&self.names, dns)
-            && let Err(error) = names.renew(settings).map(|()| self.zones.set(settings))
-        {
-            notes.push(format!("the zones stay as they were: {error}"));
+        self.configure(settings, dns, DNS_PORT).err().into_iter().chain(self.failure()).collect()
+    }
+
+    /// The same with the port for settings without `listen`. The error concerns the routers.
+    pub(crate) fn configure(
+        &self,
+        settings: Option<anycast::Settings>,
+        dns: Option<&dns::Settings>,
+        port: u16,
+    ) -> Result<(), String> {
+        let speaker = self.bgp.as_ref().zip(settings.as_ref().and_then(|settings| settings.bgp.as_ref()));
+        let renewed = speaker.map_or(Ok(()), |(bgp, speaker)| bgp.renew(speaker));
+        Handle::current().block_on(async {
+            let (state, sockets) = &mut *self.state.lock().await;
+            let (needs_driver, former) = (settings.is_some() || dns.is_some(), &state.anycast);
+            // Routes and their speaker stay until a restart, even if the file no longer has them.
+            let has_announcer = former.bgp.is_some() || former.bird.is_some() || former.exabgp.is_some();
+            let mut settings = settings.or_else(|| has_announcer.then(|| former.clone())).unwrap_or_default();
+            settings.bgp = self.bgp.as_ref().map(Bgp::settings);
+            *state = State::new(settings, dns.cloned(), port);
+            if needs_driver && !self.is_driven.send_replace(true) && *self.draining.borrow() {
+                // The driver takes over a drain that began without it.
+                self.routes.drain(DrainScope::Node, Some(Drain { force: true })).await;
+            }
+            self.step(state, sockets).await;
+        });
+        renewed.map_err(|error| format!("the routers stay as they were: anycast.bgp: {error}"))
+    }
+
+    /// The driver's handle, if it runs.
+    pub(crate) fn routes(&self) -> Option<Routes> {
+        self.is_driven.borrow().then(|| self.routes.clone())
+    }
+
+    /// Why DNS does not follow its settings.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    /// Follows the roster as it is now.
+    pub(crate) async fn refresh(&self) {
+        let (state, sockets) = &mut *self.state.lock().await;
+        if state.dns.is_some() {
+            self.step(state, sockets).await;
         }
-        // Without either, the driver has no work, and only a restart changes that.
-        let Some(mut settings) = settings.or_else(|| self.names.is_some().then(Default::default)) else {
-            return notes;
+    }
+
+    pub(super) async fn follow(self) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            self.refresh().await;
+        }
+    }
+
+    async fn step(&self, state: &mut State, sockets: &mut Sockets) {
+        let Some(routes) = self.routes() else { return };
+        let bound = self.listen(state, sockets).await;
+        let (catalog, view) = (Arc::clone(&self.catalog.borrow()), (self.view)());
+        if Roster::differs(&catalog, &state.roster.0) {
+            state.roster.1 = Roster::of(&catalog);
+        }
+        state.roster.0 = catalog;
+        let nodes = places::nodes(&view, &state.roster.1, &self.public.borrow());
+        let wanted =
+            state.dns.as_ref().map_or_else(super::no_zones, |dns| places::with_nameservers(dns, &nodes));
+        let mut named = Ok(());
+        if state.served.as_ref() != Some(&wanted) {
+            named = self.names.renew(&wanted).map(|()| self.zones.set(&wanted));
+            state.served = named.is_ok().then_some(wanted);
+        }
+        let failure = bound.and(named.map_err(|error| format!("the zones stay as they were: {error}"))).err();
+        let before = std::mem::replace(&mut *self.failure.lock(), failure.clone());
+        failure.iter().filter(|_| failure != before).for_each(|why| tracing::warn!("{why}"));
+
+        let is_of_roster = state.dns.is_some() && !places::are_written(&state.anycast);
+        let places = if is_of_roster {
+            places::of_pops(&state.anycast, &nodes)
+        } else {
+            state.anycast.routes.places.clone()
         };
-        *self.timing.lock() = DrainTiming::new(&settings, &self.pop, ttl(dns));
-        if let (Some(bgp), Some(speaker)) = (&self.bgp, &settings.bgp)
-            && let Err(error) = bgp.renew(speaker)
-        {
-            notes.push(format!("the routers stay as they were: anycast.bgp: {error}"));
-        }
-        // The BGP speaker runs until a restart, even if the file no longer has it.
-        settings.bgp = self.bgp.as_ref().map(Bgp::settings);
-        if let Some(routes) = &self.routes {
+        if state.places.as_ref() != Some(&places) {
+            let mut settings = state.anycast.clone();
+            settings.routes.places.clone_from(&places);
+            settings.routes.has_fallback =
+                state.dns.as_ref().is_some_and(|dns| dns.zones.iter().all(|zone| zone.fallback.is_some()));
+            let mut timing = DrainTiming::new(&settings, &self.pop, ttl(state.dns.as_ref()));
+            timing.has_own_address = is_of_roster;
+            *self.timing.lock() = timing;
             // A stopped driver needs no settings.
-            let _ = Handle::current().block_on(routes.renew(settings));
+            routes.renew(settings).await;
+            state.places = Some(places);
         }
-        notes
+    }
+
+    async fn listen(&self, state: &mut State, sockets: &mut Sockets) -> Result<(), String> {
+        let public = self.public.borrow().addresses.clone();
+        if let Some((known, at, result)) = &state.bound
+            && *known == public
+            && (result.is_ok() || at.elapsed() < BIND_PAUSE)
+        {
+            return result.clone();
+        }
+        let mut wanted = state.dns.clone();
+        if let Some(dns) = wanted.as_mut().filter(|dns| dns.listen.is_empty()) {
+            dns.listen = own_addresses(&public, state.port);
+        }
+        let result = match wanted {
+            Some(dns) if dns.listen.is_empty() => {
+                Err("the node knows no address of its own: set `dns.listen`".to_owned())
+            }
+            Some(dns) => sockets.renew(&dns).await.map_err(|error| error.to_string()),
+            None => {
+                sockets.close().await;
+                Ok(())
+            }
+        };
+        self.public.send_modify(|public| public.dns = sockets.addresses());
+        state.bound = Some((public, Instant::now(), result.clone()));
+        result
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::drain::status;
 use crate::{
     admin::{PopStatus, RoutesReport},
-    anycast::{DrainScope, Routes, bgp::Bgp},
+    anycast::{DrainScope, bgp::Bgp},
     clock::Clock,
 };
 
@@ -19,7 +19,7 @@ use crate::{
 pub struct RoutesReporter {
     pub(super) name: String,
     pub(super) pop: PopName,
-    pub(super) routes: Option<Routes>,
+    pub(super) routes: super::Reloader,
     pub(super) view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     pub(super) weights: watch::Receiver<Arc<Weights>>,
     /// The sessions with the routers.
@@ -30,13 +30,13 @@ pub struct RoutesReporter {
 impl RoutesReporter {
     /// The current announcements, or `None` without a recent decision.
     pub fn adverts(&self) -> Option<Vec<Advert>> {
-        let Some(routes) = &self.routes else { return Some(Vec::new()) };
+        let Some(routes) = self.routes.routes() else { return Some(Vec::new()) };
         routes.now().map(|news| news.decision.adverts.clone())
     }
 
     /// The current routes, or `None` without a recent decision.
     pub fn report(&self) -> Option<RoutesReport> {
-        let Some(routes) = &self.routes else {
+        let Some(routes) = self.routes.routes() else {
             return Some(RoutesReport { node: self.name.clone(), ..RoutesReport::default() });
         };
         let news = routes.now()?;

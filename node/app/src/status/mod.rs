@@ -70,6 +70,7 @@ pub struct Reporter {
     pub functions: crate::functions::Functions,
     pub records: crate::records::Records,
     pub applied: Arc<crate::app::Applied>,
+    pub(crate) settings: crate::app::Settings,
     pub tasks: Supervisor,
     pub(crate) standing: Option<Arc<crate::join::Standing>>,
     pub was_ready: AtomicBool,
@@ -175,8 +176,9 @@ impl Reporter {
         // A node that is cut off serves sooner than it asks for traffic.
         let is_current = self.trust.is_caught_up() && (!is_alone || self.trust.is_fenced(self.clock.up_ms()));
         let has_certificates = self.acme.has_compared() || is_alone;
-        let is_ready = (is_current && self.records.is_followed() && has_certificates)
-            || (self.clock.up_ms() > ISOLATED_READY_MS && !self.store.stamp().is_empty());
+        let is_ready =
+            (is_current && self.records.is_followed() && !self.settings.awaits_places() && has_certificates)
+                || (self.clock.up_ms() > ISOLATED_READY_MS && !self.store.stamp().is_empty());
         self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
     }
 

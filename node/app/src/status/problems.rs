@@ -28,6 +28,7 @@ impl Reporter {
         problems.extend(self.edge.firewall().kept_sets());
         problems.extend(self.buckets.diagnosis());
         problems.extend(self.checker.diagnosis());
+        problems.extend(self.settings.diagnosis());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems.extend(self.store.space_problem());
         problems
@@ -111,7 +112,7 @@ impl Reporter {
         });
         let services = self.services.borrow().clone();
         let lines = self.forwarder.problems(|name| services.get(name).is_some());
-        let remedy = "check [[purge_forward]], and run `starling reload`";
+        let remedy = "check [[purge_forward]] in `starling settings show` or in the file";
         add("PurgesNotForwarded", lines, remedy, |one| one.quoting("purges do not reach another CDN"));
         problems
     }

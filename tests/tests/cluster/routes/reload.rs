@@ -49,12 +49,15 @@ async fn prefixes_routers_and_names_change_without_a_restart() {
     }
 
     // Changes that need a restart are reported, and the rest are applied.
-    let one = toml(&origin, &[OTHER], &[&first], "\"www\"").replace("[dns]", "[dns]\nudp_bytes_max = 1000");
+    let one = toml(&origin, &[OTHER], &[&first], "\"www\"")
+        .replace("[dns]", "[limits]\nheaders_max = 90\n[dns]\nudp_bytes_max = 1000");
     let taken = reload(one).await;
     assert!(
-        taken.code == DONE && taken.stdout.contains("`dns.udp_bytes_max` has changed, which needs a restart"),
+        taken.code == DONE
+            && taken.stdout.contains("`limits.headers_max` has changed, which needs a restart"),
         "{taken:?}"
     );
+    assert!(dns::dig(&node, &["www.cdn.example"]).await.contains("udp: 1000"));
     first.has_not(PREFIX).await;
     second.until("the farewell", |heard| heard.iter().any(is_cease)).await;
     let heard = first.received();

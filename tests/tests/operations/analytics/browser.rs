@@ -128,6 +128,15 @@ async fn a_browser_finds_the_errors_of_a_function_and_rolls_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_browser_changes_settings_and_rolls_them_back() {
+    let browser = Browser::find();
+    let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
+    let node = Node::before(&origin).await;
+    browser.play("settings.js", &json!({ "admin": node.admin_url() })).await;
+    assert_eq!(node.admin_json("/v1/settings/dns").await["version"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_browser_shows_plans_that_follow_their_sliders() {
     let browser = Browser::find();
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;

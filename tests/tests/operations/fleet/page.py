@@ -5,13 +5,13 @@ for sudo and systemctl. The script's own network is the internet, with the origi
 """
 
 import collections
+import gzip
 import http.client
 import http.server
 import json
 import os
 import pathlib
 import re
-import shutil
 import socket
 import ssl
 import subprocess
@@ -37,12 +37,37 @@ if read -r pid 2>/dev/null </run/node.pid; then
 fi
 : >/run/node.out
 cd /var/lib/starling
-SSL_CERT_FILE=/run/ca.pem STARLING_ACME_DIRECTORY=$(grep -q '^.acme' /etc/starling/node.toml && echo https://ca.example.org:14000/dir)
+SSL_CERT_FILE=/run/ca.pem STARLING_ACME_DIRECTORY=$([ -e mesh/member.toml ] && echo https://ca.example.org:14000/dir)
 export SSL_CERT_FILE ${{STARLING_ACME_DIRECTORY:+STARLING_ACME_DIRECTORY}}
 setpriv --reuid 990 --regid 990 --clear-groups --inh-caps +net_bind_service --ambient-caps +net_bind_service \\
     starling node --config /etc/starling/node.toml </dev/null >>/run/node.out 2>>"{LOGS}/$(hostname).log" &
 echo $! >/run/node.pid
 until grep -qx ready /run/node.out; do kill -0 $! || exit 1; sleep 0.05; done
+"""
+
+# The sockets of systemd-resolved.
+LOCAL_RESOLVER = """import signal, socket
+tcp, udp = socket.create_server(("127.0.0.53", 53)), socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("127.0.0.53", 53))
+print(flush=True)
+signal.pause()
+"""
+
+UNBOUND = f"""server:
+    username: ""
+    chroot: ""
+    pidfile: ""
+    use-syslog: no
+    do-ip6: no
+    module-config: "subnetcache iterator"
+    send-client-subnet: 203.0.113.0/24
+    client-subnet-always-forward: yes
+    interface: {INTERNET}
+    access-control: {INTERNET}/32 allow
+auth-zone:
+    name: "."
+    zonefile: "{DIR}/root.zone"
+    for-downstream: no
 """
 
 
@@ -75,7 +100,9 @@ class Host:
         etc = DIR / name
         (etc / "starling").mkdir(parents=True)
         etc.chmod(0o755)
-        shutil.copy("node/packaging/node.toml", etc / "starling")
+        # The operator of the last host has changed the package's file, so it is not replaced.
+        packaged = pathlib.Path("node/packaging/node.toml").read_text()
+        (etc / "starling/node.toml").write_text(packaged.replace('"25%"', '"1GiB"') if name == "fra-1" else packaged)
         (etc / "hosts").write_text(f"127.0.0.1 localhost\n{INTERNET} ca.example.org origin.example.org\n")
         (etc / "nsswitch.conf").write_text("hosts: files\n")
         (DIR / "systemctl").write_text(SYSTEMCTL)
@@ -95,6 +122,7 @@ class Host:
             systemctl restart starling""",
             self.enter,
         )
+        subprocess.Popen([*self.enter, sys.executable, "-c", LOCAL_RESOLVER], stdout=subprocess.PIPE).stdout.readline()
 
     def run(self, command):
         user = [] if command.startswith("sudo ") else ["setpriv", "--reuid=1000", "--regid=1000", "--clear-groups"]
@@ -107,11 +135,12 @@ class Origin(http.server.BaseHTTPRequestHandler):
     version = b"first"
 
     def do_GET(self):
+        body = gzip.compress((DIR / "city.mmdb").read_bytes()) if self.path == "/city.mmdb.gz" else Origin.version
         self.send_response(200 if self.headers["host"] == "origin.example.org" else 421)
         self.send_header("cache-control", "max-age=3600")
-        self.send_header("content-length", str(len(Origin.version)))
+        self.send_header("content-length", str(len(body)))
         self.end_headers()
-        self.wfile.write(Origin.version)
+        self.wfile.write(body)
 
 
 def start_internet():
@@ -152,10 +181,27 @@ def get(address, name, path, root=None):
     return response.read().decode()
 
 
+def visit_by_dns(printed, root):
+    """Publishes the records that the command has printed, and visits the site through a resolver."""
+    records = [". 60 IN SOA root. root. 1 60 60 60 60", ". 60 IN NS root.", *re.findall(r"^\S+ \d+ IN .*", printed, re.M), ""]
+    files = {"root.zone": "\n".join(records), "unbound.conf": UNBOUND, "resolv.conf": f"nameserver {INTERNET}\n", "root.pem": root}
+    for name, text in files.items():
+        (DIR / name).write_text(text)
+    subprocess.Popen(["unbound", "-d", "-c", DIR / "unbound.conf"], env=ENVIRONMENT, stderr=open(LOGS / "unbound.log", "w"))
+    until("the resolver listens", lambda: socket.create_connection((INTERNET, 53))).close()
+    for number, nearest in enumerate(ADDRESSES.values()):
+        answer = shell(f"dig @{INTERNET} +short +subnet=198.18.{number}.0/24 {SITE}")
+        assert answer.split()[1:] == [nearest], (number, answer)
+    [command] = re.findall(r"# from anywhere\n(.*)", PAGE)
+    head = shell(f"mount --bind {DIR}/resolv.conf /etc/resolv.conf; CURL_CA_BUNDLE={DIR}/root.pem {command}", ["unshare", "--mount"])
+    assert re.search(r"^cache-status: .*hit", head, re.M | re.I), head
+
+
 def main():
     root = start_internet()
     hosts = {name: Host(name, address) for name, address in ADDRESSES.items()}
     commands = [(name, command) for name, block in STEPS for command in re.findall(r".*<<'EOF'\n(?s:.*?)\nEOF|.+", block)]
+    dns_host, enable_dns = commands.pop()
     assert len(hosts) == 3 and max(collections.Counter(name for name, _ in commands).values()) <= 2, commands
 
     token = None
@@ -173,6 +219,15 @@ def main():
     receipt = hosts[name].run(purge)
     assert "3 of 3 nodes" in receipt and all(name in receipt for name in hosts), receipt
     assert visit() == ["second"] * 3
+    assert "127.0.0.1:8000" not in hosts["fra-1"].run("starling services"), "the package's example is not public"
+    assert "ops@example.org" in hosts["fra-1"].run("starling settings show acme")
+
+    def processes_and_files():
+        return [shell("cat /run/node.pid /etc/starling/node.toml", host.enter) for host in hosts.values()]
+
+    before = processes_and_files()
+    visit_by_dns(hosts[dns_host].run(enable_dns), root)
+    assert processes_and_files() == before and '"1GiB"' in before[2]
     for host in hosts.values():
         until("no node reports a problem", lambda: not json.loads(shell("starling status --json", host.enter))["problems"])
 

@@ -72,7 +72,7 @@ pub(in crate::admin) struct Compared {
 #[serde(deny_unknown_fields)]
 pub(in crate::admin) struct ServiceRollback {
     /// The default is the last version that differs from the current one.
-    version: Option<u64>,
+    pub version: Option<u64>,
 }
 
 pub(in crate::admin) async fn list(
@@ -179,8 +179,26 @@ fn shown(api: &Api, name: &str, definition: Option<String>) -> Option<String> {
 
 /// At least one version, the newest first, with the definitions as the catalog has them.
 fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
-    let (stored, current) = history::of(&api.state.records.catalog(), name);
-    let of_mesh = stored.into_iter().rev().map(|version| ServiceVersion {
+    let of_mesh = listed(history::of(&api.state.records.catalog(), name));
+    let of_file = api.state.editor.of_file(name).map(|_| ServiceVersion {
+        version: 0,
+        time: None,
+        author: Author::default(),
+        action: VersionAction::File,
+        restores: None,
+        current: of_mesh.iter().all(|version| !version.current),
+        definition: Some(FROM_FILE.to_owned()),
+    });
+    Some(Vec::from_iter(of_mesh.into_iter().chain(of_file)))
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| none(name))
+}
+
+/// A history with the newest version first.
+pub(in crate::admin) fn listed(
+    (stored, current): (Vec<history::Version>, Option<u64>),
+) -> Vec<ServiceVersion> {
+    let versions = stored.into_iter().rev().map(|version| ServiceVersion {
         version: version.number,
         time: Some(timestamp(version.time_ms)),
         author: version.cause.author,
@@ -189,19 +207,10 @@ fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
         current: current == Some(version.number),
         definition: version.definition,
     });
-    let of_file = api.state.editor.of_file(name).map(|_| ServiceVersion {
-        version: 0,
-        time: None,
-        author: Author::default(),
-        action: VersionAction::File,
-        restores: None,
-        current: current.is_none(),
-        definition: Some(FROM_FILE.to_owned()),
-    });
-    Some(Vec::from_iter(of_mesh.chain(of_file))).filter(|all| !all.is_empty()).ok_or_else(|| none(name))
+    versions.collect()
 }
 
-fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
+pub(in crate::admin) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
     versions.iter().find(|version| wanted.parse() == Ok(version.version)).ok_or_else(|| {
         let kept =
             Vec::from_iter(versions.iter().rev().map(|version| version.version.to_string())).join(", ");

@@ -50,6 +50,8 @@ pub enum ItemKind {
     Exclusion,
     Blackhole,
     Invite,
+    /// A table of the setting `pops`, which is edited like the hosts of a service.
+    Setting,
 }
 
 /// The node refused a change because of a concurrent one, which P14 allows.
@@ -95,6 +97,7 @@ impl ItemKind {
             Self::Exclusion => &["waf-exclusion"],
             Self::Blackhole => &["blackhole"],
             Self::Invite => &["invite"],
+            Self::Setting => &["setting"],
         }
     }
 
@@ -125,6 +128,7 @@ impl Api<'_> {
                 let limit = json!({ "requests": 1, "per": "1h", "penalty_ms": "24h", "list": "banned" });
                 self.set_service("limited", json!({ "rules": [{ "limit": limit }] })).await?
             }
+            ItemKind::Setting => self.edit_pops(|pops| pops.push("first".into())).await?,
             ItemKind::Secret => self.deploy("keeper", "'keeper'").await?,
             ItemKind::Key => {
                 self.put_key("reader").await?;
@@ -153,6 +157,7 @@ impl Api<'_> {
                 self.send(self.request(Method::PUT, &format!("certificates/{id}"), JSON, pem)).await?
             }
             ItemKind::Host => self.edit_hosts(|hosts| hosts.push(id.into())).await?,
+            ItemKind::Setting => self.edit_pops(|pops| pops.push(id.into())).await?,
             ItemKind::Staged => {
                 self.set_service(id, json!({})).await?;
                 let definition =
@@ -212,6 +217,7 @@ impl Api<'_> {
             }
             ItemKind::Blackhole => below("blackholes"),
             ItemKind::Invite => below("invites"),
+            ItemKind::Setting => return self.edit_pops(|pops| pops.retain(|pop| pop != id)).await,
         };
         self.call(method, &path, body).await
     }
@@ -234,6 +240,7 @@ impl Api<'_> {
             ItemKind::Exclusion => ("waf", "exclusions", "/exclusion/path"),
             ItemKind::Blackhole => ("blackholes", "blackholes", "/address"),
             ItemKind::Invite => ("invites", "invites", "/id"),
+            ItemKind::Setting => ("settings/pops", "outline", ""),
         };
         let answer = self.get(path).await?;
         let mut items =
@@ -244,6 +251,7 @@ impl Api<'_> {
             }
             ItemKind::Staged => items.retain(|change| change["state"] != "aborted"),
             ItemKind::Invite => items.retain(|invite| invite["state"] != "revoked"),
+            ItemKind::Setting => items = values_of(&items),
             _ => {}
         }
         Ok(items
@@ -272,14 +280,14 @@ impl Api<'_> {
         Ok(())
     }
 
-    /// The kinds for whose shared record the node reports a conflict. Only a whole service may lose an edit that way.
+    /// The kinds for whose shared record the node reports a conflict. Only a whole service or setting may lose an edit that way.
     pub async fn conflicts(self) -> Result<Vec<String>> {
         let problems = elements(&self.get("status").await?.json::<Value>()?["diagnosis"]);
-        let is_reported = problems
-            .iter()
-            .map(Value::to_string)
-            .any(|text| text.contains("Conflict") && text.contains("edited"));
-        Ok(Vec::from_iter(is_reported.then(|| ItemKind::Host.name())))
+        let is_reported = |name: &str| {
+            problems.iter().map(Value::to_string).any(|text| text.contains("Conflict") && text.contains(name))
+        };
+        let shared = [(ItemKind::Host, "edited"), (ItemKind::Setting, "setting/pops")].into_iter();
+        Ok(shared.filter(|(_, name)| is_reported(name)).map(|(kind, _)| kind.name()).collect())
     }
 
     async fn set_service(self, name: &str, mut service: Value) -> Result<Value> {
@@ -293,7 +301,19 @@ impl Api<'_> {
         let mut hosts = elements(&read.json::<Value>()?["hosts"]);
         edit(&mut hosts);
         let body = json!({ "hosts": hosts, "origins": [format!("http://{}", self.origin)] });
-        let mut request = self.request(Method::PUT, "services/edited", JSON, body.to_string());
+        self.write_back("services/edited", &read, body).await
+    }
+
+    async fn edit_pops(self, edit: impl FnOnce(&mut Vec<Value>)) -> Result<Value> {
+        let read = self.get("settings/pops").await?;
+        let mut pops = values_of(&elements(&read.json::<Value>()?["outline"]));
+        edit(&mut pops);
+        let tables = Vec::from_iter(pops.iter().map(|pop| json!({ "pop": pop })));
+        self.write_back("settings/pops", &read, json!({ "anycast": { "pops": tables } })).await
+    }
+
+    async fn write_back(self, path: &str, read: &HttpResponse, body: Value) -> Result<Value> {
+        let mut request = self.request(Method::PUT, path, JSON, body.to_string());
         request.fields.extend(read.field("etag").map(|etag| ("if-match".to_owned(), etag.to_owned())));
         self.send(request).await
     }
@@ -377,4 +397,9 @@ impl Api<'_> {
 
 fn elements(array: &Value) -> Vec<Value> {
     array.as_array().cloned().unwrap_or_default()
+}
+
+/// The values in lines of the form `key = value`.
+fn values_of(lines: &[Value]) -> Vec<Value> {
+    lines.iter().filter_map(|line| Some(line.as_str()?.split_once(" = ")?.1.into())).collect()
 }

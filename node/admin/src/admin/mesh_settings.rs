@@ -1,0 +1,363 @@
+//! `/v1/settings`: the sections of the configuration that are set once for all nodes.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::{Path, Request, State},
+};
+use http::{HeaderMap, Method, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::{
+    access_log::timestamp,
+    records::Retries,
+    tasks::spawn_blocking,
+    tokens::Scope::{Admin, Read},
+};
+use starling_proto::purge::{Catalog, kinds::SETTING};
+
+use super::{
+    AdminState, Answer, Api, ApiError, ServiceHistory, audit,
+    conditions::{ETag, IfMatch, etag},
+    extract::{JsonBody, Params},
+    openapi::{BODY_ERRORS, JSON, schema},
+    operations::SET_TIMEOUT,
+    overview::Relayed,
+    router::{Access::Global, Route, route},
+    routes::COMMIT_ERRORS,
+    services::{self, may_set, versions},
+};
+use crate::{
+    analytics::Missing,
+    services::{
+        diff,
+        history::{Cause, VersionAction},
+    },
+    settings::{self, Applier, Checked, Departure},
+};
+
+pub(super) fn routes() -> Vec<Route> {
+    const ONE: &str = "/v1/settings/{section}";
+    let with_text: fn(Route) -> Route = |route| {
+        route
+            .note(
+                "The body has tables of a node's file, with their headers. Each replaces its whole section.",
+            )
+            .accepts("application/toml", schema::<String>)
+            .accepts(JSON, schema::<serde_json::Map<String, serde_json::Value>>)
+            .statuses(BODY_ERRORS)
+            .with(changes)
+    };
+    vec![
+        route(Method::GET, "/v1/settings", Global(&[Read]), list)
+            .named("listSettings", "List the settings of the mesh, and the nodes that depart from them")
+            .status(200, "All sections, set or not."),
+        route(Method::POST, "/v1/settings", Global(&[Admin]), set_all)
+            .named("setSettings", "Set one or more sections on all nodes")
+            .with(with_text),
+        route(Method::GET, ONE, Global(&[Read]), show)
+            .named("getSetting", "Get one section")
+            .status(200, "The section.")
+            .status(404, "There is no such section."),
+        route(Method::PUT, ONE, Global(&[Admin]), set_one)
+            .named("setSetting", "Set one section on all nodes")
+            .with(with_text),
+        route(Method::DELETE, ONE, Global(&[Admin]), delete)
+            .named("deleteSetting", "Leave a section to each node's file")
+            .with(changes),
+        route(Method::GET, "/v1/settings/{section}/history", Global(&[Read]), history)
+            .named("listSettingVersions", "List the versions of a section")
+            .status(200, "The last 20 versions.")
+            .status(404, "There is no such section."),
+        route(Method::POST, "/v1/settings/{section}/rollback", Global(&[Admin]), roll_back)
+            .named("rollBackSetting", "Make an earlier text of a section its next version")
+            .with(changes),
+    ]
+}
+
+pub(super) fn changes(route: Route) -> Route {
+    route
+        .statuses(COMMIT_ERRORS)
+        .status(200, "The change is committed, and the nodes have tried to apply it.")
+        .status(404, "The section, zone or version does not exist.")
+        .status(422, "The settings are invalid. The message has a line per problem.")
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SettingsReport {
+    pub sections: Vec<SettingStatus>,
+    pub departures: Vec<Departure>,
+    /// The nodes that did not answer. Those of earlier releases follow only their files.
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SettingStatus {
+    pub name: String,
+    /// A section that the mesh does not set has none.
+    pub version: Option<u64>,
+    /// The time of that version (RFC 3339).
+    pub time: Option<String>,
+    /// One `key = value` for each key, without the values that may be secret.
+    pub outline: Vec<String>,
+    /// The TOML. Only an unrestricted `admin` token sees it.
+    pub definition: Option<String>,
+    /// The value for `If-Match` in a change that begins from `definition`.
+    pub etag: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SettingsChange {
+    pub sections: Vec<SettingChange>,
+    /// What is valid, but does not work in this mesh yet.
+    pub warnings: Vec<String>,
+    /// The nodes that have applied the change or depart from it.
+    pub nodes: Vec<String>,
+    pub departures: Vec<Departure>,
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SettingChange {
+    pub name: String,
+    /// It is absent after a dry run, and if a concurrent change has won.
+    pub version: Option<u64>,
+    /// After a dry run, the hunks of a unified diff.
+    pub diff: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SettingsTrial {
+    /// Check and compare, but change nothing.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+impl AdminState {
+    pub(super) fn applier(&self) -> Answer<Arc<dyn Applier>> {
+        self.control.settings().ok_or_else(|| ApiError::unavailable("this node applies no settings"))
+    }
+
+    pub(super) async fn departures(&self, after_change: bool) -> Answer<Vec<Departure>> {
+        let applier = self.applier()?;
+        if after_change {
+            applier.settle().await;
+        }
+        Ok(applier.departures())
+    }
+}
+
+impl SettingsChange {
+    /// Commits the text that `edit` makes of a section's current one, if that is valid.
+    pub(super) async fn edit(
+        &mut self,
+        api: &Api,
+        section: &'static str,
+        restores: Option<u64>,
+        edit: &(dyn Fn(Option<&str>) -> Answer<Option<String>> + Sync),
+    ) -> Answer<()> {
+        let mut retries = Retries::start();
+        let (id, version) = loop {
+            let (state, basis) = (api.state.clone(), api.state.records.catalog());
+            let text = edit(basis.value(SETTING.name, section))?;
+            self.warnings.extend(match &text {
+                Some(text) => check(api, text.clone()).await?.warnings,
+                None => state.applier()?.check_deletion(section).map_err(invalid)?,
+            });
+            let mut cause = Cause::of(audit::current().author, text.as_deref());
+            if restores.is_some() {
+                (cause.action, cause.restores) = (VersionAction::Rollback, restores);
+            }
+            let change = async move {
+                let (_turn, me) = (state.editor.turn(section).await, (state.view)().me);
+                Ok(settings::replace(&state.records, me, &basis, section, text, cause).await)
+            };
+            match api.state.operations.commit(SET_TIMEOUT, change).await? {
+                Ok(done) => break done,
+                Err(error) => retries.after(error).await?,
+            }
+        };
+        self.sections.push(SettingChange { name: section.to_owned(), version, diff: None });
+        let describe = |one: &SettingChange| {
+            one.version.map_or_else(|| one.name.clone(), |number| format!("{} version {number}", one.name))
+        };
+        audit::note(None, Vec::from_iter(self.sections.iter().map(describe)).join(", "));
+        api.applied(id).await;
+        Ok(())
+    }
+
+    /// Adds what the nodes have made of the change.
+    pub(super) async fn settled(mut self, api: &Api) -> Self {
+        let (nodes, missing) = api.state.ask_present::<Vec<Departure>>(Relayed::Settings(true)).await;
+        for (claim, mut departures) in nodes {
+            departures.retain(|one| self.sections.iter().any(|section| section.name == one.section));
+            self.departures.extend(departures);
+            self.nodes.push(claim.name);
+        }
+        self.warnings.sort();
+        self.warnings.dedup();
+        Self { missing, ..self }
+    }
+}
+
+async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer<Json<SettingsReport>> {
+    let (applier, with_secrets) = (api.state.applier()?, may_set(&api, &headers));
+    let (nodes, missing) = api.state.ask_all::<Vec<Departure>>(Relayed::Settings(false)).await;
+    let shown = |one: Departure| Departure { detail: one.detail.filter(|_| with_secrets), ..one };
+    let departures = nodes.into_iter().flat_map(|(_, departures)| departures).map(shown).collect();
+    let catalog = api.state.records.catalog();
+    let sections = applier.sections().into_iter().map(|name| status(&*applier, &catalog, name, with_secrets));
+    Ok(Json(SettingsReport { sections: sections.collect(), departures, missing }))
+}
+
+async fn show(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Answer<(ETag, Json<SettingStatus>)> {
+    let (applier, catalog) = (api.state.applier()?, api.state.records.catalog());
+    let status = status(&*applier, &catalog, section(&api, &name)?, may_set(&api, &headers));
+    Ok((ETag(status.etag.clone()), Json(status)))
+}
+
+async fn set_all(
+    State(api): State<Api>,
+    Params(trial): Params<SettingsTrial>,
+    condition: IfMatch,
+    request: Request,
+) -> Answer<Json<SettingsChange>> {
+    let checked = check(&api, services::definition(request).await?).await?;
+    if condition.is_given() && checked.sections.len() > 1 {
+        return Err(invalid("an etag belongs to one section, and the text has several".to_owned()));
+    }
+    set(&api, checked, trial, condition).await.map(Json)
+}
+
+async fn set_one(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    Params(trial): Params<SettingsTrial>,
+    condition: IfMatch,
+    request: Request,
+) -> Answer<Json<SettingsChange>> {
+    let section = section(&api, &name)?;
+    let checked = check(&api, services::definition(request).await?).await?;
+    if let Some((other, _)) = checked.sections.iter().find(|(other, _)| *other != section) {
+        return Err(invalid(format!("the text is for {section}, but has the section {other}")));
+    }
+    set(&api, checked, trial, condition).await.map(Json)
+}
+
+async fn set(
+    api: &Api,
+    checked: Checked,
+    trial: SettingsTrial,
+    condition: IfMatch,
+) -> Answer<SettingsChange> {
+    let mut change = SettingsChange::default();
+    if trial.dry_run {
+        audit::skip();
+        let catalog = api.state.records.catalog();
+        for (name, text) in checked.sections {
+            condition.check(&etag(&catalog, SETTING.name, name))?;
+            let diff = diff::unified(catalog.value(SETTING.name, name).unwrap_or_default(), &text);
+            change.sections.push(SettingChange { name: name.to_owned(), version: None, diff: Some(diff) });
+        }
+        return Ok(SettingsChange { warnings: checked.warnings, ..change });
+    }
+    for (name, text) in checked.sections {
+        change
+            .edit(api, name, None, &|now| condition.check(&ETag::of(now)).map(|()| Some(text.clone())))
+            .await?;
+    }
+    Ok(change.settled(api).await)
+}
+
+async fn delete(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    condition: IfMatch,
+) -> Answer<Json<SettingsChange>> {
+    let mut change = SettingsChange::default();
+    let edit = |now: Option<&str>| {
+        condition.check(&ETag::of(now))?;
+        now.map(|_| None).ok_or_else(|| ApiError::not_found(format!("the mesh does not set {name}")))
+    };
+    change.edit(&api, section(&api, &name)?, None, &edit).await?;
+    Ok(Json(change.settled(&api).await))
+}
+
+async fn history(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Answer<Json<ServiceHistory>> {
+    let mut versions =
+        versions::listed(settings::versions(&api.state.records.catalog(), section(&api, &name)?));
+    if !may_set(&api, &headers) {
+        versions.iter_mut().for_each(|version| version.definition = None);
+    }
+    Ok(Json(ServiceHistory { name, versions }))
+}
+
+async fn roll_back(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    condition: IfMatch,
+    JsonBody(body): JsonBody<versions::ServiceRollback>,
+) -> Answer<Json<SettingsChange>> {
+    let (section, catalog) = (section(&api, &name)?, api.state.records.catalog());
+    let (all, tag) =
+        (versions::listed(settings::versions(&catalog, section)), etag(&catalog, SETTING.name, section));
+    condition.check(&tag)?;
+    let wanted = match body.version {
+        Some(number) => versions::find(&all, &number.to_string())?,
+        None => {
+            all.iter().find(|version| ETag::of(version.definition.as_deref()) != tag).ok_or_else(|| {
+                ApiError::not_found(format!(
+                    "{name} has no earlier version; `starling settings delete` removes it"
+                ))
+            })?
+        }
+    };
+    let (mut change, condition) = (SettingsChange::default(), IfMatch::any_of([tag]));
+    let edit = |now: Option<&str>| condition.check(&ETag::of(now)).map(|()| wanted.definition.clone());
+    change.edit(&api, section, Some(wanted.version), &edit).await?;
+    Ok(Json(change.settled(&api).await))
+}
+
+pub(super) async fn check(api: &Api, text: String) -> Answer<Checked> {
+    let applier = api.state.applier()?;
+    let checked = spawn_blocking(move || applier.check(&text)).await;
+    checked.map_err(|error| ApiError::unavailable(error.to_string()))?.map_err(invalid)
+}
+
+fn status(applier: &dyn Applier, catalog: &Catalog, name: &str, with_secrets: bool) -> SettingStatus {
+    let text = catalog.value(SETTING.name, name);
+    let definition = text.filter(|_| with_secrets);
+    SettingStatus {
+        name: name.to_owned(),
+        version: text.and_then(|_| settings::versions(catalog, name).1),
+        time: text.and(catalog.version(SETTING.name, name)).map(|at| timestamp(at.ms)),
+        outline: text.map(|text| applier.outline(text)).unwrap_or_default(),
+        etag: ETag::of(definition).0,
+        definition: definition.map(str::to_owned),
+    }
+}
+
+fn section(api: &Api, name: &str) -> Answer<&'static str> {
+    let all = api.state.applier()?.sections();
+    let unknown =
+        || ApiError::not_found(format!("there is no section {name:?}; the mesh has {}", all.join(", ")));
+    all.iter().copied().find(|known| *known == name).ok_or_else(unknown)
+}
+
+pub(super) fn invalid(why: String) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why)
+}

@@ -1,0 +1,318 @@
+//! Keeps the node's parts at the effective settings: its own configuration over the records of the mesh.
+//!
+//! ```text
+//! file, reload ─┐
+//! records ──────┼─► effective configuration ─► configure(section) ─► places, DNS, ACME, telemetry, forwarding
+//! downloads ────┘
+//! ```
+//!
+//! A section that this node cannot read stays as it was, is reported, and is tried again.
+
+mod report;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use starling_admin::settings::{self, Departure, DepartureState};
+use starling_base::tasks::{Supervisor, Tasks, spawn_blocking};
+use starling_proto::{
+    purge::kinds::{Reader, SETTING},
+    roster::Public,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use super::core::{Core, ReadView};
+use crate::{
+    acme::Acme,
+    audit::Author,
+    config::{
+        Config,
+        shared::{SECTIONS, Shared, Text},
+        without_url_details,
+    },
+    forward::Forwarder,
+    join::Membership,
+    lists::{GeoSource, Lists},
+    records::{Follower, Records},
+    routing::Reloader,
+    services::history::Cause,
+    telemetry::Telemetry,
+    trust::Trust,
+};
+
+const RETRY: Duration = Duration::from_secs(2);
+/// The longest pause between two looks at the downloads.
+const DOWNLOAD_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+
+/// A cheap handle.
+#[derive(Clone)]
+pub(crate) struct Settings(Arc<Inner>);
+
+struct Inner {
+    node: String,
+    records: Records,
+    follower: Follower,
+    view: ReadView,
+    public: watch::Sender<Public>,
+    membership: Membership,
+    lists: Lists,
+    routes: Reloader,
+    acme: Acme,
+    telemetry: Telemetry,
+    forwarder: Forwarder,
+    /// It covers the tasks that a change starts.
+    tasks: Supervisor,
+    /// It is held while files are read, so only blocking threads take it.
+    state: Mutex<State>,
+    /// Those of the last change of `state`.
+    departures: Mutex<Vec<Departure>>,
+    geo_source: watch::Sender<GeoSource>,
+    /// The source of the last round of downloads, and its errors.
+    downloaded: watch::Sender<(GeoSource, Vec<String>)>,
+}
+
+struct State {
+    config: Config,
+    /// The texts of the mesh that are part of `config`.
+    texts: BTreeMap<&'static str, Text>,
+    /// The sections that their parts have not taken yet.
+    due: Vec<&'static str>,
+    /// The `[acme]` from `cluster create` or `join`, which holds until the mesh has a record.
+    first_acme: Option<String>,
+}
+
+impl Settings {
+    /// The stored settings are in effect when this returns.
+    pub(super) async fn start(
+        config: &Config,
+        core: &Core,
+        view: &ReadView,
+        (routes, acme, forwarder): (Reloader, Acme, Forwarder),
+    ) -> Self {
+        let membership = Membership::of(&config.node.data);
+        let first_acme = membership.first_acme();
+        let mut due = vec!["dns"];
+        due.extend((!config.outline.added.geo.urls.is_empty()).then_some("geo"));
+        let this = Self(Arc::new(Inner {
+            node: config.node.name.clone(),
+            records: core.records.clone(),
+            follower: Follower::new(Reader::Settings),
+            view: Arc::clone(view),
+            public: core.public.clone(),
+            membership,
+            lists: core.lists.clone(),
+            routes,
+            acme,
+            telemetry: core.telemetry.clone(),
+            forwarder,
+            tasks: Supervisor::current(),
+            state: Mutex::new(State {
+                config: config.clone(),
+                texts: BTreeMap::new(),
+                due,
+                first_acme: first_acme.clone(),
+            }),
+            departures: Mutex::default(),
+            geo_source: watch::Sender::default(),
+            downloaded: watch::Sender::default(),
+        }));
+        core.records.register(&this.0.follower);
+        this.refresh(None).await;
+        core.tasks.keep_until("settings", &core.stop, this.clone().follow());
+        core.tasks.keep_until("GeoIP downloads", &core.stop, this.clone().download(config.node.data.clone()));
+        let is_founder = config.mesh.as_ref().is_some_and(|mesh| mesh.cluster_key.is_some());
+        if let Some(text) = first_acme.filter(|_| is_founder) {
+            core.tasks.start_until(&core.stop, this.clone().record_first_acme(text, core.trust.clone()));
+        }
+        this
+    }
+
+    /// Lays a new configuration over the mesh's settings, and returns notes for the operator. It blocks.
+    pub(super) fn reload(&self, mut config: Config) -> Vec<String> {
+        let mut state = self.0.state.lock();
+        // These need a restart.
+        config.node = state.config.node.clone();
+        for section in &SECTIONS {
+            match state.texts.get(section.name).map(|text| section.apply(&config, Some(text))) {
+                Some(Ok(next)) => config = next,
+                Some(Err(_)) => drop(state.texts.remove(section.name)),
+                None => {}
+            }
+        }
+        (state.config, state.due) = (config, SECTIONS.iter().map(|section| section.name).collect());
+        self.update(&mut state);
+        self.diagnosis().into_iter().map(|problem| problem.text).collect()
+    }
+
+    /// Whether the node has no places yet, and is trying its first download. Rules would misjudge every visitor.
+    pub(crate) fn awaits_places(&self) -> bool {
+        self.is_downloading() && self.0.lists.edge().protection().environment.geo.is_empty()
+    }
+
+    fn is_downloading(&self) -> bool {
+        let source = self.0.geo_source.borrow().clone();
+        self.0.downloaded.borrow().0 != source
+    }
+
+    async fn follow(self) {
+        let mut catalog = self.0.records.watch();
+        catalog.mark_changed();
+        loop {
+            let has_changed = timeout(RETRY, self.0.follower.outdated(&mut catalog)).await.is_ok();
+            if has_changed || self.0.departures.lock().iter().any(|one| one.state == DepartureState::Failed) {
+                self.refresh(None).await;
+            }
+        }
+    }
+
+    /// Applies the catalog, and the section `due` even if it has not changed.
+    async fn refresh(&self, due: Option<&'static str>) {
+        let this = self.clone();
+        // A panic is reported by the runtime, and leaves the settings as they were.
+        let _ = spawn_blocking(move || {
+            let mut state = this.0.state.lock();
+            state.due.extend(due);
+            this.0.tasks.enter(|| this.update(&mut state));
+        })
+        .await;
+    }
+
+    fn update(&self, state: &mut State) {
+        let (catalog, mut departures) = (self.0.records.catalog(), Vec::new());
+        if state.first_acme.take_if(|_| catalog.record(SETTING.name, "acme").is_some()).is_some() {
+            self.0.membership.forget_first_acme();
+        }
+        for section in &SECTIONS {
+            let first = state.first_acme.as_deref().filter(|_| section.name == "acme");
+            let toml = first.or(catalog.value(SETTING.name, section.name));
+            departures.extend(self.of_file(section, &state.config, toml));
+            let text = toml.map(|toml| Text { toml: toml.to_owned(), is_trusted: first.is_some() });
+            departures.extend(self.read(state, section, text));
+        }
+        let mut due = Vec::from_iter(state.due.drain(..).map(configured_with));
+        due.sort_unstable();
+        due.dedup();
+        for name in due {
+            if let Err(why) = self.configure(name, &state.config) {
+                departures.push(self.departure(name, DepartureState::Failed, why));
+                state.due.push(name);
+            }
+        }
+        let hashes =
+            SECTIONS.iter().filter_map(|one| Some((one.name.to_owned(), one.own_hash(&state.config)?)));
+        self.0.public.send_modify(|public| public.sections = hashes.collect());
+        let before = std::mem::replace(&mut *self.0.departures.lock(), departures.clone());
+        for new in
+            departures.iter().filter(|one| one.state == DepartureState::Failed && !before.contains(one))
+        {
+            tracing::warn!(section = new.section, "a setting is not in effect: {}", new.text);
+        }
+        self.0.follower.settle(catalog);
+    }
+
+    /// Takes a section's text into the configuration if it has changed. Returns the failure to do so.
+    fn read(&self, state: &mut State, section: &Shared, text: Option<Text>) -> Option<Departure> {
+        if state.texts.get(section.name) == text.as_ref() {
+            return None;
+        }
+        match section.apply(&state.config, text.as_ref()) {
+            Ok(config) => state.config = config,
+            Err(error) => {
+                let text = format!("the node cannot use `{}`", error.problems[0].key);
+                let mut departure = self.departure(section.name, DepartureState::Failed, text);
+                departure.detail = Some(error.to_string());
+                return Some(departure);
+            }
+        }
+        tracing::info!(section = section.name, "the node applies a setting of the mesh");
+        state.texts.remove(section.name);
+        state.texts.extend(text.map(|text| (section.name, text)));
+        state.due.push(section.name);
+        None
+    }
+
+    /// Hands a section to the part that uses it.
+    fn configure(&self, section: &str, config: &Config) -> Result<(), String> {
+        let (Inner { lists, routes, acme, telemetry, forwarder, geo_source, .. }, added) =
+            (&*self.0, &config.outline.added);
+        match section {
+            "geo" => {
+                geo_source
+                    .send_if_modified(|source| std::mem::replace(source, added.geo.clone()) != added.geo);
+                let mut settings = config.lists.clone();
+                let opened = added.geo.add_to(&mut settings.geo, &config.node.data);
+                lists.configure(settings);
+                opened?;
+            }
+            "dns" => routes.configure(config.anycast.clone(), config.dns.as_ref(), added.dns_port)?,
+            "acme" => acme
+                .configure(config.acme.clone(), &added.acme)
+                .map_err(|error| format!("`acme.ca_file` {error}"))?,
+            "logs" => telemetry.configure(&config.telemetry),
+            _ => forwarder.configure(&config.purge_forward),
+        }
+        Ok(())
+    }
+
+    async fn download(self, data: std::path::PathBuf) {
+        let mut sources = self.0.geo_source.subscribe();
+        loop {
+            let source = sources.borrow_and_update().clone();
+            source.remove_others(&data);
+            let rounds = async {
+                let mut backoff = RETRY;
+                loop {
+                    let mut errors = Vec::new();
+                    for (index, url) in source.urls.iter().enumerate() {
+                        match source.download(index, &data).await {
+                            Ok(true) => self.refresh(Some("geo")).await,
+                            Ok(false) => {}
+                            Err(why) => errors
+                                .push(without_url_details(&format!("the download from {url} fails: {why}"))),
+                        }
+                    }
+                    errors.iter().for_each(|error| tracing::warn!("the places stay as they were: {error}"));
+                    let pause = if errors.is_empty() { DOWNLOAD_PAUSE_MAX } else { backoff };
+                    backoff = if errors.is_empty() { RETRY } else { DOWNLOAD_PAUSE_MAX.min(4 * backoff) };
+                    self.0.downloaded.send_replace((source.clone(), errors));
+                    sleep(pause.min(Duration::from_millis(source.refresh_ms))).await;
+                }
+            };
+            tokio::select! {
+                () = rounds => {}
+                _ = sources.changed() => {}
+            }
+        }
+    }
+
+    /// Makes the `[acme]` of `cluster create` the first version of that section.
+    async fn record_first_acme(self, text: String, trust: Trust) {
+        let (records, me) = (&self.0.records, (self.0.view)().me);
+        loop {
+            let (is_caught_up, basis) = (trust.is_caught_up(), records.catalog());
+            if basis.record(SETTING.name, "acme").is_some() {
+                return;
+            }
+            let cause = Cause::of(Author::node(&self.0.node), Some(&text));
+            if is_caught_up
+                && let Err(error) =
+                    settings::replace(records, me, &basis, "acme", Some(text.clone()), cause).await
+            {
+                tracing::debug!(%error, "the mesh has not taken its first settings yet");
+            }
+            sleep(RETRY / 8).await;
+        }
+    }
+}
+
+/// Some parts take several sections at once.
+fn configured_with(section: &'static str) -> &'static str {
+    match section {
+        "pops" => "dns",
+        "alerts" | "tracing" => "logs",
+        other => other,
+    }
+}

@@ -1,0 +1,121 @@
+//! `starling settings`: the sections of the configuration that are set once for all nodes.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Parser, Subcommand};
+use serde_json::{Value, json};
+
+use super::{
+    ClientOptions, DONE, FAILED,
+    client::{Body, Client, ClientError, escape},
+    get_and_print,
+    services::read_toml,
+    show,
+};
+
+/// The node commits each section, and then waits for the others.
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, tracing and purge forwarding
+#[derive(Debug, Parser)]
+#[command(
+    name = "settings",
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  starling settings\n  starling settings set mesh.toml\n  starling settings rollback alerts\n\nA change exits with 1 if it is refused, or if a node cannot apply it."
+)]
+pub(super) struct SettingsOptions {
+    #[command(subcommand)]
+    command: Option<SettingsCommand>,
+    #[command(flatten)]
+    client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+enum SettingsCommand {
+    /// Print the settings as TOML
+    Show {
+        /// Print only this section
+        section: Option<String>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Replace the sections that a file has, on all nodes
+    #[command(allow_missing_positional = true)]
+    Set {
+        /// Refuse a file with any other section
+        section: Option<String>,
+        /// Tables as in a node's file, with their headers; `-` reads standard input
+        file: PathBuf,
+        /// Check the file and show the difference, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Leave a section to each node's file
+    Delete {
+        /// The section, such as alerts
+        section: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// List the versions of a section
+    History {
+        /// The section, such as alerts
+        section: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Return a section to an earlier version, on all nodes
+    Rollback {
+        /// The section, such as alerts
+        section: String,
+        /// The version [default: the last one that differs]
+        #[arg(id = "number", value_name = "VERSION")]
+        version: Option<u64>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
+    const ALL: &str = "/v1/settings";
+    let path = |section: &str| format!("{ALL}/{}", escape(section));
+    let Some(command) = options.command else {
+        return get_and_print(&options.client, ALL, show::settings::list).await;
+    };
+    let (answer, client) = match command {
+        SettingsCommand::Show { section, client } => {
+            return get_and_print(
+                &client,
+                &section.as_deref().map_or(ALL.to_owned(), path),
+                show::settings::texts,
+            )
+            .await;
+        }
+        SettingsCommand::History { section, client } => {
+            return get_and_print(&client, &(path(&section) + "/history"), show::history).await;
+        }
+        SettingsCommand::Set { section, file, dry_run, client } => {
+            let method = if section.is_some() { http::Method::PUT } else { http::Method::POST };
+            let path = format!("{}?dry_run={dry_run}", section.as_deref().map_or(ALL.to_owned(), path));
+            let body = Body { kind: "application/toml", bytes: read_toml(&file)?.into() };
+            (Client::new(&client)?.ask(method, &path, Some(body), CHANGE_TIMEOUT).await?, client)
+        }
+        SettingsCommand::Delete { section, client } => {
+            (Client::new(&client)?.delete(&path(&section), CHANGE_TIMEOUT).await?, client)
+        }
+        SettingsCommand::Rollback { section, version, client } => {
+            let (path, body) = (path(&section) + "/rollback", json!({ "version": version }));
+            (Client::new(&client)?.post(&path, &body, CHANGE_TIMEOUT).await?, client)
+        }
+    };
+    Ok(changed(&answer, &client))
+}
+
+/// Prints the result of a change, and returns the exit code.
+pub(super) fn changed(answer: &Value, client: &ClientOptions) -> u8 {
+    show::print(answer, client.json, show::settings::change);
+    let mut departures = answer["departures"].as_array().into_iter().flatten();
+    if departures.any(|one| one["state"] == "failed") { FAILED } else { DONE }
+}
