@@ -29,8 +29,9 @@ pub(super) fn check(file: &Path) -> u8 {
     };
     // Variables, or the mesh that the machine has joined, may make a whole of it.
     let (loaded, form) = match (config::parse(&name, &text, &sources), Form::of(&text)) {
-        (Err(_), form @ (Form::PartOfService | Form::Sections)) if sources.origins.is_empty() => {
-            (config::parse_part(&name, &text, &sources), form)
+        (Err(_), Form::PartOfService) => (config::parse_part(&name, &text, &sources), Form::PartOfService),
+        (Err(error), Form::Sections) => {
+            (config::parse_part(&name, &text, &sources).or(Err(error)), Form::Sections)
         }
         (loaded, Form::Service) => (loaded, Form::Service),
         (loaded, _) => (loaded, Form::File),

@@ -191,6 +191,9 @@ fn unknown(name: &str, table: &str, path: &str) -> String {
     let names: Vec<&str> = SCHEMA.keys(table).iter().map(spelling::name).collect();
     match did_you_mean(name.trim_end_matches("_ms"), names.iter().copied()) {
         Some(meant) => format!("there is no such key {here}; did you mean `{meant}`?"),
+        None if table.starts_with("services.") && SCHEMA.key("services", name).is_some() => {
+            format!("there is no such key {here}; for the whole service, move the line above its first table")
+        }
         None => format!("there is no such key {here}; it takes {}", names.join(", ")),
     }
 }

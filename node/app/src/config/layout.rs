@@ -15,8 +15,13 @@ pub(super) type Mistake = (usize, String);
 
 /// Whether the text begins with the keys of a service.
 pub(super) fn is_service(root: &DeTable<'_>) -> bool {
-    root.contains_key("hosts")
-        || (["origins", "bucket"].iter().any(|key| root.contains_key(*key)) && !root.contains_key("services"))
+    let is_own = |name: &str| {
+        SCHEMA.key("services", name).is_some()
+            && ["", "node"].iter().all(|table| SCHEMA.key(table, name).is_none())
+    };
+    let is_file =
+        root.contains_key("node") || root.get("services").is_some_and(|all| all.get_ref().is_array());
+    root.contains_key("hosts") || (!is_file && root.keys().any(|key| is_own(key.get_ref())))
 }
 
 /// Turns a text that [`is_service`] into a node's file with that one service.

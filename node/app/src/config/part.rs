@@ -30,11 +30,12 @@ impl Document<'_> {
         let has = |path: &str| find(&self.root, path).is_some();
         let is_empty = matches!(&self.root.content, Content::Table(entries) if entries.is_empty());
         let is_of_node = ["node.data", "node.http", "node.https", "node.mesh"].into_iter().any(has);
+        let is_whole = has("services.hosts") || has("services.origins");
         match find(&self.root, "services") {
-            _ if self.is_rearranged => Form::Service,
+            _ if self.is_rearranged && is_whole => Form::Service,
             _ if is_of_node || is_empty => Form::File,
             None => Form::Sections,
-            Some(service) if service.is_table() && !has("services.hosts") => Form::PartOfService,
+            Some(service) if service.is_table() && !is_whole => Form::PartOfService,
             Some(_) => Form::File,
         }
     }
