@@ -34,6 +34,7 @@ mod needs;
 pub mod netns;
 mod node;
 mod origin;
+pub mod readers;
 mod router;
 
 pub use client::{

@@ -1,4 +1,4 @@
-//! Holds the manual to the product: its configuration blocks pass `config check`, and its links lead somewhere.
+//! Holds the manual to the product: every command reads its configuration blocks, and its links lead somewhere.
 
 use std::{
     collections::HashSet,
@@ -7,7 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use starling_tests::{TestCa, starling, workspace};
+use starling_tests::{
+    Node, TestCa,
+    readers::{refusals, refusals_of_part},
+    starling, workspace,
+};
 use toml::{Table, Value};
 
 use crate::rules::places::database;
@@ -20,7 +24,11 @@ const SERVICE: &str =
     "[[services]]\nname = \"site\"\nhosts = [\"www.example.org\"]\norigins = [\"http://10.0.0.20\"]\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_configuration_block_passes_config_check() {
+async fn every_command_reads_every_configuration_block() {
+    let node = Node::builder()
+        .toml("[[services]]\nname = 'other'\nhosts = ['other.test']\nbucket = {}")
+        .start()
+        .await;
     let (mut findings, mut checked) = (Vec::new(), 0);
     for page in files(&workspace().join("docs"), "md").into_iter().chain([workspace().join("README.md")]) {
         for fence in parse(&read(&page)).fences {
@@ -30,6 +38,9 @@ async fn every_configuration_block_passes_config_check() {
                 Ok(blocks) => {
                     for block in blocks {
                         findings.extend(check(&block).await.err().map(|why| format!("{place}: {why}")));
+                        findings.extend(
+                            read_by_all(&node, &block).await.iter().map(|why| format!("{place}: {why}")),
+                        );
                         checked += 1;
                     }
                 }
@@ -194,13 +205,26 @@ async fn check(block: &str) -> Result<(), String> {
     if output.code == Some(0) { Ok(()) } else { Err(output.stderr + &output.stdout) }
 }
 
+/// Returns the refusals of the block as it stands, apart from those of files and of the rule set that the mesh lacks.
+async fn read_by_all(node: &Node, block: &str) -> Vec<String> {
+    let dir = tempfile::tempdir().expect("a directory can be made");
+    let written: Table = block.parse().unwrap_or_default();
+    let mut supplied = written.clone();
+    supply_files(&mut supplied, dir.path());
+    let text = if supplied == written { block.to_owned() } else { supplied.to_string() };
+    let mut refused =
+        match written.get("services").is_some_and(Value::is_table) && !written.contains_key("hosts") {
+            true => refusals_of_part(node, &text).await,
+            false => refusals(node, &text).await,
+        };
+    refused.retain(|why| !why.contains("the mesh has no set") && !why.contains(" no files"));
+    refused
+}
+
 /// A block is a node's file, a part of one without a service, or the definition of one service.
 fn complete(block: &str) -> Result<Table, toml::de::Error> {
-    let mut table: Table = block.parse()?;
-    if table.contains_key("hosts") {
-        table.entry("name").or_insert("site".into());
-        Ok(Table::from_iter([("services".to_owned(), vec![table].into())]))
-    } else if table.get("services").is_some_and(Value::is_array) {
+    let table: Table = block.parse()?;
+    if table.contains_key("hosts") || table.get("services").is_some_and(Value::is_array) {
         Ok(table)
     } else {
         format!("{SERVICE}{block}").parse()

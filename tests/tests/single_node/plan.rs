@@ -3,7 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use serde_json::Value;
-use starling_tests::{Node, Received, Reply, Request, TestOrigin, starling, starling_within, until};
+use starling_tests::{
+    Node, Received, Reply, Request, TestOrigin, readers::refusals_of_part, starling, starling_within, until,
+};
 
 /// A node that writes an access log. `more` continues its service.
 async fn site(origin: &TestOrigin, store: &str, more: &str) -> (Node, PathBuf) {
@@ -148,6 +150,9 @@ async fn the_planted_causes_are_named_and_their_changes_gain_what_they_promise()
     let text = |change: &Value, field: &str| change[field].as_str().expect("a text").to_owned();
     let causes: Vec<_> = changes.iter().map(|change| text(change, "cause")).collect();
     assert_eq!(causes, ["query", "cookie", "no-store", "vary"], "{plan:#}");
+    for change in changes.iter().filter(|change| change["place"] == "service") {
+        assert_eq!(refusals_of_part(&before.0, &text(change, "paste")).await, [""; 0]);
+    }
 
     let try_changes = async |changes: &[Value]| {
         let pastes = |place: &str| {

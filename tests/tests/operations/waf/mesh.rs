@@ -1,5 +1,6 @@
 //! Sets, matches and exclusions in a mesh.
 
+use starling_tests::readers;
 use starling_tests::{Mesh, until};
 
 use super::*;
@@ -54,6 +55,11 @@ async fn a_set_and_the_suggested_exclusions_reach_all_nodes_and_survive_restarts
     assert_eq!(edit(a, 200, &markup).await, 403);
     let suggested = command(b, &["waf", "suggest", "--apply"]).await;
     assert!(suggested.contains("3 ordinary clients; this exclusion alone frees 4"), "{suggested}");
+    for start in
+        [String::new(), format!("{}waf = {{ rules = 'crs' }}\n", readers::SERVICE_FILE.replace("www", "new"))]
+    {
+        assert_eq!(readers::refusals(b, &(start + &suggested)).await, [""; 0]);
+    }
     let table: toml::Table = suggested.parse().expect("the output is TOML");
     let [exclusion] = &table["services"]["waf"]["exclusions"].as_array().unwrap()[..] else {
         panic!("{suggested}")

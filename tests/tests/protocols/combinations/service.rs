@@ -19,20 +19,20 @@ pub static FEATURES: LazyLock<BTreeMap<String, Feature>> =
 /// No feature has these keys and tables of a service.
 const LEFT_OUT: [&str; 4] = [
     // They concern connections, other CDNs or storage.
-    "health steering purge_ids origin.s3 routes.origin routes.health rules.origin rules.health origin.connect_timeout_ms \
-     origin.head_timeout_ms origin.body_idle_timeout_ms origin.keep_alive_ms origin.connection_age_max_ms \
-     origin.warm_connections origin.concurrency_max origin.queue_max origin.queue_timeout_ms origin.retry_percent \
-     origin.breaker_failures origin.breaker_open_ms origin.tls_verify origin.host_header origin.sni origin.head_bytes_max \
+    "health steering purge_ids origin.s3 routes.origin routes.health rules.origin rules.health origin.connect_timeout \
+     origin.head_timeout origin.body_idle_timeout origin.keep_alive origin.connection_age_max \
+     origin.warm_connections origin.concurrency_max origin.queue_max origin.queue_timeout origin.retry_percent \
+     origin.breaker_failures origin.breaker_open origin.tls_verify origin.host_header origin.sni origin.head_bytes_max \
      bucket.copies bucket.releases_kept bucket.previous_assets",
     // They name files.
     "origin.ca_file origin.client_cert_file origin.client_key_file error_pages.file rules.basic_auth.file \
      rules.signed.keys.key_file",
     // They tune a feature that is drawn.
-    "policy.heuristic_percent policy.heuristic_max_ms policy.stale_when_disconnected_ms policy.object_lifetime_max_ms \
+    "policy.heuristic_percent policy.heuristic_max policy.stale_when_disconnected policy.object_lifetime_max \
      policy.read_surrogate_control compression.bytes_max images.quality images.pixels_max images.bytes_max \
      images.variants_max html.https_links html.https_hosts html.eager_images rum.sample_percent rum.beacons_per_minute \
-     rules.forward_auth.timeout_ms rules.limit.statuses rules.request_headers.statuses waf.paranoia waf.threshold \
-     waf.body_bytes_max waf.body_timeout_ms waf.parameters_max waf.oversize waf.timeout_ms waf.fail waf.exclusions",
+     rules.forward_auth.timeout rules.limit.statuses rules.request_headers.statuses waf.paranoia waf.threshold \
+     waf.body_bytes_max waf.body_timeout waf.parameters_max waf.oversize waf.timeout waf.fail waf.exclusions",
     // It changes the state of other services.
     "rules.limit.list",
 ];

@@ -33,7 +33,7 @@ async fn rules_explain_themselves_and_count_their_matches() {
     }
     assert_has(
         &command(&node, &["rules"]).await,
-        &["site admin 2 respond", "site images 0 ttl_ms", "site /api/* 1 bypass"],
+        &["site admin 2 respond", "site images 0 ttl", "site /api/* 1 bypass"],
     );
     assert_eq!(
         node.metrics().await.get("starling_rule_matches_total", &[("service", "site"), ("rule", "admin")]),

@@ -8,6 +8,7 @@ mod mirrors;
 pub(crate) mod places;
 mod presets;
 mod protection;
+mod spelling;
 mod variants;
 
 use starling_tests::{Node, Output, Received, Reply, Request, Response, TestOrigin, starling};
