@@ -19,6 +19,8 @@ use crate::rules::places::database;
 /// The languages of fences beside `toml`. They may hold configuration only in a form that [`embedded`] knows.
 const LANGUAGES: [&str; 9] = ["bash", "console", "diff", "ini", "json", "python", "sh", "text", "yaml"];
 
+const MESH_SETTINGS: [&str; 7] = ["acme", "alerts", "dns", "geo", "logs", "purge_forward", "tracing"];
+
 /// The service to which a user adds a block that defines none.
 const SERVICE: &str =
     "[[services]]\nname = \"site\"\nhosts = [\"www.example.org\"]\norigins = [\"http://10.0.0.20\"]\n";
@@ -26,6 +28,7 @@ const SERVICE: &str =
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_reads_every_configuration_block() {
     let node = Node::builder()
+        .env("STARLING_SHARED_DIRS", &std::env::temp_dir().display().to_string())
         .toml("[[services]]\nname = 'other'\nhosts = ['other.test']\nbucket = {}")
         .start()
         .await;
@@ -217,6 +220,11 @@ async fn read_by_all(node: &Node, block: &str) -> Vec<String> {
             true => refusals_of_part(node, &text).await,
             false => refusals(node, &text).await,
         };
+    if written.keys().all(|key| MESH_SETTINGS.contains(&key.as_str())) {
+        let file = write(dir.path(), "settings.toml", text).display().to_string();
+        let output = starling(&["settings", "set", &file, "--dry-run", "--admin", &node.admin_url()]).await;
+        refused.extend((output.code != Some(0)).then_some(output.stderr));
+    }
     refused.retain(|why| !why.contains("the mesh has no set") && !why.contains(" no files"));
     refused
 }

@@ -230,8 +230,10 @@ fn compare(own: &Value, of_mesh: Option<&Value>, path: &str, keys: &mut [Vec<Str
                 compare(&entry.value, of_mesh, &join(path, &entry.name), keys);
             }
         }
-        (_, Some(of_mesh)) if canonical(of_mesh) != canonical(own) => keys[1].push(path.to_owned()),
-        _ => keys[0].push(path.to_owned()),
+        (_, Some(of_mesh)) if canonical(of_mesh) != canonical(own) => {
+            keys[1].push(super::spelled(path).to_owned())
+        }
+        _ => keys[0].push(super::spelled(path).to_owned()),
     }
 }
 
