@@ -19,7 +19,7 @@ use starling_proto::purge::{Catalog, kinds::SETTING};
 
 use super::{
     AdminState, Answer, Api, ApiError, ServiceHistory, audit,
-    conditions::{ETag, IfMatch, etag},
+    conditions::{ETag, IfMatch},
     extract::{JsonBody, Params},
     openapi::{BODY_ERRORS, JSON, schema},
     operations::SET_TIMEOUT,
@@ -265,16 +265,14 @@ async fn set(
         audit::skip();
         let catalog = api.state.records.catalog();
         for (name, text) in checked.sections {
-            condition.check(&etag(&catalog, SETTING.name, name))?;
+            condition.check(&etag(catalog.value(SETTING.name, name)))?;
             let diff = diff::unified(catalog.value(SETTING.name, name).unwrap_or_default(), &text);
             change.sections.push(SettingChange { name: name.to_owned(), version: None, diff: Some(diff) });
         }
         return Ok(SettingsChange { warnings: checked.warnings, ..change });
     }
     for (name, text) in checked.sections {
-        change
-            .edit(api, name, None, &|now| condition.check(&ETag::of(now)).map(|()| Some(text.clone())))
-            .await?;
+        change.edit(api, name, None, &|now| condition.check(&etag(now)).map(|()| Some(text.clone()))).await?;
     }
     Ok(change.settled(api).await)
 }
@@ -286,7 +284,7 @@ async fn delete(
 ) -> Answer<Json<SettingsChange>> {
     let mut change = SettingsChange::default();
     let edit = |now: Option<&str>| {
-        condition.check(&ETag::of(now))?;
+        condition.check(&etag(now))?;
         now.map(|_| None).ok_or_else(|| ApiError::not_found(format!("the mesh does not set {name}")))
     };
     change.edit(&api, section(&api, &name)?, None, &edit).await?;
@@ -314,20 +312,18 @@ async fn roll_back(
 ) -> Answer<Json<SettingsChange>> {
     let (section, catalog) = (section(&api, &name)?, api.state.records.catalog());
     let (all, tag) =
-        (versions::listed(settings::versions(&catalog, section)), etag(&catalog, SETTING.name, section));
+        (versions::listed(settings::versions(&catalog, section)), etag(catalog.value(SETTING.name, section)));
     condition.check(&tag)?;
     let wanted = match body.version {
         Some(number) => versions::find(&all, &number.to_string())?,
-        None => {
-            all.iter().find(|version| ETag::of(version.definition.as_deref()) != tag).ok_or_else(|| {
-                ApiError::not_found(format!(
-                    "{name} has no earlier version; `starling settings delete` removes it"
-                ))
-            })?
-        }
+        None => all.iter().find(|version| etag(version.definition.as_deref()) != tag).ok_or_else(|| {
+            ApiError::not_found(format!(
+                "{name} has no earlier version; `starling settings delete` removes it"
+            ))
+        })?,
     };
     let (mut change, condition) = (SettingsChange::default(), IfMatch::any_of([tag]));
-    let edit = |now: Option<&str>| condition.check(&ETag::of(now)).map(|()| wanted.definition.clone());
+    let edit = |now: Option<&str>| condition.check(&etag(now)).map(|()| wanted.definition.clone());
     change.edit(&api, section, Some(wanted.version), &edit).await?;
     Ok(Json(change.settled(&api).await))
 }
@@ -346,9 +342,14 @@ fn status(applier: &dyn Applier, catalog: &Catalog, name: &str, with_secrets: bo
         version: text.and_then(|_| settings::versions(catalog, name).1),
         time: text.and(catalog.version(SETTING.name, name)).map(|at| timestamp(at.ms)),
         outline: text.map(|text| applier.outline(text)).unwrap_or_default(),
-        etag: ETag::of(definition).0,
+        etag: etag(text).0.filter(|_| with_secrets),
         definition: definition.map(str::to_owned),
     }
+}
+
+/// A section that is not set has one too, so that two first versions cannot replace each other unseen.
+fn etag(text: Option<&str>) -> ETag {
+    ETag::of(text.or(Some("")))
 }
 
 fn section(api: &Api, name: &str) -> Answer<&'static str> {

@@ -15,7 +15,6 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use ipnet::IpNet;
 use serde_json::{Value, json};
 use starling_base::tasks::spawn_blocking;
 use tokio::{sync::Semaphore, time::timeout};
@@ -119,12 +118,9 @@ impl Examiner {
         let mut findings = self.needs.sizes(Some(used_bytes));
         findings.extend(self.needs.of_process());
         findings.extend(congestion::of_key(self.needs.tcp_congestion.as_deref()));
-        let mut announced = Vec::new();
+        let announced = self.reporter.settings.announced();
         match self.sources.as_ref().map(config::load) {
-            Some(Ok(config)) => {
-                findings.extend(self.of_configuration(&config));
-                announced = announced_by(&config);
-            }
+            Some(Ok(config)) => findings.extend(self.of_configuration(&config)),
             // The messages quote values, which a token that may only read must not see.
             Some(Err(error)) => findings.push(Finding::failure(
                 "configuration",
@@ -204,15 +200,6 @@ impl Examiner {
             "settings": outline.lines().take(SETTINGS_MAX).collect::<Vec<_>>(),
         })
     }
-}
-
-/// The networks in which clients reach the mesh through its routes or its own DNS.
-fn announced_by(config: &Config) -> Vec<IpNet> {
-    let Some(anycast) = &config.anycast else { return Vec::new() };
-    let of_pops = anycast.routes.places.values().flat_map(|pop| {
-        pop.ipv4.iter().copied().map(IpAddr::V4).chain(pop.ipv6.iter().copied().map(IpAddr::V6))
-    });
-    anycast.routes.prefixes.iter().copied().chain(of_pops.map(IpNet::from)).collect()
 }
 
 /// A note has its remedy after a colon or a semicolon.

@@ -20,9 +20,7 @@ export function Settings() {
       .map(({ node, state, text, detail }) => <small class={TONES[state]}>{`${node}: ${detail ?? text}`}</small>);
   const actions = (section) => (
     <>
-      {(section.definition || !section.version) && (
-        <DialogButton label="Edit" subject={section.name} dialog={Edit} {...section} />
-      )}
+      {section.etag && <DialogButton label="Edit" subject={section.name} dialog={Edit} {...section} />}
       <DialogButton label="Versions" subject={`of ${section.name}`} dialog={Versions} {...section} />
     </>
   );

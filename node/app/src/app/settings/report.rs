@@ -1,8 +1,9 @@
 //! What the API, the status and `doctor` learn about this node's settings.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
+use ipnet::IpNet;
 use starling_admin::settings::{
     self, Applier, Checked, Departure,
     DepartureState::{self, Added, Failed, Overridden, Pending},
@@ -76,6 +77,17 @@ impl Settings {
             }));
         }
         findings
+    }
+
+    /// The networks in which clients reach the mesh through this node's routes or the mesh's DNS. It blocks.
+    pub(crate) fn announced(&self) -> Vec<IpNet> {
+        let anycast = self.0.state.lock().config.anycast.clone().unwrap_or_default();
+        let mut addresses = self.0.public.borrow().addresses.clone();
+        for (_, pop) in anycast.pops {
+            addresses
+                .extend(pop.ipv4.into_iter().map(IpAddr::V4).chain(pop.ipv6.into_iter().map(IpAddr::V6)));
+        }
+        anycast.routes.prefixes.into_iter().chain(addresses.into_iter().map(IpNet::from)).collect()
     }
 
     pub(super) fn departure(&self, section: &str, state: DepartureState, text: String) -> Departure {
