@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::rate::Rate;
 use super::{
-    Settings, blackhole,
+    Settings, blackhole, dns,
     local_address::{LocalAddresses, PrefixAction},
     rpki,
 };
@@ -189,6 +189,7 @@ pub struct Driver {
     is_met: bool,
     here: LocalAddresses,
     rpki: Option<rpki::Monitor>,
+    names: Option<dns::Names>,
 }
 
 impl Driver {
@@ -208,7 +209,13 @@ impl Driver {
             is_met: false,
             here: LocalAddresses::default(),
             rpki: None,
+            names: None,
         }
+    }
+
+    /// Lets this DNS server find the coordinates of PoPs.
+    pub fn locate_with(self, names: dns::Names) -> Self {
+        Self { names: Some(names), ..self }
     }
 
     /// Decides until `stop`.
@@ -306,8 +313,11 @@ impl Driver {
             is_met: self.is_met,
         };
         let mut decision = self.policy.decide(&inputs, now);
-        let weights =
+        let mut weights =
             self.withdrawn.weigh(&self.parts.pop, &inputs, |inputs| self.policy.weights(inputs, now));
+        if let Some(names) = &self.names {
+            names.locate_pops(&mut weights);
+        }
         let (mut problems, rpki) =
             (self.withhold(&mut decision), self.rpki.as_ref().map(rpki::Monitor::report));
         problems.extend(rpki.iter().flat_map(rpki::Report::problems));

@@ -9,6 +9,7 @@ mod admin;
 mod applied;
 mod buckets;
 mod calls;
+mod clients;
 mod control;
 mod core;
 mod joining;
@@ -143,6 +144,7 @@ impl Running {
             &view,
             &listeners,
         );
+        clients::start(&core, &view, listeners.front.counters(), &routing.dns_server());
         let analytics = core.start_analytics(&config, &view);
         steering::start(&core, &view, &analytics, names);
         let forwarder = core.start_forwarder(&config, &view);

@@ -48,6 +48,11 @@ impl Edge {
         self.change_protection(|protection| protection.environment.geo = geo.clone());
     }
 
+    /// [`Geo::locate`] with the current files.
+    pub fn locate(&self, address: std::net::IpAddr) -> (Option<(f64, f64)>, u8) {
+        self.0.protection.load().environment.geo.locate(address)
+    }
+
     /// Waits until limits have addresses for their lists, and takes them.
     pub async fn bans(&self) -> Bans {
         self.0.limiter.bans().await

@@ -14,6 +14,7 @@ use socket2::SockRef;
 use starling_base::{
     handler::Scheme,
     listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained, Full},
+    tcp,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -191,6 +192,7 @@ impl Acceptor {
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let Ok(local) = stream.local_addr() else { return };
+        self.shared.sample_round_trip(peer.ip(), || Some(tcp::info(&stream)?.rtt_min));
         let mut told = ProxiedClient::default();
         let Shared { trusted_proxies, proxy_protocol: wants_header, limits, .. } = &*self.shared;
         if *wants_header != Some(false) && forwarded::is_trusted(peer.ip(), trusted_proxies) {

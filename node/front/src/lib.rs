@@ -15,6 +15,7 @@
 //! | [`target`] | the host and the path of a request, the same for all |
 //! | [`forwarded`], [`proxy_protocol`] | the client's address behind a trusted proxy |
 //! | [`refusal`] | reasons for rejecting a request |
+//! | [`round_trips`] | samples from which DNS learns |
 //! | [`metrics`] | what is counted |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -32,6 +33,7 @@ pub mod metrics;
 mod proxy_protocol;
 pub mod refusal;
 mod respond;
+mod round_trips;
 pub mod settings;
 mod slow_reader;
 mod stream;

@@ -1,6 +1,8 @@
 //! The place of an address, from the operator's MMDB files. It reads the layouts of MaxMind, DB-IP, IPinfo and
 //! ip-location-db.
 
+mod location;
+
 use std::{
     cell::RefCell,
     net::IpAddr,
@@ -25,6 +27,9 @@ pub const ASN: &str = "starling-asn";
 
 /// Each thread remembers the places of so many recent addresses.
 const RECENT_MAX: usize = 1 << 10;
+
+const COUNTRY_PATHS: [&[PathElement<'static>]; 3] =
+    [&[Key("country"), Key("iso_code")], &[Key("country_code")], &[Key("country")]];
 
 const EU: &str = "AT BE BG CY CZ DE DK EE ES FI FR GR HR HU IE IT LT LU LV MT NL PL PT RO SE SI SK";
 const CONTINENTS: [(&str, &str); 7] = [
@@ -56,9 +61,14 @@ const CONTINENTS: [(&str, &str); 7] = [
 /// The first file that has a value counts. Clones share the files.
 #[derive(Clone, Default)]
 pub struct Geo {
-    files: Vec<Arc<Reader<Vec<u8>>>>,
+    files: Vec<Arc<File>>,
     /// Distinguishes the remembered places of different files.
     generation: u64,
+}
+
+struct File {
+    reader: Reader<Vec<u8>>,
+    locations: location::Locations,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,7 +83,7 @@ impl Geo {
         static GENERATIONS: AtomicU64 = AtomicU64::new(0);
         let open = |file: &Path| {
             Reader::open_readfile(file)
-                .map(Arc::new)
+                .map(|reader| Arc::new(File { reader, locations: Default::default() }))
                 .map_err(|error| format!("{file:?} cannot be read as MMDB: {error}"))
         };
         let files = files.iter().map(|file| open(file.as_ref())).collect::<Result<_, _>>()?;
@@ -98,7 +108,7 @@ impl Geo {
 
     /// An address in each of the first networks of each file, to find out which kinds of values the files have.
     pub fn samples(&self) -> impl Iterator<Item = IpAddr> {
-        let networks = self.files.iter().filter_map(|file| file.networks(Default::default()).ok());
+        let networks = self.files.iter().filter_map(|file| file.reader.networks(Default::default()).ok());
         networks.flat_map(|all| all.take(256)).filter_map(|found| Some(found.ok()?.network().ok()?.ip()))
     }
 
@@ -113,10 +123,9 @@ impl Geo {
     }
 
     fn look_up(&self, address: IpAddr) -> Place {
-        let paths: [&[_]; 3] =
-            [&[Key("country"), Key("iso_code")], &[Key("country_code")], &[Key("country")]];
-        let country =
-            self.find::<&str>(address, &paths).and_then(|code| <[u8; 2]>::try_from(code.as_bytes()).ok());
+        let country = self
+            .find::<&str>(address, &COUNTRY_PATHS)
+            .and_then(|code| <[u8; 2]>::try_from(code.as_bytes()).ok());
         let number = Key("autonomous_system_number");
         let as_text = || self.find::<&str>(address, &[&[Key("asn")]])?.trim_start_matches("AS").parse().ok();
         Place {
@@ -128,7 +137,7 @@ impl Geo {
     }
 
     fn find<'a, T: Deserialize<'a>>(&'a self, address: IpAddr, paths: &[&[PathElement<'_>]]) -> Option<T> {
-        let mut records = self.files.iter().filter_map(|file| file.lookup(address).ok());
+        let mut records = self.files.iter().filter_map(|file| file.reader.lookup(address).ok());
         records.find_map(|record| paths.iter().find_map(|path| record.decode_path(path).ok()?))
     }
 }

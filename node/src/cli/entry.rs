@@ -4,11 +4,14 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
-use super::{Cli, ClusterCommand, Command, client::IF_MATCH, invites, records, restore, settings};
+use super::{Cli, ClusterCommand, Command, client::IF_MATCH, dns, invites, records, restore, settings};
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = arguments();
+    if let Some(("dns", options)) = matches.subcommand() {
+        return super::finish(dns::run(parsed(options)));
+    }
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
     }
@@ -34,6 +37,7 @@ pub fn main() -> ExitCode {
 pub(super) fn command() -> clap::Command {
     Cli::command()
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
+        .subcommand(dns::DnsOptions::command())
         .subcommand(records::RecordsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("services", records::with_if_match)

@@ -11,6 +11,7 @@ mod certificates;
 mod check;
 mod client;
 mod cluster;
+mod dns;
 mod doctor;
 mod entry;
 mod events;

@@ -4,6 +4,7 @@ mod analytics;
 mod audit;
 mod certificates;
 mod check;
+mod dns;
 mod doctor;
 mod functions;
 mod invites;
@@ -32,6 +33,7 @@ pub(super) use self::{
     audit::audit,
     certificates::{certificate_set, certificates},
     check::check,
+    dns::dns_choice,
     doctor::diagnosis,
     functions::{function, function_change, functions},
     invites::{invite, invites},

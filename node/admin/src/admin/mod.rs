@@ -17,6 +17,7 @@ mod check;
 mod conditions;
 mod connections;
 mod dashboard;
+mod dns;
 mod doctor;
 mod error;
 mod extract;

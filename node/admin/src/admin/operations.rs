@@ -71,6 +71,10 @@ pub trait Control: Send + Sync {
         None
     }
 
+    fn dns_server(&self) -> Option<starling_anycast::dns::Names> {
+        None
+    }
+
     /// The typed form of `problems` in the status.
     fn diagnosis(&self) -> Vec<Problem> {
         Vec::new()

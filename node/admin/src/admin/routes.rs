@@ -35,6 +35,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         super::invites::routes(),
         traffic(),
         super::blackholes::routes(),
+        super::dns::routes(),
         catalog(),
         super::records::routes(),
         super::mesh_settings::routes(),

@@ -50,10 +50,49 @@ impl Reason {
     }
 }
 
+/// All reasons. Users of the library match [`Reason`] exhaustively, so it cannot grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Distance,
+    RoundTrip,
+    Trial,
+    Other(Reason),
+}
+
+impl Cause {
+    fn all() -> impl Iterator<Item = Self> {
+        [Self::Distance, Self::RoundTrip, Self::Trial].into_iter().chain(Reason::ALL.map(Self::Other))
+    }
+
+    fn index(self) -> usize {
+        match self {
+            Self::Distance => 0,
+            Self::RoundTrip => 1,
+            Self::Trial => 2,
+            Self::Other(reason) => 3 + reason as usize,
+        }
+    }
+
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Distance => "distance",
+            Self::RoundTrip => "round_trip",
+            Self::Trial => "trial",
+            Self::Other(reason) => reason.as_str(),
+        }
+    }
+}
+
+impl From<Reason> for Cause {
+    fn from(reason: Reason) -> Self {
+        Self::Other(reason)
+    }
+}
+
 counters! {
     /// The counters of all listeners together.
     pub struct Counters {
-        reasons: [Counter; Reason::ALL.len()],
+        reasons: [Counter; 3 + Reason::ALL.len()],
         pops: Mutex<BTreeMap<Arc<str>, Arc<Counter>>>,
     }
 
@@ -71,6 +110,10 @@ counters! {
     counter starling_dns_replies_truncated_total { truncated }
     /// DNS queries with a client subnet: `located`, or `opted_out` by a prefix length of 0.
     counter starling_dns_subnets_total { subnet_used(use = "located"), subnet_opt_out(use = "opted_out") }
+    /// Client networks whose round trips the DNS server knows.
+    gauge starling_dns_measured_networks { networks }
+    /// Round trips of clients that the DNS server has received from all nodes.
+    counter starling_dns_round_trip_samples_total { samples }
     /// DNS queries with a valid server cookie.
     counter starling_dns_cookies_valid_total { cookies_valid }
     /// DNS replies dropped by the rate limit.
@@ -92,9 +135,11 @@ counters! {
 impl Collector for Counters {
     fn collect(&self, out: &mut Scrape) {
         self.expose(out);
+        let choices: Vec<_> =
+            Cause::all().map(|why| (why.as_str(), self.reasons[why.index()].get())).collect();
         expose! { out;
             /// Answers to address queries, by the reason for the choice of PoPs.
-            counter starling_dns_choices_total = By("reason", Reason::ALL.map(|why| (why.as_str(), self.reasons(why))));
+            counter starling_dns_choices_total = By("reason", choices);
             /// DNS answers that pointed to a PoP.
             counter starling_dns_pop_answers_total = By("pop", self.pops());
         }
@@ -104,7 +149,7 @@ impl Collector for Counters {
 impl Counters {
     /// Answers given for this reason.
     pub fn reasons(&self, reason: Reason) -> u64 {
-        self.reasons[reason as usize].get()
+        self.reasons[Cause::Other(reason).index()].get()
     }
 
     /// Returns the answer count of each current PoP.
@@ -112,8 +157,8 @@ impl Counters {
         self.pops.lock().iter().map(|(name, counter)| (name.clone(), counter.get())).collect()
     }
 
-    pub(super) fn reason(&self, reason: Reason) {
-        self.reasons[reason as usize].increment();
+    pub(super) fn reason(&self, cause: impl Into<Cause>) {
+        self.reasons[cause.into().index()].increment();
     }
 
     /// The counters of these PoPs, in their order; those of others are forgotten.

@@ -18,6 +18,7 @@
 //! | [`challenges`] | ACME DNS-01 records |
 //! | [`cdns`] | which CDN a client is sent to |
 //! | [`steer`], [`family`] | which PoP a client is sent to |
+//! | [`clients`], [`journal`], [`learned`] | the locations and round trips of clients |
 //! | [`query`], [`edns`] | query parsing |
 //! | [`responder`], [`reply`] | from a query to its reply |
 //! | [`limit`], [`cookie`] | against forged addresses |
@@ -26,11 +27,14 @@
 
 mod cdns;
 mod challenges;
+mod clients;
 mod cookie;
 mod edns;
 mod family;
 #[doc(hidden)]
 pub mod fuzz;
+mod journal;
+mod learned;
 mod limit;
 mod listen;
 pub mod metrics;
@@ -65,10 +69,12 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 pub use cdns::{Cdn, CdnChooser};
+pub use clients::Locator;
 pub use family::Family;
 pub use listen::Listeners;
 pub use metrics::{Counters, Reason};
 pub use settings::{NameserverSettings, RateSettings, RecordSettings, Settings, TcpSettings, ZoneSettings};
+pub use steer::{Candidate, Explanation};
 pub use zone::SettingsError;
 
 use self::responder::{Responder, Secrets, Transport};

@@ -22,6 +22,7 @@ use starling_proto::traffic::Weights;
 use super::{
     cdns::{Cdn, CdnChooser},
     challenges::Challenges,
+    clients::Clients,
     cookie::Cookies,
     edns::{COOKIE, Edns, NSID, SUBNET},
     family::Family,
@@ -51,7 +52,8 @@ pub(super) enum Transport {
 /// Answers queries.
 pub(super) struct Responder {
     names: RwLock<Arc<Names>>,
-    table: RwLock<Arc<Table>>,
+    pub(super) table: RwLock<Arc<Table>>,
+    pub(super) clients: Clients,
     limiter: RwLock<ResponseLimits>,
     cookies: Cookies,
     has_cookies: AtomicBool,
@@ -99,6 +101,7 @@ impl Responder {
             has_cookies: settings.cookies.into(),
             counters,
             proofs: Challenges::default(),
+            clients: Clients::default(),
             cdns: OnceLock::new(),
             udp_bytes_max: settings.udp_bytes_max.into(),
             client_bits_v4: settings.client_bits_v4.into(),
@@ -295,7 +298,7 @@ impl Responder {
         (reply, scope)
     }
 
-    fn client_bits(&self, address: IpAddr) -> u8 {
+    pub(super) fn client_bits(&self, address: IpAddr) -> u8 {
         if address.is_ipv4() { self.client_bits_v4.load(Relaxed) } else { self.client_bits_v6.load(Relaxed) }
     }
 
@@ -421,20 +424,23 @@ impl Lookup<'_> {
             // only part of it.
             None => Client::new(self.peer, u8::MAX),
         };
-        let choice = table.choose(&client, family, self.zone.pops_max, self.zone.addresses_max);
-        counters.reason(choice.reason);
-        if choice.reason == Reason::Nothing {
+        let choice = table.choose(
+            &client,
+            family,
+            &self.responder.clients,
+            self.zone.pops_max,
+            self.zone.addresses_max,
+        );
+        counters.reason(choice.cause);
+        if choice.cause == Reason::Nothing.into() {
             reply.code = ResponseCode::ServFail;
             reply.is_authoritative = false;
         }
         let addresses = choice.addresses.into_iter().map(zone::address);
         reply.answers.extend(addresses.map(|data| self.record(self.zone.ttl_s, data)));
-        match told {
-            // A scope longer than the source prefix makes resolvers cache the answer only for queries with that source
-            // prefix, and not for the whole subnet (RFC 7871 section 7.3.1).
-            Some(told) if choice.is_tailored => self.responder.client_bits(told.address),
-            _ => 0,
-        }
+        // A scope longer than the source prefix makes resolvers cache the answer only for queries with that source
+        // prefix, and not for the whole subnet (RFC 7871 section 7.3.1).
+        told.map_or(0, |told| choice.scope.min(self.responder.client_bits(told.address)))
     }
 
     /// A record at the name that was asked for, in the case it was asked in.

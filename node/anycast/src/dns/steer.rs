@@ -1,7 +1,7 @@
 //! Which PoP a client is sent to.
 //!
-//! Available PoPs (healthy, weight above 0) form rings around a client: first by longest matching prefix, then by
-//! distance from the first ring if locations are known. Within a ring, weighted rendezvous hashing picks the highest
+//! Available PoPs (healthy, weight above 0) form rings around a client: by longest matching prefix, then by measured
+//! round trip, then by distance. Within a ring, weighted rendezvous hashing picks the highest
 //! `-weight / ln(u)`, where `u` is a hash of the client's prefix and the PoP's name. A PoP thus gets clients in
 //! proportion to its weight, and changing one weight moves clients only from or to that PoP.
 //!
@@ -9,27 +9,35 @@
 //! Clients that no ring keeps are spread over all PoPs by weight. An overloaded PoP thus sheds even its nearest
 //! clients.
 //!
-//! A decision is the same on every node that has the same weights: nothing here is random or remembered.
+//! Apart from trials, a decision is the same on every node that has the same weights, GeoIP files and round trips.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+mod explain;
+mod rank;
+mod written;
+
+use std::{collections::HashSet, net::IpAddr, sync::Arc};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use starling_base::metrics::Counter;
-use starling_proto::traffic::{PopWeight, Weights};
+use starling_proto::{
+    places::Point,
+    traffic::{PopName, PopWeight, Weights},
+};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+pub use self::explain::{Candidate, Explanation};
+use self::{
+    rank::{Decision, Purpose},
+    written::Written,
+};
 use super::{
+    clients::Clients,
     family::Family,
-    metrics::{Counters, Reason},
+    metrics::{Cause, Counters, Reason},
 };
 
-/// PoPs whose distances differ by less are equally far, in kilometres.
-const RING_KM: f64 = 50.0;
-const EARTH_RADIUS_KM: f64 = 6371.0;
-/// The rank of the nearest ring that is ranked by distance; prefixes come before.
-const DISTANCE_RANK: u32 = 1000;
-/// Makes what a ring keeps independent of who wins in it.
-const KEEP_SEED: u64 = 0x6b65_6570;
+/// PoPs that are nearer to each other are at one site, and equally far from every client.
+const SITE_KM: f64 = 50.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Client {
@@ -72,9 +80,9 @@ pub(super) fn block(address: IpAddr, bits: u8) -> IpNet {
 pub(super) struct Choice {
     /// Empty if there is no address of this family.
     pub(super) addresses: Vec<IpAddr>,
-    pub(super) reason: Reason,
-    /// Whether another client might have got another answer.
-    pub(super) is_tailored: bool,
+    pub(super) cause: Cause,
+    /// All clients that share so many bits get this answer. It may exceed the length of an address.
+    pub(super) scope: u8,
 }
 
 /// The weights, indexed for lookup.
@@ -82,58 +90,45 @@ pub(super) struct Choice {
 pub(super) struct Table {
     /// Empty until the first weights are decided.
     pops: Vec<Entry>,
-    /// The available PoPs by family. Each has an address in at least one.
-    usable_v4: Vec<usize>,
-    usable_v6: Vec<usize>,
-    prefixes: HashMap<IpNet, Vec<usize>>,
-    /// The lengths of prefixes there are, longest first.
-    lengths_v4: Vec<u8>,
-    lengths_v6: Vec<u8>,
+    /// The number of available PoPs. Pairs are for IPv4 and IPv6.
+    usable: [usize; 2],
+    written: [Written; 2],
 }
 
 struct Entry {
     pop: PopWeight,
     hash: u64,
-    place: Option<[f64; 3]>,
+    site: Option<Point>,
+    is_usable: [bool; 2],
     answers: Arc<Counter>,
 }
 
 impl Table {
     pub(super) fn new(weights: &Weights, counters: &Counters) -> Self {
-        let mut names = std::collections::HashSet::new();
+        let mut names = HashSet::new();
         let pops: Vec<PopWeight> =
             weights.pops.iter().filter(|pop| names.insert(&pop.name)).cloned().collect();
         let named: Vec<Arc<str>> = pops.iter().map(|pop| pop.name.to_string().into()).collect();
         let counters = counters.keep_pops(named.iter());
-        let mut table = Self::default();
-        for (index, ((pop, name), answers)) in pops.into_iter().zip(named).zip(counters).enumerate() {
-            if pop.is_usable() {
-                if Family::V4.is_of(&pop) {
-                    table.usable_v4.push(index);
-                }
-                if Family::V6.is_of(&pop) {
-                    table.usable_v6.push(index);
-                }
-            }
-            for prefix in &pop.clients {
-                let holders = table.prefixes.entry(prefix.trunc()).or_default();
-                if !holders.contains(&index) {
-                    holders.push(index);
-                }
-                let lengths = match prefix {
-                    IpNet::V4(_) => &mut table.lengths_v4,
-                    IpNet::V6(_) => &mut table.lengths_v6,
-                };
-                lengths.push(prefix.prefix_len());
-            }
-            let place = pop.location.and_then(place);
-            table.pops.push(Entry { hash: xxh3_64(name.as_bytes()), place, pop, answers });
+        let written = [false, true].map(|is_ipv6| {
+            let all = pops
+                .iter()
+                .enumerate()
+                .flat_map(|(index, pop)| pop.clients.iter().map(move |one| (*one, index)));
+            Written::new(all.filter(|(prefix, _)| prefix.addr().is_ipv6() == is_ipv6))
+        });
+        let mut entries: Vec<Entry> = Vec::new();
+        for (pop, answers) in pops.into_iter().zip(counters) {
+            let point = pop.location.filter(|(north, east)| (north + east).is_finite()).map(Point::new);
+            let mut sites = entries.iter().filter_map(|entry| entry.site);
+            let site =
+                point.map(|point| sites.find(|site| site.distance_km(point) < SITE_KM).unwrap_or(point));
+            let is_usable = [Family::V4, Family::V6].map(|family| pop.is_usable() && family.is_of(&pop));
+            entries.push(Entry { hash: hash_of(&pop.name), site, is_usable, pop, answers });
         }
-        for lengths in [&mut table.lengths_v4, &mut table.lengths_v6] {
-            lengths.sort_unstable_by(|a, b| b.cmp(a));
-            lengths.dedup();
-        }
-        table
+        let usable =
+            [0, 1].map(|family: usize| entries.iter().filter(|entry| entry.is_usable[family]).count());
+        Self { pops: entries, usable, written }
     }
 
     /// Whether it is known that no PoP is available.
@@ -142,7 +137,7 @@ impl Table {
     }
 
     fn has_usable(&self) -> bool {
-        !(self.usable_v4.is_empty() && self.usable_v6.is_empty())
+        self.usable != [0, 0]
     }
 
     /// Chooses up to `pops_max` PoPs and up to `addresses_max` of their addresses.
@@ -150,125 +145,48 @@ impl Table {
         &self,
         client: &Client,
         family: Family,
+        clients: &Clients,
         pops_max: usize,
         addresses_max: usize,
     ) -> Choice {
         if !self.has_usable() {
             return self.all(client, family, addresses_max);
         }
-        let usable = match family {
-            Family::V4 => &self.usable_v4,
-            Family::V6 => &self.usable_v6,
-        };
-        if usable.is_empty() {
-            return Choice { addresses: Vec::new(), reason: Reason::NoFamily, is_tailored: false };
+        let purpose = if pops_max > 1 { Purpose::SeveralPops } else { Purpose::OnePop };
+        let usable = self.usable[family as usize];
+        if usable == 0 {
+            return Choice { addresses: Vec::new(), cause: Reason::NoFamily.into(), scope: 0 };
         }
-        let (winner, reason, rest) = self.winner(client, usable, pops_max > 1);
+        let Decision { winner, cause, order, scope } = self.decide(client, family, clients, purpose);
+        let mut scope = match purpose {
+            _ if usable == 1 => 0,
+            // Resolvers use an answer with scope 0 for clients of the other family too.
+            Purpose::OnePop => scope.max(1),
+            _ => u8::MAX,
+        };
         let mut addresses = Vec::new();
-        let mut is_tailored = usable.len() > 1;
-        let others = rest.into_iter().filter(|&index| index != winner);
+        let others = order.into_iter().map(|ranked| ranked.1).filter(|&index| index != winner);
         for index in std::iter::once(winner).chain(others).take(pops_max.max(1)) {
             let entry = &self.pops[index];
             entry.answers.increment();
             let mut found = family.of(&entry.pop);
             let room = addresses_max.max(1) - addresses.len();
             if found.len() > room {
-                is_tailored = true;
+                scope = u8::MAX;
                 let turn = client.hash(entry.hash) % found.len() as u64;
                 found.rotate_left(turn as usize);
                 found.truncate(room);
             }
-            addresses.extend(found);
+            if addresses.is_empty() {
+                addresses = found;
+            } else {
+                addresses.extend(found);
+            }
             if addresses.len() >= addresses_max {
                 break;
             }
         }
-        Choice { addresses, reason, is_tailored }
-    }
-
-    /// The PoP for a client, why, and (if `is_ranked`) all PoPs, the best first.
-    fn winner(&self, client: &Client, usable: &[usize], is_ranked: bool) -> (usize, Reason, Vec<usize>) {
-        let homes = self.homes(client);
-        let Some(home) = homes.first() else {
-            let winner = self.highest(client, usable.iter().copied());
-            let rest = if is_ranked { self.ranked(client, usable, &[], true) } else { Vec::new() };
-            return (winner, Reason::Weight, rest.into_iter().map(|(_, index)| index).collect());
-        };
-        let at_home: Vec<usize> = home.iter().copied().filter(|index| usable.contains(index)).collect();
-        if !is_ranked && !at_home.is_empty() && self.keeps(client, &at_home) {
-            return (self.highest(client, at_home.into_iter()), Reason::Prefix, Vec::new());
-        }
-        let ranked = self.ranked(client, usable, &homes, is_ranked);
-        let order: Vec<usize> = ranked.iter().map(|&(_, index)| index).collect();
-        let mut rings = ranked.chunk_by(|a, b| a.0 == b.0);
-        let members = |ring: &[(u32, usize)]| ring.iter().map(|&(_, index)| index).collect::<Vec<_>>();
-        if let Some(ring) = rings.find(|ring| self.keeps(client, &members(ring))) {
-            let reason = if ring[0].0 == 0 { Reason::Prefix } else { Reason::Overflow };
-            return (self.highest(client, members(ring).into_iter()), reason, order);
-        }
-        let winner = self.highest(client, usable.iter().copied());
-        let reason = if home.contains(&winner) { Reason::Prefix } else { Reason::Overflow };
-        (winner, reason, order)
-    }
-
-    /// Returns the PoPs of each matching prefix, longest prefix first.
-    fn homes(&self, client: &Client) -> Vec<&[usize]> {
-        let lengths = match client.block {
-            IpNet::V4(_) => &self.lengths_v4,
-            IpNet::V6(_) => &self.lengths_v6,
-        };
-        let known = lengths.iter().filter(|&&length| length <= client.bits());
-        let of = |&length: &u8| self.prefixes.get(&block(client.block.addr(), length));
-        known.filter_map(of).map(Vec::as_slice).collect()
-    }
-
-    /// PoPs with the rank of their ring, the nearest first; inside a ring the highest draw first, if `is_drawn`.
-    fn ranked(
-        &self,
-        client: &Client,
-        usable: &[usize],
-        homes: &[&[usize]],
-        is_drawn: bool,
-    ) -> Vec<(u32, usize)> {
-        let places: Vec<[f64; 3]> = homes
-            .first()
-            .iter()
-            .flat_map(|home| home.iter())
-            .filter_map(|&index| self.pops[index].place)
-            .collect();
-        let rank = |index: usize| {
-            if let Some(nested) = homes.iter().position(|home| home.contains(&index)) {
-                return Some(nested as u32);
-            }
-            let to = self.pops[index].place?;
-            let nearest = places.iter().map(|from| distance_km(from, &to)).min_by(f64::total_cmp)?;
-            Some(DISTANCE_RANK + (nearest / RING_KM) as u32)
-        };
-        // A draw costs more than all else here.
-        let draw = |index| if is_drawn { self.draw(client, index) } else { 0.0 };
-        let entry = |&index: &usize| (rank(index).unwrap_or(u32::MAX), draw(index), index);
-        let mut ranked: Vec<(u32, f64, usize)> = usable.iter().map(entry).collect();
-        ranked.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)).then(a.2.cmp(&b.2)));
-        ranked.into_iter().map(|(rank, _, index)| (rank, index)).collect()
-    }
-
-    /// Whether a ring keeps this client; see the head of the file.
-    fn keeps(&self, client: &Client, ring: &[usize]) -> bool {
-        let kept: u64 = ring.iter().map(|&index| u64::from(self.pops[index].pop.keeps_permille)).sum();
-        let share = kept as f64 / ring.len() as f64 / 1_000.0;
-        let seed = ring.iter().fold(KEEP_SEED, |seed, &index| seed ^ self.pops[index].hash);
-        unit(client.hash(seed)) < share
-    }
-
-    /// Returns the PoP with the highest draw. `indices` must not be empty.
-    fn highest(&self, client: &Client, indices: impl Iterator<Item = usize>) -> usize {
-        let drawn = indices.map(|index| (self.draw(client, index), index));
-        drawn.max_by(|a, b| a.0.total_cmp(&b.0).then(b.1.cmp(&a.1))).map_or(0, |(_, index)| index)
-    }
-
-    fn draw(&self, client: &Client, index: usize) -> f64 {
-        let entry = &self.pops[index];
-        -f64::from(entry.pop.weight) / unit(client.hash(entry.hash)).ln()
+        Choice { addresses, cause, scope }
     }
 
     /// The last resort: the addresses of draining PoPs that still have a weight, or else of all PoPs.
@@ -280,7 +198,7 @@ impl Table {
         let addresses_max = addresses_max.max(1);
         let mut addresses: Vec<IpAddr> =
             order.iter().flat_map(|entry| family.of(&entry.pop)).take(addresses_max + 1).collect();
-        let is_tailored = addresses.len() > addresses_max;
+        let scope = if addresses.len() > addresses_max { u8::MAX } else { 0 };
         addresses.truncate(addresses_max);
         let reason = match addresses.is_empty() {
             false => Reason::All,
@@ -293,7 +211,7 @@ impl Table {
             }
             true => Reason::Nothing,
         };
-        Choice { addresses, reason, is_tailored }
+        Choice { addresses, cause: reason.into(), scope }
     }
 }
 
@@ -302,14 +220,6 @@ fn unit(hash: u64) -> f64 {
     ((hash >> 11) as f64 + 0.5) / (1u64 << 53) as f64
 }
 
-/// A latitude and longitude in degrees as a point on the unit sphere.
-fn place((latitude, longitude): (f64, f64)) -> Option<[f64; 3]> {
-    let (north, east) = (latitude.to_radians(), longitude.to_radians());
-    let point = [north.cos() * east.cos(), north.cos() * east.sin(), north.sin()];
-    point.iter().all(|part| part.is_finite()).then_some(point)
-}
-
-fn distance_km(from: &[f64; 3], to: &[f64; 3]) -> f64 {
-    let cosine: f64 = from.iter().zip(to).map(|(a, b)| a * b).sum();
-    cosine.clamp(-1.0, 1.0).acos() * EARTH_RADIUS_KM
+pub(super) fn hash_of(pop: &PopName) -> u64 {
+    xxh3_64(pop.to_string().as_bytes())
 }

@@ -65,6 +65,7 @@ impl Deps<'_> {
                 public: core.public.subscribe(),
                 draining: core.draining.clone(),
                 routes: routing.reloader(),
+                dns_server: routing.dns_server(),
                 reload: Arc::clone(self.reload),
                 reporter: Arc::clone(&reporter),
             }),

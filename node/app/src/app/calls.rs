@@ -103,6 +103,10 @@ impl Calls {
         match call {
             Call::Ping => Reply::Pong,
             Call::Counts(counts) => self.edge.count(counts),
+            Call::RoundTrips(position) => match self.admin.control.dns_server() {
+                Some(names) => Reply::RoundTrips(names.round_trips(*position).into()),
+                None => Reply::Refused(Refusal::NotServed),
+            },
             Call::Leases => self.replication.leases.answer(),
             _ => Reply::Refused(Refusal::Busy),
         }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::reload::Reload;
 use crate::{
     admin::{Control, ControlError, DrainBody, DrainStatus, Operation, TargetUrl, WarmResult},
+    anycast::dns,
     edge::Edge,
     records::CommitError,
     routing,
@@ -27,6 +28,7 @@ pub struct NodeControl {
     pub public: watch::Receiver<Public>,
     pub draining: watch::Sender<bool>,
     pub routes: routing::Reloader,
+    pub dns_server: dns::Names,
     pub reporter: Arc<Reporter>,
     pub reload: Arc<Reload>,
 }
@@ -45,6 +47,10 @@ impl Control for NodeControl {
     ) -> Operation<EntryId, CommitError> {
         let services = Arc::clone(&self.services);
         async move { services.replace(&basis, &name, definition).await }.boxed()
+    }
+
+    fn dns_server(&self) -> Option<dns::Names> {
+        Some(self.dns_server.clone())
     }
 
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {

@@ -212,7 +212,7 @@ impl Announcers {
             weights: self.weights,
             catalog: deps.catalog,
         };
-        let driver = Driver::new(parts, mailbox).run(stop.clone());
+        let driver = Driver::new(parts, mailbox).locate_with(reloader.names.clone()).run(stop.clone());
         tasks.keep_until("routes", &stop, async move {
             if seen(&mut starts, |is_driven| *is_driven).await.is_ok() {
                 driver.await;
@@ -274,6 +274,10 @@ impl Routing {
     /// The addresses of `dns.listen` at the start.
     pub fn dns_addresses(&self) -> &[SocketAddr] {
         &self.dns_addresses
+    }
+
+    pub(crate) fn dns_server(&self) -> dns::Names {
+        self.reloader.names.clone()
     }
 
     pub fn dns_counters(&self) -> Option<Arc<dns::Counters>> {

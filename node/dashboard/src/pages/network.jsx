@@ -3,6 +3,7 @@ import { bitrate, bytes, duration, millis, moment, percent, plural, rate, some }
 import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
 import { Badge, Card, Meter, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { Choice } from './choice.jsx';
 
 export const Network = ({ mesh }) => (
   <>
@@ -10,6 +11,7 @@ export const Network = ({ mesh }) => (
     {mesh.pops.map((pop) => (
       <Pop key={pop.id} pop={pop} mesh={mesh} />
     ))}
+    {mesh.nodes.some((node) => routesOf(node)?.weights.pops.length) && <Choice />}
     <Paths nodes={mesh.nodes} />
     {mesh.nodes.some((node) => routesOf(node)?.adverts.length) && <Blackholes />}
   </>

@@ -211,6 +211,8 @@ impl QuicAcceptor {
             if timeout_at(deadline, handshake.clone()).await.is_err() {
                 counters.timeout_handshake.increment();
                 quic.close(number(Code::NoError), b"");
+            } else if quic.close_reason().is_none() {
+                self.shared.sample_round_trip(peer.ip(), || Some(quic.min_rtt()));
             }
             drop(provisional);
         };

@@ -103,7 +103,7 @@ async fn dig_is_steered_to_the_right_pop_and_gets_correct_answers_for_other_name
         "status: NOERROR",
         "flags: qr aa;",
         // The scope is no longer than the prefix that decided the answer.
-        "CLIENT-SUBNET: 10.1.2.128/25/24",
+        "CLIENT-SUBNET: 10.1.2.128/25/16",
         "wWw.cdn.example.\t7\tIN\tA\t203.0.113.1",
     ] {
         assert!(whole.contains(words), "{words:?} is not in {whole}");

@@ -33,7 +33,7 @@ async fn dig_gets_weighted_and_health_aware_answers() {
     }
     let full = dig(address, &["wWw.cdn.example", "A", "+subnet=10.1.2.0/24"]).await;
     for line in
-        ["status: NOERROR", "flags: qr aa;", "CLIENT-SUBNET: 10.1.2.0/24/24", "(good)", "wWw.cdn.example."]
+        ["status: NOERROR", "flags: qr aa;", "CLIENT-SUBNET: 10.1.2.0/24/16", "(good)", "wWw.cdn.example."]
     {
         assert!(full.contains(line), "{line} in {full}");
     }

@@ -3,6 +3,7 @@
 mod dig;
 mod malformed;
 mod names;
+mod nearest;
 mod rate;
 mod records;
 mod sockets;

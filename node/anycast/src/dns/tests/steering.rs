@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, HashSet},
     net::{IpAddr, Ipv4Addr},
+    sync::LazyLock,
 };
 
 use proptest::prelude::*;
@@ -10,10 +11,13 @@ use proptest::prelude::*;
 use super::*;
 use crate::dns::{
     Counters, Family, Reason,
+    clients::Clients,
+    metrics::Cause,
     steer::{Choice, Client, Table},
 };
 
 const CLIENTS: u32 = 20_000;
+static NOBODY: LazyLock<Clients> = LazyLock::new(Clients::default);
 
 fn client(number: u32) -> Client {
     Client::new(IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + (number << 8))), 24)
@@ -24,7 +28,7 @@ fn table(weights: &Weights) -> Table {
 }
 
 fn choose(table: &Table, client: &Client) -> Choice {
-    table.choose(client, Family::V4, 1, 4)
+    table.choose(client, Family::V4, &NOBODY, 1, 4)
 }
 
 /// The last octet of the PoP's address for each client.
@@ -116,7 +120,7 @@ proptest! {
         let table = table(&weights);
         for number in 0..200 {
             for family in [Family::V4, Family::V6] {
-                let choice = table.choose(&client(number * 61), family, pops_max, 8);
+                let choice = table.choose(&client(number * 61), family, &NOBODY, pops_max, 8);
                 let usable: HashSet<IpAddr> =
                     weights.pops.iter().filter(|pop| pop.is_usable()).flat_map(|pop| family.of(pop)).collect();
                 if weights.pops.iter().any(PopWeight::is_usable) {
@@ -124,7 +128,7 @@ proptest! {
                     prop_assert!(choice.addresses.iter().all(|address| usable.contains(address)));
                     prop_assert_eq!(choice.addresses.iter().collect::<HashSet<_>>().len(), choice.addresses.len());
                 } else {
-                    prop_assert!(matches!(choice.reason, Reason::All | Reason::NoFamily));
+                    prop_assert!(matches!(choice.cause, Cause::Other(Reason::All | Reason::NoFamily)));
                 }
             }
         }
@@ -154,8 +158,8 @@ fn the_longest_prefix_wins_and_weight_decides_among_equals() {
     assert_eq!(two.keys().copied().collect::<Vec<_>>(), [3, 4]);
     assert!((0.65..0.85).contains(&two[&3]), "{two:?}");
     let table = table(&weights);
-    assert_eq!(choose(&table, &client(0x100)).reason, Reason::Prefix);
-    assert_eq!(choose(&table, &Client::new([11, 0, 0, 0].into(), 24)).reason, Reason::Weight);
+    assert_eq!(choose(&table, &client(0x100)).cause, Reason::Prefix.into());
+    assert_eq!(choose(&table, &Client::new([11, 0, 0, 0].into(), 24)).cause, Reason::Weight.into());
 }
 
 #[test]
@@ -171,7 +175,7 @@ fn when_a_pop_is_gone_its_clients_go_to_the_wider_prefix_and_then_to_the_nearest
         BTreeMap::from([(2, 1.0)]),
         "Frankfurt, light as it is"
     );
-    assert_eq!(choose(&table(&nearest), &client(0x100)).reason, Reason::Overflow);
+    assert_eq!(choose(&table(&nearest), &client(0x100)).cause, Reason::Overflow.into());
     let wider = weights([gone, fra, nyc, wide]);
     assert_eq!(shares(&homes(&wider, 0x100..0x200)), BTreeMap::from([(4, 1.0)]));
 }
@@ -199,7 +203,7 @@ fn a_pop_keeps_its_stated_share_and_the_nearest_take_the_rest() {
 fn both_families_of_a_client_lead_to_the_same_pop() {
     let table = table(&of(&[1, 2, 3]));
     for number in 0..500 {
-        let last = |family| match table.choose(&client(number), family, 1, 4).addresses[..] {
+        let last = |family| match table.choose(&client(number), family, &NOBODY, 1, 4).addresses[..] {
             [IpAddr::V4(address)] => u16::from(address.octets()[3]),
             [IpAddr::V6(address)] => address.segments()[7],
             _ => panic!("one address"),
@@ -214,9 +218,9 @@ fn of_many_addresses_clients_get_as_many_as_set_and_not_all_the_same() {
     many.ipv4 = (0..8).map(|last| [192, 0, 2, last].into()).collect();
     let table = table(&weights([many]));
     let sets: HashSet<Vec<IpAddr>> = (0..500)
-        .map(|number| table.choose(&client(number), Family::V4, 1, 2))
+        .map(|number| table.choose(&client(number), Family::V4, &NOBODY, 1, 2))
         .map(|choice| {
-            assert_eq!((choice.addresses.len(), choice.is_tailored), (2, true));
+            assert_eq!((choice.addresses.len(), choice.scope), (2, u8::MAX));
             choice.addresses
         })
         .collect();
@@ -247,7 +251,7 @@ fn when_no_pop_can_be_answered_there_are_still_no_more_addresses_than_set() {
     many.ipv4 = (0..20).map(|last| [192, 0, 2, last].into()).collect();
     let table = table(&weights([many]));
     for (addresses_max, expected) in [(1, 1), (4, 4), (12, 12), (32, 20)] {
-        let choice = table.choose(&client(1), Family::V4, 1, addresses_max);
-        assert_eq!((choice.reason, choice.addresses.len()), (Reason::All, expected));
+        let choice = table.choose(&client(1), Family::V4, &NOBODY, 1, addresses_max);
+        assert_eq!((choice.cause, choice.addresses.len()), (Reason::All.into(), expected));
     }
 }

@@ -63,13 +63,10 @@ fn a_subnet_that_rfc_7871_section_6_forbids_is_malformed() {
 fn the_subnet_decides_and_comes_back_with_the_bits_that_decide() {
     let responder = responder();
     let table: &[(&[u8], &[u8])] = &[
-        (&[0, 1, 24, 0, 10, 1, 2], &[0, 1, 24, 24, 10, 1, 2]),
-        // Of longer ones 24 bits are used, and of IPv6 56.
-        (&[0, 1, 32, 0, 10, 1, 2, 3], &[0, 1, 32, 24, 10, 1, 2, 3]),
-        // A shorter subnet gets scope 24 too. Otherwise resolvers cache the answer for clients that may have other
-        // PoPs.
-        (&[0, 1, 20, 0, 10, 1, 0x20], &[0, 1, 20, 24, 10, 1, 0x20]),
-        (&[0, 2, 64, 0, 0x20, 1, 0xd, 0xb8, 0, 0xa, 0, 1], &[0, 2, 64, 56, 0x20, 1, 0xd, 0xb8, 0, 0xa, 0, 1]),
+        (&[0, 1, 24, 0, 10, 1, 2], &[0, 1, 24, 16, 10, 1, 2]),
+        (&[0, 1, 32, 0, 10, 1, 2, 3], &[0, 1, 32, 16, 10, 1, 2, 3]),
+        (&[0, 1, 20, 0, 10, 1, 0x20], &[0, 1, 20, 16, 10, 1, 0x20]),
+        (&[0, 2, 64, 0, 0x20, 1, 0xd, 0xb8, 0, 0xa, 0, 1], &[0, 2, 64, 48, 0x20, 1, 0xd, 0xb8, 0, 0xa, 0, 1]),
     ];
     for (sent, expected) in table {
         let query = Ask::a(NAME).subnet(sent);
@@ -77,6 +74,10 @@ fn the_subnet_decides_and_comes_back_with_the_bits_that_decide() {
         assert_eq!(echoed(&responder, &query).as_deref(), Some(*expected));
     }
     assert_eq!(responder.counters.subnet_used.get(), 2 * table.len() as u64);
+    // A choice by weight holds for 24 bits, also if the subnet is longer or shorter.
+    for sent in [&[0, 1, 32, 0, 10, 9, 2, 3][..], &[0, 1, 20, 0, 10, 9, 0x20]] {
+        assert_eq!(echoed(&responder, &Ask::a(NAME).subnet(sent)).unwrap()[3], 24);
+    }
 }
 
 /// A prefix longer than what the client tells of itself may or may not hold it.
