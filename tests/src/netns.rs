@@ -8,7 +8,7 @@ use std::{
 
 use starling_testbed::{
     net::{self, NetGuard, Place},
-    topology::Topology,
+    topology::{Quality, Topology},
 };
 use tempfile::TempDir;
 
@@ -24,9 +24,30 @@ pub struct Net {
 
 impl Net {
     pub fn create() -> Self {
+        Self::of(TOPOLOGY)
+    }
+
+    /// Each site has a /24 with one namespace. They are handed out in the order of their names.
+    pub fn of_sites(sites: &[&str]) -> Self {
+        let pops: Vec<_> =
+            sites.iter().map(|site| format!("{{ name = '{site}', region = 'any', nodes = 1 }}")).collect();
+        Self::of(&format!("title = 'test'\npops = [{}]", pops.join(", ")))
+    }
+
+    pub fn site(&self, site: &str) -> &Place {
+        &self.guard.net().places[&format!("{site}-1")]
+    }
+
+    /// Delays the packets from one site to another.
+    pub async fn delay(&self, from: &str, to: &str, delay_ms: f64) {
+        let quality = Quality { delay_ms, ..Quality::default() };
+        self.guard.net().state.degrade(from, to, Some(quality)).await.expect("the link can be changed");
+    }
+
+    fn of(topology: &str) -> Self {
         crate::require("namespaces");
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let topology = Topology::parse(TOPOLOGY).expect("the topology is valid");
+        let topology = Topology::parse(topology).expect("the topology is valid");
         let guard = net::create(&topology, dir.path()).expect("the network can be created");
         Self { guard, used: AtomicUsize::new(0), _dir: dir }
     }

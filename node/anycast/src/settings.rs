@@ -87,7 +87,7 @@ starling_proto::settings! {
         ipv4: Vec<Ipv4Addr> = ipv4().list().shown("those of its nodes"),
         /// AAAA records have these addresses.
         ipv6: Vec<Ipv6Addr> = ipv6().list().shown("those of its nodes"),
-        /// The PoP lies this many degrees north.
+        /// The PoP lies this many degrees north. By default it is [found by its name or address](dns.md#locations).
         latitude: Option<f64> = decimal(-90.0, 90.0).optional(),
         /// The PoP lies this many degrees east.
         longitude: Option<f64> = decimal(-180.0, 180.0).optional(),

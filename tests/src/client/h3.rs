@@ -19,7 +19,8 @@ impl H3Client {
     pub async fn connect(ca: &TestCa, address: SocketAddr, host: &str) -> io::Result<Self> {
         let config = QuicClientConfig::try_from(client(ca.roots(), &["h3"]).map_err(io::Error::other)?);
         let config = ClientConfig::new(Arc::new(config.map_err(io::Error::other)?));
-        let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+        let local = if address.ip().is_loopback() { [127, 0, 0, 1] } else { [0; 4] };
+        let endpoint = Endpoint::client(SocketAddr::from((local, 0)))?;
         let connecting = endpoint.connect_with(config, address, host).map_err(io::Error::other)?;
         let connection = connecting.await?;
         let mut control = connection.open_uni().await?;

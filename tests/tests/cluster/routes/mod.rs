@@ -6,12 +6,15 @@ mod bgp;
 mod dns;
 mod drain;
 mod here;
+mod learning;
+mod nearest;
 mod peering;
 mod pop;
 mod real;
 mod reasons;
 mod released;
 mod reload;
+mod resolver;
 mod sidecars;
 
 use std::path::Path;

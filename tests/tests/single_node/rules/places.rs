@@ -4,32 +4,11 @@ use starling_tests::until;
 
 use super::*;
 
-/// An MMDB file for IPv4 in which the lower half of all addresses has this country and the AS number 64500.
+/// An MMDB file in which the lower half of IPv4 has this country and the AS number 64500.
 pub(crate) fn database(country: &str) -> Vec<u8> {
-    let text = |text: &str| [&[0x40 | text.len() as u8], text.as_bytes()].concat();
-    let short = |number: u16| [&[0xa2][..], &number.to_be_bytes()].concat();
-    let long = |number: u32| [&[0xc4][..], &number.to_be_bytes()].concat();
-    let map = |members: &[(&str, Vec<u8>)]| {
-        members.iter().fold(vec![0xe0 | members.len() as u8], |bytes, (key, value)| {
-            [bytes, text(key), value.clone()].concat()
-        })
-    };
-    // One node: its left record points to the data, and its right one to nothing.
-    let tree = vec![0, 0, 17, 0, 0, 1];
-    let data =
-        map(&[("country", map(&[("iso_code", text(country))])), ("autonomous_system_number", long(64_500))]);
-    let metadata = map(&[
-        ("binary_format_major_version", short(2)),
-        ("binary_format_minor_version", short(0)),
-        ("build_epoch", vec![1, 2, 1]),
-        ("database_type", text("Test")),
-        ("description", map(&[])),
-        ("ip_version", short(4)),
-        ("languages", vec![0, 4]),
-        ("node_count", long(1)),
-        ("record_size", short(24)),
-    ]);
-    [tree, vec![0; 16], data, b"\xab\xcd\xefMaxMind.com".to_vec(), metadata].concat()
+    let record =
+        serde_json::json!({ "country": { "iso_code": country }, "autonomous_system_number": 64_500 });
+    starling_tests::mmdb::database([([0u8; 4].into(), 1, record)])
 }
 
 #[tokio::test(flavor = "multi_thread")]
