@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::json;
 use starling_testbed::net::inside;
-use starling_tests::{CertFiles, Cluster, H3Client, Reply, TestCa, get, mmdb, netns::Net};
+use starling_tests::{CertFiles, Cluster, H3Client, Reply, TestCa, mmdb, netns::Net, send};
 
 use super::{
     resolver::{Resolver, ZONE, in_dns},
@@ -111,7 +111,9 @@ async fn visit(resolver: &Resolver, client: IpAddr, ports: &[SocketAddr], quic: 
     if let Some(ca) = quic {
         H3Client::connect(ca, (address, 443).into(), HOST).await.unwrap().get("/").await.unwrap();
     } else {
-        get(*ports.iter().find(|port| port.ip() == address).unwrap(), "/").await.expect_status(200);
+        send(*ports.iter().find(|port| port.ip() == address).unwrap(), Request::get("/"))
+            .await
+            .expect_status(200);
     }
     address
 }
