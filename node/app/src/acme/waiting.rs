@@ -49,7 +49,7 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    pub async fn of(host: &str, resolver: &Resolver, targets: &Targets) -> Self {
+    pub async fn of(host: &str, resolver: &Resolver<'_>, targets: &Targets) -> Self {
         let name = challenge_name(host);
         let (addresses, alias) = tokio::join!(resolver.addresses(host), resolver.alias(&name));
         let own = || {
@@ -180,7 +180,7 @@ impl Acme {
 
     async fn look_again(&self, host: String) {
         let Some(issuer) = self.issuer() else { return };
-        let resolver = Resolver::of(&issuer.dns.resolvers, &host).await;
+        let resolver = Resolver::of(&issuer.dns, &host).await;
         let steps = Lookup::of(&host, &resolver, &self.targets()).await.steps();
         if let Some(about) = self.0.state.lock().names.get_mut(&host)
             && let Some(known) = about.dns_steps.as_mut().filter(|known| steps & !**known != 0)

@@ -13,7 +13,7 @@ use std::{net::SocketAddr, sync::OnceLock, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use self::resolver::{Resolver, has_text, is_within};
+use self::resolver::{Resolver, has_text};
 pub(crate) use self::settings::DnsSettings;
 use super::answers::{base_of, challenge_name};
 use crate::clock::Clock;
@@ -39,14 +39,14 @@ pub(super) struct Publisher<'a> {
     settings: &'a DnsSettings,
     clock: Clock,
     host: &'a str,
-    pub resolver: Resolver,
+    pub resolver: Resolver<'a>,
     /// It is set before the change, which may take effect although it fails.
     added: OnceLock<Proof>,
 }
 
 impl<'a> Publisher<'a> {
     pub async fn new(settings: &'a DnsSettings, clock: Clock, host: &'a str) -> Self {
-        let resolver = Resolver::of(&settings.resolvers, host).await;
+        let resolver = Resolver::of(settings, host).await;
         Self { settings, clock, host, resolver, added: OnceLock::new() }
     }
 
@@ -63,7 +63,7 @@ impl<'a> Publisher<'a> {
             }
             _ => challenge_name(self.host),
         };
-        if self.zone_of(&name).is_none() && self.settings.hook.is_none() {
+        if self.settings.zone_of(&name).is_none() && self.settings.hook.is_none() {
             return Ok(());
         }
         let (servers, proof) = (self.resolver.server_addresses(&name).await, Proof { name, value });
@@ -93,15 +93,11 @@ impl<'a> Publisher<'a> {
     }
 
     async fn change(&self, change: Change, proof: &Proof) -> Result<(), String> {
-        match (self.zone_of(&proof.name), &self.settings.hook) {
+        match (self.settings.zone_of(&proof.name), &self.settings.hook) {
             (Some(zone), _) => zone.update(change, proof, self.clock.wall_ms() / 1_000).await,
             (None, Some(program)) => hook::run(program, change, proof).await,
             (None, None) => Ok(()),
         }
-    }
-
-    fn zone_of(&self, name: &str) -> Option<&settings::UpdatedZone> {
-        self.settings.zones.iter().filter(|one| is_within(name, &one.zone)).max_by_key(|one| one.zone.len())
     }
 }
 

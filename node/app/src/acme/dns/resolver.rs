@@ -15,9 +15,11 @@ use hickory_proto::{
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpStream, ToSocketAddrs, UdpSocket},
+    net::{TcpStream, ToSocketAddrs, UdpSocket, lookup_host},
     time::timeout,
 };
+
+use super::DnsSettings;
 
 pub(super) const PORT: u16 = 53;
 pub(super) const RESOLVERS_MAX: usize = 3;
@@ -27,23 +29,24 @@ const SERVERS_MAX: usize = 16;
 /// No public DNS has these (RFC 6761 section 6).
 const RESERVED: [&str; 4] = ["test", "example", "invalid", "localhost"];
 
-pub(in crate::acme) struct Resolver(Vec<SocketAddr>);
+pub(in crate::acme) struct Resolver<'a> {
+    settings: &'a DnsSettings,
+    resolvers: Vec<SocketAddr>,
+}
 
-impl Resolver {
+impl<'a> Resolver<'a> {
     /// The resolvers for this host: the configured ones, or else those of the system.
-    pub async fn of(configured: &[SocketAddr], host: &str) -> Self {
-        if !configured.is_empty() || RESERVED.iter().any(|top| is_within(host, top)) {
-            return Self(configured.to_vec());
+    pub async fn of(settings: &'a DnsSettings, host: &str) -> Self {
+        let mut resolvers = settings.resolvers.clone();
+        if resolvers.is_empty() && !RESERVED.iter().any(|top| is_within(host, top)) {
+            let file = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
+            let address =
+                |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
+            resolvers.extend(
+                file.lines().filter_map(address).map(|ip| SocketAddr::new(ip, PORT)).take(RESOLVERS_MAX),
+            );
         }
-        let file = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-        let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
-        Self(
-            file.lines()
-                .filter_map(address)
-                .map(|ip| SocketAddr::new(ip, PORT))
-                .take(RESOLVERS_MAX)
-                .collect(),
-        )
+        Self { settings, resolvers }
     }
 
     pub async fn addresses(&self, name: &str) -> Vec<IpAddr> {
@@ -84,7 +87,11 @@ impl Resolver {
 
     /// The targets of the name's own CNAME or NS records. It is `None` if no resolver knows.
     async fn targets(&self, name: &str, kind: RecordType) -> Option<Vec<String>> {
-        let (owner, reply) = (absolute(name).ok()?, self.look_up(name, kind).await?);
+        let owner = absolute(name).ok()?;
+        let reply = match self.at_primary(name, kind).await {
+            Some(reply) => reply,
+            None => self.look_up(name, kind).await?,
+        };
         let records =
             reply.answers.iter().filter(|record| record.name == owner && record.record_type() == kind);
         let targets = records.filter_map(|record| match &record.data {
@@ -95,8 +102,14 @@ impl Resolver {
         Some(targets.collect())
     }
 
+    /// A resolver would remember the state before an update, and a private CA may use the same one.
+    async fn at_primary(&self, name: &str, kind: RecordType) -> Option<Message> {
+        let server = lookup_host(self.settings.zone_of(name)?.server.as_str()).await.ok()?.next()?;
+        query(server, name, kind).await.filter(|reply| reply.metadata.authoritative)
+    }
+
     async fn look_up(&self, name: &str, kind: RecordType) -> Option<Message> {
-        for resolver in &self.0 {
+        for resolver in &self.resolvers {
             if let Some(reply) = query(*resolver, name, kind).await {
                 return Some(reply);
             }

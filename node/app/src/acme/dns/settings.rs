@@ -6,7 +6,7 @@ use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use starling_proto::settings::{Format, Section};
 
-use super::resolver::{PORT, plain};
+use super::resolver::{PORT, is_within, plain};
 
 static ALGORITHMS: [(&str, hmac::Algorithm); 4] = [
     ("hmac-sha1", hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
@@ -57,6 +57,10 @@ impl DnsSettings {
     /// Whether the node can change records at other name servers.
     pub fn can_publish(&self) -> bool {
         self.hook.is_some() || !self.zones.is_empty()
+    }
+
+    pub(super) fn zone_of(&self, name: &str) -> Option<&UpdatedZone> {
+        self.zones.iter().filter(|one| is_within(name, &one.zone)).max_by_key(|one| one.zone.len())
     }
 
     fn check(&mut self, root: &Section<'_>) {
