@@ -1,5 +1,6 @@
 //! Ends `services set` with the check of the service.
 
+use http::StatusCode;
 use serde_json::Value;
 
 use super::{
@@ -28,10 +29,13 @@ pub(super) async fn print(name: &str, mut change: Value, options: &ClientOptions
 async fn check(name: &str, change: &Value, options: &ClientOptions) -> Option<Value> {
     let id = change["id"].as_str().filter(|_| name != ALL)?;
     let path = format!("{}/check?after={}", path_of(name), escape(id));
-    let report = Client::new(options).ok()?.get(&path, CHECK_TIMEOUT + 2 * NETWORK_TIMEOUT).await;
-    report
-        .map_err(|error| {
-            complain(format_args!("starling: the change is committed, but not checked: {error}"))
-        })
-        .ok()
+    let why = match Client::new(options).ok()?.get(&path, CHECK_TIMEOUT + 2 * NETWORK_TIMEOUT).await {
+        Ok(report) => return Some(report),
+        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+            "the node runs an earlier release, or lacks the service".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    complain(format_args!("starling: the change is committed, but not checked: {why}"));
+    None
 }

@@ -41,8 +41,12 @@ pub(crate) struct Successes {
 }
 
 impl Successes {
+    pub fn is_enough(self) -> bool {
+        self.requests >= REQUESTS_MIN
+    }
+
     pub fn may_have_collapsed(self) -> bool {
-        self.requests >= REQUESTS_MIN && self.share() < COLLAPSE
+        self.is_enough() && self.share() < COLLAPSE
     }
 
     /// Describes a collapse that chance does not explain.

@@ -154,10 +154,6 @@ impl Outcome {
                 "no service of the node has the host",
                 "set the service with `starling services set`, for all nodes",
             ),
-            "loop" => (
-                "the origin leads back to the mesh, in a loop",
-                "put the origin's own name in `origins`, not the site's",
-            ),
             "connect" | "connect-timeout" | "circuit-open" | "no-origin" => (
                 "the node cannot reach the origin ({code})",
                 "start the origin, or correct its name and port in `origins`",
@@ -177,7 +173,7 @@ impl Outcome {
                 "the origin answers {status} to this node, and serves others",
                 "admit all nodes at the origin",
             ),
-            "origin" if self.status == Some(508) => (
+            "origin" | "loop" if self.status == Some(508) => (
                 "the origin answers 508, so it leads back to the mesh in a loop",
                 "put the origin's own name in `origins`, not the site's",
             ),

@@ -13,7 +13,7 @@ use axum::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_edge::check::Depth;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     CheckState::{self, Failed, Passed, Unchecked, Waiting, Warning},
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     admin::{
-        AdminState, Answer, Api, ApiError, Finding, PendingCertificate,
+        AdminState, Answer, Api, ApiError, Finding, PendingCertificate, PendingState,
         auth::Permit,
         doctor::hosts::{Hosts, is_public_name},
         extract::Params,
@@ -33,6 +33,8 @@ use crate::{
 
 /// A check ends within this time, however many nodes are silent.
 pub const CHECK_TIMEOUT: Duration = Duration::from_secs(24);
+const ORDERS_TIMEOUT: Duration = Duration::from_secs(5);
+const ORDERS_POLL: Duration = Duration::from_millis(200);
 const HOSTS_MAX: usize = 256;
 /// A line names so many URLs.
 const URLS_MAX: usize = 4;
@@ -77,7 +79,8 @@ pub struct CheckResult {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::admin) struct Parameters {
-    /// The `id` of a change. The check waits up to five seconds for all nodes to apply it.
+    /// The `id` of a change. The check waits up to five seconds for all nodes to apply it, and as long for new
+    /// certificates.
     after: Option<String>,
 }
 
@@ -90,14 +93,15 @@ pub(in crate::admin) async fn check(
     permit.demand(&name)?;
     if let Some(id) = after {
         api.applied(purge::id(&id)?).await;
+        api.state.editor.settle(&name).await;
+        api.state.await_orders(&name).await;
     }
-    api.state.editor.settle(&name).await;
     services::find(&api, &name).ok_or_else(|| services::none(&name))?;
     api.state.check_hosts(Some(&name)).await.map(Json)
 }
 
 impl AdminState {
-    /// The nodes that took no part, and certificates that are awaited, have findings of their own.
+    /// Certificates that are awaited have findings of their own.
     pub(in crate::admin) async fn findings_of_requests(&self, service: Option<&str>) -> Vec<Finding> {
         let skipped =
             |problem| Finding::warning("requests", problem, "check one service at a time, with --service");
@@ -116,7 +120,24 @@ impl AdminState {
         };
         let rest = (report.skipped_hosts > 0)
             .then(|| skipped(format!("{} more hosts were not requested", report.skipped_hosts)));
-        report.results.into_iter().filter_map(finding).chain(rest).collect()
+        let missing = report.missing.into_iter().map(|Missing { node, reason }| {
+            let remedy = "upgrade the node, or mend the other findings about it";
+            Finding {
+                nodes: vec![node],
+                ..Finding::warning("requests", "no host was requested at the node", remedy).because(reason)
+            }
+        });
+        report.results.into_iter().filter_map(finding).chain(missing).chain(rest).collect()
+    }
+
+    /// Gives new hosts the time to get their certificates, or to turn out to wait for DNS.
+    async fn await_orders(&self, service: &str) {
+        let (hosts, began) = (BTreeSet::from_iter(self.hosts_of(Some(service))), Instant::now());
+        let is_open =
+            |one: &PendingCertificate| one.state == PendingState::Ordering && hosts.contains(&one.host);
+        while began.elapsed() < ORDERS_TIMEOUT && self.certificates.pending().iter().any(is_open) {
+            sleep(ORDERS_POLL).await;
+        }
     }
 
     async fn check_hosts(&self, service: Option<&str>) -> Answer<CheckReport> {

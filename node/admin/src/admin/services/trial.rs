@@ -13,6 +13,8 @@ use crate::{
 const PAUSE_TICKS: u32 = 15;
 /// The ticks that visitors have to show that the site works, before the first run takes their place.
 const START_TICKS: u32 = 3;
+/// Analytics count in steps, so the last one before a change also has requests from after it.
+const STEP_MS: u64 = 5_000;
 
 /// The runs for one change. They are tasks, so that a slow origin delays no other undo.
 #[derive(Default)]
@@ -65,8 +67,15 @@ impl Trial {
 async fn collapse(state: &AdminState, record: &StagedRecord, successes: Successes) -> Option<String> {
     let changed_ms = state.records.catalog().service(&record.name).map_or(0, |change| change.at.ms);
     let from_ms = changed_ms.clamp(record.started_ms.saturating_sub(BASELINE_MS), record.started_ms);
-    let traffic =
-        state.traffic_at_pop(std::slice::from_ref(record), from_ms..record.started_ms).await.ok()?;
-    let figures = &traffic.first()?.figures;
-    successes.collapse_from(Successes { count: *figures.status.get("2xx")?, requests: figures.requests })
+    let mut baseline = Successes { count: 0, requests: 0 };
+    for to_ms in [record.started_ms.saturating_sub(STEP_MS).max(from_ms), record.started_ms] {
+        if !baseline.is_enough()
+            && let Some(group) =
+                state.traffic_at_pop(std::slice::from_ref(record), from_ms..to_ms).await.ok()?.pop()
+        {
+            baseline.count = group.figures.status.get("2xx").copied().unwrap_or(0);
+            baseline.requests = group.figures.requests;
+        }
+    }
+    successes.collapse_from(baseline)
 }
