@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use starling_tests::{Node, Output, starling, until};
+use starling_tests::{Node, Output, Reply, TestOrigin, starling, until};
 use tempfile::TempDir;
 
 /// A machine whose configuration file is the operator's own.
@@ -117,7 +117,8 @@ async fn only_a_valid_token_admits_a_machine_and_its_ticket_renews_itself() {
         until("the ticket is renewed", renewals).await;
     }
     let service = first.dir().join("site.toml");
-    fs::write(&service, "hosts = ['a.test']\norigins = ['http://127.0.0.1:1']").unwrap();
+    let origin = TestOrigin::start(|_| Reply::new(200)).await;
+    fs::write(&service, format!("hosts = ['a.test']\norigins = ['{}']", origin.url())).unwrap();
     let set =
         starling(&["services", "set", "site", service.to_str().unwrap(), "--admin", &first.admin_url()])
             .await;

@@ -1,6 +1,7 @@
 //! Several nodes together: the mesh, the Raft group of a region, and routing.
 
 mod changes;
+mod checks;
 mod functions;
 mod inspection;
 mod joining;

@@ -5,7 +5,8 @@ use std::{process::Command, sync::Arc};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use starling_tests::{
-    Cluster, Mesh, Node, Request, Response, fault_library, netns::Net, send, starling, until,
+    Cluster, Mesh, Node, Reply, Request, Response, TestOrigin, fault_library, netns::Net, send, starling,
+    until,
 };
 
 const SHOP: &str = "/v1/services/shop";
@@ -169,7 +170,9 @@ async fn a_change_from_an_outdated_version_is_refused() {
         }
     }
     let (admin, file) = (node.admin_url(), node.dir().join("shop.json").display().to_string());
-    std::fs::write(&file, shop("last.example").to_string()).unwrap();
+    let origin = TestOrigin::start(|_| Reply::new(200)).await;
+    std::fs::write(&file, json!({ "hosts": ["last.example"], "origins": [origin.url()] }).to_string())
+        .unwrap();
     let shown = starling(&["services", "show", "shop", "--admin", &admin]).await.stdout;
     let etag = shown.lines().find_map(|line| line.strip_prefix("  etag ")).expect("an etag");
     for code in [0, 1] {

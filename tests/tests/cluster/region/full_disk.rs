@@ -50,7 +50,8 @@ async fn a_disk_that_another_program_fills_is_reported_and_the_reserve_takes_the
     let data = dir.path().join("data").display().to_string();
     let mount = format!("mkdir -p {data} && mount -t tmpfs -o size=256m none {data} && exec \"$@\"");
     let node = Node::builder().under(&["unshare", "--mount", "sh", "-c", &mount, "sh"]);
-    let node = node.origin("http://127.0.0.1:1").args(&["--mesh", "127.0.0.1:0"]).start_in(dir).await;
+    let origin = VersionedOrigin::start().await;
+    let node = node.origin(origin.origin.url()).args(&["--mesh", "127.0.0.1:0"]).start_in(dir).await;
     purge_news(&node, "applied").await;
 
     let filler = format!("/proc/{}/root{data}/filler", node.pid());

@@ -149,3 +149,26 @@ async fn hosts_wait_for_dns_at_every_node_and_go_on_when_the_records_are_there()
     }
     trusted(&pebble.roots().await, node.https(), "new.site.test").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_verdict_of_a_new_service_has_the_records_to_add() {
+    let knot = Knot::start("", &[]).await;
+    let pebble = authority(&knot).await;
+    let (toml, origin) = site(&knot, "", "'first.site.test'").await;
+    let node = node(&pebble, &toml).start().await;
+    awaited_records(&node, "first.site.test").await;
+    let (admin, file) = (node.admin_url(), node.dir().join("new.toml").display().to_string());
+    std::fs::write(
+        &file,
+        format!("hosts = ['new.site.test']\norigins = ['{}']\nhttps = 'redirect'", origin.url()),
+    )
+    .unwrap();
+    let verdict = starling(&["services", "set", "new", &file, "--admin", &admin]).await.stdout;
+    for words in
+        ["new.site.test is waiting for DNS", "add  new.site.test. A 127.0.0.", "at 1 node is waiting"]
+    {
+        assert!(verdict.contains(words), "{verdict}");
+    }
+    let doctor = starling(&["doctor", "--admin", &admin]).await;
+    assert!(doctor.code == Some(0) && doctor.stdout.contains("new.site.test. A 127.0.0."), "{doctor:?}");
+}

@@ -1,0 +1,96 @@
+//! A node that fails the check leaves DNS.
+
+use std::{collections::BTreeSet, process::Command, sync::Arc};
+
+use starling_tests::{Cluster, netns::Net, require};
+
+use super::*;
+
+const ZONE: &str = "[dns]\nlisten = ['127.0.0.1:0']\n[[dns.zones]]\nname = 'test.'\nnames = ['shop']\n\
+                    nameservers = [{ name = 'ns.test.', addresses = ['127.0.0.1'] }]\n";
+
+/// Runs a command in the network namespace of a node.
+fn inside(node: &Node, arguments: &[&str]) -> String {
+    let output = Command::new("nsenter").args(["-n", "-t", &node.pid().to_string()]).args(arguments).output();
+    let output = output.expect("nsenter runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("it is text")
+}
+
+fn firewall(node: &Node, hook: &str, rule: &str) {
+    let chain = format!("add chain ip check {hook} {{ type filter hook {hook} priority 0; }}");
+    inside(node, &["nft", &format!("add table ip check; {chain}; add rule ip check {hook} {rule}")]);
+}
+
+/// Waits until the DNS of each node gives out these nodes, and no others.
+async fn dns_has(mesh: &Mesh, names: &[&str]) {
+    let expected = BTreeSet::from_iter(names.iter().map(|name| mesh.http_address(name).ip().to_string()));
+    let queries = String::from_iter((0..64).map(|net| format!(" shop.test +subnet=10.{net}.0.0/24")));
+    for node in mesh.running() {
+        let dig =
+            format!("dig @127.0.0.1 -b 127.0.0.9 -p {} +short +tcp +keepopen{queries}", node.dns().port());
+        until(&format!("{} answers with {names:?}", node.name()), async || {
+            let found =
+                BTreeSet::from_iter(inside(node, &Vec::from_iter(dig.split(' '))).lines().map(str::to_owned));
+            if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+        })
+        .await;
+    }
+}
+
+async fn start(nodes: &[&str]) -> (Mesh, TestOrigin) {
+    require("dig");
+    require("nftables");
+    let net = Arc::new(Net::create());
+    let origin = TestOrigin::start_at((net.host(), 0).into(), |_| Reply::new(200)).await;
+    let builder = Mesh::builder().cluster(&Arc::new(Cluster::init().await)).net(&net).patient();
+    let builder = nodes.iter().fold(builder, |builder, name| builder.node(name, "eu", &name[..3]));
+    let mesh = builder.toml(ZONE).toml(&service("shop", &origin)).start().await;
+    dns_has(&mesh, nodes).await;
+    (mesh, origin)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closed_ports_withdraw_their_nodes_but_neither_a_broken_site_nor_a_broken_checker_does() {
+    let names = ["lon-1", "lon-2", "ams-1", "fra-1"];
+    let (mesh, origin) = start(&names).await;
+    let [lon, other, ams, fra] = names.map(|name| mesh.node(name));
+    origin.answer(|_| Reply::drop_connection());
+    lon.send(Request::new("POST", "/form").host("shop.test").body("")).await.expect_status(502);
+    for node in [lon, other, ams] {
+        firewall(
+            fra,
+            "output",
+            &format!("ip daddr {} tcp dport {} reject with tcp reset", node.http().ip(), node.http().port()),
+        );
+    }
+    origin.asked("/", names.len()).await;
+    firewall(other, "input", &format!("tcp dport {} reject with tcp reset", other.http().port()));
+    firewall(ams, "input", &format!("tcp dport {} drop", ams.http().port()));
+    dns_has(&mesh, &["lon-1", "fra-1"]).await;
+    lon.metric_is("starling_problems", &[("code", "NodeWithdrawn")], 2.0).await;
+    let (_, findings) = doctor(fra).await;
+    assert_finding(
+        &findings,
+        &[&format!("failure http://shop.test/: TCP {} is closed", other.http()), "[lon-2]"],
+    );
+    assert_finding(&findings, &[&format!("failure http://shop.test/: TCP {}", ams.http()), "[ams-1]"]);
+
+    for node in [other, ams] {
+        inside(node, &["nft", "delete table ip check"]);
+    }
+    dns_has(&mesh, &names).await;
+    assert_eq!(lon.stderr().matches("a node is withdrawn from DNS").count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_nodes_the_one_that_cannot_reach_the_origin_is_withdrawn() {
+    // A node of another PoP would relay its fetches.
+    let (mesh, origin) = start(&["lon-1", "lon-2"]).await;
+    let cut = mesh.node("lon-2");
+    firewall(cut, "output", &format!("tcp dport {} reject with tcp reset", origin.address().port()));
+    cut.send(Request::new("POST", "/form").host("shop.test").body("")).await.expect_status(502);
+    dns_has(&mesh, &["lon-1"]).await;
+    inside(cut, &["nft", "delete table ip check"]);
+    dns_has(&mesh, &["lon-1", "lon-2"]).await;
+}
