@@ -33,7 +33,7 @@ use crate::{
 
 /// A check ends within this time, however many nodes are silent.
 pub const CHECK_TIMEOUT: Duration = Duration::from_secs(24);
-const ORDERS_TIMEOUT: Duration = Duration::from_secs(5);
+const ORDERS_TIMEOUT: Duration = Duration::from_secs(10);
 const ORDERS_POLL: Duration = Duration::from_millis(200);
 const HOSTS_MAX: usize = 256;
 /// A line names so many URLs.
@@ -79,7 +79,7 @@ pub struct CheckResult {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::admin) struct Parameters {
-    /// The `id` of a change. The check waits up to five seconds for all nodes to apply it, and as long for new
+    /// The `id` of a change. The check waits up to five seconds for all nodes to apply it, and ten for new
     /// certificates.
     after: Option<String>,
 }
