@@ -44,6 +44,15 @@ async fn cdns(node: &Node) -> Vec<Value> {
     receipt["cdns"].as_array().into_iter().flatten().map(|cdn| cdn["name"].clone()).collect()
 }
 
+/// Unlike a change, neither a start nor a restore waits until the settings are applied.
+async fn comes_to_forward(node: &Node, name: &str) {
+    until("the node forwards purges", async || {
+        let found = cdns(node).await;
+        if found == [name] { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await;
+}
+
 async fn answers(server: SocketAddr, name: &str, wanted: &[&str]) {
     until(&format!("{server} answers {wanted:?} for {name}"), async || {
         let at = [format!("@{}", server.ip()), format!("-p{}", server.port())];
@@ -96,7 +105,8 @@ async fn one_command_reaches_all_nodes_also_later_ones_and_can_be_undone() {
     mesh.converged().await;
     let last = mesh.node("lon-4");
     last.metric_is("starling_settings_version", &[("section", "purge_forward")], 3.0).await;
-    assert_eq!([cdns(mesh.node("lon-3")).await, cdns(last).await], [["first"], ["first"]]);
+    assert_eq!(cdns(mesh.node("lon-3")).await, ["first"]);
+    comes_to_forward(last, "first").await;
 
     let (backup, other) = (last.dir().join("backup").display().to_string(), Node::before(&origin).await);
     expect(run(last, &["backup", &backup]).await, 0, "");
@@ -104,7 +114,7 @@ async fn one_command_reaches_all_nodes_also_later_ones_and_can_be_undone() {
     assert!(cdns(mesh.node("lon-1")).await.is_empty());
     expect(run(&other, &["restore", &backup]).await, 0, "");
     other.metric_is("starling_settings_version", &[("section", "purge_forward")], 3.0).await;
-    assert_eq!(cdns(&other).await, ["first"]);
+    comes_to_forward(&other, "first").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

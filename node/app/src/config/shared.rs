@@ -156,7 +156,9 @@ pub(crate) fn check(config: &mut Config, text: &str) -> Result<Vec<(&'static str
     let found = Vec::from_iter(SECTIONS.iter().filter(|section| find(&root, section.path).is_some()));
     let tables = Vec::from_iter(SECTIONS.iter().map(|section| section.path)).join(", ");
     if let Some(key) = foreign_key(&root, "") {
-        return Err(refused(format!("`{key}` is no setting of the mesh, which has the tables {tables}")));
+        return Err(refused(format!(
+            "`{key}` is no setting of the mesh: write keys below the header of one of {tables}"
+        )));
     } else if found.is_empty() {
         return Err(refused(format!("the text has none of the tables {tables}")));
     }

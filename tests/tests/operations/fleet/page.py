@@ -194,7 +194,7 @@ def visit_by_dns(printed, root):
         assert answer.split()[1:] == [nearest], (number, answer)
     [command] = re.findall(r"# from anywhere\n(.*)", PAGE)
     head = shell(f"mount --bind {DIR}/resolv.conf /etc/resolv.conf; CURL_CA_BUNDLE={DIR}/root.pem {command}", ["unshare", "--mount"])
-    assert re.search(r"^cache-status: .*hit", head, re.M | re.I), head
+    assert re.search(r"^cache-status: (?=.*hit)(.*, )?ams-1[^,\n]*$", head, re.M | re.I), head
 
 
 def main():

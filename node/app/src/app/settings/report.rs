@@ -206,12 +206,12 @@ impl Applier for Settings {
 
 impl Collector for Settings {
     fn collect(&self, out: &mut Scrape) {
-        let catalog = self.0.follower.settled();
+        let catalog = self.0.records.catalog();
         let version =
             |name| catalog.value(SETTING.name, name).and_then(|_| settings::versions(&catalog, name).1);
         let versions = SECTIONS.each_ref().map(|section| (section.name, version(section.name).unwrap_or(0)));
         expose! { out;
-            /// The version of each section of the mesh's settings that this node has read, or 0 if it is not set.
+            /// The version of each section of the mesh's settings that this node has received, or 0 if it is not set.
             gauge starling_settings_version = By("section", versions);
         }
     }
