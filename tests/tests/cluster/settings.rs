@@ -274,3 +274,45 @@ async fn a_node_downloads_its_places_and_keeps_them_when_the_source_fails() {
     expect(run(&node, &["settings", "delete", "geo"]).await, 1, "need a GeoIP file");
     expect(set(&node, "[geo]", &[]).await, 1, "need a GeoIP file");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dns_names_a_new_node_only_once_it_has_its_places() {
+    require("dig");
+    let file = mmdb::database([([10, 0, 0, 0].into(), 8, json!({ "country": { "iso_code": "GB" } }))]);
+    let (reply, latch) = (move || Reply::cacheable(file.clone()), starling_tests::Latch::new());
+    let (first, held) = (reply.clone(), latch.clone());
+    let origin =
+        TestOrigin::start(move |request| if request.path() == "/typo" { Reply::new(404) } else { first() })
+            .await;
+    let builder = Mesh::builder().origin(origin.url()).pop("eu", "lon", 1);
+    let mut mesh = builder.args_of("lon-1", &["--set", "node.public_addresses=127.0.54.1"]).start().await;
+    mesh.converged().await;
+    let server = TcpListener::bind("127.0.54.1:0").unwrap().local_addr().unwrap();
+    for (path, code) in [("typo", 1), ("geo", 0)] {
+        let (url, port) = (format!("{}/{path}", origin.url()), server.port().to_string());
+        expect(
+            run(mesh.node("lon-1"), &["dns", "enable", "cdn.test", "--port", &port, "--geoip", &url]).await,
+            code,
+            "IN NS",
+        );
+    }
+    expect(
+        set(mesh.node("lon-1"), "[[anycast.pops]]\npop = 'ams'\nclients = ['10.1.0.0/16']", &[]).await,
+        0,
+        "1 of 1",
+    );
+
+    origin
+        .answer(move |request| if request.path() == "/geo" { reply().head_waits_at(&held) } else { reply() });
+    mesh.join("ams-1", "eu", "ams", "lon-1").await;
+    let new = mesh.http_address("ams-1").ip().to_string();
+    answers(server, "ns-ams-1.cdn.test", &[&new]).await;
+    until("both PoPs are healthy", async || {
+        let pops = mesh.node("lon-1").admin_json("/v1/routes").await["pops"].take();
+        (pops[0]["fitness"] == "well" && pops[1]["fitness"] == "well").then_some(()).ok_or(pops.to_string())
+    })
+    .await;
+    answers(server, "www.cdn.test", &["127.0.54.1"]).await;
+    latch.open();
+    answers(server, "www.cdn.test", &[&new]).await;
+}

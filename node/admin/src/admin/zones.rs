@@ -63,7 +63,7 @@ pub struct ZoneStatus {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewZone {
-    /// The URL or path of an MMDB file, which is put first in the section `geo`.
+    /// The URL or path of an MMDB file, which replaces the first of `geo.urls` or `geo.files`.
     geoip: Option<String>,
     /// The value of `dns.port`.
     port: Option<u16>,
@@ -106,8 +106,10 @@ async fn enable(
         let key = if source.contains("://") { "urls" } else { "files" };
         let add_source = |geo: &mut Table| {
             let mut sources = take_list(geo, key);
-            sources.retain(|known| known.as_str() != Some(source.as_str()));
-            sources.insert(0, source.as_str().into());
+            if !sources.iter().any(|known| known.as_str() == Some(source.as_str())) {
+                sources =
+                    [Value::from(source.as_str())].into_iter().chain(sources.into_iter().skip(1)).collect();
+            }
             geo.insert(key.to_owned(), sources.into());
         };
         change.edit(&api, "geo", None, &|now| edited(now, "geo", add_source)).await?;

@@ -57,6 +57,8 @@ impl Deps<'_> {
         let mut metrics = self.metrics();
         metrics.register(Arc::clone(&reporter));
         let zones = routing.zones();
+        let certificates = certificates.run(reconciler.views(), files, mesh.as_ref(), tasks, stop);
+        super::public::note_start(core, Arc::clone(&reporter));
         AdminState {
             purges: Arc::new(self.forwarder.clone()),
             control: Arc::new(NodeControl {
@@ -97,7 +99,7 @@ impl Deps<'_> {
             analytics: Some(self.analytics.clone()),
             clock: core.clock,
             metrics: Arc::new(metrics),
-            certificates: certificates.run(reconciler.views(), files, mesh.as_ref(), tasks, stop),
+            certificates,
         }
     }
 

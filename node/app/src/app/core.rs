@@ -58,6 +58,8 @@ pub struct Core {
     pub roster: Option<RosterManager>,
     /// Where visitors reach this node.
     pub public: watch::Sender<Public>,
+    /// Whether the node has been ready since its start.
+    pub has_started: watch::Sender<bool>,
     pub(crate) admissions: Arc<crate::join::Counters>,
     /// A reload updates it.
     pub services_digest: watch::Sender<u64>,
@@ -233,6 +235,7 @@ impl Core {
             records,
             roster,
             public: watch::Sender::default(),
+            has_started: watch::Sender::default(),
             admissions: Arc::default(),
             services_digest,
             tokens,

@@ -38,7 +38,10 @@ pub use self::{
 use self::{
     drain_watcher::DrainWatcher, leave::DrainTiming, reloader::State, sockets::Sockets, warm_up::WarmUpGate,
 };
-pub(crate) use self::{public::public_addresses, reloader::DNS_PORT};
+pub(crate) use self::{
+    public::{is_global, public_addresses},
+    reloader::DNS_PORT,
+};
 use crate::{
     anycast::{self, Clients, Driver, Routes, bgp::Bgp, dns, driver::Mailbox},
     channels::seen,

@@ -9,7 +9,7 @@ use starling_proto::{
     members::View,
     roster::{Public, Roster},
     ticket::Claim,
-    traffic::{Places, PopName},
+    traffic::{Fitness, Places, PopName},
 };
 
 use super::public::is_global;
@@ -25,6 +25,8 @@ pub(super) struct Node<'a> {
     claim: &'a Claim,
     public: Public,
     takes_visitors: bool,
+    /// It takes none yet, although no drain lowers the weight of its PoP.
+    is_starting: bool,
 }
 
 /// The members that the roster describes, and this node, by name.
@@ -42,7 +44,15 @@ pub(super) fn nodes<'a>(view: &'a View, roster: &Roster, own: &Public) -> Vec<No
             None => continue,
         };
         let takes_visitors = member.status.is_in_ring() && !public.is_draining;
-        nodes.push(Node { claim: &member.profile.ticket.claim, public, takes_visitors });
+        let claim = &member.profile.ticket.claim;
+        let pop = view.pops.others.get(&PopName::of(claim)).unwrap_or(&view.pops.own);
+        let is_starting =
+            member.status.is_in_ring() && public.is_draining && pop.fitness != Fitness::Draining;
+        nodes.push(Node { claim, public, takes_visitors, is_starting });
+    }
+    // Beside a global address, a private one would lead visitors nowhere.
+    if nodes.iter().flat_map(|node| &node.public.addresses).any(is_global) {
+        nodes.iter_mut().for_each(|node| node.public.addresses.retain(is_global));
     }
     nodes.sort_by_key(|node| &node.claim.name);
     nodes
@@ -53,10 +63,12 @@ pub(super) fn are_written(settings: &anycast::Settings) -> bool {
     !settings.routes.places.is_empty() && settings.routes.places.values().all(has_addresses)
 }
 
-/// Each PoP has the addresses of its nodes that take visitors, or of all if none does, unless its table has others.
+/// Each PoP has the addresses of its nodes that take visitors, unless its table has others. If none does, the PoP's
+/// weight keeps visitors away, and its addresses are the last resort.
 pub(super) fn of_pops(settings: &anycast::Settings, nodes: &[Node<'_>]) -> BTreeMap<PopName, Places> {
     let mut pops = BTreeMap::<_, Vec<_>>::new();
     nodes.iter().for_each(|node| pops.entry(PopName::of(node.claim)).or_default().push(node));
+    let has_others = nodes.iter().any(|node| node.takes_visitors);
     let places = pops.iter().map(|(name, nodes)| {
         // A table need not name its region.
         let tables = settings.pops.iter().filter(|(written, _)| {
@@ -64,7 +76,8 @@ pub(super) fn of_pops(settings: &anycast::Settings, nodes: &[Node<'_>]) -> BTree
         });
         let table = tables.max_by_key(|(written, _)| written == name);
         let mut places = table.map(|(_, places)| places.clone()).unwrap_or_default();
-        let (is_written, is_down) = (has_addresses(&places), nodes.iter().all(|node| !node.takes_visitors));
+        let is_written = has_addresses(&places);
+        let is_down = !nodes.iter().any(|node| node.takes_visitors || (node.is_starting && has_others));
         let answered = nodes.iter().filter(|node| !is_written && (node.takes_visitors || is_down));
         for address in answered.flat_map(|node| &node.public.addresses) {
             match address {

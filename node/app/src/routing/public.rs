@@ -32,7 +32,7 @@ fn choose(listeners: &[SocketAddr], advertised: Option<IpAddr>, routed: Vec<IpAd
     if global.is_empty() { Vec::from_iter(all.into_iter().min_by_key(IpAddr::is_loopback)) } else { global }
 }
 
-pub(super) fn is_global(address: &IpAddr) -> bool {
+pub(crate) fn is_global(address: &IpAddr) -> bool {
     match address {
         // The last range is that of RFC 6598, which many VPNs use.
         IpAddr::V4(v4) => {

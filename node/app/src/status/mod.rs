@@ -170,7 +170,7 @@ impl Reporter {
 
     /// Whether the node has had all services and certificates of the mesh. Losing the mesh later does not undo that, or a
     /// partition would take all nodes out of their load balancers.
-    fn has_started(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         let Some(mesh) = self.mesh.as_ref().filter(|_| !self.was_ready.load(Relaxed)) else { return true };
         let is_alone = mesh.view.borrow().reachable().next().is_none();
         // A node that is cut off serves sooner than it asks for traffic.

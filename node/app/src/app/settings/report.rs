@@ -119,8 +119,19 @@ impl Settings {
                 .any(|claim| claim.pop == name.pop && (name.region.is_empty() || claim.region == name.region))
         };
         match section {
-            "dns" if !has_places(config) && catalog.value(SETTING.name, "geo").is_none() => {
-                vec!["the mesh has no GeoIP file, so DNS places a client only once its network has been measured".to_owned()]
+            "dns" => {
+                let is_private = |ip: &IpAddr| !ip.is_loopback() && !crate::routing::is_global(ip);
+                let nodes = Roster::of(&catalog).nodes.into_values();
+                let private = nodes
+                    .filter(|node| node.public.iter().flat_map(|public| &public.addresses).any(is_private));
+                let remedy = "set `node.public_addresses` in its file, or addresses for its PoP";
+                let mut all = Vec::from_iter(
+                    private.map(|node| format!("{} has a private address: {remedy}", node.claim.name)),
+                );
+                if !has_places(config) && catalog.value(SETTING.name, "geo").is_none() {
+                    all.push("the mesh has no GeoIP file, so DNS places only measured networks".to_owned());
+                }
+                all
             }
             "acme" if config.front.https.is_empty() => {
                 vec![format!("{} has no listener for HTTPS: set `node.https` in its file", self.0.node)]
