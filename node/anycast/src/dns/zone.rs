@@ -62,6 +62,8 @@ pub(super) struct Zone {
     names: Nodes,
     /// Labels of the deepest name.
     labels_max: usize,
+    /// Most zones have none, and the search for one is an eighth of an answer.
+    has_delegation: bool,
 }
 
 /// The data at a name. It is empty for an empty non-terminal (RFC 8020).
@@ -189,6 +191,7 @@ impl Zone {
         let soa = Record::from_rdata(apex.clone(), settings.zone_ttl_s, RData::SOA(soa));
         let mut negative_soa = soa.clone();
         negative_soa.ttl = settings.negative_ttl_s.min(settings.zone_ttl_s);
+        let has_delegation = nodes.nodes.values().any(|node| node.of_type(RecordType::NS).next().is_some());
         let labels_max = nodes.nodes.keys().map(labels).max().unwrap_or_default();
         Ok(Self {
             soa,
@@ -203,12 +206,16 @@ impl Zone {
             https: https(settings, key)?,
             names: nodes,
             labels_max,
+            has_delegation,
             apex,
         })
     }
 
     /// Returns the delegation at or above this name, with its NS and glue records.
     pub(super) fn referral(&self, name: &Name) -> Option<(Name, Vec<Record>, Vec<Record>)> {
+        if !self.has_delegation {
+            return None;
+        }
         let cut = self.names.cut(name)?;
         let (mut servers, mut glue) = (Vec::new(), Vec::new());
         for kept in self.names.nodes.get(&cut)?.of_type(RecordType::NS) {
