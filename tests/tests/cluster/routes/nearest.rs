@@ -165,7 +165,6 @@ async fn networks_get_the_nearest_living_pop_directly_and_through_unbound() {
     }
     let why = ask(node, &["dns", "why", "11.0.0.7"]).await;
     assert!(why.stdout.starts_with("11.0.0.0/24 gets all/lon, the nearest PoP"), "{why:?}");
-    println!("{}", why.stdout);
     node.admin_get("/v1/dns/why?client=london").await.expect_status(400);
     assert_eq!(ask(mesh.node("lon-1"), &["dns", "why", "11.0.0.7"]).await.code, FAILED);
 

@@ -31,6 +31,7 @@ impl Resolver {
             "server:\ninterface: 127.0.0.1@{port}\noutgoing-interface: 127.0.0.9\ndo-ip6: no\nusername: ''\nchroot: ''\n\
              directory: ''\npidfile: ''\nuse-syslog: no\ndo-not-query-localhost: no\nmodule-config: 'subnetcache iterator'\n\
              send-client-subnet: 127.0.0.1\nclient-subnet-always-forward: yes\nqname-minimisation: no\n\
+             stub-zone:\nname: 'cdn.example.'\nstub-addr: 127.0.0.1@{upstream}\n\
              stub-zone:\nname: '.'\nstub-addr: 127.0.0.1@{upstream}\n"
         );
         std::fs::write(&file, config).expect("the file can be written");
