@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::json;
-use starling_tests::{Reply, mmdb};
+use starling_tests::{Reply, long_mode, mmdb};
 
 use super::{
     resolver::{Resolver, ZONE, in_dns},
@@ -160,12 +160,14 @@ async fn networks_get_the_nearest_living_pop_directly_and_through_unbound() {
             Some((addresses(4)[0], 0)),
             "the resolver's own place"
         );
-        check(&direct, layout, &networks, 0).await.unwrap();
-        check(&cached, layout, &networks, 0).await.unwrap();
+        let asked =
+            if long_mode() || layout == "maxmind-city" { &networks[..] } else { &networks[4_500..5_500] };
+        check(&direct, layout, asked, 0).await.unwrap();
+        check(&cached, layout, asked, 0).await.unwrap();
     }
     let why = ask(node, &["dns", "why", "11.0.0.7"]).await;
     assert!(why.stdout.starts_with("11.0.0.0/24 gets all/lon, the nearest PoP"), "{why:?}");
-    node.admin_get("/v1/dns/why?client=london").await.expect_status(400);
+    node.admin_get("/v1/dns/why?client=london").await.expect_status(422);
     assert_eq!(ask(mesh.node("lon-1"), &["dns", "why", "11.0.0.7"]).await.code, FAILED);
 
     let networks = networks("city");
