@@ -9,7 +9,7 @@ use std::{
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// The bound on pairs of a network and a PoP, which take up to 150 bytes each.
+/// The bound on pairs of a network and a PoP, which take up to 200 bytes each.
 pub(super) const PATHS_MAX: usize = 200_000;
 /// A network is forgotten this long after its last sample.
 pub(super) const KEEP_MS: u64 = 7 * 24 * 3_600_000;
@@ -23,6 +23,8 @@ const GAIN_MIN_MS: u16 = 10;
 /// One in so many answers is a trial while a comparison is open, and otherwise.
 const TRIAL_EVERY: u32 = 16;
 const RECHECK_EVERY: u32 = 128;
+/// The fastest path stays on trial for so many answers after it has become slow, since that may pass.
+const SETBACK_ANSWERS: u32 = 256;
 /// After so many answers without progress, the clients seem not to reach the PoPs on trial.
 const FRUITLESS_ANSWERS_MAX: u32 = 1024;
 
@@ -96,10 +98,7 @@ impl Learned {
                 network.paths.push(Path { pop, ..Path::default() });
                 self.paths += 1;
             }
-            if !network.paths[index].is_confirmed() {
-                network.answers_at_progress = *network.answers.get_mut();
-            }
-            network.paths[index].add(summary);
+            network.add(index, summary);
             network.seen_ms = now_ms;
         }
     }
@@ -124,15 +123,31 @@ pub(super) struct Network {
     answers: AtomicU32,
     answers_at_progress: u32,
     trials: AtomicU32,
+    /// The PoP that was the fastest until it became slow.
+    setback: Option<u64>,
 }
 
 impl Network {
+    fn add(&mut self, index: usize, summary: &Summary) {
+        let before = self.paths[index];
+        self.paths[index].add(summary);
+        let is_setback = before.is_confirmed()
+            && before.beats(&self.paths[index])
+            && self.paths.iter().all(|path| before.rtt_ms <= path.rtt_ms);
+        if is_setback {
+            self.setback = Some(before.pop);
+        }
+        if is_setback || !before.is_confirmed() {
+            self.answers_at_progress = *self.answers.get_mut();
+        }
+    }
+
     pub(super) fn path(&self, pop: u64) -> Option<&Path> {
         self.paths.iter().find(|path| path.pop == pop)
     }
 
     /// Counts an answer, and returns the rival that it tries instead of the `usual` path, if any. Rivals without a sample
-    /// come first, and then the fastest one that lacks only confirmation.
+    /// come first, and then the fastest one that lacks only confirmation or had a setback.
     pub(super) fn trial(&self, usual: &Path, rivals: impl Iterator<Item = (usize, u64)>) -> Option<usize> {
         let answers = self.answers.fetch_add(1, Relaxed).wrapping_add(1);
         // Multiples of the golden ratio spread evenly, and fall in step with no cycle of names or families.
@@ -141,13 +156,16 @@ impl Network {
             return None;
         }
         let rivals: Vec<_> = rivals.map(|(index, pop)| (index, self.path(pop))).collect();
-        let is_promising = |path: &Path| !path.is_confirmed() && path.beats(usual);
+        let since = answers.wrapping_sub(self.answers_at_progress);
+        let setback = self.setback.filter(|_| since <= SETBACK_ANSWERS);
+        let is_promising =
+            |path: &Path| setback == Some(path.pop) || (!path.is_confirmed() && path.beats(usual));
         let mut due: Vec<_> = rivals.iter().filter(|(_, path)| path.is_none()).collect();
         if due.is_empty() {
             let promising = rivals.iter().filter(|(_, path)| path.is_some_and(is_promising));
             due.extend(promising.min_by_key(|(_, path)| path.map(|path| path.rtt_ms)));
         }
-        if due.is_empty() || answers.wrapping_sub(self.answers_at_progress) > FRUITLESS_ANSWERS_MAX {
+        if due.is_empty() || since > FRUITLESS_ANSWERS_MAX {
             due = is_one_in(RECHECK_EVERY).then(|| rivals.iter().collect())?;
         }
         Some(due[(self.trials.fetch_add(1, Relaxed) as usize).checked_rem(due.len())?].0)
@@ -155,7 +173,7 @@ impl Network {
 }
 
 /// From one network to one PoP.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Path {
     pop: u64,
     latest_ms: [u16; WINDOW],

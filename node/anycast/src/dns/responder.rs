@@ -419,7 +419,8 @@ impl Lookup<'_> {
             counters.subnet_opt_out.increment();
         }
         let client = match told {
-            Some(told) => Client::new(told.address, told.bits.min(self.responder.client_bits(told.address))),
+            Some(told) => Client::new(told.address, told.bits.min(self.responder.client_bits(told.address)))
+                .behind(self.peer),
             // Hash the resolver's full address, so that a block of resolvers is spread by weight and overload moves
             // only part of it.
             None => Client::new(self.peer, u8::MAX),

@@ -42,12 +42,18 @@ const SITE_KM: f64 = 50.0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Client {
     block: IpNet,
+    /// It stands in for a subnet without a location, such as a private one (RFC 7871 section 11.3).
+    resolver: Option<IpAddr>,
 }
 
 impl Client {
     /// The first `bits` of an address; more than there are count as all.
     pub(super) fn new(address: IpAddr, bits: u8) -> Self {
-        Self { block: block(address, bits) }
+        Self { block: block(address, bits), resolver: None }
+    }
+
+    pub(super) fn behind(self, resolver: IpAddr) -> Self {
+        Self { resolver: Some(resolver), ..self }
     }
 
     /// Bits of the address that are known.

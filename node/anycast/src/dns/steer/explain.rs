@@ -125,6 +125,6 @@ fn because(cause: Cause, is_located: bool) -> &'static str {
         Cause::Distance => "the nearest PoP by GeoIP",
         Cause::Other(Reason::Overflow) => "because the better PoPs are not available or shed load",
         _ if is_located => "by weight, because no PoP has coordinates",
-        _ => "by weight, because no GeoIP file locates it",
+        _ => "by weight, because no GeoIP file locates it (a resolver with a location would decide)",
     }
 }

@@ -74,7 +74,10 @@ impl Table {
                 };
             }
         }
-        let (location, location_bits) = clients.locate(address);
+        let (location, location_bits) = match (clients.locate(address), client.resolver) {
+            ((None, _), Some(resolver)) if homes.is_empty() => (clients.locate(resolver).0, u8::MAX),
+            (found, _) => found,
+        };
         let learned = clients.learned.read();
         let (network, network_bits) = learned.find(client.block);
         let mut order = self.by_map(&homes, location.map(Point::new));

@@ -108,11 +108,21 @@ fn a_network_finds_the_fastest_of_six_pops_stays_and_follows_a_change() {
             assert!(world.visit(address, rtts_ms, 1000)[fastest] >= 985, "{address} {fastest}");
             world.measure(address, fastest, 900, 200);
             assert!(world.visit(address, rtts_ms, 3)[fastest] >= 2, "one bad moment moves nobody");
+            (0..9).for_each(|_| world.measure(address, fastest, 900, 3));
+            world.visit(address, rtts_ms, 200);
+            assert!(world.visit(address, rtts_ms, 100)[fastest] >= 90, "it returns after a bad spell");
             rtts_ms[fastest] = 400;
-            world.visit(address, rtts_ms, 130);
+            world.visit(address, rtts_ms, 400);
             assert!(world.visit(address, rtts_ms, 1000)[fastest] <= 15, "{address} {fastest}");
         }
     }
+}
+
+#[test]
+fn a_subnet_without_a_location_has_that_of_its_resolver() {
+    let (world, client) = (World::new(|_| ()), Client::new([192, 168, 1, 0].into(), 24).behind(LOCATED));
+    let choice = world.table.choose(&client, Family::V4, &world.clients, 1, 1);
+    assert_eq!((choice.cause, choice.scope), (Cause::Distance, u8::MAX));
 }
 
 #[test]
