@@ -123,8 +123,8 @@ pub(super) struct Network {
     answers: AtomicU32,
     answers_at_progress: u32,
     trials: AtomicU32,
-    /// The PoP that was the fastest until it became slow.
-    setback: Option<u64>,
+    /// The PoP that was the fastest until it became slow, and the number of answers then.
+    setback: Option<(u64, u32)>,
 }
 
 impl Network {
@@ -135,7 +135,7 @@ impl Network {
             && before.beats(&self.paths[index])
             && self.paths.iter().all(|path| before.rtt_ms <= path.rtt_ms);
         if is_setback {
-            self.setback = Some(before.pop);
+            self.setback = Some((before.pop, *self.answers.get_mut()));
         }
         if is_setback || !before.is_confirmed() {
             self.answers_at_progress = *self.answers.get_mut();
@@ -157,7 +157,10 @@ impl Network {
         }
         let rivals: Vec<_> = rivals.map(|(index, pop)| (index, self.path(pop))).collect();
         let since = answers.wrapping_sub(self.answers_at_progress);
-        let setback = self.setback.filter(|_| since <= SETBACK_ANSWERS);
+        let setback = self
+            .setback
+            .filter(|(_, then)| answers.wrapping_sub(*then) <= SETBACK_ANSWERS)
+            .map(|(pop, _)| pop);
         let is_promising =
             |path: &Path| setback == Some(path.pop) || (!path.is_confirmed() && path.beats(usual));
         let mut due: Vec<_> = rivals.iter().filter(|(_, path)| path.is_none()).collect();
