@@ -15,6 +15,7 @@ const PATHS = {
   network: 'M3 12a9 9 0 1018 0 9 9 0 10-18 0h18M12 3c5 5 5 13 0 18-5-5-5-13 0-18',
   plan: 'M4 7h16M4 17h16M9 4v6M15 14v6',
   certificates: 'M5 11h14v9H5zM8 11V8a4 4 0 018 0v3',
+  settings: 'M4 7h16M4 17h16M9 4v6M15 14v6',
   dark: 'M20 14A8 8 0 1110 4a7.5 7.5 0 0010 10z',
   light: 'M8 12a4 4 0 108 0 4 4 0 10-8 0M12 2v2M12 20v2M2 12h2M20 12h2M5 5l1 1M18 18l1 1M5 19l1-1M18 6l1-1',
   exit: 'M10 4H5v16h5M10 12h10l-4-4m4 4l-4 4',

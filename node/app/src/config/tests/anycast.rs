@@ -144,7 +144,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("provider = \"transit-a\"", "provider = \"transit-b\"", "anycast.failover_pops[0].provider"),
     ("share = 2", "share = 0", "anycast.failover_pops[0].share"),
     ("pop = \"ams\"\n", "", "anycast.failover_pops[0].pop"),
-    ("ipv4 = [\"203.0.113.1\"]", "ipv4 = [\"2001:db8::1\"]", "anycast.pops[0].ipv4"),
+    ("ipv4 = [\"203.0.113.1\"]", "ipv4 = [\"2001:db8::1\"]", "anycast.pops[0].ipv4[0]"),
     ("latitude = 51.5", "latitude = 151.5", "anycast.pops[0].latitude"),
     ("longitude = -0.1\n", "", "anycast.pops[0].longitude"),
     ("clients = [\"10.1.0.0/16\"]", "clients = [\"10.1.1.0/16\"]", "anycast.pops[0].clients[0]"),
