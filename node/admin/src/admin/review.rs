@@ -3,10 +3,10 @@
 //! A change is refused if it would give visitors wrong responses. It gets a warning if it only waits for something, or if a
 //! machine outside the mesh may make it work.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use http::{StatusCode, Uri};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 use starling_base::tasks::spawn_blocking;
 use starling_edge::{ALL, Protection, ServiceSettings, Simulator};
@@ -30,14 +30,28 @@ use crate::services::{Edit, FROM_FILE};
 const SERVICES_MAX: usize = 64;
 
 /// The result of a change, with what may keep it from working.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Reviewed{T}")]
+#[derive(Serialize)]
 pub(super) struct Reviewed<T> {
     #[serde(flatten)]
     pub result: T,
-    /// What the change names and the mesh lacks, and values that are probably not meant.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+/// It refers to the schema of the result, so that this keeps its released name.
+impl<T: JsonSchema> JsonSchema for Reviewed<T> {
+    fn schema_name() -> Cow<'static, str> {
+        format!("Reviewed{}", T::schema_name()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let description = "What the change names and the mesh lacks, and values that are probably not meant.";
+        json_schema!({
+            "type": "object",
+            "allOf": [generator.subschema_for::<T>()],
+            "properties": { "warnings": { "description": description, "type": "array", "items": { "type": "string" } } },
+        })
+    }
 }
 
 struct Review<'a> {
