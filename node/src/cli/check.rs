@@ -31,7 +31,9 @@ pub(super) fn check(file: &Path) -> u8 {
     let (loaded, form) = match (config::parse(&name, &text, &sources), Form::of(&text)) {
         (Err(_), Form::PartOfService) => (config::parse_part(&name, &text, &sources), Form::PartOfService),
         (Err(error), Form::Sections) => {
-            (config::parse_part(&name, &text, &sources).or(Err(error)), Form::Sections)
+            // A text with [node] is more likely a whole file, which lacks its services too.
+            let problems = |of_part| if text.contains("[node]") { error } else { of_part };
+            (config::parse_part(&name, &text, &sources).map_err(problems), Form::Sections)
         }
         (loaded, Form::Service) => (loaded, Form::Service),
         (loaded, _) => (loaded, Form::File),

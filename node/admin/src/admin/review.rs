@@ -88,7 +88,7 @@ pub(super) async fn services(state: &AdminState, edits: Vec<Edit>) -> Answer<Vec
 pub(super) fn function(state: &AdminState, name: &str, when: Option<&str>) -> Answer<Vec<String>> {
     let Some(when) = when.and_then(|when| when.parse::<Condition>().ok()) else { return Ok(Vec::new()) };
     let Some(mut review) = Review::new(state, &[], Vec::new()) else { return Ok(Vec::new()) };
-    review.expression(&format!("function {name}"), when.uses())?;
+    review.expression(&format!("function {name}"), when.uses(), &[])?;
     Ok(review.warnings)
 }
 
@@ -125,8 +125,14 @@ impl<'a> Review<'a> {
     fn service(&mut self, service: &ServiceSettings) -> Answer<()> {
         let subject =
             if service.name == ALL { "rules".to_owned() } else { format!("service {}", service.name) };
+        let served = self.state.lists()?.edge().services();
+        let present =
+            served.rule_sets().filter(|(name, _)| *name == service.name).flat_map(|(_, set)| set.matches());
+        let read: Vec<Fact> =
+            present.flat_map(|(rule, _)| rule.uses()).flat_map(|uses| uses.fields.clone()).collect();
         for rule in service.rules.iter() {
-            rule.uses().try_for_each(|uses| self.expression(&format!("{subject}: {}", rule.name()), uses))?;
+            rule.uses()
+                .try_for_each(|uses| self.expression(&format!("{subject}: {}", rule.name()), uses, &read))?;
         }
         let mut warnings = self.firewall(service)?;
         warnings.extend(self.redirects(service)?);
@@ -150,7 +156,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    fn expression(&mut self, subject: &str, uses: &Uses<Fact>) -> Answer<()> {
+    /// What the present definition has `read` too must not hold up an edit or a rollback.
+    fn expression(&mut self, subject: &str, uses: &Uses<Fact>, read: &[Fact]) -> Answer<()> {
         let geo = &self.protection.environment.geo;
         for fact in &uses.fields {
             let (what, is_known) = match fact {
@@ -162,7 +169,7 @@ impl<'a> Review<'a> {
                 Fact::City => ("city", geo.samples().any(|ip| geo.city(ip).is_some())),
                 _ => continue,
             };
-            if geo.is_empty() {
+            if geo.is_empty() && !read.contains(fact) {
                 return Err(refusal(format!(
                     "{subject} reads the client's {what}, and this node has no GeoIP file: first set `urls` or `files` in [geo]"
                 )));
@@ -260,6 +267,13 @@ impl<'a> Review<'a> {
     }
 
     fn source(&self, service: &ServiceSettings) -> Option<String> {
+        if service.only_answers() {
+            let url = format!("https://{}/any", service.hosts.first()?.replace('*', "www"));
+            let request = super::TrialRequest { url, ..Default::default() }.build().ok()?;
+            let is_partial = self.simulator.explain(request, 0)?.rule? == "no-source";
+            return is_partial
+                .then(|| "it has no `origins`, so URLs that no rule answers get 404".to_owned());
+        }
         if service.bucket.is_some() && service.pool.origins.is_empty() {
             let is_empty = self.catalog.value(BUCKET.name, &service.name).is_none();
             return is_empty.then(|| "its bucket is empty until `starling push` fills it".to_owned());

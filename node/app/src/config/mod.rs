@@ -178,6 +178,9 @@ pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, Config
 pub fn parse_part(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
     let mut document = Document::parse(name, text, "")?;
     document.add_service("example.org");
+    if document.root.entry("acme").is_some() {
+        document.supply("node.https", ":443");
+    }
     read(document, sources)
 }
 

@@ -47,12 +47,14 @@ impl Document<'_> {
             .into_iter()
             .chain(waf)
         {
-            let path = format!("services.{key}");
-            if find(&self.root, &path).is_none() {
-                let value =
-                    Value { content: Content::Text(text.to_owned()), source: self.root.source.clone() };
-                set(&mut self.root, &path, value);
-            }
+            self.supply(&format!("services.{key}"), text);
+        }
+    }
+
+    pub fn supply(&mut self, path: &str, text: &str) {
+        if find(&self.root, path).is_none() {
+            let value = Value { content: Content::Text(text.to_owned()), source: self.root.source.clone() };
+            set(&mut self.root, path, value);
         }
     }
 }

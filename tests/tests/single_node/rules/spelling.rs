@@ -90,6 +90,7 @@ async fn a_service_that_only_redirects_needs_no_origin() {
             set(&node, &format!("hosts = ['{HOST}']\n{keys}\nredirect = 'https://other.example{{uri}}'"))
                 .await;
         assert_eq!(output.code, Some(0), "{}", output.stderr);
+        assert_has(&output.stderr, &["no rule answers get 404"]);
         assert_eq!(get(&node, "/a?b", &[]).await.header("location"), Some("https://other.example/a?b"));
         get(&node, "/c", &[]).await.expect_status(404);
     }
@@ -176,4 +177,22 @@ async fn a_change_that_lacks_something_gets_a_warning_and_a_sound_one_gets_none(
     assert_has(&command(&node, &["apply", &own, "--dry-run", "--json"]).await, &["one of its own hosts"]);
     set(&node, &format!("{SERVICE_FILE}rules = [{{ when = 'ip.src in $office', respond = 403 }}]")).await;
     assert_has(&command(&node, &["lists", "delete", "office", "--json"]).await, &["rules still read"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_lacks_its_geoip_file_already_can_be_edited() {
+    let rule = "rules = [{ when = 'ip.src.country eq \"GB\"', respond = 403 }]";
+    let (_origin, node) = site(rule).await;
+    let file = write(&node, "site.toml", [SERVICE_FILE, rule].concat());
+    assert_has(&command(&node, &["apply", &file, "--json"]).await, &["seem to lack"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_section_alone_has_only_its_own_problems() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (more, result) in [("", ": ok"), ("typo = 1", ": 1 problem")] {
+        std::fs::write(&file, format!("[acme]\nemail = 'ops@example.org'\n{more}")).unwrap();
+        let output = starling(&["config", "check", file.path().to_str().unwrap()]).await;
+        assert_has(&(output.stdout + &output.stderr), &[result]);
+    }
 }
