@@ -182,7 +182,7 @@ impl Running {
         let addresses = listeners.addresses(core.public.borrow().clone(), core.mesh.as_ref());
         let Listeners { front, mut admin, .. } = listeners;
         admin.use_tokens(core.tokens.clone());
-        core.edge.answer_challenges(Box::new(move |token| acme.answer_to(token)));
+        core.edge.answer_challenges(Box::new(acme.answerer()));
         let (stop_front, stop_admin) = (CancellationToken::new(), CancellationToken::new());
         let front = front.run(core.edge.clone(), stop_front.clone());
         let front = front.map(|drained| tracing::info!(?drained, "all client connections are closed"));

@@ -229,6 +229,12 @@ impl Acme {
         !self.0.state.lock().awaits_peers
     }
 
+    /// Answers for the edge. It holds this state weakly, because that leads back to the edge through DNS.
+    pub(crate) fn answerer(&self) -> impl Fn(&str) -> Option<String> + Send + Sync + use<> {
+        let inner = Arc::downgrade(&self.0);
+        move |token: &str| Self(inner.upgrade()?).answer_to(token)
+    }
+
     pub(crate) fn answer_to(&self, token: &str) -> Option<String> {
         self.0.state.lock().answers.of(token).map(|answer| answer.authorization.clone())
     }
