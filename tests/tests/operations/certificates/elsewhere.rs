@@ -172,3 +172,23 @@ async fn the_verdict_of_a_new_service_has_the_records_to_add() {
     let doctor = starling(&["doctor", "--admin", &admin]).await;
     assert!(doctor.code == Some(0) && doctor.stdout.contains("new.site.test. A 127.0.0."), "{doctor:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_of_the_mesh_use_the_hook_of_the_node_and_cannot_name_one() {
+    let knot = Knot::start("", &[]).await;
+    let pebble = authority(&knot).await;
+    let (toml, origin) = site(&knot, "", "'*.site.test'").await;
+    let (site, hook) =
+        (service("site", "'*.site.test'", &origin), format!("[node]\nacme_hook = {:?}\n", knot.hook()));
+    let node = node(&pebble, "")
+        .toml(format!("{site}{hook}shared_dirs = [{:?}]\n", std::env::temp_dir()))
+        .start()
+        .await;
+    let (acme, file) = (pebble.toml(&toml.replace(&site, "")), node.dir().join("acme.toml"));
+    for (settings, is_taken) in [(acme.clone() + &hook, false), (acme, true)] {
+        std::fs::write(&file, settings).unwrap();
+        let set = starling(&["settings", "set", file.to_str().unwrap(), "--admin", &node.admin_url()]).await;
+        assert_eq!(set.code == Some(0), is_taken, "{}", set.stderr);
+    }
+    trusted(&pebble.roots().await, node.https(), "www.site.test").await;
+}
