@@ -67,15 +67,15 @@ impl Attempt<'_> {
     }
 
     async fn note_cause(&self, challenge: Challenge, failure: &Failure) {
-        let (targets, has_added) = (self.acme.targets(), self.publisher.has_added());
+        let (targets, is_elsewhere) = (self.acme.targets(), self.publisher.is_used());
         let lookup = Lookup::of(self.name, &self.publisher.resolver, &targets).await;
         let wait = lookup.wait(self.name, challenge, failure.kind == FailureKind::Unresolved, &targets);
-        let has_no_way = challenge == Challenge::Dns01 && !has_added && targets.zones.is_empty();
+        let has_no_way = challenge == Challenge::Dns01 && !is_elsewhere && targets.zones.is_empty();
         let why = if has_no_way { format!("{} ({NO_WAY})", failure.why) } else { failure.why.clone() };
         if let Some(about) = self.acme.0.state.lock().names.get_mut(self.name) {
             *about.dns_steps.get_or_insert(0) |= lookup.steps();
             about.causes.retain(|cause| cause.challenge != challenge);
-            about.causes.push(Cause { challenge, why, wait: wait.filter(|_| !has_added), has_no_way });
+            about.causes.push(Cause { challenge, why, wait: wait.filter(|_| !is_elsewhere), has_no_way });
             about.causes.sort_by_key(|cause| {
                 self.issuer.challenges(self.name).iter().position(|one| *one == cause.challenge)
             });

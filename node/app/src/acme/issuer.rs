@@ -34,7 +34,7 @@ impl Acme {
             && dns.can_publish()
             && !challenges.contains(&Challenge::Dns01)
         {
-            challenges.insert(0, Challenge::Dns01);
+            challenges.push(Challenge::Dns01);
         }
         let former = self.issuer();
         if former.as_ref().map(|former| (&former.client.settings, &former.dns))

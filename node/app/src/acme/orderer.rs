@@ -85,8 +85,9 @@ impl Orderer {
         let has_wildcards = challenges.contains(&Challenge::Dns01);
         let is_covered = |host: &str| {
             let wildcard = plan::wildcard_over(host).filter(|name| hosts.contains(name));
-            // Each host keeps its own certificate until the wildcard is issued.
-            wildcard.is_some_and(|wildcard| self.acme.has_valid(&wildcard))
+            // Each host keeps its own certificate until the wildcard is issued, and needs it if that cannot be renewed.
+            (has_wildcards || issuer.is_none())
+                && wildcard.is_some_and(|wildcard| self.acme.has_valid(&wildcard))
         };
         let is_wanted = |host: &&String| {
             let is_orderable = if plan::is_wildcard(host) {

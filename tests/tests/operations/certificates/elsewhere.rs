@@ -34,24 +34,29 @@ async fn awaited_records(node: &Node, host: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wildcards_are_issued_by_signed_updates_that_leave_no_record() {
-    let records = "_acme-challenge TXT other\n_acme-challenge.alias CNAME x.proofs.test.\n*.wild CNAME old-cdn.invalid.";
+    let records = "_acme-challenge TXT other\n_acme-challenge.alias CNAME x.proofs.test.\n*.wild CNAME old-cdn.invalid.\n\
+        *.shops A 127.0.0.1\n_acme-challenge.customer CNAME a.shops";
     let knot = Knot::start(records, &[]).await;
     let pebble = authority(&knot).await;
     let keys = knot.rfc2136("Site.test.", "sha256") + &knot.rfc2136("proofs.test", "sha512");
-    let (toml, _origin) =
-        site(&knot, &keys, "'*.site.test', 'site.test', '*.alias.site.test', '*.wild.site.test'").await;
+    let (toml, _origin) = site(
+        &knot,
+        &keys,
+        "'*.site.test', 'site.test', '*.alias.site.test', '*.wild.site.test', '*.customer.site.test'",
+    )
+    .await;
     let (node, roots) = (node(&pebble, &toml).start().await, pebble.roots().await);
     for name in ["www.site.test", "site.test", "www.alias.site.test", "www.wild.site.test"] {
         trusted(&roots, node.https(), name).await;
     }
     has(knot.port, "_acme-challenge.site.test", "TXT", "\"other\"").await;
     has(knot.port, "x.proofs.test", "TXT", "").await;
-    assert_eq!(node.metrics().await.get("starling_acme_orders_total", &[("result", "failed")]), Some(0.0));
+    status_reports(&node, &["leads to a.shops.site.test, which has an address"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acme_is_turned_on_corrected_and_turned_off_without_a_restart() {
-    let knot = Knot::start("", &[]).await;
+    let knot = Knot::start("own A 127.0.0.1", &[]).await;
     let pebble = authority(&knot).await;
     let (toml, origin) = site(&knot, &knot.rfc2136("site.test", "sha256"), "'*.site.test'").await;
     let (off, on) = (service("site", "'*.site.test'", &origin), pebble.toml(&toml));
@@ -68,6 +73,9 @@ async fn acme_is_turned_on_corrected_and_turned_off_without_a_restart() {
     }
     configure(&on).await;
     let leaf = trusted(&roots, node.https(), "www.site.test").await;
+    // Without a way to renew the wildcard, a host below it needs its own certificate.
+    configure(&pebble.toml(&service("site", "'*.site.test', 'own.site.test'", &origin))).await;
+    node.metric_is("starling_acme_names", &[("certificate", "valid")], 2.0).await;
     configure(&off).await;
     assert_eq!(node.metrics().await.get("starling_acme_names", &[("certificate", "valid")]), None);
     assert_eq!(problems(&node).await, "[]");

@@ -8,7 +8,14 @@ pub(super) mod resolver;
 mod settings;
 mod update;
 
-use std::{net::SocketAddr, sync::OnceLock, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -40,6 +47,8 @@ pub(super) struct Publisher<'a> {
     clock: Clock,
     host: &'a str,
     pub resolver: Resolver<'a>,
+    /// Whether `rfc2136` or the hook is responsible for the record.
+    is_used: AtomicBool,
     /// It is set before the change, which may take effect although it fails.
     added: OnceLock<Proof>,
 }
@@ -47,7 +56,7 @@ pub(super) struct Publisher<'a> {
 impl<'a> Publisher<'a> {
     pub async fn new(settings: &'a DnsSettings, clock: Clock, host: &'a str) -> Self {
         let resolver = Resolver::of(settings, host).await;
-        Self { settings, clock, host, resolver, added: OnceLock::new() }
+        Self { settings, clock, host, resolver, is_used: false.into(), added: OnceLock::new() }
     }
 
     /// Returns when the CA can find the value, or at once if the settings have no way to its zone. `alias` is where the
@@ -70,6 +79,14 @@ impl<'a> Publisher<'a> {
         if proof.is_at(&servers).await == Some(true) {
             return Ok(());
         }
+        self.is_used.store(true, Relaxed);
+        // A customer chooses the alias, and a new record ends what a wildcard gave its name (RFC 4592 section 2.2).
+        if proof.name != challenge_name(self.host) && self.resolver.has_address(&proof.name).await {
+            return Err(format!(
+                "its challenge leads to {}, which has an address and is left alone",
+                proof.name
+            ));
+        }
         let proof = self.added.get_or_init(|| proof);
         self.change(Change::Add, proof).await?;
         let deadline = Instant::now() + PROPAGATION_TIMEOUT;
@@ -80,8 +97,8 @@ impl<'a> Publisher<'a> {
         Ok(())
     }
 
-    pub fn has_added(&self) -> bool {
-        self.added.get().is_some()
+    pub fn is_used(&self) -> bool {
+        self.is_used.load(Relaxed)
     }
 
     pub async fn remove(self) {

@@ -58,6 +58,12 @@ impl<'a> Resolver<'a> {
             .collect()
     }
 
+    pub(super) async fn has_address(&self, name: &str) -> bool {
+        let (v4, v6) =
+            join(self.look_up_fresh(name, RecordType::A), self.look_up_fresh(name, RecordType::AAAA)).await;
+        v4.iter().chain(&v6).any(|reply| !reply.answers.is_empty())
+    }
+
     /// The end of the name's chain of CNAMEs, if it has one.
     pub async fn alias(&self, name: &str) -> Option<String> {
         let mut end: Option<String> = None;
@@ -88,10 +94,7 @@ impl<'a> Resolver<'a> {
     /// The targets of the name's own CNAME or NS records. It is `None` if no resolver knows.
     async fn targets(&self, name: &str, kind: RecordType) -> Option<Vec<String>> {
         let owner = absolute(name).ok()?;
-        let reply = match self.at_primary(name, kind).await {
-            Some(reply) => reply,
-            None => self.look_up(name, kind).await?,
-        };
+        let reply = self.look_up_fresh(name, kind).await?;
         let records =
             reply.answers.iter().filter(|record| record.name == owner && record.record_type() == kind);
         let targets = records.filter_map(|record| match &record.data {
@@ -100,6 +103,13 @@ impl<'a> Resolver<'a> {
             _ => None,
         });
         Some(targets.collect())
+    }
+
+    async fn look_up_fresh(&self, name: &str, kind: RecordType) -> Option<Message> {
+        match self.at_primary(name, kind).await {
+            None => self.look_up(name, kind).await,
+            reply => reply,
+        }
     }
 
     /// A resolver would remember the state before an update, and a private CA may use the same one.
