@@ -26,7 +26,8 @@ pub struct City {
     aliases: &'static str,
 }
 
-/// The city that a name such as `lon`, `eu-fra2` or `us-new-york-1` contains. The longest run of words counts.
+/// The city that a name such as `lon`, `eu-fra2` or `us-new-york-1` contains. The longest match counts, and then the
+/// last, since the code of a country or region may be an airport's too.
 pub fn city(name: &str) -> Option<&'static City> {
     static NAMED: LazyLock<BTreeMap<String, &City>> = LazyLock::new(|| {
         let names = |city: &'static City| {
@@ -38,8 +39,9 @@ pub fn city(name: &str) -> Option<&'static City> {
     let lower = name.to_ascii_lowercase();
     let words: Vec<_> =
         lower.split(|c: char| !c.is_ascii_alphabetic()).filter(|word| !word.is_empty()).collect();
-    let mut runs = (1..=4).rev().flat_map(|length| words.windows(length));
-    runs.find_map(|run| NAMED.get(&run.concat()).copied())
+    let runs = (1..=4).flat_map(|length| words.windows(length)).map(|run| run.concat());
+    let runs = runs.filter(|run| words.len() == 1 || !["can", "for"].contains(&run.as_str()));
+    runs.filter_map(|run| NAMED.get_key_value(&run)).max_by_key(|(name, _)| name.len()).map(|(_, city)| *city)
 }
 
 /// The centre of the users of a country, by its ISO 3166 code in upper case.
@@ -97,6 +99,11 @@ mod tests {
         let names = ["lon", "eu-FRA2", "us-new-york-1", "fsn1", "edge-1", ""];
         let expected = [Some("London"), Some("Frankfurt"), Some("New York"), Some("Falkenstein"), None, None];
         assert_eq!(names.map(|name| city(name).map(|city| city.name)), expected);
+        let names = ["fra-paris", "sea-sin", "can-east"];
+        assert_eq!(
+            names.map(|name| city(name).map(|city| city.name)),
+            [Some("Paris"), Some("Singapore"), None]
+        );
         for one in CITIES.iter() {
             assert!(one.aliases.split(' ').all(|alias| city(alias).unwrap().name == one.name), "{one:?}");
             let km = Point::new(country(one.country).unwrap()).distance_km(Point::new(one.location));
