@@ -32,9 +32,11 @@ impl Withdrawn {
         }
         let mut weights = weigh(&Inputs { pop: &pop, pops: &pops, ..*inputs });
         for pop in &mut weights.pops {
+            let was_usable = pop.is_usable();
             pop.ipv4.retain(|address| !self.addresses.contains(&IpAddr::V4(*address)));
             pop.ipv6.retain(|address| !self.addresses.contains(&IpAddr::V6(*address)));
-            if self.pops.contains(&pop.name) {
+            if self.pops.contains(&pop.name) || (was_usable && !pop.is_usable()) {
+                pop.is_healthy = false;
                 "its nodes fail requests that others serve".clone_into(&mut pop.reason);
             }
         }

@@ -5,6 +5,7 @@
 
 use std::{
     collections::VecDeque,
+    net::Ipv4Addr,
     sync::{Arc, Weak},
 };
 
@@ -25,6 +26,8 @@ use crate::{
 pub const FIELD: &str = "starling-check";
 const KEY_PERIOD_MS: u64 = 60_000;
 const REDIRECTED_MAX: usize = 4;
+/// The dummy address of RFC 7600.
+const STRANGER: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
 pub type CheckKey = [u8; 32];
 
@@ -108,9 +111,14 @@ pub(crate) fn verify(shared: &Shared, request: &mut Request) -> Option<Depth> {
     let signature = signature.filter(|_| request.method == Method::GET && request.body_bytes == Some(0))?;
     let now = shared.clock.up_ms();
     let keys = [now, now.saturating_sub(KEY_PERIOD_MS)].map(|time| shared.checks.key(time));
-    [Depth::Node, Depth::Origin, Depth::Unstaged].into_iter().find(|depth| {
+    let depth = [Depth::Node, Depth::Origin, Depth::Unstaged].into_iter().find(|depth| {
         keys.iter().any(|key| depth.sign(key, &request.authority, &request.target) == signature)
-    })
+    })?;
+    // A visitor may have chosen any other path, and must not gain the rights of a node's address.
+    if request.target != "/" {
+        request.peer.set_ip(STRANGER.into());
+    }
+    Some(depth)
 }
 
 /// The answer at [`Depth::Node`], which says whether the origins are worth a request.

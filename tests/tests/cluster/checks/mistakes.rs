@@ -145,6 +145,21 @@ async fn under_traffic_a_collapse_of_2xx_is_undone_and_harmless_changes_are_prom
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_visitors_path_is_checked_without_the_address_of_a_node() {
+    let origin = TestOrigin::start(application).await;
+    let mesh = mesh_of(&["shop"], &origin).await;
+    let fra = mesh.node("fra-1");
+    let moved = "rules = [{ when = 'path_is(\"/old\")', redirect = '/new' }]";
+    set(fra, "shop", &definition("shop", moved, &origin), &["--stage", "fra", "--manual"]).await;
+    let followed = until("the check follows the redirect", async || {
+        let status = visit(fra, "shop", "/old").await;
+        origin.last("/new").ok_or(status.to_string())
+    })
+    .await;
+    assert_eq!(followed.header("x-forwarded-for"), Some("192.0.0.8"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_each_mistake_of_a_machine() {
     let origin = TestOrigin::start(application).await;
     let (ca, dir) = (TestCa::new(), tempfile::tempdir().unwrap());

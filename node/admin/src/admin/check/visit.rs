@@ -240,7 +240,7 @@ impl Visit<'_> {
                 _ => Outcome::new(Failed, "no-listener", "the IP version of one of its addresses"),
             })?;
         let silent = |_| Outcome::new(Failed, "port-silent", socket);
-        let lost = |error| Outcome::new(Failed, "connection-lost", socket).because(error);
+        let lost = |error: std::io::Error| Outcome::new(Failed, "connection-lost", socket).because(error);
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(socket)).await.map_err(silent)?;
         let mut stream = connected.map_err(|error| match error.kind() {
             ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => {
@@ -269,7 +269,7 @@ impl Visit<'_> {
             _ => {}
         }
         let handshake = timeout(CONNECT_TIMEOUT, visitor::handshake(host_of(url), stream));
-        let (stream, fault) = handshake.await.map_err(silent)?.map_err(lost)?;
+        let (stream, fault) = handshake.await.map_err(|late| lost(late.into()))?.map_err(lost)?;
         match fault {
             Some(CertificateFault::OtherName) => return Err(Outcome::new(Failed, "no-certificate", "")),
             Some(CertificateFault::OutOfDate) => return Err(Outcome::new(Failed, "certificate-invalid", "")),

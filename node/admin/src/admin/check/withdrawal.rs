@@ -162,9 +162,9 @@ impl AdminState {
     async fn round(&self, rounds: &mut Rounds) -> Verdict {
         let pages = self.pages_of_round(rounds);
         let survey = self.survey_of(None, &pages).await;
-        let at_nodes = survey.everywhere(&pages, Depth::Node).await;
+        let at_nodes = visit(&survey, &pages, Depth::Node).await;
         let further = rounds.pages_for_origins(&at_nodes);
-        let at_origins = survey.everywhere(&further, Depth::Origin).await;
+        let at_origins = visit(&survey, &further, Depth::Origin).await;
         rounds.note(&at_nodes, &at_origins);
         verdict(&survey, rounds.out(survey.nodes.len()))
     }
@@ -240,9 +240,17 @@ impl Suspect {
     }
 }
 
-/// Whether the node takes no visitors of any site at this port.
+/// Leaves out the ports that may admit only a proxy.
+async fn visit(survey: &Survey<'_>, pages: &[Page], depth: Depth) -> Vec<Seen> {
+    let has_proxy = |node| survey.nodes.iter().any(|(id, own)| *id == node && own.is_behind_proxy());
+    let mut all = survey.everywhere(pages, depth).await;
+    all.retain(|seen| !(seen.outcome.is_unreachable() && has_proxy(seen.node)));
+    all
+}
+
+/// Whether the node takes no visitors of any site at this port. One that accepts connections may only be overloaded.
 fn is_closed(seen: &Seen) -> bool {
-    seen.outcome.is_unreachable() || seen.outcome.code == "loopback"
+    matches!(&*seen.outcome.code, "port-closed" | "port-silent" | "loopback")
 }
 
 /// A closed port needs one node that passes. Any other failure needs as many as fail.
@@ -278,7 +286,8 @@ fn verdict(survey: &Survey<'_>, mut out: Vec<&Seen>) -> Verdict {
         let is_needed =
             |address: &IpAddr| live().any(|id| addresses(id).contains(address) && stays(id, address));
         verdict.withdrawn.addresses.extend(address.filter(|address| !is_needed(address)));
-        if !live().any(|id| survey.claim(id).shares_pop(claim) && serves(id)) {
+        // A load balancer may still reach a port that is closed to other nodes.
+        if !outcome.is_unreachable() && !live().any(|id| survey.claim(id).shares_pop(claim) && serves(id)) {
             verdict.withdrawn.pops.insert(PopName::of(claim));
         }
         let cause = Cause {
@@ -294,7 +303,7 @@ fn verdict(survey: &Survey<'_>, mut out: Vec<&Seen>) -> Verdict {
 mod tests {
     use super::{super::outcome::Outcome, *};
 
-    /// A word is a site, with a letter for each node: it serves (`.`), is closed (`c`), gets a 502 (`e`) or a 404 (`n`).
+    /// A word is a site, with a letter for each node: it serves (`.`), is closed (`c`), is busy (`b`), gets a 502 (`e`) or a 404 (`n`).
     fn withdrawn(history: &[&str]) -> Vec<u8> {
         let (mut rounds, nodes) = (Rounds::default(), history[0].split(' ').next().unwrap().len());
         for round in history {
@@ -310,6 +319,7 @@ mod tests {
                     url: site.to_string(),
                     outcome: match (letter, depth) {
                         ('c', _) => Outcome::new(Failed, "port-closed", ""),
+                        ('b', _) => Outcome::new(Failed, "connection-lost", ""),
                         (_, Depth::Node) => Outcome::of_response(204, "reached"),
                         ('e', _) => Outcome::of_response(502, "connect"),
                         ('n', _) => Outcome::of_response(404, "origin"),
@@ -331,6 +341,8 @@ mod tests {
             (&["c..", "c..", "..."], &[0]),
             (&["c..", "c..", "...", "..."], &[]),
             (&["cc."; 2], &[0, 1]),
+            (&["b.."; 2], &[0]),
+            (&["bb."; 4], &[]),
             (&["ccc"; 4], &[]),
             (&["c. .c"; 4], &[]),
             (&[".e"; 3], &[]),
