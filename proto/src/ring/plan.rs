@@ -93,9 +93,13 @@ pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, 
     let mut candidates: Vec<Candidate> = owners.iter().copied().map(Candidate::Owner).collect();
     let hop = match shielding(view, shields, shield_region, &key) {
         Shielding::Me => {
-            // This node is the shield, so asking the owner would only lead back here.
-            candidates =
-                previous().filter(|_| owners.is_empty()).map(Candidate::Previous).into_iter().collect();
+            // This node is the shield, so asking the owner would only lead back here. But one that was the shield
+            // before has objects that never came through this node.
+            let holder = match owners.first() {
+                Some(owner) => shields.is_former(owner).then_some(*owner),
+                None => previous(),
+            };
+            candidates = holder.map(Candidate::Previous).into_iter().collect();
             Hop::Shield
         }
         Shielding::Others(shields) => {

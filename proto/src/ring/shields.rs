@@ -8,11 +8,16 @@ use crate::{
     purge::{Catalog, Region, Version},
 };
 
+/// So many former shields are remembered.
+const FORMER_MAX: usize = 8;
+
 /// The shield rings of all regions, as this node knows them.
 #[derive(Clone, Debug)]
 pub struct ShieldRings {
     mine: Region,
     rings: BTreeMap<Region, ShieldRing>,
+    /// The nodes of this region that were shields and no longer are, the latest first.
+    former: Vec<NodeId>,
 }
 
 /// The shields of one region. At one epoch exactly one of them speaks to the origin for an object.
@@ -30,7 +35,25 @@ impl ShieldRings {
             let nodes: Vec<_> = shields.0.iter().map(|shield| (shield.node, shield.weight)).collect();
             (region.clone(), ShieldRing { epoch, ring: Arc::new(Ring::new(&nodes)) })
         };
-        Self { mine, rings: catalog.shields().map(ring).collect() }
+        Self { mine, rings: catalog.shields().map(ring).collect(), former: Vec::new() }
+    }
+
+    /// Builds the rings of a later catalog.
+    #[must_use]
+    pub fn next(&self, catalog: &Catalog) -> Self {
+        let next = Self::of(self.mine.clone(), catalog);
+        let earlier = self.own_shields().chain(self.former.iter().copied());
+        let former =
+            earlier.filter(|node| next.own_shields().all(|own| own != *node)).take(FORMER_MAX).collect();
+        Self { former, ..next }
+    }
+
+    pub(super) fn is_former(&self, node: &NodeId) -> bool {
+        self.former.contains(node)
+    }
+
+    fn own_shields(&self) -> impl Iterator<Item = NodeId> {
+        self.get(&self.mine).into_iter().flat_map(|shields| shields.ring.nodes()).map(|(node, _)| *node)
     }
 
     /// This node's region.

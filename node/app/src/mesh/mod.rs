@@ -322,13 +322,14 @@ fn shields(
 ) -> (watch::Receiver<Arc<ShieldRings>>, impl Future<Output = ()> + Send + 'static) {
     let mut catalog = store.catalog();
     let mut known = Arc::clone(&catalog.borrow_and_update());
-    let first = Arc::new(ShieldRings::of(mine.clone(), &known));
+    let first = Arc::new(ShieldRings::of(mine, &known));
     let (sender, shields) = watch::channel(first);
     let following = async move {
         while catalog.changed().await.is_ok() {
             let before = std::mem::replace(&mut known, Arc::clone(&catalog.borrow_and_update()));
             if before.shields().ne(known.shields()) {
-                sender.send_replace(Arc::new(ShieldRings::of(mine.clone(), &known)));
+                let next = sender.borrow().next(&known);
+                sender.send_replace(Arc::new(next));
             }
         }
     };

@@ -104,22 +104,25 @@ async fn an_owner_that_was_restarted_has_what_it_had() {
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).patient().origin(origin.url()).start().await;
+    // It hands over its vote when it stops, and with that the part of the shield.
+    let owner = mesh.led("eu", 1).await;
+    let other = mesh.others_of_pop(&owner).remove(0);
     mesh.converged().await;
     let mut targets = Vec::new();
     for number in 0..40 {
-        targets.push(mesh.target_owned_by("lon-2", Site::HOST, &format!("/1k/{number}0")).await);
+        targets.push(mesh.target_owned_by(&owner, Site::HOST, &format!("/1k/{number}0")).await);
     }
     for target in &targets {
-        get(&mesh, "lon-1", target).await.expect_status(200);
+        get(&mesh, &other, target).await.expect_status(200);
     }
     let before = origin.total();
-    mesh.restart("lon-2").await;
+    mesh.restart(&owner).await;
     mesh.settled().await;
     mesh.converged().await;
     for target in &targets {
-        get(&mesh, "lon-1", target).await.expect_status(200);
+        let status = get(&mesh, &other, target).await.expect_status(200).cache_status();
+        assert_eq!(origin.total(), before, "fetched again although the owner's disk had it: {status}");
     }
-    assert_eq!(origin.total(), before, "fetched again although the owner's disk had it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
