@@ -3,6 +3,7 @@
 //! | column family | key | value |
 //! | --- | --- | --- |
 //! | `objects` | cache key, body id | [`Record`] |
+//! | `rows` | cache key, body id, segment, offset | slices of a long body: see [`rows`] |
 //! | `segments` | segment, cache key, body id | empty: the object has slices in the segment, or has none and is evicted with it |
 //! | `segments` | segment | the disk space that the records written with the segment take |
 //! | `purges` | length and name of the log, epoch, index | [`Entry`] |
@@ -19,6 +20,7 @@
 mod handle;
 mod logs;
 mod marks;
+mod rows;
 mod startup;
 mod tuning;
 
@@ -33,10 +35,11 @@ use tokio::sync::watch;
 use super::{codec, errors::IndexError, record::Record};
 
 const OBJECTS: &str = "objects";
+const ROWS: &str = "rows";
 const SEGMENTS: &str = "segments";
 const PURGES: &str = "purges";
 const META: &str = "meta";
-const FAMILIES: [&str; 4] = [OBJECTS, SEGMENTS, PURGES, META];
+const FAMILIES: [&str; 5] = [OBJECTS, ROWS, SEGMENTS, PURGES, META];
 
 const OLDEST_SEGMENT: &[u8] = b"oldest_segment";
 
@@ -46,6 +49,7 @@ const OBJECT_KEY_BYTES: usize = 24;
 pub(super) use handle::Failure;
 use handle::{DbGuard, Handle, Opened};
 pub(super) use logs::{Advance, AppliedState, StartupState};
+pub(super) use rows::Change;
 use startup::Checkpoint;
 pub(super) use tuning::Tuning;
 
@@ -59,8 +63,15 @@ pub(super) struct Index {
 pub(super) type Page = (Vec<(Key, u64, Record<'static>)>, Option<Vec<u8>>);
 
 impl Index {
-    /// The records of all variants of `key`.
+    /// The records of all variants of `key`, with the slices of their rows.
     pub fn variants(&self, key: &Key) -> Result<Vec<(u64, Record<'static>)>, IndexError> {
+        let mut records = self.records(key)?;
+        records.iter_mut().try_for_each(|(id, record)| self.complete(key, *id, record))?;
+        Ok(records)
+    }
+
+    /// The same without reading rows.
+    pub fn records(&self, key: &Key) -> Result<Vec<(u64, Record<'static>)>, IndexError> {
         let (db, mut found) = (self.db()?, Vec::new());
         for item in db.prefix_iterator_cf(db.family(OBJECTS), key.as_bytes()) {
             let (name, value) = item?;
@@ -80,35 +91,6 @@ impl Index {
             Some(value) => self.decode(&db, &name, &value),
             None => Ok(None),
         }
-    }
-
-    /// Atomically writes a record and deletes those in `gone`. A record without slices is listed under the segment
-    /// `home`. Returns the record's disk cost.
-    pub fn put(
-        &self,
-        key: &Key,
-        id: u64,
-        record: &Record<'_>,
-        gone: &[u64],
-        home: Option<u32>,
-    ) -> Result<u64, IndexError> {
-        let (db, mut batch) = (self.db()?, WriteBatch::default());
-        for other in gone {
-            batch.delete_cf(db.family(OBJECTS), object_name(key, *other));
-        }
-        let name = object_name(key, id);
-        let value = codec::encode(record)?;
-        // Deleted records stay until a compaction, which writes its output beside its input.
-        let cost = (value.len() + 2 * OBJECT_KEY_BYTES) as u64 * 3 / 2;
-        batch.put_cf(db.family(OBJECTS), name, value);
-        let home = home.filter(|_| record.slices.is_empty());
-        let mut last = None;
-        for segment in record.slices.iter().map(|slice| slice.place.segment).chain(home) {
-            if last.replace(segment) != Some(segment) {
-                batch.put_cf(db.family(SEGMENTS), [&segment.to_be_bytes()[..], &name].concat(), []);
-            }
-        }
-        self.handle.write(&db, batch, false).map(|()| cost)
     }
 
     /// The disk space that the records written with a segment cost.

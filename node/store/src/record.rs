@@ -1,11 +1,11 @@
 //! An object as the index keeps it.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, cmp::Reverse};
 
 use serde::{Deserialize, Serialize};
 use starling_proto::{
     cache::{encoding::Coding, storing::StoredHead},
-    purge::Versions,
+    purge::{Subject, Versions},
 };
 
 /// The value under `(key, body id)`: all of an object but its bytes.
@@ -18,7 +18,7 @@ pub(super) struct Record<'a> {
     pub stamp: Cow<'a, Versions>,
     pub coding: Coding,
     pub total: Option<u64>,
-    /// Ascending and disjoint.
+    /// Ascending and disjoint. Those of a long body are stored in rows instead.
     pub slices: Vec<SliceRecord>,
 }
 
@@ -30,8 +30,8 @@ pub(super) struct SliceRecord {
     pub place: SliceLocation,
 }
 
-/// A slice's position on disk, and its checksum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A slice's position on disk, and its checksum. A later one is greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct SliceLocation {
     pub segment: u32,
     pub offset: u32,
@@ -45,7 +45,24 @@ pub(super) fn checksum(body: u64, start: u64, bytes: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed)
 }
 
+/// Sorts slices by their start. Of two that overlap the later stays, since it replaced one that was lost.
+pub(super) fn disjoint(mut slices: Vec<SliceRecord>) -> Vec<SliceRecord> {
+    slices.sort_by_key(|slice| (slice.start, Reverse(slice.place)));
+    slices.dedup_by(|next, kept| {
+        let overlaps = next.start - kept.start < u64::from(kept.len);
+        if overlaps && next.place > kept.place {
+            *kept = *next;
+        }
+        overlaps
+    });
+    slices
+}
+
 impl Record<'_> {
+    pub fn subject(&self) -> Subject<'_> {
+        Subject { service: &self.service, url: &self.url, tags: &self.head.tags }
+    }
+
     /// Whether the slices cover the whole body.
     pub fn is_whole(&self) -> bool {
         self.total == Some(self.slices.iter().map(|slice| u64::from(slice.len)).sum())
@@ -53,8 +70,13 @@ impl Record<'_> {
 
     /// Whether the record is worth keeping as it is: whole, or a part whose missing ranges can be fetched.
     pub fn is_worth_keeping(&self) -> bool {
+        self.is_whole() || (!self.slices.is_empty() && self.can_be_completed())
+    }
+
+    /// Whether missing ranges can be fetched.
+    pub fn can_be_completed(&self) -> bool {
         let has_ranges =
             self.head.strong_etag().is_some() || starling_proto::cache::version::has_ranges(&self.head);
-        self.is_whole() || (!self.slices.is_empty() && self.total.is_some() && has_ranges)
+        self.total.is_some() && has_ranges
     }
 }

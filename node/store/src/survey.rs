@@ -139,7 +139,7 @@ impl Scan {
         let mut from = self.tiers.disk.as_ref().map(|_| Vec::new());
         while let Some(start) = from {
             let (records, next) = self.tiers.index.page(&start, BATCH)?;
-            for (key, id, record) in records {
+            for (key, id, mut record) in records {
                 if position(key) > until {
                     return Ok((count, until));
                 }
@@ -148,7 +148,11 @@ impl Scan {
                 }
                 read += 1;
                 let is_sampled = !self.keys.contains(&key) && !self.tiers.removed.lock().contains_key(&id);
-                if is_sampled && self.add(key, &record.into(), &mut count) {
+                if !is_sampled || !self.matcher.matches(record.subject()) {
+                    continue;
+                }
+                self.tiers.index.complete(&key, id, &mut record)?;
+                if self.add(key, &record.into(), &mut count) {
                     counted.insert(id);
                 }
             }

@@ -313,17 +313,6 @@ impl Tiers {
         }
     }
 
-    /// The same without waiting. Returns false if the queue is full.
-    pub fn try_record(&self, object: &Arc<Object>) -> bool {
-        let Some(disk) = &self.disk else { return true };
-        object.set_unrecorded(true);
-        let is_queued = disk.try_send(Job::Record(object.clone()));
-        if !is_queued {
-            object.set_unrecorded(false);
-        }
-        is_queued
-    }
-
     /// Takes an object out of memory, as if it had never been committed.
     pub fn drop_from_memory(self: &Arc<Self>, object: &Object) {
         object.set_dropped();

@@ -35,6 +35,8 @@ const FAILURES_MAX: usize = 4;
 pub(in super::super) struct Extents {
     pub total: Option<u64>,
     slices: Vec<Slice>,
+    /// The sum of their lengths.
+    sealed_bytes: u64,
     fills: Vec<Fill>,
     failures: Vec<Failure>,
     failed: u64,
@@ -47,8 +49,8 @@ pub(in super::super) struct Extents {
     pub is_in_transit: bool,
     /// It failed a check that covers all of its bytes, so no fill may complete it.
     pub is_corrupt: bool,
-    /// The bytes that driven fills have written since its last record.
-    pub unrecorded_bytes: u64,
+    /// The slices that are on disk, but not yet in the index.
+    unrecorded: Vec<SliceRecord>,
 }
 
 #[derive(Debug)]
@@ -113,6 +115,7 @@ pub(in super::super) enum ReadState {
 impl Extents {
     /// A body as the index knows it.
     pub fn stored(total: Option<u64>, slices: &[SliceRecord]) -> Self {
+        let sealed_bytes = slices.iter().map(|slice| u64::from(slice.len)).sum();
         let slices = slices
             .iter()
             .map(|s| Slice {
@@ -123,7 +126,7 @@ impl Extents {
                 place: Some(s.place),
             })
             .collect();
-        Self { total, slices, ..Self::default() }
+        Self { total, slices, sealed_bytes, ..Self::default() }
     }
 
     /// The number of failed fills. A reader sees only the failures after its creation.
@@ -141,7 +144,7 @@ impl Extents {
 
     /// The bytes of its slices.
     pub fn sealed_bytes(&self) -> u64 {
-        self.slices.iter().map(|slice| u64::from(slice.len)).sum()
+        self.sealed_bytes
     }
 
     pub fn slice_count(&self) -> usize {
@@ -166,7 +169,8 @@ impl Extents {
     /// How many separate pieces of `range` are neither here nor coming.
     pub fn gaps(&self, range: Range<u64>) -> usize {
         let end = range.end.min(self.total.unwrap_or(u64::MAX));
-        let mut ours: Vec<Range<u64>> = self.slices.iter().map(|slice| slice.start..slice.end()).collect();
+        let slices = &self.slices[self.overlapping(&range)];
+        let mut ours: Vec<Range<u64>> = slices.iter().map(|slice| slice.start..slice.end()).collect();
         ours.extend(self.fills.iter().map(|fill| fill.sealed..fill.until));
         ours.sort_by_key(|piece| piece.start);
         let (mut at, mut gaps) = (range.start, 0);
@@ -178,7 +182,8 @@ impl Extents {
     }
 
     pub fn is_whole(&self) -> bool {
-        self.total.is_some_and(|total| self.has(0..total))
+        let open: u64 = self.fills.iter().map(|fill| fill.at - fill.sealed).sum();
+        self.total.is_some_and(|total| self.sealed_bytes + open >= total)
     }
 
     /// Whether all of `range` is sealed or has arrived.
@@ -198,6 +203,12 @@ impl Extents {
     fn present_from(&self, at: u64) -> Option<u64> {
         let slice = self.slice_at(at).map(|index| self.slices[index].end());
         slice.or_else(|| self.fills.iter().find(|f| f.sealed <= at && at < f.at).map(|f| f.at))
+    }
+
+    /// The indexes of the slices that overlap `range`.
+    fn overlapping(&self, range: &Range<u64>) -> Range<usize> {
+        let from = self.slices.partition_point(|slice| slice.end() <= range.start);
+        from..self.slices.partition_point(|slice| slice.start < range.end).max(from)
     }
 
     fn slice_at(&self, at: u64) -> Option<usize> {
@@ -318,6 +329,7 @@ impl Extents {
             place: None,
         };
         let index = self.slices.partition_point(|other| other.start < start);
+        self.sealed_bytes += u64::from(slice.len);
         self.slices.insert(index, slice);
     }
 
@@ -347,6 +359,15 @@ impl Extents {
     pub fn place(&mut self, start: u64, place: SliceLocation) {
         if let Some(slice) = self.slice_mut(start) {
             slice.place = Some(place);
+            let len = slice.len;
+            self.unrecorded.push(SliceRecord { start, len, place });
+        }
+    }
+
+    /// Follows a slice that eviction has moved.
+    pub fn relocate(&mut self, moved: &SliceRecord) {
+        if let Some(slice) = self.slice_mut(moved.start).filter(|slice| slice.len == moved.len) {
+            slice.place = Some(moved.place);
         }
     }
 
@@ -365,15 +386,17 @@ impl Extents {
     }
 
     /// Turns a missing or damaged slice into a gap. `place` is the location that was tried.
-    pub fn lose(&mut self, start: u64, place: Option<SliceLocation>) -> bool {
-        let found = self.slices.iter().position(|s| s.start == start && s.place == place && s.held.is_none());
-        found.map(|index| self.slices.remove(index)).is_some()
+    pub fn lose(&mut self, start: u64, place: Option<SliceLocation>) {
+        let is_lost = |s: &Slice| s.start == start && s.place == place && s.held.is_none();
+        if let Some(index) = self.slice_at(start).filter(|index| is_lost(&self.slices[*index])) {
+            self.sealed_bytes -= u64::from(self.slices.remove(index).len);
+        }
     }
 
-    /// The slices that are on disk, for the index record.
-    pub fn placed(&self) -> Vec<SliceRecord> {
+    pub fn take_unrecorded(&mut self, all: bool) -> Vec<SliceRecord> {
+        let unrecorded = std::mem::take(&mut self.unrecorded);
         let placed = |s: &Slice| s.place.map(|place| SliceRecord { start: s.start, len: s.len, place });
-        self.slices.iter().filter_map(placed).collect()
+        if all { self.slices.iter().filter_map(placed).collect() } else { unrecorded }
     }
 
     /// The bytes of a body that is one held slice, or empty.

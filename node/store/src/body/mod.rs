@@ -298,8 +298,13 @@ impl Body {
         true
     }
 
-    pub(super) fn placed(&self) -> Option<Vec<SliceRecord>> {
-        self.with_extents(|extents| extents.placed())
+    /// The slices that reached the disk since the last call, or `all` that did. A settled body knows none.
+    pub(super) fn take_unrecorded(&self, all: bool) -> Vec<SliceRecord> {
+        self.with_extents(|extents| extents.take_unrecorded(all)).unwrap_or_default()
+    }
+
+    pub(super) fn relocate(&self, moved: &[SliceRecord]) {
+        self.with_extents(|extents| moved.iter().for_each(|slice| extents.relocate(slice)));
     }
 
     pub(super) fn place(&self, start: u64, place: SliceLocation) {

@@ -33,9 +33,7 @@ pub struct BodyReader {
 impl Drop for BodyReader {
     fn drop(&mut self) {
         self.hold(Vec::new());
-        if self.body.0.readers.fetch_sub(1, Relaxed) == 1 {
-            self.record_rest();
-        }
+        self.body.0.readers.fetch_sub(1, Relaxed);
     }
 }
 
@@ -102,18 +100,6 @@ impl BodyReader {
     pub fn follow(&mut self, until: u64) {
         let followed = self.body.with_extents(|extents| extents.follow(self.position..until, self.end));
         self.hold(followed.unwrap_or_default());
-    }
-
-    /// Queues the record that fills have put off. If the queue is full, the next fill or reader does.
-    fn record_rest(&self) {
-        let unrecorded = self.body.with_extents(|extents| {
-            (std::mem::take(&mut extents.unrecorded_bytes) > 0).then(|| extents.committed.upgrade())?
-        });
-        if let Some(object) = unrecorded.flatten()
-            && self.body.0.tiers.upgrade().is_some_and(|tiers| !tiers.try_record(&object))
-        {
-            self.body.with_extents(|extents| extents.unrecorded_bytes += 1);
-        }
     }
 
     fn hold(&mut self, followed: Vec<Arc<()>>) {

@@ -19,9 +19,6 @@ use super::{
 /// A body of unknown length may never end, so its fill goes on without readers only for this long.
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
-/// A record lists all slices. While a body is read, it is rewritten only after this many new bytes for each of them.
-const UNRECORDED_BYTES_PER_SLICE: u64 = 1 << 10;
-
 /// Writes one contiguous range of a body. Dropping it before [`finish`](Self::finish) aborts the fill.
 #[derive(Debug)]
 pub struct BodyWriter {
@@ -207,15 +204,9 @@ impl BodyWriter {
                 Some(why) => extents.abort_fill(self.fill, why),
                 None => extents.end_fill(self.fill, total),
             }
-            if let Some(kept_until) = self.kept_until.filter(|_| !extents.is_whole()) {
-                extents.unrecorded_bytes += self.position.min(kept_until).saturating_sub(self.range.start);
-                let is_due =
-                    extents.unrecorded_bytes >= extents.slice_count() as u64 * UNRECORDED_BYTES_PER_SLICE;
-                // Otherwise the last reader has it written.
-                (is_due || self.body.0.readers.load(Relaxed) == 0).then_some(())?;
-            }
-            extents.unrecorded_bytes = 0;
-            extents.committed.upgrade()
+            // A block that only passed through memory changes no record.
+            let is_kept = self.kept_until.is_none_or(|until| until > self.range.start);
+            extents.committed.upgrade().filter(|_| is_kept || extents.is_whole())
         });
         self.tiers.body_arrived(&self.body, committed.flatten()).await;
     }

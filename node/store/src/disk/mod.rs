@@ -5,6 +5,7 @@
 
 mod free_space;
 mod read_pool;
+mod records;
 mod segments;
 mod sketch;
 mod writer;

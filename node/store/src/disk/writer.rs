@@ -16,7 +16,6 @@
 //! deleted immediately. The index is updated gradually afterwards, because a full disk rejects index writes too.
 
 use std::{
-    collections::HashMap,
     fs::File,
     io,
     os::unix::fs::FileExt,
@@ -31,14 +30,14 @@ use tokio::sync::mpsc;
 use super::{
     Disk, Job, SharedIndex,
     free_space::{RESERVE_BYTES, Space},
+    records::Records,
     segment_bytes,
     segments::Size,
 };
 use crate::{
     errors::IndexError,
     index::Tuning,
-    object::Object,
-    record::{Record, SliceLocation, SliceRecord, checksum},
+    record::{SliceLocation, SliceRecord, checksum},
     stall::Operation,
     tiers::Tiers,
 };
@@ -66,6 +65,7 @@ pub(in super::super) struct DiskWriter {
     tiers: Arc<Tiers>,
     disk: Arc<Disk>,
     index: SharedIndex,
+    records: Records,
     segment_bytes: u64,
     /// The cap for segments and records: the configured one minus index overhead, or a smaller quota.
     disk_bytes_max: u64,
@@ -97,6 +97,7 @@ impl DiskWriter {
         let segment_bytes = segment_bytes(disk_bytes_max);
         let kept_from = disk.segments.oldest().map_or(oldest, |(id, _)| id.max(oldest));
         let disk_writer = Self {
+            records: Records { tiers: tiers.clone(), index: index.clone() },
             tiers,
             disk,
             index,
@@ -178,8 +179,9 @@ impl DiskWriter {
                 {
                     self.failed(&error);
                 }
-                if let Err(error) = self.record(&object) {
-                    self.failed(&io::Error::other(error));
+                match self.records.write(&object, self.oldest, self.active.as_ref().map(|active| active.id)) {
+                    Ok(cost) => self.charge(cost),
+                    Err(error) => self.failed(&io::Error::other(error)),
                 }
                 object.set_unrecorded(false);
                 self.tiers.settle(&object);
@@ -218,60 +220,6 @@ impl DiskWriter {
             self.next_step();
             self.remove(&key, body);
         }
-    }
-
-    /// Writes the record of an object, in the place of those it supersedes.
-    fn record(&mut self, object: &Object) -> Result<(), IndexError> {
-        if object.is_dropped() {
-            return Ok(());
-        }
-        let id = object.body.id();
-        let mut others = self.index.variants(&object.key)?;
-        let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
-        let is_new = known.is_none();
-        // A settled body no longer knows its location, but its first record does.
-        let slices = match object.body.placed() {
-            Some(slices) => slices,
-            None if object.body.total() == Some(0) => Vec::new(),
-            None => match known {
-                Some(known) => known.slices,
-                None => return Ok(()),
-            },
-        };
-        let record = Record {
-            key_text: (&object.key_text).into(),
-            service: (&*object.service).into(),
-            url: (&object.url).into(),
-            head: starling_proto::cache::credentials::to_disk(&object.head),
-            stamp: std::borrow::Cow::Borrowed(&object.stamp),
-            coding: object.coding,
-            total: object.body.total(),
-            slices,
-        };
-        let home = self.active.as_ref().map(|active| active.id).filter(|_| is_new);
-        // No segment eviction would ever remove such a record.
-        let is_homeless = is_new && home.is_none() && record.slices.is_empty();
-        if !record.is_worth_keeping() || is_homeless {
-            return Ok(());
-        }
-        others.sort_by_key(|(_, other)| std::cmp::Reverse(other.head.response_ms));
-        let kept_max = self.tiers.settings.variants_max.saturating_sub(1);
-        let mut kept = 0;
-        let gone: Vec<u64> = others
-            .iter()
-            .filter(|(_, other)| {
-                let superseded = other.coding == record.coding && other.head.vary == record.head.vary;
-                kept += usize::from(!superseded);
-                superseded || kept > kept_max
-            })
-            .map(|(id, _)| *id)
-            .collect();
-        let cost = self.index.put(&object.key, id, &record, &gone, home)?;
-        if is_new {
-            self.charge(cost);
-        }
-        self.tiers.counters.records_written.add(1);
-        Ok(())
     }
 
     /// Counts the cost of a record with the active segment.
@@ -442,30 +390,14 @@ impl DiskWriter {
         let mut room = self.segment_bytes / 2;
         for (key, id) in self.index.in_segment(segment)? {
             self.next_step();
-            let Some(mut record) = self.index.record(&key, id)? else { continue };
-            let mut moved = HashMap::new();
-            record.slices.retain_mut(|slice| {
-                if slice.place.segment != segment {
-                    return true;
-                }
-                let Some(place) = self.keep_if_hot(&key, id, slice, &mut room) else { return false };
-                moved.insert(slice.start, place);
-                slice.place = place;
-                true
-            });
-            let body = self.tiers.body_in_memory(&key, id);
-            if let Some(body) = &body {
-                moved.iter().for_each(|(start, place)| body.place(*start, *place));
-            }
-            if record.is_worth_keeping() && !record.slices.is_empty() {
-                let cost = self.index.put(&key, id, &record, &[], None)?;
-                if !moved.is_empty() {
-                    self.charge(cost);
-                    room = room.saturating_sub(cost);
-                }
-            } else {
-                self.index.delete(&key, id)?;
-            }
+            let Some(resident) = self.records.resident(segment, &key, id)? else { continue };
+            let keep = |slice: &SliceRecord| {
+                Some(SliceRecord { place: self.keep_if_hot(&key, id, slice, &mut room)?, ..*slice })
+            };
+            let moved: Vec<_> = resident.slices.iter().filter_map(keep).collect();
+            let cost = self.records.evict(resident, &moved)?;
+            self.charge(cost);
+            room = room.saturating_sub(cost);
         }
         self.index.forget_segment(segment)?;
         self.oldest = segment + 1;

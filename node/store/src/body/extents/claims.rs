@@ -108,11 +108,10 @@ impl Extents {
 
     /// Turns the slices in `range` into gaps if both tiers have evicted them.
     pub fn forget_evicted(&mut self, range: Range<u64>, oldest_segment: u32) {
-        let from = self.slices.partition_point(|slice| slice.end() <= range.start);
-        let to = self.slices.partition_point(|slice| slice.start < range.end).max(from);
-        let evicted = self.slices.extract_if(from..to, |slice| {
+        let indexes = self.overlapping(&range);
+        let evicted = self.slices.extract_if(indexes, |slice| {
             slice.place.is_none_or(|place| place.segment < oldest_segment) && slice.live.strong_count() == 0
         });
-        evicted.for_each(drop);
+        self.sealed_bytes -= evicted.map(|slice| u64::from(slice.len)).sum::<u64>();
     }
 }

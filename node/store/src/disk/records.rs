@@ -1,0 +1,136 @@
+//! How the disk's writer changes records. The cost of a change does not grow with the object. Every call blocks.
+
+use std::{borrow::Cow, cmp::Reverse, sync::Arc};
+
+use starling_proto::{Key, cache::credentials};
+
+use super::SharedIndex;
+use crate::{
+    errors::IndexError,
+    index::Change,
+    object::Object,
+    record::{Record, SliceRecord, disjoint},
+    tiers::Tiers,
+};
+
+/// A body of up to so many slices has them in its record, so that one read finds it. A longer one has them in rows.
+const INLINE_SLICES_MAX: usize = 64;
+
+pub(super) struct Records {
+    pub tiers: Arc<Tiers>,
+    pub index: SharedIndex,
+}
+
+/// What an object has in a segment that is being evicted.
+pub(super) struct Resident {
+    /// Its `slices` are only some of those in other segments.
+    pub record: Record<'static>,
+    /// The slices in the segment, ascending.
+    pub slices: Vec<SliceRecord>,
+    change: Change,
+    segment: u32,
+}
+
+impl Records {
+    /// Records an object and its new slices, in the place of those it supersedes. Returns the disk space that this adds.
+    ///
+    /// `oldest` is the first segment whose eviction has not begun. An empty body is evicted with the `active` one.
+    pub fn write(&self, object: &Object, oldest: u32, active: Option<u32>) -> Result<u64, IndexError> {
+        if object.is_dropped() {
+            return Ok(0);
+        }
+        let id = object.body.id();
+        let mut others = self.index.records(&object.key)?;
+        let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
+        let mut record = Record {
+            key_text: (&object.key_text).into(),
+            service: (&*object.service).into(),
+            url: (&object.url).into(),
+            head: credentials::to_disk(&object.head),
+            stamp: Cow::Borrowed(&object.stamp),
+            coding: object.coding,
+            total: object.body.total(),
+            slices: object.body.take_unrecorded(known.is_none()),
+        };
+        record.slices.retain(|slice| slice.place.segment >= oldest);
+        let mut change = Change::of(&object.key, id);
+        change.list(&record.slices);
+        let is_new = known.is_none();
+        if let Some(known) = known {
+            record.slices.extend(known.slices);
+        } else {
+            change.segments.extend(active.filter(|_| record.slices.is_empty()));
+            // Without a segment, no eviction would ever remove it.
+            if !record.is_worth_keeping() || change.segments.is_empty() {
+                return Ok(0);
+            }
+        }
+        change.superseded = self.superseded(&record, others);
+        self.arrange(&mut record, &mut change, oldest);
+        let cost = self.index.change(&change, Some(&record))?;
+        self.tiers.counters.records_written.add(1);
+        Ok(cost.rows + if is_new { cost.record } else { 0 })
+    }
+
+    /// Begins to evict an object that the oldest segment lists; `None` if it is gone. Pass the result to
+    /// [`evict`](Self::evict) before any other change of the object.
+    pub fn resident(&self, segment: u32, key: &Key, id: u64) -> Result<Option<Resident>, IndexError> {
+        let (mut change, mut slices) = (Change::of(key, id), Vec::new());
+        for (name, row) in self.index.rows(key, id, segment..=segment, usize::MAX)? {
+            change.evicted_rows.push(name);
+            slices.extend(row);
+        }
+        let Some(mut record) = self.index.record(key, id)? else {
+            if !change.evicted_rows.is_empty() {
+                self.index.change(&change, None)?;
+            }
+            return Ok(None);
+        };
+        slices.extend(record.slices.extract_if(.., |slice| slice.place.segment == segment));
+        Ok(Some(Resident { record, slices: disjoint(slices), change, segment }))
+    }
+
+    /// Drops a resident's slices but for those that were `moved`, which name their new places. Returns the disk space
+    /// that the active segment takes over.
+    pub fn evict(&self, resident: Resident, moved: &[SliceRecord]) -> Result<u64, IndexError> {
+        let Resident { mut record, slices, mut change, segment } = resident;
+        let (key, id, next) = (change.key, change.id, segment + 1);
+        if let Some(body) = self.tiers.body_in_memory(&key, id) {
+            body.relocate(moved);
+        }
+        record.slices.retain(|slice| slice.place.segment > segment);
+        record.slices.extend(moved);
+        let is_kept = (moved.len() == slices.len() || record.can_be_completed())
+            && !(record.slices.is_empty() && self.index.rows(&key, id, next..=u32::MAX, 1)?.is_empty());
+        if !is_kept {
+            return self.index.change(&change, None).map(|_| 0);
+        }
+        change.list(moved);
+        self.arrange(&mut record, &mut change, next);
+        let cost = self.index.change(&change, Some(&record))?;
+        Ok(if moved.is_empty() { 0 } else { cost.record + cost.rows })
+    }
+
+    /// Orders the slices of a record, and turns them into rows if the body is long.
+    fn arrange(&self, record: &mut Record<'_>, change: &mut Change, oldest: u32) {
+        let mut slices = disjoint(std::mem::take(&mut record.slices));
+        let bytes_max = INLINE_SLICES_MAX as u64 * u64::from(self.tiers.settings.slice_bytes);
+        if slices.len() <= INLINE_SLICES_MAX && record.total <= Some(bytes_max) {
+            record.slices = slices;
+        } else {
+            slices.retain(|slice| slice.place.segment >= oldest);
+            slices.sort_by_key(|slice| slice.place);
+            change.rows = slices;
+        }
+    }
+
+    /// The other variants that answer the same requests as `record`, and the oldest if they are too many.
+    fn superseded(&self, record: &Record<'_>, mut others: Vec<(u64, Record<'_>)>) -> Vec<u64> {
+        others.sort_by_key(|(_, other)| Reverse(other.head.response_ms));
+        let (same, different): (Vec<_>, Vec<_>) = others
+            .iter()
+            .partition(|(_, other)| other.coding == record.coding && other.head.vary == record.head.vary);
+        let kept_max = self.tiers.settings.variants_max.saturating_sub(1);
+        same.into_iter().chain(different.into_iter().skip(kept_max)).map(|(id, _)| *id).collect()
+    }
+}
