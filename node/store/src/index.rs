@@ -57,10 +57,11 @@ pub(super) struct Index {
     handle: Handle,
     checkpoint: Mutex<Checkpoint>,
     damaged: Counter,
+    /// Where [`Self::next_page`] goes on.
+    cursor: Mutex<Vec<u8>>,
 }
 
-/// A batch of records, and where the next begins.
-pub(super) type Page = (Vec<(Key, u64, Record<'static>)>, Option<Vec<u8>>);
+pub(super) type Page = Vec<(Key, u64, Record<'static>)>;
 
 impl Index {
     /// The records of all variants of `key`, with the slices of their rows.
@@ -126,8 +127,8 @@ impl Index {
         self.handle.change(|| db.delete_cf(db.family(OBJECTS), object_name(key, id)))
     }
 
-    /// Up to `count` records from `from` on, in the order of their keys.
-    pub fn page(&self, from: &[u8], count: usize) -> Result<Page, IndexError> {
+    /// Up to `count` records from `from` on, in the order of their keys, and where the next page begins.
+    pub fn page(&self, from: &[u8], count: usize) -> Result<(Page, Option<Vec<u8>>), IndexError> {
         let (db, mut records) = (self.db()?, Vec::new());
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
@@ -142,6 +143,14 @@ impl Index {
             records.extend(self.decode(&db, &name, &value)?.map(|record| (key, id, record)));
         }
         Ok((records, None))
+    }
+
+    /// The page after that of the last call, and whether it is the last. The first one follows it.
+    pub fn next_page(&self, count: usize) -> Result<(Page, bool), IndexError> {
+        let mut cursor = self.cursor.lock();
+        let (records, next) = self.page(&cursor, count)?;
+        *cursor = next.unwrap_or_default();
+        Ok((records, cursor.is_empty()))
     }
 
     /// The objects that have, or had, slices in a segment.

@@ -1,8 +1,8 @@
 //! Removes unusable objects in the background.
 //!
-//! The sweeper scans the index in small batches and removes hard-purged and over-age records. Then it drops purges that
-//! no object can match. A scan starts after new purges, or after an hour. Correctness does not depend on it, because
-//! lookups check their results.
+//! A sweep reads a fixed number of records from where the last one ended, and removes the hard-purged and over-age ones.
+//! Then it drops purges that no object can match. It starts after new purges, or after an hour. Nothing depends on how
+//! far it gets: lookups check their results, and every record goes with its segments.
 
 use std::{
     sync::Arc,
@@ -10,18 +10,15 @@ use std::{
 };
 
 use starling_base::tasks::spawn_blocking;
-use starling_proto::{
-    Key, UnixMs,
-    purge::{Purged, Subject},
-};
+use starling_proto::{Key, UnixMs, purge::Purged};
 use tokio_util::sync::CancellationToken;
 
 use super::{errors::IndexError, purges::Purges, tiers::Tiers};
 
-/// How often to check whether a scan is due.
+/// How often to check whether a sweep is due.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The maximum interval between scans.
+/// The maximum interval between sweeps.
 const WALK_EVERY: Duration = Duration::from_secs(3600);
 
 /// The pause between batches, which leaves the disk to other work.
@@ -29,6 +26,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Records read at one time.
 const BATCH: usize = 128;
+
+/// The records of an index that one sweep reads, however large it is.
+pub(super) const RECORDS_MAX: usize = 32 * BATCH;
 
 pub(super) struct Sweeper {
     pub tiers: Arc<Tiers>,
@@ -50,7 +50,7 @@ impl Sweeper {
                 }
                 (seen, walked_at) = (seq, Instant::now());
                 if let Err(error) = self.walk(opened_ms + opened.elapsed().as_millis() as u64, PAUSE).await {
-                    tracing::warn!(%error, "a sweep stopped early; the next one starts from the beginning");
+                    tracing::warn!(%error, "a sweep stopped early");
                 }
             }
         };
@@ -60,16 +60,17 @@ impl Sweeper {
         }
     }
 
-    /// Scans the index once.
+    /// Sweeps once.
     pub async fn walk(&self, now: UnixMs, pause: Duration) -> Result<(), IndexError> {
         let oldest_ms = now.saturating_sub(self.tiers.settings.object_lifetime_max_ms);
-        let mut from = Some(Vec::new());
-        while let Some(begin) = from {
-            let (gone, next) = self.batch(begin, oldest_ms).await?;
+        for _ in 0..RECORDS_MAX / BATCH {
+            let (gone, is_last) = self.batch(oldest_ms).await?;
             for (key, body) in gone {
                 self.tiers.remove_record(key, body).await;
             }
-            from = next;
+            if is_last {
+                break;
+            }
             tokio::time::sleep(pause).await;
         }
         let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
@@ -81,23 +82,22 @@ impl Sweeper {
         blocking(sweep).await.unwrap_or(Ok(()))
     }
 
-    /// Reads a batch of records. Returns the removable ones and the start of the next batch.
-    async fn batch(&self, begin: Vec<u8>, oldest_ms: UnixMs) -> Result<Found, IndexError> {
+    /// Reads the next batch of records. Returns the removable ones, and whether the index ends there.
+    async fn batch(&self, oldest_ms: UnixMs) -> Result<Found, IndexError> {
         let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
         let find = move || {
-            let (records, next) = tiers.index.page(&begin, BATCH)?;
+            let (records, is_last) = tiers.index.next_page(BATCH)?;
             let gone = records.into_iter().filter(|(_, _, record)| {
-                let subject = Subject { service: &record.service, url: &record.url, tags: &record.head.tags };
                 record.head.response_ms < oldest_ms
-                    || purges.check_subject(subject, &record.stamp) == Purged::Hard
+                    || purges.check_subject(record.subject(), &record.stamp) == Purged::Hard
             });
-            Ok((gone.map(|(key, id, _)| (key, id)).collect(), next))
+            Ok((gone.map(|(key, id, _)| (key, id)).collect(), is_last))
         };
-        blocking(find).await.unwrap_or(Ok((Vec::new(), None)))
+        blocking(find).await.unwrap_or(Ok((Vec::new(), true)))
     }
 }
 
-type Found = (Vec<(Key, u64)>, Option<Vec<u8>>);
+type Found = (Vec<(Key, u64)>, bool);
 
 /// Runs blocking work; `None` if the runtime is stopping.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {

@@ -96,6 +96,7 @@ impl Index {
             handle: Handle::open(path, tuning)?,
             checkpoint: Mutex::default(),
             damaged: Counter::default(),
+            cursor: Mutex::default(),
         })
     }
 
