@@ -3,7 +3,7 @@
 //! | column family | key | value |
 //! | --- | --- | --- |
 //! | `objects` | cache key, body id | [`Record`] |
-//! | `rows` | cache key, body id, segment, offset | slices of a long body: see [`rows`] |
+//! | `segments` | `u32::MAX`, cache key, body id, segment, offset | slices of a long body: see [`rows`] |
 //! | `segments` | segment, cache key, body id | empty: the object has slices in the segment, or has none and is evicted with it |
 //! | `segments` | segment | the disk space that the records written with the segment take |
 //! | `purges` | length and name of the log, epoch, index | [`Entry`] |
@@ -35,11 +35,10 @@ use tokio::sync::watch;
 use super::{codec, errors::IndexError, record::Record};
 
 const OBJECTS: &str = "objects";
-const ROWS: &str = "rows";
 const SEGMENTS: &str = "segments";
 const PURGES: &str = "purges";
 const META: &str = "meta";
-const FAMILIES: [&str; 5] = [OBJECTS, ROWS, SEGMENTS, PURGES, META];
+const FAMILIES: [&str; 4] = [OBJECTS, SEGMENTS, PURGES, META];
 
 const OLDEST_SEGMENT: &[u8] = b"oldest_segment";
 

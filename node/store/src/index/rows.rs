@@ -8,12 +8,15 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
 use starling_proto::Key;
 
-use super::{Index, OBJECT_KEY_BYTES, OBJECTS, ROWS, SEGMENTS, object_name};
+use super::{Index, OBJECT_KEY_BYTES, OBJECTS, SEGMENTS, object_name};
 use crate::{
     codec,
     errors::IndexError,
     record::{Record, SliceRecord, disjoint},
 };
+
+/// Rows follow the listings of all segments. The first release would refuse an index with a family for them.
+const PREFIX: [u8; 4] = [u8::MAX; 4];
 
 /// What is written together with a record.
 pub(crate) struct Change {
@@ -59,7 +62,7 @@ impl Index {
             batch.delete_cf(db.family(OBJECTS), object_name(&change.key, *other));
         }
         for row in &change.evicted_rows {
-            batch.delete_cf(db.family(ROWS), row);
+            batch.delete_cf(db.family(SEGMENTS), row);
         }
         match record.map(codec::encode).transpose()? {
             Some(value) => {
@@ -71,7 +74,7 @@ impl Index {
         for row in change.rows.chunk_by(|one, next| one.place.segment == next.place.segment) {
             let (first, value) = (row[0].place, codec::encode(&row)?);
             cost.rows += cost_of(&value);
-            batch.put_cf(db.family(ROWS), row_name(&name, first.segment, first.offset), value);
+            batch.put_cf(db.family(SEGMENTS), row_name(&name, first.segment, first.offset), value);
         }
         for segment in &change.segments {
             batch.put_cf(db.family(SEGMENTS), [&segment.to_be_bytes()[..], &name].concat(), []);
@@ -101,7 +104,7 @@ impl Index {
         let (first, mut options) = (row_name(&name, *segments.start(), 0), ReadOptions::default());
         options.set_iterate_upper_bound(row_name(&name, *segments.end(), u32::MAX));
         let mode = IteratorMode::From(&first, Direction::Forward);
-        for item in db.iterator_cf_opt(db.family(ROWS), options, mode).take(count) {
+        for item in db.iterator_cf_opt(db.family(SEGMENTS), options, mode).take(count) {
             let (name, value) = item?;
             rows.push((name, codec::decode(&value).inspect_err(|_| self.damaged.add(1)).unwrap_or_default()));
         }
@@ -110,7 +113,7 @@ impl Index {
 }
 
 fn row_name(object: &[u8], segment: u32, offset: u32) -> Vec<u8> {
-    [object, &segment.to_be_bytes(), &offset.to_be_bytes()].concat()
+    [&PREFIX[..], object, &segment.to_be_bytes(), &offset.to_be_bytes()].concat()
 }
 
 /// Deleted values stay until a compaction, which writes its output beside its input.

@@ -24,7 +24,7 @@ use super::{
         codec,
         errors::{IndexError, OpenError},
     },
-    AppliedState, Index, META, OBJECTS, OLDEST_SEGMENT, Opened, ROWS, SEGMENTS, StartupState, Tuning,
+    AppliedState, Index, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS, StartupState, Tuning,
     handle::{self, Handle},
     logs::{APPLIED, CHECKPOINT, FLOORS, OWN, PAST_ALL, STARTS, catalog, meta, put_known},
 };
@@ -114,7 +114,7 @@ impl Index {
                 "the index is damaged, and acknowledged purges are lost with its end: all that is cached on disk is \
                  dropped; the purges come again from other nodes"
             );
-            for family in [OBJECTS, ROWS, SEGMENTS] {
+            for family in [OBJECTS, SEGMENTS] {
                 batch.delete_range_cf(db.family(family), &[][..], &PAST_ALL[..]);
             }
             // The lost entries may be known elsewhere, so their ids must not be reused.
