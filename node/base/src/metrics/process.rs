@@ -8,11 +8,15 @@ use nix::sys::{
 };
 
 use super::{Collector, Scrape, expose};
-use crate::clock::unix_now;
+use crate::{
+    clock::unix_now,
+    memory::{Use, budget},
+    pool,
+};
 
 /// The unit of times in `/proc`. Linux keeps `USER_HZ` at 100.
 const TICKS_PER_S: f64 = 100.0;
-/// The mount point of cgroups v2.
+/// The mount point of cgroups v2, and the parent of those of v1.
 const GROUPS: &str = "/sys/fs/cgroup";
 
 pub struct Process {
@@ -55,14 +59,17 @@ impl Collector for Process {
             /// Always 1. The labels name the node and its location.
             gauge starling_node_info = [(&[("node", node), ("pop", pop), ("region", region)][..], true)];
         }
+        budget().collect(out);
+        pool::collect(out);
     }
 }
 
-/// The percentages of its memory limit and of its file descriptors that the process uses. Mapped files do not count,
-/// since the kernel can drop them.
+/// The percentages of its memory limit and of its file descriptors that the process uses. The memory of its workers counts.
+/// Mapped files do not, since the kernel can drop them.
 pub fn usage_percent() -> (u64, u64) {
     let share = |used: Option<u64>, limit: Option<u64>| (100 * used?).checked_div(limit?);
-    let anonymous = fs::read_to_string("/proc/self/status").ok().and_then(|text| kib_in(&text, "RssAnon:"));
+    let own = fs::read_to_string("/proc/self/status").ok().and_then(|text| kib_in(&text, "RssAnon:"));
+    let anonymous = own.map(|own| own + budget().used_bytes(Use::Functions));
     let files_max = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft);
     (share(anonymous, memory_limit()).unwrap_or(0), share(open_files(), files_max).unwrap_or(0))
 }
@@ -105,18 +112,19 @@ fn open_files() -> Option<u64> {
 pub fn memory_limit() -> Option<u64> {
     let machine = kib_in(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:");
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    machine.into_iter().chain(limits(Path::new(GROUPS), group)).min()
+    machine.into_iter().chain(group_limit(Path::new(GROUPS), &groups)).min()
 }
 
-/// The limits of a cgroup and its ancestors.
-fn limits(root: &Path, group: &str) -> impl Iterator<Item = u64> {
-    let own = root.join(group);
-    let within: Vec<_> =
-        own.ancestors().take_while(|path| path.starts_with(root)).map(Path::to_owned).collect();
-    within
-        .into_iter()
-        .filter_map(|path| fs::read_to_string(path.join("memory.max")).ok()?.trim().parse().ok())
+/// The lowest limit of the cgroups that `/proc/self/cgroup` lists, and of their ancestors.
+fn group_limit(root: &Path, groups: &str) -> Option<u64> {
+    let of_version = |controller: &str, file: &str| {
+        let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+        let own = lines.find(|(controllers, _)| controllers.split(',').any(|name| name == controller));
+        let read = |group: &Path| fs::read_to_string(root.join(controller).join(group).join(file)).ok();
+        let around = Path::new(own.unwrap_or_default().1).ancestors();
+        around.filter_map(|group| read(group)?.trim().parse::<u64>().ok()).min()
+    };
+    of_version("", "memory.max").into_iter().chain(of_version("memory", "memory.limit_in_bytes")).min()
 }
 
 #[cfg(test)]
@@ -153,8 +161,12 @@ mod tests {
         let set = |group: &str, limit: &str| fs::write(root.path().join(group).join("memory.max"), limit);
         set("system", "4096\n").unwrap();
         set("system/starling", "max\n").unwrap();
-        assert_eq!(limits(root.path(), "system/starling").min(), Some(4096));
-        assert_eq!(limits(root.path(), "").min(), None);
+        assert_eq!(group_limit(root.path(), "0::/system/starling"), Some(4096));
+        assert_eq!(group_limit(root.path(), "0::/"), None);
+        // With cgroups v1, a container sees its own group at the top, but under the host's name.
+        fs::create_dir(root.path().join("memory")).unwrap();
+        fs::write(root.path().join("memory/memory.limit_in_bytes"), "2048\n").unwrap();
+        assert_eq!(group_limit(root.path(), "4:memory:/docker/1\n0::/system"), Some(2048));
         assert!(memory_limit().is_some());
     }
 }
