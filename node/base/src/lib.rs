@@ -8,6 +8,7 @@ pub mod congestion;
 pub mod handler;
 pub mod identity;
 pub mod listen;
+pub mod machine;
 pub mod memory;
 pub mod metrics;
 pub mod output;

@@ -1,7 +1,7 @@
 //! Values that exist once for each core. A cache line that all cores write to limits a node to the speed of a few.
 
 use std::{
-    num::NonZero,
+    hash::{BuildHasher, Hash, RandomState},
     ops::Deref,
     sync::{
         Arc, LazyLock, OnceLock,
@@ -9,13 +9,20 @@ use std::{
     },
 };
 
+use crate::machine::{Machine, cores};
+
 /// Threads take slots in turn. There are spare ones, since not only the runtime's workers do.
-static SLOTS: LazyLock<usize> =
-    LazyLock::new(|| (2 * std::thread::available_parallelism().map_or(1, NonZero::get)).next_power_of_two());
+static SLOTS: LazyLock<usize> = LazyLock::new(|| (2 * cores()).next_power_of_two());
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static SLOT: usize = THREADS.fetch_add(1, Relaxed) % *SLOTS;
+}
+
+/// A small number that this thread shares with few others.
+#[inline]
+pub fn slot() -> usize {
+    SLOT.with(|slot| *slot)
 }
 
 /// Has a cache line to itself.
@@ -35,11 +42,34 @@ impl<T> PerCore<T> {
     /// The value of this thread.
     #[inline]
     pub fn local(&self) -> &T {
-        &self.0[SLOT.with(|slot| *slot)].0
+        &self.0[slot()].0
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|padded| &padded.0)
+    }
+}
+
+/// A table in parts, each of which has its own lock. A key always leads to the same part.
+pub struct Sharded<T> {
+    shards: Box<[Padded<T>]>,
+    hasher: RandomState,
+}
+
+impl<T: Default> Default for Sharded<T> {
+    fn default() -> Self {
+        let shards = (0..Machine::current().shards().max(64)).map(|_| Padded(T::default())).collect();
+        Self { shards, hasher: RandomState::new() }
+    }
+}
+
+impl<T> Sharded<T> {
+    pub fn of(&self, key: &impl Hash) -> &T {
+        &self.shards[self.hasher.hash_one(key) as usize & (self.shards.len() - 1)].0
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &T> {
+        self.shards.iter().map(|padded| &padded.0)
     }
 }
 

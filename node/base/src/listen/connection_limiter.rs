@@ -1,9 +1,18 @@
 //! Limits the open connections, in total and per client address.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::HashMap,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst, fence},
+    },
+};
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
+
+use crate::per_core::Sharded;
 
 pub struct ConnectionLimits {
     pub total: usize,
@@ -32,14 +41,9 @@ pub enum Full {
 
 struct Inner {
     limits: ConnectionLimits,
-    open: Mutex<Open>,
+    total: AtomicUsize,
+    by_client: Sharded<Mutex<HashMap<IpAddr, usize>>>,
     gauge: Box<dyn Fn(u64) + Send + Sync>,
-}
-
-#[derive(Default)]
-struct Open {
-    total: usize,
-    by_client: HashMap<IpAddr, usize>,
 }
 
 impl ConnectionLimits {
@@ -55,43 +59,59 @@ impl ConnectionLimiter {
 
     /// `gauge` gets the number of open connections after each change.
     pub fn with_gauge(limits: ConnectionLimits, gauge: impl Fn(u64) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Inner { limits, open: Mutex::default(), gauge: Box::new(gauge) }))
+        let (total, by_client) = Default::default();
+        Self(Arc::new(Inner { limits, total, by_client, gauge: Box::new(gauge) }))
     }
 
     pub fn admit(&self, address: IpAddr) -> Result<ConnectionPermit, Full> {
-        let Inner { limits, open, gauge } = &*self.0;
+        let Inner { limits, total, by_client, .. } = &*self.0;
         let is_exempt = limits.exempt.iter().any(|network| network.contains(&address.to_canonical()));
         let client = super::client(address);
-        let mut open = open.lock();
-        if open.total >= limits.total {
-            return Err(Full::Total);
-        }
-        let of_client = open.by_client.get(&client).copied().unwrap_or_default();
+        let mut clients = by_client.of(&client).lock();
+        let of_client = clients.get(&client).copied().unwrap_or_default();
         if of_client >= limits.per_address && !is_exempt {
-            return Err(Full::Address);
+            return Err(if total.load(SeqCst) >= limits.total { Full::Total } else { Full::Address });
         }
-        open.by_client.insert(client, of_client + 1);
-        open.total += 1;
-        gauge(open.total as u64);
+        total
+            .fetch_update(SeqCst, SeqCst, |open| (open < limits.total).then_some(open + 1))
+            .map_err(|_| Full::Total)?;
+        clients.insert(client, of_client + 1);
+        drop(clients);
+        self.0.report();
         Ok(ConnectionPermit { limiter: Arc::clone(&self.0), client })
     }
 
     pub fn is_over_half_full(&self) -> bool {
-        self.0.open.lock().total > self.0.limits.total / 2
+        self.0.total.load(SeqCst) > self.0.limits.total / 2
+    }
+}
+
+impl Inner {
+    /// Repeats until the number stands, since this thread may have overwritten another's later report.
+    fn report(&self) {
+        loop {
+            let open = self.total.load(SeqCst);
+            (self.gauge)(open as u64);
+            fence(SeqCst);
+            if self.total.load(SeqCst) == open {
+                return;
+            }
+        }
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut open = self.limiter.open.lock();
-        open.total -= 1;
-        match open.by_client.get_mut(&self.client) {
+        let mut clients = self.limiter.by_client.of(&self.client).lock();
+        match clients.get_mut(&self.client) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
-                open.by_client.remove(&self.client);
+                clients.remove(&self.client);
             }
         }
-        (self.limiter.gauge)(open.total as u64);
+        drop(clients);
+        self.limiter.total.fetch_sub(1, SeqCst);
+        self.limiter.report();
     }
 }
 
@@ -120,7 +140,7 @@ mod tests {
         assert!(limiter.is_over_half_full());
         drop(permits);
         assert!(!limiter.is_over_half_full() && limiter.admit(ip("192.0.2.1")).is_ok());
-        assert!(limiter.0.open.lock().by_client.is_empty());
+        assert!(limiter.0.by_client.iter().all(|clients| clients.lock().is_empty()));
     }
 
     #[test]
