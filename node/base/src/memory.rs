@@ -1,7 +1,9 @@
 //! The one memory budget of the process.
 //!
-//! A reserve of the [limit](memory_limit) is left to what nobody counts, such as connections and the allocator. The cache
+//! A reserve of the [limit](machine::memory_bytes) is left to what nobody counts, such as connections and the allocator. The cache
 //! takes its size from the rest, and what remains is the room that all other [`Use`]s share by [`Lease`]s.
+
+pub mod patterns;
 
 use std::{
     sync::{
@@ -16,10 +18,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::metrics::{By, Collector, Counter, Scrape, expose, memory_limit};
+use crate::{
+    machine,
+    metrics::{By, Collector, Counter, Scrape, expose},
+};
 
-/// The limit on a system that does not tell its memory.
-const LIMIT_BYTES_ASSUMED: u64 = 4 << 30;
 /// The first waiter of a use looks for room this often, so that returning memory takes no lock.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Other uses may keep their memory for good, so a waiter holds up its queue for them only this long.
@@ -78,8 +81,7 @@ pub struct Lease {
 
 /// The budget of this process. It reads the limit once.
 pub fn budget() -> &'static Budget {
-    static BUDGET: LazyLock<Budget> =
-        LazyLock::new(|| Budget::new(memory_limit().unwrap_or(LIMIT_BYTES_ASSUMED)));
+    static BUDGET: LazyLock<Budget> = LazyLock::new(|| Budget::new(machine::memory_bytes()));
     &BUDGET
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each [`Class`] has its own queue and its own part of the cores, so a flood of one delays no other.
 
-use std::{num::NonZero, sync::LazyLock, thread};
+use std::{sync::LazyLock, thread};
 
 use tokio::{
     sync::{Semaphore, SemaphorePermit, oneshot},
@@ -53,7 +53,7 @@ struct Lane {
 
 /// In the order of [`Class`].
 static LANES: LazyLock<[Lane; 4]> = LazyLock::new(|| {
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let cores = crate::machine::cores();
     let lane = |name, threads_max: usize, waiting_max, is_background| Lane {
         name,
         is_background,
