@@ -90,7 +90,9 @@ impl Running {
         let clock = Clock::start();
         let access_log = AccessLog::open(&config.log.access)?;
         formats::check(&config.store.dir)?;
-        let store = Store::open(config.store.clone(), clock.now_ms()).await?;
+        let store =
+            Store::open_with(config.store.clone(), config.outline.added.disks.clone(), clock.now_ms())
+                .await?;
         if let Err(error) = formats::note(&config.store.dir) {
             // Only earlier releases need the file.
             tracing::warn!(%error, "the release could not be recorded in the data directory");

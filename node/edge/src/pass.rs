@@ -238,10 +238,6 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
     for key in keys {
         ctx.shared.fills.invalidate(&key.key);
         ctx.shared.changes.note(&key.url, ctx.shared.clock.now_ms());
-        if let Some(variants) = ctx.shared.store.lookup(&key.key).await {
-            for object in &variants.objects {
-                ctx.shared.store.remove(object).await;
-            }
-        }
+        ctx.shared.store.invalidate(&key.key).await;
     }
 }

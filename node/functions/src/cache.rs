@@ -246,9 +246,7 @@ impl<'a> Cache<'a> {
     pub async fn delete(&self) -> bool {
         let objects = self.objects().await;
         let was_stored = objects.iter().any(|object| self.running.call.may_serve(object));
-        for object in objects {
-            self.store.remove(&object).await;
-        }
+        self.store.invalidate(&self.key.key).await;
         was_stored
     }
 

@@ -23,6 +23,7 @@ mod marks;
 mod rows;
 mod startup;
 mod tuning;
+mod volumes;
 
 use std::path::Path;
 

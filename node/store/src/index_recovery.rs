@@ -37,6 +37,9 @@ impl IndexRecovery {
                 }
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(RETRY_MAX);
+                if failure.borrow().as_ref().is_some_and(|failure| failure.is_damage) {
+                    self.tiers.volumes.outdate_others();
+                }
                 let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
                 // The result is logged and shown in the status.
                 let _ = spawn_blocking(move || purges.reopen(&tiers.index)).await;

@@ -48,12 +48,12 @@ impl Store {
     /// The copies of a key in memory and on disk, purged ones included.
     #[starling_base::boxed]
     pub async fn inspect(&self, key: Key) -> Result<Vec<StoredCopy>, InspectError> {
-        let tiers = Arc::clone(&self.0.tiers);
-        let copies = match &self.0.tiers.disk {
-            Some(disk) => disk.look_up(move || tiers.copies(key)).await.ok_or(InspectError::Slow)?,
-            None => tiers.copies(key),
-        };
-        Ok(copies?)
+        let mut records = Vec::new();
+        for volume in self.0.tiers.volumes.holders(&key) {
+            let disk = volume.disk.clone();
+            records.extend(disk.look_up(move || volume.variants(&key)).await.ok_or(InspectError::Slow)??);
+        }
+        Ok(self.0.tiers.copies(key, records))
     }
 
     /// The latest purge of an object with this stamp and the selector that matches, if it is among the last entries of a log.
@@ -82,16 +82,19 @@ impl Store {
 }
 
 impl Tiers {
-    /// It blocks if there is a disk tier.
-    pub(super) fn copies(self: &Arc<Self>, key: Key) -> Result<Vec<StoredCopy>, IndexError> {
-        let records = if self.disk.is_some() { self.index.variants(&key)? } else { Vec::new() };
-        let records = records.into_iter().filter(|(id, _)| !self.removed.lock().contains_key(id));
-        let mut copies: BTreeMap<_, _> = records.map(|(id, record)| (id, record.into())).collect();
+    /// Joins the `records` of a key with what memory has.
+    pub(super) fn copies(
+        self: &Arc<Self>,
+        key: Key,
+        records: Vec<(u64, Record<'static>)>,
+    ) -> Vec<StoredCopy> {
+        let mut copies: BTreeMap<_, _> =
+            records.into_iter().map(|(id, record)| (id, record.into())).collect();
         for object in self.memory.peek_head(&key).map(|held| self.objects(key, held)).unwrap_or_default() {
             let recorded: Option<StoredCopy> = copies.remove(&object.body.id());
             copies.insert(object.body.id(), self.copy_of(&object, recorded.as_ref()));
         }
-        Ok(copies.into_values().collect())
+        copies.into_values().collect()
     }
 
     /// Unpacks a copy, so that the entry in memory stays as it is.

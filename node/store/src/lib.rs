@@ -8,7 +8,7 @@
 //!        ┌──────▼──────┐  bytes, slices   ┌──────▼──────┐
 //!        │   memory    │◄─────────────────┤ body fills  │
 //!        └──────▲──────┘                  └──────┬──────┘
-//!     records,  │                                │ one queue
+//!     records,  │                                │ a queue for each volume
 //!     slices    │                         ┌──────▼──────┐
 //!        ┌──────┴──────┐   appends        │ DiskWriter  │
 //!        │ index,      │◄─────────────────┤             │
@@ -53,6 +53,7 @@ mod tests;
 mod tiers;
 mod transit;
 mod unwritten;
+mod volumes;
 
 use std::{
     fs::File,
@@ -70,7 +71,7 @@ use starling_proto::{
         Version, Versions,
     },
 };
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use body::{Body, BodyReader, BodyWriter};
@@ -81,10 +82,11 @@ pub use memory::CachedHead;
 pub use metrics::Stats;
 pub use object::{NewObject, Object, Variants};
 pub use packed::Packed;
-pub use settings::Settings;
+pub use settings::{DiskSettings, Settings, VolumeSettings, VolumeSize};
 pub use survey::{Survey, Surveyed};
+pub use volumes::DiskStatus;
 
-use disk::{Disk, DiskWriter, Job, Segments};
+use disk::Job;
 use hot_files::HotFiles;
 use index::{Index, StartupState, Tuning};
 use index_recovery::IndexRecovery;
@@ -93,6 +95,7 @@ use reserve::Reserve;
 use stall::DiskHealth;
 use sweeper::Sweeper;
 use tiers::Tiers;
+use volumes::{Disks, Files, Ledger, Volume};
 
 /// The bits of a body id that count within one run.
 const IDS_PER_START_BITS: u32 = 40;
@@ -109,6 +112,7 @@ pub struct Store(Arc<Inner>);
 
 struct Inner {
     tiers: Arc<Tiers>,
+    disks: Arc<Disks>,
     purges: Arc<Purges>,
     files: Arc<HotFiles>,
     health: Arc<DiskHealth>,
@@ -122,34 +126,38 @@ struct Inner {
 
 impl Store {
     /// Opens or creates the store in `settings.dir`. All persisted purges are applied on return. No body is read.
-    #[starling_base::boxed]
     pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
-        let dir = settings.dir.clone();
+        Self::open_with(settings, DiskSettings::default(), now).await
+    }
+
+    /// The same with further disks. One that cannot be opened is no error: it is reported, and tried again.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn open_with(settings: Settings, disks: DiskSettings, now: UnixMs) -> Result<Self, OpenError> {
+        let (dir, has_volumes) = (settings.dir.clone(), !disks.volumes.is_empty());
         let open = move || {
             Reserve::new(&settings.dir).check(false);
-            Opened::open(settings, now)
+            Opened::open(settings, has_volumes, now)
         };
         let opened = spawn_blocking(open).await;
-        let Opened { settings, index, startup, purges, segments } = match opened {
+        let Opened { settings, index, startup, purges, ledger, first } = match opened {
             Ok(opened) => opened?,
             Err(error) => {
                 return Err(OpenError::Directory { path: dir, source: std::io::Error::other(error) });
             }
         };
-        let index = Arc::new(index);
         let health = DiskHealth::watch(&settings.dir);
-        let (disk, queue) = segments.map(|segments| Disk::new(&settings, segments, health.clone())).unzip();
-        let disk = disk.map(Arc::new);
         let first_id = startup.number << IDS_PER_START_BITS;
-        let tiers = Arc::new(Tiers::new(settings, index.clone(), disk.clone(), first_id));
+        let tiers = Arc::new(Tiers::new(settings, index.clone(), first_id));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        if let (Some(disk), Some(queue)) = (disk, queue) {
-            let disk_writer = DiskWriter::new(tiers.clone(), disk, index, startup.oldest_segment);
-            tasks.keep("disk writer", &stop, disk_writer.run(queue, stop.clone()));
-        }
         let purges = Arc::new(purges);
+        let disks = Disks::new(tiers.clone(), purges.clone(), ledger, disks, now);
+        if let Some(files) = first {
+            Volume::start_first(&disks, files, health.clone(), &tasks, &stop);
+        }
+        disks.start(&tasks, &stop).await;
         tiers.memory.leave(purges.bytes());
-        let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone() };
+        let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone(), index };
         tasks.keep("sweeper", &stop, sweeper.run(now, stop.clone()));
         let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
         tasks.keep("index recovery", &stop, recovery.run(stop.clone()));
@@ -158,7 +166,24 @@ impl Store {
         let reserve = Arc::new(Reserve::new(&dir));
         tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
         let (writing, surveying) = Default::default();
-        Ok(Self(Arc::new(Inner { tiers, purges, files, health, reserve, writing, surveying, tasks, stop })))
+        Ok(Self(Arc::new(Inner {
+            tiers,
+            disks,
+            purges,
+            files,
+            health,
+            reserve,
+            writing,
+            surveying,
+            tasks,
+            stop,
+        })))
+    }
+
+    /// Begins to open and close disks, so that these are in use beside the data directory.
+    #[doc(hidden)]
+    pub fn set_volumes(&self, volumes: &[VolumeSettings]) {
+        self.0.disks.configure(volumes);
     }
 
     /// The variants of `key`, if memory has them. No IO, no waiting; hard-purged ones are left out.
@@ -201,7 +226,7 @@ impl Store {
     /// Counts a request that neither [`held`](Self::held) nor [`load`](Self::load) could serve.
     pub fn count_miss(&self) {
         self.0.tiers.counters.memory_misses.add(1);
-        self.0.tiers.counters.disk_misses.add(self.0.tiers.disk.is_some().into());
+        self.0.tiers.counters.disk_misses.add((!self.0.tiers.volumes.is_empty()).into());
     }
 
     /// A repeated memory lookup, which does not count as a use.
@@ -254,7 +279,9 @@ impl Store {
         if let Some(found) = self.lookup_memory(key) {
             return Some(found);
         }
-        self.0.tiers.disk.as_ref()?;
+        if self.0.tiers.volumes.is_empty() {
+            return None;
+        }
         let counters = &self.0.tiers.counters;
         let found = self.0.tiers.lookup_disk(key).await.and_then(|variants| self.unpurged(variants));
         if found.is_some() {
@@ -279,7 +306,7 @@ impl Store {
     pub fn begin(&self, new: NewObject) -> (Arc<Object>, BodyWriter) {
         let tiers = &self.0.tiers;
         let range = new.from..new.until.or(new.total).unwrap_or(u64::MAX);
-        let (body, writer) = Body::arriving(tiers.new_id(), &new, range, tiers);
+        let (body, writer) = Body::arriving(tiers.new_id(&new.key), &new, range, tiers);
         (Arc::new(Object::new(new, body)), writer)
     }
 
@@ -291,7 +318,7 @@ impl Store {
             None => self.0.tiers.lookup_disk(&object.key).await,
         };
         let arriving = object.body.commit(object);
-        object.set_unrecorded(!arriving && self.0.tiers.disk.is_some());
+        object.set_unrecorded(!arriving);
         self.0.tiers.put(object, beside);
         if !arriving {
             self.0.tiers.record(object).await;
@@ -321,6 +348,17 @@ impl Store {
         self.0.tiers.remove_record(object.key, object.body.id()).await;
         // A lookup may have brought it back from the index between the two.
         self.0.tiers.drop_from_memory(object);
+    }
+
+    /// Removes all variants of a key, also from disks that are away.
+    pub async fn invalidate(&self, key: &Key) {
+        let variants = self.lookup(key).await;
+        self.0.tiers.outdate(*key);
+        // A disk may have answered another lookup meanwhile.
+        let Some(variants) = variants.or_else(|| self.peek(key)) else { return };
+        for object in &variants.objects {
+            self.remove(object).await;
+        }
     }
 
     /// The purges that are applied here, now. Take it before asking the origin.
@@ -370,12 +408,12 @@ impl Store {
         self.0.health.logs.stalled().is_some()
     }
 
-    /// Deletes about so many bytes of the oldest bodies, to make room on the disk.
+    /// Deletes about so many bytes of the oldest bodies, to make room in the data directory.
     pub async fn give_back(&self, bytes: u64) {
-        if let Some(disk) = &self.0.tiers.disk
-            && disk.send(Job::GiveBack(bytes)).await
+        if let Some(volume) = self.0.tiers.volumes.first()
+            && volume.disk.send(Job::GiveBack(bytes)).await
         {
-            self.flush().await;
+            volume.flush().await;
         }
     }
 
@@ -493,20 +531,19 @@ impl Store {
 
     /// Waits until all that was queued for the disk before is written.
     pub async fn flush(&self) {
-        let Some(disk) = &self.0.tiers.disk else { return };
-        let (done, wait) = oneshot::channel();
-        if disk.send(Job::Flush(done)).await {
-            disk.done(wait).await;
+        for volume in self.0.tiers.volumes.open() {
+            volume.flush().await;
         }
     }
 
     /// Flushes the queue and stops the tasks. Objects still arriving are not recorded. Writes to a stalled disk are
     /// abandoned.
     pub async fn close(&self) {
-        let Inner { tiers, health, tasks, stop, .. } = &*self.0;
+        let Inner { tiers, disks, health, tasks, stop, .. } = &*self.0;
         stop.cancel();
         tasks.close();
         let close = async {
+            disks.close().await;
             tasks.wait().await;
             let tiers = tiers.clone();
             if let Ok(Err(error)) = spawn_blocking(move || tiers.index.flush()).await {
@@ -522,9 +559,11 @@ impl Store {
         }
     }
 
-    /// Filters out hard-purged variants. Without recent purges, this is one comparison per variant.
+    /// Filters out hard-purged variants, and those whose disk is lost.
     fn unpurged(&self, variants: Arc<Variants>) -> Option<Arc<Variants>> {
-        let is_gone = |object: &Arc<Object>| self.purged(object) == Purged::Hard;
+        let is_gone = |object: &Arc<Object>| {
+            self.purged(object) == Purged::Hard || self.0.tiers.volumes.is_stranded(&object.body)
+        };
         if !variants.objects.iter().any(is_gone) {
             return Some(variants);
         }
@@ -537,15 +576,16 @@ impl Store {
 /// The parts that are opened on a blocking thread.
 struct Opened {
     settings: Settings,
-    index: Index,
+    index: Arc<Index>,
     startup: StartupState,
     purges: Purges,
-    /// None: bodies are kept in memory only.
-    segments: Option<Segments>,
+    ledger: Ledger,
+    /// None: the data directory keeps no bodies.
+    first: Option<Files>,
 }
 
 impl Opened {
-    fn open(mut settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
+    fn open(mut settings: Settings, has_volumes: bool, now: UnixMs) -> Result<Self, OpenError> {
         settings.slice_bytes = settings.slice_bytes.clamp(SLICE_BYTES.0, SLICE_BYTES.1);
         let failed = |path: &std::path::Path| {
             let path = path.to_owned();
@@ -554,21 +594,24 @@ impl Opened {
         std::fs::create_dir_all(&settings.dir).map_err(failed(&settings.dir))?;
         let index_dir = settings.dir.join("index");
         let oldest_ms = now.saturating_sub(settings.object_lifetime_max_ms);
-        let (index, startup, purges) =
+        let (keeps_bodies, segments) = (disk::is_wanted(&settings), settings.dir.join("segments"));
+        // Objects that stayed here would miss the changes on the other disks.
+        let is_vacated = has_volumes && !keeps_bodies && segments.exists();
+        let (index, startup, (purges, ledger)) =
             Index::restore(&index_dir, Tuning::of(&settings), |index, startup| {
                 let purges = Purges::restore(&settings, index, startup)?;
                 purges.sweep(index, oldest_ms)?;
-                Ok(purges)
+                if is_vacated {
+                    index.clear_objects()?;
+                }
+                Ok((purges, Ledger::restore(index, startup)?))
             })?;
-        let segments = match disk::is_wanted(&settings) {
-            true => {
-                let dir = settings.dir.join("segments");
-                // A cost that cannot be read is missing from the cap until its segment goes.
-                let cost = |segment| index.segment_cost(segment).unwrap_or_default();
-                Some(Segments::open(&dir, startup.oldest_segment, cost).map_err(failed(&dir))?)
-            }
-            false => None,
-        };
-        Ok(Self { settings, index, startup, purges, segments })
+        if is_vacated && let Err(error) = std::fs::remove_dir_all(&segments) {
+            tracing::warn!(%error, dir = %segments.display(), "unused segments could not be deleted");
+        }
+        let index = Arc::new(index);
+        let first = keeps_bodies.then(|| Files::open(settings.clone(), index.clone(), &startup));
+        let first = first.transpose().map_err(failed(&segments))?;
+        Ok(Self { settings, index, startup, purges, ledger, first })
     }
 }

@@ -3,7 +3,7 @@
 use starling_base::metrics::{By, Collector, Counter, Scrape, counters, expose};
 use starling_proto::purge::Versions;
 
-use super::{Inner, Store, index_recovery};
+use super::{DiskStatus, Inner, Store, index_recovery, volumes::Volume};
 
 counters! {
     pub struct Counters {
@@ -45,6 +45,7 @@ impl Collector for Store {
         let (counters, stats) = (self.counters(), self.stats());
         let applied = stats.versions.iter().map(|(region, at)| (region.to_string(), at.index));
         counters.expose(out);
+        self.0.disks.expose(out);
         expose! { out;
             /// Size of the memory cache, overhead included.
             gauge starling_memory_bytes = stats.memory_bytes;
@@ -104,7 +105,36 @@ pub struct Stats {
 
 impl Store {
     pub fn counters(&self) -> &Counters {
-        &self.0.tiers.counters
+        let counters = &self.0.tiers.counters;
+        counters.disk_bytes.set(self.sum(|volume| volume.disk.segments.bytes()));
+        counters.segments.set(self.sum(|volume| volume.disk.segments.count()));
+        counters.index_bytes.set(self.sum(|volume| volume.meters.index_bytes.get()));
+        counters.disk_objects.set(self.sum(|volume| volume.meters.objects.get()));
+        counters
+    }
+
+    fn sum(&self, of: fn(&Volume) -> u64) -> u64 {
+        self.0.tiers.volumes.open().iter().map(|volume| of(volume)).sum()
+    }
+
+    /// The data directory, if it keeps bodies, and the configured volumes.
+    pub fn disks(&self) -> Vec<DiskStatus> {
+        self.0.disks.status()
+    }
+
+    /// The volumes that the node works without.
+    pub fn diagnosis(&self) -> Vec<starling_base::problem::Problem> {
+        self.0.disks.diagnosis()
+    }
+
+    /// The most that [`give_back`](Self::give_back) can free.
+    pub fn data_dir_body_bytes(&self) -> u64 {
+        self.0.tiers.volumes.first().map_or(0, |volume| volume.disk.segments.bytes())
+    }
+
+    /// Failed writes of the cache to the data directory.
+    pub fn data_dir_write_errors(&self) -> u64 {
+        self.0.tiers.volumes.first().map_or(0, |volume| volume.meters.write_errors.get())
     }
 
     /// Reports a disk that has almost no free space, even if no write has failed yet.
@@ -118,11 +148,11 @@ impl Store {
             memory_bytes: tiers.memory.bytes() + self.0.files.bytes(),
             memory_entries: tiers.memory.entries(),
             memory_evictions: tiers.memory.evictions(),
-            records_damaged: tiers.index.damaged(),
+            records_damaged: self.sum(|volume| volume.index.damaged()),
             index_problem: index_recovery::problem(&tiers.index),
             disk_problem: self.0.health.problem(),
             index_reopened: tiers.index.reopened(),
-            write_queue_bytes: tiers.disk.as_ref().map_or(0, |disk| disk.dirty_bytes()),
+            write_queue_bytes: self.sum(|volume| volume.disk.dirty_bytes()),
             purge_selectors: purges.selectors(),
             purge_bytes: purges.bytes(),
             purge_table_percent: purges.percent(),

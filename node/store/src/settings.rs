@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use starling_proto::settings::Section;
+use starling_proto::settings::{Format, Section, units};
 
 starling_proto::settings! {
     /// The cache has a memory tier and a disk tier. The defaults suit a laptop.
@@ -12,8 +12,8 @@ starling_proto::settings! {
         /// quarter of it.
         memory_bytes_max: u64 =
             bytes(1 << 20..).default("64MiB").flag("memory", "SIZE").flag_variable("STARLING_MEMORY"),
-        /// The disk tier uses at most this much, or a share such as `"50%"`; 0 keeps bodies in memory only. So does a value
-        /// below four slices. The
+        /// The cache uses at most this much of the data directory, or a share such as `"50%"`. With 0, or less than four
+        /// slices, bodies stay in memory and on [other disks](disks.md). The
         /// cap covers bodies, their index and the purges ([other files](limits.md)). The cache always leaves 128 MiB,
         /// or a quarter of a small disk, free for the purge logs.
         disk_bytes_max: u64 = bytes(..).default("10GiB").flag("disk", "SIZE").flag_variable("STARLING_DISK"),
@@ -39,6 +39,69 @@ starling_proto::settings! {
         purge_selectors_max: usize = internal(|| 2_000_000),
     }
     then Self::check;
+
+    /// The keys of `[store]` that [`Settings`] lacks, because programs build that by a literal.
+    #[derive(Clone, Debug)]
+    pub struct DiskSettings {
+        volumes as "store.volumes": Vec<VolumeSettings> =
+            tables_or(file().map(|path| VolumeSettings { path, ..VolumeSettings::default() })),
+    }
+    then Self::check;
+
+    /// The cache uses [these disks](disks.md) beside the data directory. A path alone is short for a table. A reload applies
+    /// changes.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct VolumeSettings {
+        /// The node keeps its files in `starling-cache` below this directory, which must exist.
+        path: PathBuf = file().required(),
+        /// The cache uses at most this much of the disk.
+        bytes_max: VolumeSize = VolumeSize::format().default("90%"),
+        /// The node does not use the path while it lies on the file system of `/` or of the data directory, as it does when
+        /// its disk is not mounted.
+        own_disk: bool = boolean().default(true),
+    }
+}
+
+const VOLUMES_MAX: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum VolumeSize {
+    Bytes(u64),
+    /// Of the file system, which is measured when it is there.
+    Percent(u64),
+}
+
+impl VolumeSize {
+    fn format() -> Format<Self> {
+        Format::new("a size of at least 1MiB, or a share such as \"50%\"", |text| {
+            match text.strip_suffix('%') {
+                Some(number) => {
+                    number.trim().parse().ok().filter(|n| (1..=100).contains(n)).map(Self::Percent)
+                }
+                None => units::bytes(text).filter(|bytes| *bytes >= 1 << 20).map(Self::Bytes),
+            }
+        })
+    }
+}
+
+impl VolumeSettings {
+    pub(super) fn cap(&self, disk_bytes: u64) -> u64 {
+        match self.bytes_max {
+            VolumeSize::Bytes(bytes) => bytes,
+            VolumeSize::Percent(percent) => disk_bytes / 100 * percent,
+        }
+    }
+}
+
+impl DiskSettings {
+    fn check(&mut self, section: &Section<'_>) {
+        section.at_most("store.volumes", VOLUMES_MAX);
+        for (at, VolumeSettings { path, .. }) in self.volumes.iter().enumerate() {
+            let is_new = self.volumes[..at].iter().all(|other| other.path != *path);
+            section.ensure(is_new, "store.volumes", format!("{} is listed twice", path.display()));
+        }
+    }
 }
 
 impl Settings {

@@ -1,6 +1,6 @@
 //! Detects a stalled disk, as opposed to a failing one.
 //!
-//! A call on a hung device neither returns nor can be cancelled. So each operation on the data directory is registered
+//! A call on a hung device neither returns nor can be cancelled. So each operation on a disk is registered
 //! while it runs, and the oldest is checked four times a second. After six checks it counts as stalled until it
 //! returns. Counting checks instead of time avoids false alarms when the process is suspended.
 //!
@@ -12,13 +12,15 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use starling_base::channels::seen;
-use starling_base::clock;
+use starling_base::{channels::seen, clock, per_core::PerCore};
 use tokio::sync::watch;
 
 /// The interval between checks.
@@ -45,9 +47,11 @@ pub(super) struct DiskHealth {
 }
 
 /// Monitors operations of one kind.
-#[derive(Default)]
 pub(super) struct StallDetector {
-    running: Mutex<Running>,
+    running: PerCore<Arc<Mutex<Running>>>,
+    checks: AtomicU64,
+    /// Spares a sound disk's readers the lock of `stalled_since`.
+    is_stalled: AtomicBool,
     stalled_since: watch::Sender<Option<Instant>>,
     /// A test holds this to stall all operations.
     #[cfg(test)]
@@ -57,7 +61,9 @@ pub(super) struct StallDetector {
 #[derive(Default)]
 struct Running {
     next: u64,
-    checks: u64,
+    ended: u64,
+    /// The time that the ended ones took.
+    time: Duration,
     /// The check count at the start of each operation, oldest first.
     begun: BTreeMap<u64, u64>,
 }
@@ -65,19 +71,35 @@ struct Running {
 /// An operation under way; it ends when this is dropped.
 pub(super) struct Operation {
     detector: Arc<StallDetector>,
+    running: Arc<Mutex<Running>>,
+    begun: Instant,
     number: u64,
+}
+
+impl Default for StallDetector {
+    fn default() -> Self {
+        Self {
+            running: PerCore::new(Arc::default),
+            checks: AtomicU64::new(0),
+            is_stalled: AtomicBool::new(false),
+            stalled_since: watch::Sender::new(None),
+            #[cfg(test)]
+            hangs: Mutex::default(),
+        }
+    }
 }
 
 impl StallDetector {
     /// Notes that an operation begins; to be called by the thread that does it.
     pub fn begin(self: &Arc<Self>) -> Operation {
-        let mut running = self.running.lock();
+        let local = self.running.local().clone();
+        let mut running = local.lock();
         let number = running.next;
         running.next += 1;
-        let checks = running.checks;
-        running.begun.insert(number, checks);
+        running.begun.insert(number, self.checks.load(Relaxed));
         drop(running);
-        let operation = Operation { detector: Arc::clone(self), number };
+        let operation =
+            Operation { detector: Arc::clone(self), running: local, begun: Instant::now(), number };
         #[cfg(test)]
         drop(self.hangs.lock());
         operation
@@ -85,7 +107,14 @@ impl StallDetector {
 
     /// The time since a stall was detected; `None` if there is none.
     pub fn stalled(&self) -> Option<Duration> {
-        self.stalled_since.borrow().map(|since| since.elapsed())
+        self.is_stalled.load(Relaxed).then(|| *self.stalled_since.borrow())?.map(|since| since.elapsed())
+    }
+
+    /// How many operations have ended, and the microseconds that they took.
+    pub fn totals(&self) -> [u64; 2] {
+        self.running.iter().map(|running| running.lock()).fold([0, 0], |[count, micros], running| {
+            [count + running.ended, micros + running.time.as_micros() as u64]
+        })
     }
 
     /// Awaits `work`. Returns `None` if the disk stalls, though the work may still complete later. Starts nothing
@@ -103,27 +132,31 @@ impl StallDetector {
     }
 
     fn check(&self) {
-        let mut running = self.running.lock();
-        running.checks += 1;
-        self.evaluate(&running);
+        self.checks.fetch_add(1, Relaxed);
+        self.evaluate();
     }
 
-    fn evaluate(&self, running: &Running) {
-        let oldest = running.begun.first_key_value();
-        let is_stalled = oldest.is_some_and(|(_, begun)| running.checks - begun > STALL_CHECKS);
-        let was_stalled = self.stalled_since.borrow().is_some();
-        // The lock on the running operations is held, so this cannot race.
-        if is_stalled != was_stalled {
-            self.stalled_since.send_replace(is_stalled.then(Instant::now));
-        }
+    fn evaluate(&self) {
+        self.stalled_since.send_if_modified(|since| {
+            let oldest =
+                self.running.iter().filter_map(|running| running.lock().begun.values().next().copied()).min();
+            let is_stalled = oldest.is_some_and(|begun| self.checks.load(Relaxed) > begun + STALL_CHECKS);
+            *since = is_stalled.then(|| since.unwrap_or_else(Instant::now));
+            self.is_stalled.swap(is_stalled, Relaxed) != is_stalled
+        });
     }
 }
 
 impl Drop for Operation {
     fn drop(&mut self) {
-        let mut running = self.detector.running.lock();
+        let mut running = self.running.lock();
         running.begun.remove(&self.number);
-        self.detector.evaluate(&running);
+        running.ended += 1;
+        running.time += self.begun.elapsed();
+        drop(running);
+        if self.detector.is_stalled.load(Relaxed) {
+            self.detector.evaluate();
+        }
     }
 }
 
@@ -157,7 +190,7 @@ impl DiskHealth {
         Some(format!("the disk of {dir} has not answered for {seconds} s: until it does, {what}"))
     }
 
-    fn stalled(&self) -> Option<Duration> {
+    pub fn stalled(&self) -> Option<Duration> {
         [&self.writes, &self.reads, &self.logs].into_iter().filter_map(|kind| kind.stalled()).max()
     }
 

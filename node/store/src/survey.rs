@@ -4,7 +4,7 @@
 //! at a time, on one thread. It locks one entry at a time, and its reads bypass the index's cache.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashSet, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -22,7 +22,9 @@ use super::{
     errors::IndexError,
     inspect::{InspectError, Matcher, StoredCopy},
     purges::Purges,
+    record::Record,
     tiers::Tiers,
+    volumes::Volume,
 };
 
 /// A survey evaluates about so many objects of each tier.
@@ -110,7 +112,11 @@ impl Scan {
     fn run(mut self) -> Result<Survey, IndexError> {
         let mut exact = Count::default();
         for key in self.keys.clone() {
-            for copy in self.tiers.copies(key)? {
+            let mut records = Vec::new();
+            for volume in self.tiers.volumes.holders(&key).iter().filter(|volume| volume.is_readable()) {
+                records.extend(volume.variants(&key)?);
+            }
+            for copy in self.tiers.copies(key, records) {
                 self.add(key, &copy, &mut exact);
             }
         }
@@ -133,30 +139,33 @@ impl Scan {
         })
     }
 
-    /// Reads the index up to the position `until`, and returns how far it came. `counted` gets the bodies that match.
+    /// Reads the indexes up to the position `until`, and returns how far it came. `counted` gets the bodies that match.
     fn disk(&mut self, until: u64, counted: &mut HashSet<u64>) -> Result<(Count, u64), IndexError> {
         let (mut count, mut read, begun) = (Count::default(), 0, Instant::now());
-        let mut from = self.tiers.disk.as_ref().map(|_| Vec::new());
-        while let Some(start) = from {
-            let (records, next) = self.tiers.index.page(&start, BATCH)?;
-            for (key, id, mut record) in records {
-                if position(key) > until {
-                    return Ok((count, until));
-                }
-                if read == self.objects_max || is_late(read, begun) {
-                    return Ok((count, position(key)));
-                }
-                read += 1;
-                let is_sampled = !self.keys.contains(&key) && !self.tiers.removed.lock().contains_key(&id);
-                if !is_sampled || !self.matcher.matches(record.subject()) {
-                    continue;
-                }
-                self.tiers.index.complete(&key, id, &mut record)?;
-                if self.add(key, &record.into(), &mut count) {
-                    counted.insert(id);
-                }
+        let volumes = self.tiers.volumes.open().into_iter().filter(|volume| volume.is_readable());
+        let mut cursors: Vec<_> =
+            volumes.map(|volume| Cursor { volume, page: VecDeque::new(), next: Some(Vec::new()) }).collect();
+        loop {
+            cursors.iter_mut().try_for_each(Cursor::fill)?;
+            cursors.retain(|cursor| !cursor.page.is_empty());
+            let Some(cursor) = cursors.iter_mut().min_by_key(|cursor| cursor.page[0].0) else { break };
+            let Some((key, id, mut record)) = cursor.page.pop_front() else { break };
+            if position(key) > until {
+                return Ok((count, until));
             }
-            from = next;
+            if read == self.objects_max || is_late(read, begun) {
+                return Ok((count, position(key)));
+            }
+            read += 1;
+            let is_sampled =
+                !self.keys.contains(&key) && !cursor.volume.member.outdated.of(&key).contains(id);
+            if !is_sampled || !self.matcher.matches(record.subject()) {
+                continue;
+            }
+            cursor.volume.index.complete(&key, id, &mut record)?;
+            if self.add(key, &record.into(), &mut count) {
+                counted.insert(id);
+            }
         }
         Ok((count, until))
     }
@@ -198,6 +207,25 @@ impl Scan {
             self.sample_until = self.sample_until.min(dropped.saturating_sub(1));
         }
         true
+    }
+}
+
+/// The unread records of one volume.
+struct Cursor {
+    volume: Arc<Volume>,
+    page: VecDeque<(Key, u64, Record<'static>)>,
+    next: Option<Vec<u8>>,
+}
+
+impl Cursor {
+    fn fill(&mut self) -> Result<(), IndexError> {
+        while self.page.is_empty()
+            && let Some(from) = &self.next
+        {
+            let (page, next) = self.volume.index.page(from, BATCH)?;
+            (self.page, self.next) = (page.into(), next);
+        }
+        Ok(())
     }
 }
 

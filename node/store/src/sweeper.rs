@@ -13,7 +13,7 @@ use starling_base::tasks::spawn_blocking;
 use starling_proto::{Key, UnixMs, purge::Purged};
 use tokio_util::sync::CancellationToken;
 
-use super::{errors::IndexError, purges::Purges, tiers::Tiers};
+use super::{disk::SharedIndex, errors::IndexError, purges::Purges, tiers::Tiers};
 
 /// How often to check whether a sweep is due.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -33,6 +33,8 @@ pub(super) const RECORDS_MAX: usize = 32 * BATCH;
 pub(super) struct Sweeper {
     pub tiers: Arc<Tiers>,
     pub purges: Arc<Purges>,
+    /// Each index has a sweeper. That of the logs' index drops the purges.
+    pub index: SharedIndex,
 }
 
 impl Sweeper {
@@ -73,6 +75,9 @@ impl Sweeper {
             }
             tokio::time::sleep(pause).await;
         }
+        if !Arc::ptr_eq(&self.index, &self.tiers.index) {
+            return Ok(());
+        }
         let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
         let sweep = move || {
             let swept = purges.sweep(&tiers.index, oldest_ms).map(drop);
@@ -84,9 +89,9 @@ impl Sweeper {
 
     /// Reads the next batch of records. Returns the removable ones, and whether the index ends there.
     async fn batch(&self, oldest_ms: UnixMs) -> Result<Found, IndexError> {
-        let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
+        let (index, purges) = (self.index.clone(), self.purges.clone());
         let find = move || {
-            let (records, is_last) = tiers.index.next_page(BATCH)?;
+            let (records, is_last) = index.next_page(BATCH)?;
             let gone = records.into_iter().filter(|(_, _, record)| {
                 record.head.response_ms < oldest_ms
                     || purges.check_subject(record.subject(), &record.stamp) == Purged::Hard

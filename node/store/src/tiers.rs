@@ -4,7 +4,7 @@
 //! before a change does not enter memory after it.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::VecDeque,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -12,6 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use starling_base::per_core::{PerCore, Sharded};
 use starling_proto::{
     Key,
     purge::{Stamp, Versions},
@@ -31,18 +32,14 @@ use super::{
     settings::Settings,
     stripe::Stripe,
     transit::Transit,
+    volumes::{Volume, Volumes},
 };
-
-const STRIPES: usize = 64;
 
 /// The total size of small bodies that one lookup loads with their heads.
 const ALONG_BYTES_MAX: u64 = 1 << 20;
 
 /// Stamps that objects from disk may share. Between two purges there is one, so these are few.
 const STAMPS_MAX: usize = 64;
-
-/// Limit on deletions deferred while the disk accepts no changes. Records beyond it may be found again.
-const REMOVED_MAX: usize = 1 << 16;
 
 /// How often a lookup reads the index again because the key changed meanwhile.
 const LOOKUP_TRIES: usize = 3;
@@ -55,18 +52,16 @@ pub(super) struct Tiers {
     pub settings: Settings,
     pub memory: Memory,
     pub transit: Transit,
-    /// None: bodies are kept in memory only.
-    pub disk: Option<Arc<Disk>>,
+    pub volumes: Volumes,
+    /// The index in the data directory, which has the logs.
     pub index: SharedIndex,
     pub counters: Counters,
     /// Slices one body may be cut into: bounds what tiny ranges can cost.
     pub slices_max: usize,
-    stripes: Vec<Mutex<Stripe>>,
+    stripes: Sharded<Mutex<Stripe>>,
     next_id: AtomicU64,
     /// Names and stamps that objects from disk share.
-    shared: Mutex<Interned>,
-    /// Bodies whose records await deletion and are hidden from lookups. The key is set if no job could be queued.
-    pub removed: Mutex<HashMap<u64, Option<Key>>>,
+    shared: PerCore<Mutex<Interned>>,
 }
 
 #[derive(Default)]
@@ -82,26 +77,34 @@ impl std::fmt::Debug for Tiers {
 }
 
 impl Tiers {
-    pub fn new(settings: Settings, index: SharedIndex, disk: Option<Arc<Disk>>, first_id: u64) -> Self {
+    pub fn new(settings: Settings, index: SharedIndex, first_id: u64) -> Self {
         let slices = settings.object_bytes_max / u64::from(settings.slice_bytes.max(1));
         Self {
             memory: Memory::new(&settings),
             transit: Transit::new(settings.slice_bytes),
-            disk,
+            volumes: Volumes::default(),
             index,
             counters: Counters::default(),
             slices_max: (2 * slices).clamp(1 << 10, 1 << 17) as usize,
-            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            stripes: Sharded::default(),
             next_id: AtomicU64::new(first_id),
-            shared: Mutex::default(),
-            removed: Mutex::default(),
+            shared: PerCore::new(Mutex::default),
             settings,
         }
     }
 
-    /// A body id that is unique across restarts.
-    pub fn new_id(&self) -> u64 {
-        self.next_id.fetch_add(1, Relaxed)
+    /// A body id that is unique across restarts, and names the body's volume. The variants of a key stay together.
+    pub fn new_id(&self, key: &Key) -> u64 {
+        let beside = self.memory.peek_head(key).and_then(|held| match held {
+            CachedHead::Packed(packed) => Some(packed.body_id()),
+            CachedHead::Ready(variants) => variants.objects.first().map(|object| object.body.id()),
+        });
+        self.volumes.place(self.next_id.fetch_add(1, Relaxed), key, beside)
+    }
+
+    /// The disk of a body, while it is open.
+    pub fn disk(&self, body: u64) -> Option<Arc<Disk>> {
+        self.volumes.of(body).map(|volume| volume.disk.clone())
     }
 
     /// The variants of `key` in memory; counts as a use, unless they were just loaded for this request.
@@ -137,17 +140,9 @@ impl Tiers {
 
     /// The variants of `key` as the index knows them; they are in memory afterwards.
     pub async fn lookup_disk(self: &Arc<Self>, key: &Key) -> Option<Arc<Variants>> {
-        let disk = self.disk.as_ref()?;
         for _ in 0..LOOKUP_TRIES {
             let has_changed = self.stripe(key).lock().watch(*key)?;
-            let (tiers, wanted) = (self.clone(), *key);
-            let loaded = disk.look_up(move || tiers.load(&wanted)).await?;
-            let loaded = loaded.inspect_err(|error| match error {
-                // The failure was already logged, and is in the node's status.
-                IndexError::Failing(_) => tracing::debug!(%error, %key, "an index lookup failed"),
-                _ => tracing::warn!(%error, %key, "an index lookup failed"),
-            });
-            let loaded = loaded.ok()?;
+            let loaded = self.search(*key).await?;
             let mut stripe = self.stripe(key).lock();
             if let Some(variants) = self.ready(key, &stripe) {
                 return Some(variants);
@@ -165,21 +160,38 @@ impl Tiers {
         None
     }
 
-    /// Reads the records of `key`, and the small bodies with them; blocks.
-    fn load(self: &Arc<Self>, key: &Key) -> Result<Vec<Arc<Object>>, IndexError> {
-        let mut along = ALONG_BYTES_MAX;
-        let mut records = self.index.variants(key)?;
-        {
-            let removed = self.removed.lock();
-            records.retain(|(id, _)| !removed.contains_key(id));
+    /// The objects of the first volume that has any. Returns `None` if none has, and one did not answer.
+    async fn search(self: &Arc<Self>, key: Key) -> Option<Vec<Arc<Object>>> {
+        let mut is_absent = true;
+        for volume in self.volumes.holders(&key) {
+            let (tiers, disk) = (self.clone(), volume.disk.clone());
+            match disk.look_up(move || tiers.load(&volume, &key)).await {
+                Some(Ok(objects)) if objects.is_empty() => continue,
+                Some(Ok(objects)) => return Some(objects),
+                // These were already logged, and are in the node's status.
+                None | Some(Err(IndexError::Failing(_))) => {}
+                Some(Err(error)) => tracing::warn!(%error, %key, "an index lookup failed"),
+            }
+            is_absent = false;
         }
+        is_absent.then(Vec::new)
+    }
+
+    /// Reads the records of `key`, and the small bodies with them; blocks.
+    fn load(self: &Arc<Self>, volume: &Volume, key: &Key) -> Result<Vec<Arc<Object>>, IndexError> {
+        let mut along = ALONG_BYTES_MAX;
+        let mut records = volume.variants(key)?;
         records.sort_by_key(|(_, record)| std::cmp::Reverse(record.head.response_ms));
         records.truncate(self.settings.variants_max.max(1));
-        Ok(records.into_iter().filter_map(|(id, record)| self.revive(*key, id, record, &mut along)).collect())
+        Ok(records
+            .into_iter()
+            .filter_map(|(id, record)| self.revive(volume, *key, id, record, &mut along))
+            .collect())
     }
 
     fn revive(
         self: &Arc<Self>,
+        volume: &Volume,
         key: Key,
         id: u64,
         record: Record<'static>,
@@ -188,8 +200,7 @@ impl Tiers {
         let body = match (&record.slices[..], record.total) {
             ([], Some(0)) => Body::whole(id, bytes::Bytes::new(), self),
             ([slice], Some(total)) if u64::from(slice.len) == total && total <= *along => {
-                let disk = self.disk.as_ref()?;
-                match disk.read_blocking(id, 0, slice.len, slice.place) {
+                match volume.disk.read_blocking(id, 0, slice.len, slice.place) {
                     Ok(bytes) => {
                         *along -= total;
                         self.counters.slices_from_disk.add(1);
@@ -197,9 +208,7 @@ impl Tiers {
                     }
                     Err(error) => {
                         self.damaged(id, 0, &error);
-                        if let Err(error) = self.index.delete(&key, id) {
-                            tracing::warn!(%error, %key, "the record of a damaged body could not be removed");
-                        }
+                        self.remove_later(key, id);
                         return None;
                     }
                 }
@@ -229,7 +238,7 @@ impl Tiers {
 
     /// Interns the service name and the stamp.
     fn share(&self, service: &str, stamp: Versions) -> (Arc<str>, Stamp) {
-        let mut shared = self.shared.lock();
+        let mut shared = self.shared.local().lock();
         let service = match shared.services.iter().find(|known| &***known == service) {
             Some(known) => known.clone(),
             None => push_bounded(&mut shared.services, service.into()),
@@ -261,6 +270,7 @@ impl Tiers {
                 self.forget_slices(&other.body);
             }
         }
+        self.volumes.outdate_key(object.key, Some(object.body.id()));
         let kept_max = self.settings.variants_max.max(1);
         let variants = loop {
             let variants = Variants::new(objects);
@@ -294,23 +304,23 @@ impl Tiers {
     pub async fn body_arrived(&self, body: &Body, committed: Option<Arc<Object>>) {
         match committed {
             Some(object) => self.record(&object).await,
-            None if self.disk.is_none() || body.is_transient() => drop(body.settle()),
+            None if self.volumes.is_empty() || body.is_transient() => drop(body.settle()),
             None => {}
         }
     }
 
     /// Queues the object's record. The object stays in memory until it is written.
     pub async fn record(&self, object: &Arc<Object>) {
-        match &self.disk {
-            Some(disk) => {
-                object.set_unrecorded(true);
-                if !disk.send(Job::Record(object.clone())).await {
-                    object.set_unrecorded(false);
-                    self.settle(object);
-                }
-            }
-            None => self.settle(object),
+        object.set_unrecorded(true);
+        if let Some(disk) = self.disk(object.body.id())
+            && disk.send(Job::Record(object.clone())).await
+        {
+            return;
         }
+        // The disk still has what this replaces.
+        self.volumes.outdate_key(object.key, None);
+        object.set_unrecorded(false);
+        self.settle(object);
     }
 
     /// Takes an object out of memory, as if it had never been committed.
@@ -334,26 +344,29 @@ impl Tiers {
 
     /// Deletes a record; done when this returns.
     pub async fn remove_record(&self, key: Key, body: u64) {
-        let Some(disk) = &self.disk else { return };
-        self.removed.lock().insert(body, None);
+        self.volumes.outdate_body(key, body);
         let (done, wait) = oneshot::channel();
-        if disk.send(Job::Remove { key, body, done: Some(done) }).await {
+        if let Some(disk) = self.disk(body)
+            && disk.send(Job::Remove { key, done }).await
+        {
             // If the disk is stalled, the record stays hidden and is deleted later.
             disk.done(wait).await;
-        } else {
-            self.remove_later(key, body);
         }
         // A lookup that read the record before it was deleted must not put it into memory after.
         self.stripe(&key).lock().changed(&key);
     }
 
-    /// Queues a record for deletion without waiting.
+    /// Queues a useless record for deletion, unless many are waiting.
     pub fn remove_later(&self, key: Key, body: u64) {
-        let mut removed = self.removed.lock();
-        match removed.len() < REMOVED_MAX {
-            true => removed.insert(body, Some(key)),
-            false => removed.remove(&body),
-        };
+        if let Some(volume) = self.volumes.of(body).filter(|volume| volume.member.outdated.has_room()) {
+            volume.member.outdated.add(key, body);
+        }
+    }
+
+    /// Hides the records of a key on all volumes, and has them deleted.
+    pub fn outdate(&self, key: Key) {
+        self.volumes.outdate_key(key, None);
+        self.stripe(&key).lock().changed(&key);
     }
 
     /// Whether memory has this body in one piece with its head.
@@ -393,7 +406,7 @@ impl Tiers {
             self.counters.slices_from_memory.add(1);
             return Some(slice);
         }
-        let (disk, place) = (self.disk.as_ref()?, place?);
+        let (disk, place) = (self.disk(body)?, place?);
         let load = async {
             let slice = disk.read(body, start, len, place).await?;
             self.counters.slices_from_disk.add(1);
@@ -414,13 +427,13 @@ impl Tiers {
     }
 
     /// All segments before this one are deleted.
-    pub fn oldest_segment(&self) -> u32 {
-        self.disk.as_ref().and_then(|disk| disk.segments.oldest()).map_or(0, |(id, _)| id)
+    pub fn oldest_segment(&self, body: u64) -> u32 {
+        self.disk(body).and_then(|disk| disk.segments.oldest()).map_or(0, |(id, _)| id)
     }
 
     /// Reserves space in the write queue; `None` if the slice will stay in memory only.
-    pub async fn dirty(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.disk.as_ref()?.dirty(bytes).await
+    pub async fn dirty(&self, body: u64, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.disk(body)?.dirty(bytes).await
     }
 
     pub async fn write_slice(
@@ -431,9 +444,11 @@ impl Tiers {
         keep: bool,
         permit: OwnedSemaphorePermit,
     ) {
-        let Some(disk) = &self.disk else { return };
-        let is_queued =
-            disk.send(Job::Slice { body: body.clone(), start, buf: buf.clone(), keep, permit }).await;
+        let job = Job::Slice { body: body.clone(), start, buf: buf.clone(), keep, permit };
+        let is_queued = match self.disk(body.id()) {
+            Some(disk) => disk.send(job).await,
+            None => false,
+        };
         if !is_queued && !keep {
             self.memory.put_slice(body.id(), start, buf);
             body.release(start);
@@ -448,7 +463,7 @@ impl Tiers {
     }
 
     fn stripe(&self, key: &Key) -> &Mutex<Stripe> {
-        &self.stripes[usize::from(key.as_bytes()[15]) % STRIPES]
+        self.stripes.of(key)
     }
 }
 

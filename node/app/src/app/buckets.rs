@@ -71,7 +71,7 @@ impl Host for BucketHost {
     }
 
     fn cache_bytes(&self) -> u64 {
-        self.cache.as_ref().map_or(0, |store| store.counters().disk_bytes.get())
+        self.cache.as_ref().map_or(0, |store| store.data_dir_body_bytes())
     }
 
     fn shrink_cache(&self, bytes: u64) -> BoxFuture<'_, ()> {

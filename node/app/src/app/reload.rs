@@ -1,4 +1,4 @@
-//! Reloads services, rules, lists, certificates, the ticket, routes and routers, the sections that the mesh can set, and the file
+//! Reloads services, rules, lists, volumes, certificates, the ticket, routes and routers, the sections that the mesh can set, and the file
 //! of the access log.
 //!
 //! The sources are read as at startup. An invalid configuration is reported and changes nothing.
@@ -20,6 +20,7 @@ use crate::{
     process::service_manager,
     routing,
     services::{FileServices, Reconciler},
+    store::Store,
 };
 
 /// The sources of a node's configuration, and what they held at its start.
@@ -36,6 +37,7 @@ pub struct Reload {
     identity: Arc<Identity>,
     gossip: Option<Gossip>,
     access_log: AccessLog,
+    store: Store,
     pub(crate) settings: Settings,
     pub applied: Arc<Applied>,
     /// It covers the tasks that a reload starts.
@@ -92,6 +94,7 @@ impl Reload {
             identity: Arc::clone(&core.identity),
             gossip: core.mesh.as_ref().map(|mesh| mesh.gossip.clone()),
             access_log: core.access_log.clone(),
+            store: core.store.clone(),
             settings,
             applied: Arc::new(applied.unwrap_or_default()),
             tasks: Supervisor::current(),
@@ -145,6 +148,7 @@ impl Reload {
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
         let (pending, services) = (self.applied.update(&config), config.take_services());
+        self.store.set_volumes(&config.outline.added.disks.volumes);
         let digest = config.services_digest;
         let mut notes = self.settings.reload(config);
         self.services.replace(services);

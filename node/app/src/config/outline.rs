@@ -62,6 +62,7 @@ starling_proto::settings! {
         /// Without `listen`, the server uses this port.
         dns_port as "dns.port": u16 = number(..).default(crate::routing::DNS_PORT),
         geo: crate::lists::GeoSource = flatten(),
+        disks: crate::store::DiskSettings = flatten(),
     }
 }
 

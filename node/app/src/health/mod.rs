@@ -90,7 +90,7 @@ impl NodeStats {
             cpu_ticks: cpu_ticks().unwrap_or(0),
             requests: counters.requests() + counters.peers.hits.get() + counters.peers.misses.get(),
             sent_bytes: counters.body_bytes() + counters.peers.body_bytes.get(),
-            disk_write_errors: self.store.counters().disk_write_errors.get(),
+            disk_write_errors: self.store.data_dir_write_errors(),
         };
         let sample = Sample::latest(&mut self.sampled.lock(), totals, Instant::now(), || self.origins_ok());
         let draining = *self.draining.borrow();

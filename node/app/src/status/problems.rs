@@ -31,6 +31,7 @@ impl Reporter {
         problems.extend(self.settings.diagnosis());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems.extend(self.store.space_problem());
+        problems.extend(self.store.diagnosis());
         problems
     }
 

@@ -128,6 +128,10 @@ impl Body {
         self.0.whole.get().cloned()
     }
 
+    pub(super) fn is_inline(&self) -> bool {
+        self.0.whole.get().is_some()
+    }
+
     /// Counts a request; returns how many there were.
     pub(super) fn count_request(&self) -> u32 {
         self.0.requests.fetch_add(1, Relaxed).wrapping_add(1)
@@ -190,7 +194,7 @@ impl Body {
     ) -> Option<T> {
         self.with_extents(|extents| {
             let tiers = self.0.tiers.upgrade()?;
-            extents.forget_evicted(range, tiers.oldest_segment());
+            extents.forget_evicted(range, tiers.oldest_segment(self.id()));
             find(extents, &tiers)
         })?
     }
@@ -238,7 +242,7 @@ impl Body {
         let tiers = self.0.tiers.upgrade()?;
         let (fill, range) = self.with_extents(|extents| {
             if extents.slice_count() >= tiers.slices_max {
-                extents.forget_evicted(0..u64::MAX, tiers.oldest_segment());
+                extents.forget_evicted(0..u64::MAX, tiers.oldest_segment(self.id()));
             }
             let gap = extents
                 .gap_in(range)

@@ -88,7 +88,7 @@ impl BodyWriter {
         let stored = self.body.with_extents(|extents| {
             extents.answer(self.fill, until, reach);
             if extents.sealed_bytes() + (reach - self.position) > self.tiers.settings.object_bytes_max {
-                extents.forget_evicted(0..u64::MAX, self.tiers.oldest_segment());
+                extents.forget_evicted(0..u64::MAX, self.tiers.oldest_segment(self.body.id()));
             }
             extents.sealed_bytes()
         });
@@ -241,7 +241,7 @@ impl BodyWriter {
         }
         let permit = match self.body.is_transient() {
             true => None,
-            false => self.tiers.dirty(buf.as_slice().len()).await,
+            false => self.tiers.dirty(self.body.id(), buf.as_slice().len()).await,
         };
         // A transient slice cannot be read back from disk.
         let held = permit.is_some() || whole_in_one || self.body.is_transient();

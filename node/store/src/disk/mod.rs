@@ -42,8 +42,8 @@ pub(super) enum Job {
     Slice { body: Body, start: u64, buf: Arc<SliceBuf>, keep: bool, permit: OwnedSemaphorePermit },
     /// Write the object's record, for the slices that are on disk.
     Record(Arc<Object>),
-    /// Delete a record.
-    Remove { key: Key, body: u64, done: Option<oneshot::Sender<()>> },
+    /// Delete the outdated records of a key.
+    Remove { key: Key, done: oneshot::Sender<()> },
     /// Signal when all earlier jobs are done.
     Flush(oneshot::Sender<()>),
     /// Delete this many bytes of the oldest segments.

@@ -11,6 +11,7 @@ use crate::{
     object::Object,
     record::{Record, SliceRecord, disjoint},
     tiers::Tiers,
+    volumes::Volume,
 };
 
 /// A body of up to so many slices has them in its record, so that one read finds it. A longer one has them in rows.
@@ -18,6 +19,7 @@ const INLINE_SLICES_MAX: usize = 64;
 
 pub(super) struct Records {
     pub tiers: Arc<Tiers>,
+    pub volume: Arc<Volume>,
     pub index: SharedIndex,
 }
 
@@ -36,6 +38,7 @@ impl Records {
     ///
     /// `oldest` is the first segment whose eviction has not begun. An empty body is evicted with the `active` one.
     pub fn write(&self, object: &Object, oldest: u32, active: Option<u32>) -> Result<u64, IndexError> {
+        self.volume.before_record(&object.key)?;
         if object.is_dropped() {
             return Ok(0);
         }
@@ -68,6 +71,7 @@ impl Records {
         change.superseded = self.superseded(&record, others);
         self.arrange(&mut record, &mut change, oldest);
         let cost = self.index.change(&change, Some(&record))?;
+        change.superseded.iter().for_each(|id| self.volume.deleted(object.key, *id));
         self.tiers.counters.records_written.add(1);
         Ok(cost.rows + if is_new { cost.record } else { 0 })
     }

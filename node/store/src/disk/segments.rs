@@ -86,11 +86,11 @@ impl Segments {
 
     /// A new segment after all others.
     pub fn create(&self, oldest: u32) -> io::Result<(u32, Arc<File>)> {
-        let mut sizes = self.sizes.lock();
-        let id = sizes.last_key_value().map_or(oldest, |(last, _)| last + 1).max(oldest);
+        // Requests take this lock, so it is not held while the disk may hang.
+        let id = self.sizes.lock().last_key_value().map_or(oldest, |(last, _)| last + 1).max(oldest);
         let options = OpenOptions::new().read(true).write(true).create_new(true).clone();
         let file = Arc::new(options.open(self.path(id))?);
-        sizes.insert(id, Size::default());
+        self.set_size(id, Size::default());
         self.open.insert(id, file.clone());
         Ok((id, file))
     }

@@ -40,6 +40,7 @@ use crate::{
     record::{SliceLocation, SliceRecord, checksum},
     stall::Operation,
     tiers::Tiers,
+    volumes::Volume,
 };
 
 /// Jobs taken from the queue at one time.
@@ -63,6 +64,7 @@ const HOT_READS: u8 = 2;
 /// Owns the active segment and all changes of the index that concern objects.
 pub(in super::super) struct DiskWriter {
     tiers: Arc<Tiers>,
+    volume: Arc<Volume>,
     disk: Arc<Disk>,
     index: SharedIndex,
     records: Records,
@@ -91,13 +93,15 @@ struct Active {
 }
 
 impl DiskWriter {
-    pub fn new(tiers: Arc<Tiers>, disk: Arc<Disk>, index: SharedIndex, oldest: u32) -> Self {
-        let cap = tiers.settings.disk_bytes_max;
-        let disk_bytes_max = cap - Tuning::of(&tiers.settings).overhead_bytes().min(cap / 4);
+    pub fn new(tiers: Arc<Tiers>, volume: Arc<Volume>, oldest: u32) -> Self {
+        let (disk, index) = (volume.disk.clone(), volume.index.clone());
+        let cap = volume.settings.disk_bytes_max;
+        let disk_bytes_max = cap - Tuning::of(&volume.settings).overhead_bytes().min(cap / 4);
         let segment_bytes = segment_bytes(disk_bytes_max);
         let kept_from = disk.segments.oldest().map_or(oldest, |(id, _)| id.max(oldest));
-        let disk_writer = Self {
-            records: Records { tiers: tiers.clone(), index: index.clone() },
+        Self {
+            records: Records { tiers: tiers.clone(), volume: volume.clone(), index: index.clone() },
+            volume,
             tiers,
             disk,
             index,
@@ -110,9 +114,7 @@ impl DiskWriter {
             looked_at: None,
             lacking_logged_at: None,
             failed_logged_at: None,
-        };
-        disk_writer.count();
-        disk_writer
+        }
     }
 
     /// Works until `stop`, then finishes what was queued before it.
@@ -133,7 +135,8 @@ impl DiskWriter {
                     self.save_cost();
                 }
                 self.monitor_space();
-                self.forget_removed();
+                // The index reports its failure, and the records stay hidden.
+                let _ = self.volume.clone().catch_up(|| self.next_step());
                 self.step = None;
                 self
             };
@@ -181,44 +184,24 @@ impl DiskWriter {
                 }
                 match self.records.write(&object, self.oldest, self.active.as_ref().map(|active| active.id)) {
                     Ok(cost) => self.charge(cost),
-                    Err(error) => self.failed(&io::Error::other(error)),
+                    Err(error) => {
+                        // The index still has what this replaces.
+                        self.tiers.outdate(object.key);
+                        self.failed(&io::Error::other(error));
+                    }
                 }
                 object.set_unrecorded(false);
                 self.tiers.settle(&object);
             }
-            Job::Remove { key, body, done } => {
-                self.remove(&key, body);
-                if let Some(done) = done {
-                    let _ = done.send(());
+            Job::Remove { key, done } => {
+                if let Err(error) = self.volume.delete_outdated(&key) {
+                    self.failed(&io::Error::other(error));
                 }
+                let _ = done.send(());
             }
             Job::Flush(done) => {
                 let _ = done.send(());
             }
-        }
-    }
-
-    fn remove(&mut self, key: &Key, body: u64) {
-        match self.index.delete(key, body) {
-            Ok(()) => drop(self.tiers.removed.lock().remove(&body)),
-            Err(error) => {
-                self.tiers.remove_later(*key, body);
-                self.failed(&io::Error::other(error));
-            }
-        }
-    }
-
-    /// Deletes records whose removal was deferred by a stall.
-    fn forget_removed(&mut self) {
-        if self.disk.is_resting() {
-            return;
-        }
-        let removed = self.tiers.removed.lock();
-        let late: Vec<_> = removed.iter().filter_map(|(body, key)| Some(((*key)?, *body))).collect();
-        drop(removed);
-        for (key, body) in late {
-            self.next_step();
-            self.remove(&key, body);
         }
     }
 
@@ -259,7 +242,7 @@ impl DiskWriter {
         // Bytes left by a failed write count against the cap too.
         active.size.file += len;
         self.disk.segments.set_size(active.id, active.size);
-        self.tiers.counters.disk_bytes.add(len);
+        self.volume.meters.written.add(len);
         let segment = active.id;
         if let Err(error) = written {
             self.active = None;
@@ -301,7 +284,6 @@ impl DiskWriter {
             }
             self.delete(oldest)?;
         }
-        self.count();
         Ok(())
     }
 
@@ -325,7 +307,6 @@ impl DiskWriter {
             self.delete(oldest)?;
             deleted += length;
         }
-        self.count();
         Ok(deleted)
     }
 
@@ -337,7 +318,7 @@ impl DiskWriter {
         }
         let deleted = self.delete_oldest(lacking)?;
         if deleted > 0 && is_due(&mut self.lacking_logged_at) {
-            let dir = self.tiers.settings.dir.display();
+            let dir = self.volume.settings.dir.display();
             tracing::warn!(
                 %dir, disk_bytes_max = self.disk_bytes_max,
                 "the disk is nearly full: the oldest stored bodies are dropped, so that the purge log has space"
@@ -357,7 +338,7 @@ impl DiskWriter {
         let held = self.disk.segments.cost();
         let reserve = RESERVE_BYTES.min(held / 4);
         self.disk_bytes_max = self.disk_bytes_max.min(held - reserve);
-        let dir = self.tiers.settings.dir.display();
+        let dir = self.volume.settings.dir.display();
         tracing::warn!(%dir, disk_bytes_max = self.disk_bytes_max, "a disk quota is smaller than `disk_bytes_max` and limits the cache");
         self.delete_oldest(reserve).map(drop)
     }
@@ -374,8 +355,7 @@ impl DiskWriter {
             tracing::debug!(%error, "no segment is left to delete");
         }
         self.save_cost();
-        self.tiers.counters.index_bytes.set(self.index.file_bytes());
-        self.tiers.counters.disk_objects.set(self.index.objects_estimate());
+        self.volume.measure();
         while self.oldest < self.kept_from && now.elapsed() < FORGET_FOR {
             if let Err(error) = self.reclaim(self.oldest) {
                 tracing::debug!(%error, "the index still refers to deleted segments");
@@ -428,17 +408,13 @@ impl DiskWriter {
 
     fn failed(&mut self, error: &io::Error) {
         self.tiers.counters.disk_write_errors.add(1);
+        self.volume.meters.write_errors.add(1);
         let now = Instant::now();
         self.disk.rest_until(Some(now + RETRY_AFTER));
         if is_due(&mut self.failed_logged_at) {
-            let dir = self.tiers.settings.dir.display();
+            let dir = self.volume.settings.dir.display();
             tracing::warn!(%error, %dir, "the disk tier cannot be written; bodies are kept in memory only");
         }
-    }
-
-    fn count(&self) {
-        self.tiers.counters.disk_bytes.set(self.disk.segments.bytes());
-        self.tiers.counters.segments.set(self.disk.segments.count());
     }
 }
 

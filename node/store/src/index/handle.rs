@@ -61,7 +61,7 @@ pub(in super::super) struct Failure {
     /// The error of the first failed write.
     pub error: String,
     /// Files of the index are damaged.
-    is_damage: bool,
+    pub is_damage: bool,
     /// The error of the last attempt to reopen.
     pub reopening: Option<String>,
 }
@@ -106,6 +106,10 @@ impl Handle {
     /// Do not call this while holding a guard: it would deadlock with a pending reopen.
     pub fn db(&self) -> Result<DbGuard<'_>, IndexError> {
         RwLockReadGuard::try_map(self.db.read(), Option::as_ref).map_err(|_| self.failing())
+    }
+
+    pub fn close(&self) {
+        *self.db.write() = None;
     }
 
     /// Returns `None` instead of waiting.

@@ -10,6 +10,7 @@
 //! | `shields/` and a region | its shields, and the entry that set them |
 //! | `service/` and a name | the latest value of a service, or a record encoded as one |
 //! | `oldest_segment` | the first segment that may be named |
+//! | `volume/` and a number | a volume whose objects these logs cover: see `volumes/ledger.rs` |
 //! | `tally` | the checkpoint: see [`startup`](super::startup) |
 //!
 //! Entries and their effects are written in one atomic, synced batch. An unreadable value is an error, not a miss,
@@ -381,7 +382,7 @@ pub(super) fn catalog(db: &Opened) -> Result<Catalog, IndexError> {
 }
 
 /// The values in `meta` under a key prefix, with the rest of each key.
-fn named(db: &Opened, prefix: &[u8]) -> Result<Vec<(String, Vec<u8>)>, IndexError> {
+pub(super) fn named(db: &Opened, prefix: &[u8]) -> Result<Vec<(String, Vec<u8>)>, IndexError> {
     let mut found = Vec::new();
     let mode = IteratorMode::From(prefix, Direction::Forward);
     for item in db.iterator_cf(db.family(META), mode) {
@@ -412,6 +413,6 @@ fn region_name(region: &Region) -> Vec<u8> {
 }
 
 /// A key after all keys with this prefix.
-fn past(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn past(prefix: &[u8]) -> Vec<u8> {
     [prefix, &PAST_ALL].concat()
 }

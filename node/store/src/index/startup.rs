@@ -24,9 +24,10 @@ use super::{
         codec,
         errors::{IndexError, OpenError},
     },
-    AppliedState, Index, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS, StartupState, Tuning,
+    AppliedState, Index, META, OLDEST_SEGMENT, Opened, StartupState, Tuning,
     handle::{self, Handle},
-    logs::{APPLIED, CHECKPOINT, FLOORS, OWN, PAST_ALL, STARTS, catalog, meta, put_known},
+    logs::{APPLIED, CHECKPOINT, FLOORS, OWN, STARTS, catalog, meta, put_known},
+    volumes::{delete_objects, delete_volumes},
 };
 
 /// The counts that a complete index must match.
@@ -114,9 +115,8 @@ impl Index {
                 "the index is damaged, and acknowledged purges are lost with its end: all that is cached on disk is \
                  dropped; the purges come again from other nodes"
             );
-            for family in [OBJECTS, SEGMENTS] {
-                batch.delete_range_cf(db.family(family), &[][..], &PAST_ALL[..]);
-            }
+            delete_objects(db, &mut batch);
+            delete_volumes(db, &mut batch);
             // The lost entries may be known elsewhere, so their ids must not be reused.
             batch.delete_cf(db.family(META), OWN);
             startup.own = None;

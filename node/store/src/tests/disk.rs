@@ -292,7 +292,7 @@ async fn a_record_that_cannot_be_read_is_a_miss_and_is_deleted() {
 async fn the_cache_gives_back_what_purges_need_of_the_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
-    let taken = &store.0.tiers.disk.as_ref().expect("has one").free_space.taken;
+    let taken = &store.0.tiers.disk(0).expect("has one").free_space.taken;
     for number in 0..20 {
         put(&store, &number.to_string(), &content(number, 100_000)).await;
     }

@@ -63,10 +63,13 @@ async fn bodies_arrive_while_no_write_returns() {
     hang.end();
     until("the disk is written again", async || {
         put(&store, "new", &content(3, 9_000)).await;
-        store.stats().disk_problem.is_none() && !store.0.tiers.disk.as_ref().expect("has one").is_resting()
+        store.stats().disk_problem.is_none() && !store.0.tiers.disk(0).expect("has one").is_resting()
     })
     .await;
-    until("what was removed is off the disk", async || store.0.tiers.removed.lock().is_empty()).await;
+    until("what was removed is off the disk", async || {
+        store.0.tiers.volumes.open()[0].member.outdated.is_empty()
+    })
+    .await;
     put(&store, "last", &content(4, 9_000)).await;
     let store = reopen(store, dir.path()).await;
     assert!(find(&store, "gone").await.is_none());

@@ -131,7 +131,11 @@ async fn the_sweeper_frees_what_is_purged_or_too_old_and_then_the_purges() {
     let old = NewObject { head: head(NOW - 1_000), ..new("old", &store, None) };
     put_new(&store, old, &content(1, 500)).await;
     store.write(Change::Purge(purge_of(url("purged"), Mode::Hard)), 0, NOW).await.expect("purges");
-    let sweeper = Sweeper { tiers: store.0.tiers.clone(), purges: store.0.purges.clone() };
+    let sweeper = Sweeper {
+        tiers: store.0.tiers.clone(),
+        purges: store.0.purges.clone(),
+        index: store.0.tiers.index.clone(),
+    };
     let lifetime = store.0.tiers.settings.object_lifetime_max_ms;
     sweeper.walk(NOW + lifetime - 500, Duration::ZERO).await.expect("sweeps");
     let recorded = |text: &str| store.0.tiers.index.variants(&Key::of(text)).expect("reads").len();
