@@ -63,6 +63,11 @@ impl Record<'_> {
         Subject { service: &self.service, url: &self.url, tags: &self.head.tags }
     }
 
+    /// Whether both answer the same requests.
+    pub fn supersedes(&self, other: &Record<'_>) -> bool {
+        self.coding == other.coding && self.head.vary == other.head.vary
+    }
+
     /// Whether the slices cover the whole body.
     pub fn is_whole(&self) -> bool {
         self.total == Some(self.slices.iter().map(|slice| u64::from(slice.len)).sum())

@@ -65,6 +65,9 @@ impl Records {
             change.segments.extend(active.filter(|_| record.slices.is_empty()));
             // Without a segment, no eviction would ever remove it.
             if !record.is_worth_keeping() || change.segments.is_empty() {
+                for (other, _) in others.iter().filter(|(_, other)| record.supersedes(other)) {
+                    self.index.delete(&object.key, *other)?;
+                }
                 return Ok(0);
             }
         }
@@ -131,9 +134,8 @@ impl Records {
     /// The other variants that answer the same requests as `record`, and the oldest if they are too many.
     fn superseded(&self, record: &Record<'_>, mut others: Vec<(u64, Record<'_>)>) -> Vec<u64> {
         others.sort_by_key(|(_, other)| Reverse(other.head.response_ms));
-        let (same, different): (Vec<_>, Vec<_>) = others
-            .iter()
-            .partition(|(_, other)| other.coding == record.coding && other.head.vary == record.head.vary);
+        let (same, different): (Vec<_>, Vec<_>) =
+            others.iter().partition(|(_, other)| record.supersedes(other));
         let kept_max = self.tiers.settings.variants_max.saturating_sub(1);
         same.into_iter().chain(different.into_iter().skip(kept_max)).map(|(id, _)| *id).collect()
     }
