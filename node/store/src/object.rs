@@ -68,6 +68,8 @@ pub struct Object {
     dropped: AtomicBool,
     /// The record is not written yet, so the object must stay in memory.
     unrecorded: AtomicBool,
+    /// It was committed, and has not settled since.
+    pub(super) is_new: AtomicBool,
 }
 
 impl Object {
@@ -88,6 +90,7 @@ impl Object {
             checked: AtomicU64::new(u64::MAX),
             dropped: AtomicBool::new(false),
             unrecorded: AtomicBool::new(false),
+            is_new: AtomicBool::new(false),
         }
     }
 
@@ -106,6 +109,7 @@ impl Object {
             checked: AtomicU64::new(u64::MAX),
             dropped: AtomicBool::new(false),
             unrecorded: AtomicBool::new(false),
+            is_new: AtomicBool::new(false),
         }
     }
 

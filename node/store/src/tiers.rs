@@ -255,6 +255,7 @@ impl Tiers {
     pub fn put(self: &Arc<Self>, object: &Arc<Object>, beside: Option<Arc<Variants>>) {
         let mut stripe = self.stripe(&object.key).lock();
         stripe.changed(&object.key);
+        object.is_new.store(true, Relaxed);
         let others = self.ready(&object.key, &stripe).or(beside);
         let mut objects = vec![object.clone()];
         for other in others.iter().flat_map(|variants| &variants.objects) {
@@ -288,6 +289,7 @@ impl Tiers {
 
     /// Reweighs a key's variants after a body became final, and packs them if possible.
     pub fn settle(&self, object: &Arc<Object>) {
+        object.is_new.store(false, Relaxed);
         object.body.settle();
         let mut stripe = self.stripe(&object.key).lock();
         stripe.changed(&object.key);

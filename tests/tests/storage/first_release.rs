@@ -26,7 +26,7 @@ fn archive() -> PathBuf {
     workspace().join("tests/fixtures/first-release.tar.gz")
 }
 
-fn tar(arguments: &[&str], dir: &Path) {
+pub fn tar(arguments: &[&str], dir: &Path) {
     let status = Command::new("tar").args(arguments).current_dir(dir).status().expect("there is tar");
     assert!(status.success(), "tar {arguments:?}: {status}");
 }

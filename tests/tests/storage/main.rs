@@ -4,5 +4,6 @@ mod first_release;
 mod large_objects;
 mod prefill;
 mod push;
+mod released_cache;
 mod restart;
 mod s3;

@@ -5,7 +5,7 @@
 
 mod free_space;
 mod read_pool;
-mod records;
+pub(super) mod records;
 mod segments;
 mod sketch;
 mod writer;

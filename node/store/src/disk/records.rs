@@ -1,6 +1,10 @@
 //! How the disk's writer changes records. The cost of a change does not grow with the object. Every call blocks.
 
-use std::{borrow::Cow, cmp::Reverse, sync::Arc};
+use std::{
+    borrow::Cow,
+    cmp::Reverse,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use starling_proto::{Key, cache::credentials};
 
@@ -17,14 +21,14 @@ use crate::{
 /// A body of up to so many slices has them in its record, so that one read finds it. A longer one has them in rows.
 const INLINE_SLICES_MAX: usize = 64;
 
-pub(super) struct Records {
+pub(crate) struct Records {
     pub tiers: Arc<Tiers>,
     pub volume: Arc<Volume>,
     pub index: SharedIndex,
 }
 
 /// What an object has in a segment that is being evicted.
-pub(super) struct Resident {
+pub(crate) struct Resident {
     /// Its `slices` are only some of those in other segments.
     pub record: Record<'static>,
     /// The slices in the segment, ascending.
@@ -45,6 +49,9 @@ impl Records {
         let id = object.body.id();
         let mut others = self.index.records(&object.key)?;
         let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
+        if known.is_none() && !self.is_current(object) {
+            return Ok(0);
+        }
         let mut record = Record {
             key_text: (&object.key_text).into(),
             service: (&*object.service).into(),
@@ -67,6 +74,7 @@ impl Records {
             if !record.is_worth_keeping() || change.segments.is_empty() {
                 for (other, _) in others.iter().filter(|(_, other)| record.supersedes(other)) {
                     self.index.delete(&object.key, *other)?;
+                    self.volume.deleted(object.key, *other);
                 }
                 return Ok(0);
             }
@@ -116,6 +124,14 @@ impl Records {
         self.arrange(&mut record, &mut change, next);
         let cost = self.index.change(&change, Some(&record))?;
         Ok(if moved.is_empty() { 0 } else { cost.record + cost.rows })
+    }
+
+    /// Readers go on filling a body that has left memory, where it would have learnt that it was replaced.
+    fn is_current(&self, object: &Object) -> bool {
+        let (key, id) = (&object.key, object.body.id());
+        object.is_new.load(Relaxed)
+            || self.tiers.body_in_memory(key, id).is_some()
+            || self.tiers.has_whole(key, id)
     }
 
     /// Orders the slices of a record, and turns them into rows if the body is long.

@@ -4,12 +4,6 @@ use std::os::unix::fs::MetadataExt;
 
 use super::{super::record::Record, *};
 
-/// Bytes that this thread has read from files.
-fn read_bytes() -> u64 {
-    let io = std::fs::read_to_string("/proc/thread-self/io").expect("Linux tells it");
-    io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("has the count")
-}
-
 fn disk_usage(dir: &Path) -> u64 {
     let files =
         ["index", "segments"].into_iter().flat_map(|part| std::fs::read_dir(dir.join(part)).expect("reads"));
@@ -37,11 +31,11 @@ fn a_lookup_in_a_large_index_reads_a_block_or_two() {
     let key = |number: u64| Key::from_bytes(u128::from(number).to_be_bytes());
     (0..600_000).for_each(|number| index.put_raw(&key(2 * number), 1, &value));
     index.compact();
-    let before = read_bytes();
+    let before = thread_io("rchar");
     for number in (0..1_000).map(|step| step * 1_199) {
         assert_eq!(index.variants(&key(number)).expect("reads").is_empty(), number % 2 == 1);
     }
-    let each = (read_bytes() - before) / 1_000;
+    let each = (thread_io("rchar") - before) / 1_000;
     assert!(each < 16 << 10, "a lookup read {each} bytes");
 }
 

@@ -13,7 +13,9 @@ mod hits;
 mod logs;
 mod model;
 mod purging;
+mod rows;
 mod surveys;
+mod volume_model;
 
 use std::{
     path::Path,
@@ -162,6 +164,12 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
         assert!(begun.elapsed() < Duration::from_secs(60), "not yet: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// The bytes that this thread has read from files (`rchar`) or written to them (`wchar`).
+fn thread_io(name: &str) -> u64 {
+    let io = std::fs::read_to_string("/proc/thread-self/io").expect("Linux tells it");
+    io.lines().find_map(|line| line.strip_prefix(name)?[2..].parse().ok()).expect("has the count")
 }
 
 /// Copies what a data directory holds.
