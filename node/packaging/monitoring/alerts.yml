@@ -48,6 +48,14 @@ groups:
           runbook: >-
             Check `starling status` and `dmesg`. The node serves from memory and from the origins, and recovers when the disk
             accepts writes again. If the disk is full, free some space. If it is broken, stop the node and replace it.
+      - alert: StarlingVolumeDown
+        expr: starling_volume_state{state=~"missing|failed|stalled|full"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The cache volume {{ $labels.volume }} of {{ $labels.instance }} is {{ $labels.state }}.
+          runbook: >-
+            `starling status` names the cause. The node uses its other disks, and takes this one back once it works.
 
   - name: starling-purges
     rules:

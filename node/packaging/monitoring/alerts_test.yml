@@ -21,6 +21,8 @@ tests:
       - {series: 'starling_index_failing{job="starling", instance="a"}', values: '0x20'}
       - {series: 'starling_disk_write_errors_total{job="starling", instance="a"}', values: '0x20'}
       - {series: 'starling_disk_stalled{job="starling", instance="b"}', values: '1x20'}
+      - {series: 'starling_volume_state{job="starling", instance="a", volume="/mnt/a", state="ok"}', values: '1x20'}
+      - {series: 'starling_volume_state{job="starling", instance="b", volume="/mnt/a", state="missing"}', values: '1x20'}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 5m
@@ -28,6 +30,7 @@ tests:
           - {labels: '{alertname="StarlingNodeGone", instance="b"}', value: 1}
           - {labels: '{alertname="StarlingOpenFilesNearLimit", instance="a"}', value: 1}
           - {labels: '{alertname="StarlingDiskFailing", instance="b"}', value: 1}
+          - {labels: '{alertname="StarlingVolumeDown", instance="b"}', value: 1}
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname="StarlingMemoryNearLimit"})
         eval_time: 12m
         exp_samples:

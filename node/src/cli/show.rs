@@ -49,7 +49,7 @@ pub(super) use self::{
     visitors::{rum, steering},
     why::why,
 };
-use crate::{admin::StatusReport, config::Config, output::print_line};
+use crate::{admin::StatusReport, config::Config, output::print_line, store::DiskStatus};
 
 /// Prints `answer` as JSON, or formats it with `human`.
 pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
@@ -69,6 +69,18 @@ fn read<T: serde::de::DeserializeOwned>(answer: &Value, render: impl FnOnce(T) -
 pub(super) fn reloaded(answer: &Value) -> String {
     let notes = answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
     std::iter::once("reloaded").chain(notes).collect::<Vec<_>>().join("\n")
+}
+
+fn volume(disk: DiskStatus) -> String {
+    let mut line = format!("{}: {}", disk.path, disk.state);
+    if disk.bytes_max > 0 {
+        let _ = write!(line, ", {} of {}", size(disk.bytes), size(disk.bytes_max));
+    }
+    let _ = write!(line, ", {} written in a day", size(disk.written_bytes_day));
+    for (kind, latency) in [("reads", disk.read_latency_us), ("writes", disk.write_latency_us)] {
+        line.extend(latency.map(|micros| format!(", {kind} {:.2} ms", micros as f64 / 1e3)));
+    }
+    line
 }
 
 pub(super) fn status(answer: &Value) -> String {
@@ -107,6 +119,9 @@ pub(super) fn status(answer: &Value) -> String {
             "disk    {}",
             tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max)
         );
+        for disk in answer["disks"].as_array().into_iter().flatten() {
+            let _ = writeln!(text, "volume  {}", read(disk, volume));
+        }
         for (region, version) in &s.versions {
             let _ = writeln!(
                 text,

@@ -127,6 +127,11 @@ impl Store {
         self.0.disks.diagnosis()
     }
 
+    /// What the open disks beside the data directory can hold.
+    pub fn volume_bytes_max(&self) -> u64 {
+        self.sum(|volume| if volume.is_first() { 0 } else { volume.capacity })
+    }
+
     /// The most that [`give_back`](Self::give_back) can free.
     pub fn data_dir_body_bytes(&self) -> u64 {
         self.0.tiers.volumes.first().map_or(0, |volume| volume.disk.segments.bytes())

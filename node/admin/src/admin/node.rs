@@ -60,8 +60,12 @@ pub(super) async fn status(
         );
         report.problems = problems.iter().map(ToString::to_string).collect();
     }
-    let paths = if permit.services().is_none() { api.state.paths() } else { Vec::new() };
-    Json(WithPaths { report: DiagnosedStatus::new(report, problems), paths })
+    let (paths, disks) = if permit.services().is_none() {
+        (api.state.paths(), api.state.control.disks())
+    } else {
+        Default::default()
+    };
+    Json(WithPaths { report: DiagnosedStatus::new(report, problems, disks), paths })
 }
 
 pub(super) async fn warm(

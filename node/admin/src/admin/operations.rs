@@ -75,6 +75,11 @@ pub trait Control: Send + Sync {
         None
     }
 
+    /// The disks of the cache.
+    fn disks(&self) -> Vec<starling_store::DiskStatus> {
+        Vec::new()
+    }
+
     /// The typed form of `problems` in the status.
     fn diagnosis(&self) -> Vec<Problem> {
         Vec::new()

@@ -290,7 +290,11 @@ impl AdminState {
             routes.pops.truncate(1);
             routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
         }
-        let status = DiagnosedStatus::new(status, self.control.diagnosis().into_iter().take(ROWS_MAX));
+        let status = DiagnosedStatus::new(
+            status,
+            self.control.diagnosis().into_iter().take(ROWS_MAX),
+            self.control.disks(),
+        );
         json!(NodeReport {
             status: WithPaths { report: status, paths: self.paths().into_iter().take(PATHS_MAX).collect() },
             routes: routes.map(WithAliases),

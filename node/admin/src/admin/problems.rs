@@ -1,10 +1,11 @@
-//! The member `diagnosis` of the status.
+//! The members of the status that the released struct lacks.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_base::problem::Problem;
+use starling_store::DiskStatus;
 
 use super::{Severity, StatusReport};
 
@@ -16,6 +17,9 @@ pub(super) struct DiagnosedStatus {
     /// The same faults as `problems`, for programs. Earlier releases have none.
     #[serde(default)]
     diagnosis: Vec<ProblemReport>,
+    /// The disks of the cache. A token for some services sees none.
+    #[serde(default)]
+    disks: Vec<DiskStatus>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -33,11 +37,15 @@ struct ProblemReport {
 }
 
 impl DiagnosedStatus {
-    pub fn new(status: StatusReport, problems: impl IntoIterator<Item = Problem>) -> Self {
+    pub fn new(
+        status: StatusReport,
+        problems: impl IntoIterator<Item = Problem>,
+        disks: Vec<DiskStatus>,
+    ) -> Self {
         let report = |Problem { code, is_failure, text, remedy, subject, check, .. }| {
             let severity = if is_failure { Severity::Failure } else { Severity::Warning };
             ProblemReport { code, severity, text, remedy, subject: subject.into_iter().collect(), check }
         };
-        Self { status, diagnosis: problems.into_iter().map(report).collect() }
+        Self { status, disks, diagnosis: problems.into_iter().map(report).collect() }
     }
 }

@@ -73,6 +73,10 @@ impl Control for NodeControl {
         Some(&self.reporter.checker)
     }
 
+    fn disks(&self) -> Vec<crate::store::DiskStatus> {
+        self.reporter.store.disks()
+    }
+
     fn diagnosis(&self) -> Vec<Problem> {
         self.reporter.diagnosis()
     }

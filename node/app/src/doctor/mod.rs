@@ -70,7 +70,8 @@ impl Examiner {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = Arc::new(permit.map_err(|_| "it is busy with other examinations, or its disk hangs")?);
         let (status, service) = (self.reporter.report(), request.service.as_deref());
-        let (this, held, used_bytes) = (Arc::clone(&self), Arc::clone(&permit), status.store.disk_bytes);
+        let (this, held, used_bytes) =
+            (Arc::clone(&self), Arc::clone(&permit), self.reporter.store.data_dir_body_bytes());
         let addresses = request.addresses;
         // A disk that hangs keeps the thread, and with it the permit.
         let of_machine = spawn_blocking(move || {

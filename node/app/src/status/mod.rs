@@ -156,7 +156,7 @@ impl Reporter {
                 memory_bytes_max: self.store_limits.0,
                 disk_objects: counters.disk_objects.get(),
                 disk_bytes: counters.disk_bytes.get() + counters.index_bytes.get(),
-                disk_bytes_max: self.store_limits.1,
+                disk_bytes_max: self.store_limits.1.saturating_add(self.store.volume_bytes_max()),
                 evictions: stats.memory_evictions + counters.slices_evicted.get(),
                 damaged_slices: counters.slices_damaged.get(),
                 purge_selectors: stats.purge_selectors,

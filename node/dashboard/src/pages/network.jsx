@@ -12,6 +12,7 @@ export const Network = ({ mesh }) => (
       <Pop key={pop.id} pop={pop} mesh={mesh} />
     ))}
     {mesh.nodes.some((node) => routesOf(node)?.weights.pops.length) && <Choice />}
+    <Disks nodes={mesh.nodes} />
     <Paths nodes={mesh.nodes} />
     {mesh.nodes.some((node) => routesOf(node)?.adverts.length) && <Blackholes />}
   </>
@@ -65,6 +66,41 @@ function Pop({ pop, mesh }) {
       )}
       {pop.routes && <Routes nodes={pop.live.filter(routesOf)} />}
     </Card>
+  );
+}
+
+const DISK_TONES = { ok: 'good', opening: 'info', closing: 'info' };
+
+const DISKS = [
+  {
+    title: 'Disk',
+    cell: ({ node, path }) => (
+      <>
+        <b>{path}</b>
+        <small>{node}</small>
+      </>
+    ),
+  },
+  { title: 'State', cell: ({ state }) => <Badge tone={DISK_TONES[state] ?? 'bad'} text={state} /> },
+  {
+    title: 'Use',
+    kind: 'number',
+    cell: (disk) => (disk.bytes_max ? <Meter ratio={disk.bytes / disk.bytes_max}>{bytes(disk.bytes)}</Meter> : '–'),
+  },
+  { title: 'Written in a day', kind: 'number', cell: (disk) => bytes(disk.written_bytes_day) },
+  { title: 'Read latency', kind: 'number', cell: (disk) => millis((disk.read_latency_us ?? NaN) / 1000) },
+  { title: 'Write latency', kind: 'number', cell: (disk) => millis((disk.write_latency_us ?? NaN) / 1000) },
+];
+
+function Disks({ nodes }) {
+  const rows = nodes.flatMap(({ node, report }) => (report?.status.disks ?? []).map((disk) => ({ node, ...disk })));
+  rows.sort((a, b) => (a.state === 'ok') - (b.state === 'ok'));
+  return (
+    rows.length > 0 && (
+      <Card title="Disks">
+        <Table columns={DISKS} rows={rows} pageSize={20} />
+      </Card>
+    )
   );
 }
 

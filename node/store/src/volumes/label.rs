@@ -17,7 +17,8 @@ use starling_proto::{
 const BYTES_MAX: usize = 1 << 20;
 
 /// A label is overwritten in place, which works on a full disk, so the end of a longer one may follow it.
-const CODEC: Codec<BYTES_MAX> = Codec { version: 1, bytes_max: BYTES_MAX, trailing: Trailing::Skipped };
+pub(super) const CODEC: Codec<BYTES_MAX> =
+    Codec { version: 1, bytes_max: BYTES_MAX, trailing: Trailing::Skipped };
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Label {

@@ -117,3 +117,31 @@ impl Ledger {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use starling_proto::purge::{Region, Version};
+
+    use super::{super::label::CODEC, *};
+
+    #[test]
+    fn stored_entries_and_labels_stay_readable() {
+        let entry: Entry =
+            crate::codec::decode(b"\x02\x07\x80\x09\x010123456789abcdef\x05").expect("decodes");
+        assert!(
+            entry
+                == Entry {
+                    start: 7,
+                    number: 128,
+                    id: 9,
+                    outdated: vec![(Key::from_bytes(*b"0123456789abcdef"), 5)]
+                }
+        );
+        let label: Label =
+            CODEC.decode(b"\x01\x09\x07\x01\x02eu\x03\x04 the end of a longer one").expect("decodes");
+        assert_eq!(
+            (label.id, label.start, label.applied.get(&Region::new("eu"))),
+            (9, 7, Some(Version { epoch: 3, index: 4 }))
+        );
+    }
+}

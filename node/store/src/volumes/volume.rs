@@ -41,7 +41,7 @@ pub(crate) struct Volume {
     pub meters: Arc<Meters>,
     pub member: Arc<Member>,
     /// The cap, or the size of the file system if that is less.
-    pub(super) capacity: u64,
+    pub capacity: u64,
     is_full: AtomicBool,
     caught_up_at: Mutex<Option<Instant>>,
 }
@@ -114,6 +114,10 @@ impl Volume {
         ((hash as f64 / u64::MAX as f64).ln().abs() / self.capacity as f64).to_bits()
     }
 
+    pub fn is_first(&self) -> bool {
+        self.member.number == FIRST
+    }
+
     pub fn is_readable(&self) -> bool {
         self.health.reads.stalled().is_none()
     }
@@ -157,7 +161,7 @@ impl Volume {
 
     /// Notes that a record was deleted because it is outdated.
     pub fn deleted(&self, key: Key, body: u64) {
-        if self.member.number != FIRST {
+        if !self.is_first() {
             self.member.outdated.deleted(key, body);
         }
     }
