@@ -7,3 +7,4 @@ mod push;
 mod released_cache;
 mod restart;
 mod s3;
+mod volumes;

@@ -16,6 +16,7 @@ mod purging;
 mod rows;
 mod surveys;
 mod volume_model;
+mod volumes;
 
 use std::{
     path::Path,
