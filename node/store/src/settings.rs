@@ -79,7 +79,7 @@ impl VolumeSize {
                 Some(number) => {
                     number.trim().parse().ok().filter(|n| (1..=100).contains(n)).map(Self::Percent)
                 }
-                None => units::bytes(text).filter(|bytes| *bytes >= 1 << 20).map(Self::Bytes),
+                None => units::parse_bytes(text).ok().filter(|bytes| *bytes >= 1 << 20).map(Self::Bytes),
             }
         })
     }
