@@ -100,7 +100,7 @@ impl Ledger {
         &self,
         written: &mut Option<Vec<Entry>>,
         tiers: &Tiers,
-        outdated: fn(&Member) -> Option<Vec<(Key, u64)>>,
+        outdated: impl Fn(&Member) -> Option<Vec<(Key, u64)>>,
     ) {
         let mut entries = Vec::new();
         for member in tiers.volumes.members.load().iter().filter(|member| member.number != FIRST) {

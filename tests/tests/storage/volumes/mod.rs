@@ -150,7 +150,11 @@ async fn under_load_and_purges_one_of_three_disks_fails_hangs_fills_and_returns(
             )
             .await;
             node.metric_is("starling_problems", &[("code", "VolumeDown")], 1.0).await;
-            node.metric_is("starling_fence_valid", &[], 1.0).await;
+            until("the node is fenced", async || {
+                let status = node.admin_json("/v1/status").await;
+                (status["fence_valid"] == true).then_some(()).ok_or(status.to_string())
+            })
+            .await;
             for (number, path) in changed.iter().enumerate() {
                 site.change(&node, path, number % 2 == 0).await;
             }
