@@ -13,6 +13,7 @@ use starling_proto::UnixMs;
 use tokio::{
     io::BufReader,
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
@@ -23,6 +24,7 @@ use tracing::{debug, info, warn};
 use super::{
     Inner,
     auth::HandshakeError,
+    control::run_on,
     dial,
     events::Greeting,
     frame::{Expect, Frame, FrameError, Framed},
@@ -48,8 +50,17 @@ struct Admitted {
 }
 
 impl Inner {
+    pub(super) async fn run(self: &Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+        let runtime = self.control.as_ref().map_or_else(Handle::current, |control| control.runtime.clone());
+        let upkeep = async { tokio::join!(self.prune(), self.keep_warm()) };
+        tokio::join!(
+            run_on(&runtime, self.clone().accept(listener, stop.clone())),
+            stop.run_until_cancelled(upkeep)
+        );
+    }
+
     /// Accepts until `stop`, then closes each connection when its requests finish or time out.
-    pub(super) async fn accept(self: &Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+    async fn accept(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let tcp = listen::accept(&listener, &stop, None, |(stream, address)| {
             let handshake = self.permit(&self.handshakes, address)?;
             Some(self.clone().serve_tcp(stream, address, handshake))
@@ -58,8 +69,7 @@ impl Inner {
             let (incoming, handshake) = self.admit_quic(incoming)?;
             Some(self.clone().serve_quic(incoming, handshake))
         });
-        let upkeep = async { tokio::join!(self.prune(), self.keep_warm()) };
-        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(upkeep));
+        let (tcp, quic) = tokio::join!(tcp, quic);
         drop(listener);
         self.stopping.cancel();
         tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
@@ -144,25 +154,47 @@ impl Inner {
         {
             return debug!(%address, node = %id, %error, "a peer disconnected during the handshake");
         }
-        let idle_timeout = self.settings.idle_timeout + IDLE_GRACE;
-        loop {
-            let request = tokio::select! {
-                biased;
-                request = timeout(idle_timeout, framed.next(Expect::Request)) => request,
-                () = self.stopping.cancelled() => return,
-            };
-            let answered = match request {
-                Ok(Ok(Some(request))) => self.answer(&mut framed, &admitted, request).await,
-                Ok(Ok(None)) | Err(_) => return,
-                Ok(Err(error)) => Err(Cut::Frame(error)),
-            };
-            if let Err(cut) = answered {
-                return self.cut(&admitted, &cut);
-            }
-            if self.stopping.is_cancelled() {
-                return;
-            }
+        let mut next = self.next_request(&mut framed, &admitted).await;
+        while let Some(request) = next.take_if(|request| !self.is_for_clients(request)) {
+            next = self.answer_and_read(&mut framed, &admitted, request).await;
         }
+        let Some(control) = self.control.clone().filter(|_| next.is_some()) else { return };
+        framed.move_to(&control.clients);
+        let rest = async move {
+            while let Some(request) = next {
+                next = self.answer_and_read(&mut framed, &admitted, request).await;
+            }
+        };
+        run_on(&control.clients, Box::pin(rest)).await;
+    }
+
+    /// Whether a request takes its connection off the control plane.
+    fn is_for_clients(&self, request: &Frame) -> bool {
+        self.control.is_some()
+            && match request {
+                Frame::Call(call) => self.control_of(call).is_none(),
+                other => matches!(other, Frame::Fetch(_)),
+            }
+    }
+
+    /// Answers a request over TCP, and returns the next one unless the connection ends.
+    async fn answer_and_read(
+        self: &Arc<Self>,
+        framed: &mut Framed,
+        admitted: &Admitted,
+        request: Frame,
+    ) -> Option<Frame> {
+        self.answer(framed, admitted, request).await.map_err(|cut| self.cut(admitted, &cut)).ok()?;
+        if self.stopping.is_cancelled() { None } else { self.next_request(framed, admitted).await }
+    }
+
+    async fn next_request(&self, framed: &mut Framed, admitted: &Admitted) -> Option<Frame> {
+        let request = tokio::select! {
+            biased;
+            request = timeout(self.settings.idle_timeout + IDLE_GRACE, framed.next(Expect::Request)) => request.ok()?,
+            () = self.stopping.cancelled() => return None,
+        };
+        request.map_err(|error| self.cut(admitted, &Cut::Frame(error))).ok()?
     }
 
     async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, handshake: ConnectionPermit) {

@@ -19,7 +19,7 @@ use starling_proto::{
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Inner,
+    ControlPlane, Inner,
     connections::Use,
     error::{AskError, AskErrorKind},
     events::Greeting,
@@ -102,6 +102,7 @@ struct InFlight {
     /// `None` once the response has ended or failed.
     framed: Option<Framed>,
     place: Slot,
+    is_control: bool,
 }
 
 impl InFlight {
@@ -147,7 +148,7 @@ impl InFlight {
             && framed.is_connection()
             && framed.is_clean()
         {
-            self.peer.pool.keep(framed, self.address);
+            self.peer.pool_of(self.is_control).keep(framed, self.address);
         }
     }
 }
@@ -169,6 +170,7 @@ struct OutboundRequest<'a> {
     /// Whether it may be sent again although the peer may have it.
     is_safe: bool,
     of: Use,
+    control: Option<&'a ControlPlane>,
     peer: &'a Arc<PeerEntry>,
     request: Bytes,
     within: Duration,
@@ -196,6 +198,7 @@ impl Inner {
             far_tcp,
             is_safe: matches!(&*fetch.request.method, "GET" | "HEAD"),
             of: Use::Fetch,
+            control: None,
             peer: &peer,
             request,
             within: self.settings.ack_timeout,
@@ -205,7 +208,8 @@ impl Inner {
         let (framed, first) = self.put(outbound).await?;
         let (link, address) = (self.clone(), far_tcp.unwrap_or(to.address));
         let quic = (far_tcp.is_some() && framed.is_connection()).then_some(to);
-        let mut request = InFlight { link, peer, address, quic, framed: Some(framed), place };
+        let mut request =
+            InFlight { link, peer, address, quic, framed: Some(framed), place, is_control: false };
         match first {
             Frame::Working => Ok(PendingResponse { request, head: None }),
             Frame::Answer(head) => Ok(PendingResponse { request, head: Some(head) }),
@@ -244,11 +248,13 @@ impl Inner {
                 | wire::Call::Lookups(_)
                 | wire::Call::FullLookups(_)
         );
+        let control = self.control_of(call);
         let outbound = OutboundRequest {
             to,
             far_tcp: None,
             is_safe: false,
             of: Use::Call,
+            control,
             peer: &peer,
             request,
             within,
@@ -259,7 +265,15 @@ impl Inner {
             .await
             .unwrap_or_else(|_| Err(self.failed(&peer, AskErrorKind::Silent)))?;
         let (link, address) = (self.clone(), to.address);
-        let mut request = InFlight { link, peer, address, quic: None, framed: Some(framed), place };
+        let mut request = InFlight {
+            link,
+            peer,
+            address,
+            quic: None,
+            framed: Some(framed),
+            place,
+            is_control: control.is_some(),
+        };
         match first {
             Frame::Reply(reply) => {
                 request.over();
@@ -300,6 +314,9 @@ impl Inner {
         let hello = timeout(within, exchange).await.unwrap_or(Err(AskErrorKind::Silent));
         let hello = hello.map_err(|kind| self.failed(&peer, kind))?;
         if framed.is_clean() {
+            if let Some(control) = &self.control {
+                framed.move_to(&control.clients);
+            }
             peer.pool.keep(framed, address);
         }
         Ok(Greeting { from: id, address, hello })
@@ -351,7 +368,7 @@ impl Inner {
                 }
                 Err(AskErrorKind::Broken) if !is_fresh && may_be_stale => {
                     may_be_stale = false;
-                    peer.pool.clear();
+                    peer.pool_of(outbound.control.is_some()).clear();
                 }
                 Err(kind @ AskErrorKind::NotAdmitted(_)) if is_far_tcp && may_fall_back => {
                     may_fall_back = false;
@@ -377,20 +394,21 @@ impl Inner {
         outbound: &OutboundRequest<'_>,
         may_be_stale: bool,
     ) -> Result<(Framed, bool), AskErrorKind> {
-        let OutboundRequest { to, far_tcp, of, peer, .. } = *outbound;
+        let OutboundRequest { to, far_tcp, of, control, peer, .. } = *outbound;
         if to.carrier == Carrier::Quic && far_tcp.is_none() {
             return self.quic_stream(peer, to.address, of).await;
         }
         let address = far_tcp.unwrap_or(to.address);
         let may_reuse = may_be_stale && !(far_tcp.is_some() && peer.tcp.lock().is_stalled());
-        let idle = may_reuse.then(|| peer.pool.take(address, self.settings.idle_timeout)).flatten();
+        let pool = peer.pool_of(control.is_some());
+        let idle = may_reuse.then(|| pool.take(address, self.settings.idle_timeout)).flatten();
         if far_tcp.is_some() && peer.pool.len() < SPARES_IN_USE {
             self.spare_taken.notify_one();
         }
         match idle {
             Some(framed) => Ok((framed, false)),
             None if far_tcp.is_some() => self.tcp_or_quic(peer, address, to.address).await,
-            None => Ok((self.open_tcp(peer, address).await?, true)),
+            None => Ok((self.open_tcp(peer, address, control).await?, true)),
         }
     }
 

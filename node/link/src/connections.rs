@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use super::{
-    Inner,
+    ControlPlane, Inner,
     error::AskErrorKind,
     frame::{Expect, Framed, HEADER_BYTES},
     peers::{CALLS_MAX, DIALS_MAX, PeerEntry},
@@ -219,7 +219,7 @@ impl Inner {
         }
         // Calls and overflow fetches never wait behind other handshakes.
         let _turn = if shared.window == OWN { Some(peer.quic.dials.acquire().await) } else { None };
-        match self.dial_quic(peer, shared.window, address).await {
+        match self.dial_quic(peer, shared, address).await {
             Ok(connection) => {
                 peer.counters.connects.add(1);
                 shared.set(connection.clone(), address);
@@ -236,7 +236,7 @@ impl Inner {
     async fn dial_quic(
         &self,
         peer: &Arc<PeerEntry>,
-        window: Window,
+        shared: &Shared,
         address: SocketAddr,
     ) -> Result<Connection, AskErrorKind> {
         let refused = |error: ConnectionError| match error {
@@ -246,7 +246,11 @@ impl Inner {
             }
             _ => AskErrorKind::Connect,
         };
-        let connecting = self.dialler.connect(address, window).map_err(|_| AskErrorKind::Connect)?;
+        let connecting = {
+            let is_for_calls = std::ptr::eq(shared, &peer.quic.calls);
+            let _runtime = self.control.as_ref().filter(|_| is_for_calls).map(ControlPlane::enter);
+            self.dialler.connect(address, shared.window).map_err(|_| AskErrorKind::Connect)?
+        };
         let connection = connecting.await.map_err(refused)?;
         let dialled = Dialled(Some(connection.clone()));
         let shown = peer_of(&connection).map_err(AskErrorKind::NotAdmitted)?;

@@ -9,7 +9,7 @@ use tokio::{io::BufReader, net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::{
-    Inner,
+    ControlPlane, Inner,
     error::AskErrorKind,
     frame::Framed,
     peers::PeerEntry,
@@ -50,12 +50,17 @@ impl Inner {
         &self,
         peer: &PeerEntry,
         address: SocketAddr,
+        control: Option<&ControlPlane>,
     ) -> Result<Framed, AskErrorKind> {
         let dialled = timeout(self.settings.connect_timeout, async {
-            let _turn = peer.dials.acquire().await;
+            let dials = if control.is_some() { &peer.control_dials } else { &peer.dials };
+            let _turn = dials.acquire().await;
             self.dial_tcp(address, Some(peer.id)).await
         });
         let (mut framed, _) = dialled.await.unwrap_or(Err(AskErrorKind::Connect))?;
+        if let Some(control) = control {
+            framed.move_to(&control.runtime);
+        }
         peer.counters.connects.add(1);
         self.auth.put_hello(&mut framed);
         Ok(framed)

@@ -11,7 +11,7 @@ use super::{error::AskErrorKind, server::Answering};
 /// Fetches that wait to be taken by the edge.
 const FETCHES_MAX: usize = 1024;
 /// Calls that wait.
-const CALLS_MAX: usize = 256;
+pub(super) const CALLS_MAX: usize = 256;
 /// Greetings that wait.
 const GREETINGS_MAX: usize = 64;
 /// Reports that wait.

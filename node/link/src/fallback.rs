@@ -130,7 +130,7 @@ impl Inner {
         let either = async {
             let opened = tokio::select! {
                 biased;
-                dialled = self.open_tcp(peer, tcp) => match dialled {
+                dialled = self.open_tcp(peer, tcp, None) => match dialled {
                     Ok(framed) => return Ok((framed, true)),
                     Err(_) => None,
                 },

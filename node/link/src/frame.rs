@@ -342,6 +342,10 @@ impl Framed {
         self.is_clean() && self.transport.is_quiet()
     }
 
+    pub(super) fn move_to(&mut self, runtime: &tokio::runtime::Handle) {
+        self.transport.move_to(runtime);
+    }
+
     /// Whether this is a TCP connection and not a QUIC stream.
     pub(super) fn is_connection(&self) -> bool {
         matches!(self.transport, Transport::Tcp(_))

@@ -9,6 +9,7 @@
 //! | [`server`] | sends keep-alives and responses |
 //! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
+//! | [`control`] | the calls that must not wait behind clients |
 //! | [`detour`] | calls through a third node, around a bad path |
 //! | [`fallback`] | the choice between TCP and QUIC for a fetch from another PoP |
 //! | [`quic`], [`connections`], [`window`] | the socket of QUIC; connections to peers over it, and their windows |
@@ -27,6 +28,7 @@ mod auth;
 mod brake;
 mod client;
 mod connections;
+mod control;
 mod detour;
 mod dial;
 mod error;
@@ -70,6 +72,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub use client::{Answered, Body, PendingResponse};
+pub use control::ControlPlane;
 pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
 pub use join::JoinConnection;
@@ -97,6 +100,7 @@ struct Inner {
     limits: Limits,
     auth: Authenticator,
     senders: EventSenders,
+    control: Option<ControlPlane>,
     joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
     detours: detour::Detours,
@@ -125,7 +129,17 @@ impl Link {
         identity: Arc<Identity>,
         hello: watch::Receiver<Arc<wire::Hello>>,
     ) -> Result<(Self, Events), LinkError> {
-        Self::bind_limited(settings, Limits::default(), identity, hello)
+        Self::bind_limited(settings, Limits::default(), identity, hello, None)
+    }
+
+    /// Like [`Self::bind`], for a node whose control plane has its own runtime.
+    pub fn bind_with_control(
+        settings: Settings,
+        identity: Arc<Identity>,
+        hello: watch::Receiver<Arc<wire::Hello>>,
+        control: ControlPlane,
+    ) -> Result<(Self, Events), LinkError> {
+        Self::bind_limited(settings, Limits::default(), identity, hello, Some(control))
     }
 
     fn bind_limited(
@@ -133,7 +147,9 @@ impl Link {
         limits: Limits,
         identity: Arc<Identity>,
         hello: watch::Receiver<Arc<wire::Hello>>,
+        control: Option<ControlPlane>,
     ) -> Result<(Self, Events), LinkError> {
+        let _runtime = control.as_ref().map(ControlPlane::enter);
         let tls = tls::Configs::new(&identity.keypair).map_err(LinkError::Tls)?;
         let refused = |source| LinkError::Listen { address: settings.listen, source };
         let listener = listen::tcp(settings.listen, BACKLOG).map_err(refused)?;
@@ -147,6 +163,7 @@ impl Link {
             limits,
             auth: Authenticator::new(identity, hello),
             senders,
+            control: control.clone(),
             joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
             detours: detour::Detours::default(),
@@ -207,7 +224,7 @@ impl Link {
     pub async fn run(&self, stop: CancellationToken) {
         let listener = self.0.listener.lock().take();
         if let Some(listener) = listener {
-            self.0.accept(listener, stop).await;
+            self.0.run(listener, stop).await;
         }
     }
 

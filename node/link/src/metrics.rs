@@ -76,7 +76,7 @@ impl Collector for LinkMetrics {
                     /// Share of the packets to another node that were lost, over about a minute.
                     gauge starling_peer_loss_ratio = path.loss;
                     /// Idle TCP connections to another node.
-                    gauge starling_peer_idle_connections = peer.pool.len();
+                    gauge starling_peer_idle_connections = peer.pool.len() + peer.control_pool.len();
                     /// 1 while fetches from a node of another PoP take QUIC because TCP fails.
                     gauge starling_peer_fallback = usize::from(path.is_fallback);
                 }

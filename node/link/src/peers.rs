@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use starling_base::listen::{Rate, RateLimiter};
 use starling_proto::NodeId;
 use tokio::sync::Semaphore;
@@ -49,6 +49,9 @@ pub(super) struct PeerEntry {
     pub(super) quic: Connections,
     pub(super) pool: Pool,
     pub(super) dials: Semaphore,
+    /// The same two for the [control plane](super::control).
+    pub(super) control_pool: Pool,
+    pub(super) control_dials: Semaphore,
     /// Permits for fetches from another PoP that wait for a new TCP connection.
     pub(super) awaiting_dial: Semaphore,
     pub(super) tcp: Mutex<TcpState>,
@@ -66,6 +69,10 @@ pub(super) struct PeerEntry {
 }
 
 impl PeerEntry {
+    pub(super) fn pool_of(&self, is_control: bool) -> &Pool {
+        if is_control { &self.control_pool } else { &self.pool }
+    }
+
     /// Forgets what is known about TCP, after a connection has failed. The idle ones have probably failed too.
     pub(super) fn doubt_tcp(&self) {
         self.pool.clear();
@@ -86,7 +93,7 @@ impl PeerEntry {
 
 /// The recently active peers.
 pub(super) struct Peers {
-    entries: Mutex<HashMap<NodeId, Arc<PeerEntry>>>,
+    entries: RwLock<HashMap<NodeId, Arc<PeerEntry>>>,
     limits: Limits,
     requests_max: usize,
     started: Instant,
@@ -94,17 +101,17 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(limits: Limits, requests_max: usize) -> Self {
-        Self { entries: Mutex::default(), limits, requests_max, started: Instant::now() }
+        Self { entries: RwLock::default(), limits, requests_max, started: Instant::now() }
     }
 
     /// Gets or creates the peer's entry.
     pub(super) fn of(&self, id: NodeId) -> Arc<PeerEntry> {
         let now_ms = self.now_ms();
-        let mut entries = self.entries.lock();
-        if let Some(entry) = entries.get(&id) {
+        if let Some(entry) = self.get(id) {
             entry.seen_ms.store(now_ms, Relaxed);
-            return entry.clone();
+            return entry;
         }
+        let mut entries = self.entries.write();
         if entries.len() >= self.limits.peers_max {
             forget_oldest(&mut entries);
         }
@@ -121,6 +128,8 @@ impl Peers {
             quic: Connections::new(Slots::total(self.requests_max), self.limits.wide_fetches_max),
             pool: Pool::new(self.requests_max),
             dials: Semaphore::new(DIALS_MAX),
+            control_pool: Pool::new(CALLS_MAX),
+            control_dials: Semaphore::new(super::HANDSHAKES_PER_ADDRESS_MAX - DIALS_MAX),
             awaiting_dial: Semaphore::new(2 * DIALS_MAX),
             tcp: Mutex::default(),
             fetched: Mutex::default(),
@@ -130,12 +139,11 @@ impl Peers {
             path: Mutex::default(),
             seen_ms: AtomicU64::new(now_ms),
         });
-        entries.insert(id, entry.clone());
-        entry
+        entries.entry(id).or_insert(entry).clone()
     }
 
     pub(super) fn get(&self, id: NodeId) -> Option<Arc<PeerEntry>> {
-        self.entries.lock().get(&id).cloned()
+        self.entries.read().get(&id).cloned()
     }
 
     /// Counts a request of the peer against its rate limit.
@@ -147,6 +155,7 @@ impl Peers {
     pub(super) fn prune(&self, idle_timeout: Duration) {
         for entry in self.all() {
             entry.pool.prune(idle_timeout);
+            entry.control_pool.prune(idle_timeout);
             entry.quic.close_idle(idle_timeout);
             let bytes = [entry.counters.bytes_in.get(), entry.counters.bytes_out.get()];
             entry.path.lock().tick(Instant::now(), bytes);
@@ -154,7 +163,7 @@ impl Peers {
         let oldest_ms = self.now_ms().saturating_sub(millis(self.limits.forget_after));
         // Connections and requests hold a reference to the entry.
         self.entries
-            .lock()
+            .write()
             .retain(|_, entry| Arc::strong_count(entry) > 1 || entry.seen_ms.load(Relaxed) >= oldest_ms);
     }
 
@@ -162,11 +171,12 @@ impl Peers {
     pub(super) fn close(&self) {
         for entry in self.all() {
             entry.pool.clear();
+            entry.control_pool.clear();
         }
     }
 
     pub(super) fn all(&self) -> Vec<Arc<PeerEntry>> {
-        self.entries.lock().values().cloned().collect()
+        self.entries.read().values().cloned().collect()
     }
 
     fn now_ms(&self) -> u64 {

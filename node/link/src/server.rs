@@ -220,7 +220,8 @@ impl Inner {
     /// Hands a call to the rest of the node.
     pub(super) async fn dispatch(&self, from: NodeId, call: wire::Call) -> wire::Reply {
         let (reply, replied) = oneshot::channel();
-        let handed = self.senders.calls.try_send(IncomingCall { from, call, reply });
+        let queue = self.control_of(&call).map_or(&self.senders.calls, |control| &control.calls);
+        let handed = queue.try_send(IncomingCall { from, call, reply });
         match handed {
             Ok(()) => replied.await.unwrap_or(wire::Reply::Refused(Refusal::NotServed)),
             Err(mpsc::error::TrySendError::Full(_)) => wire::Reply::Refused(Refusal::Busy),

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    os::fd::AsFd,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -10,6 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::{
     io::{AsyncRead, AsyncWriteExt as _, BufReader},
     net::TcpStream,
+    runtime::Handle,
     sync::OwnedSemaphorePermit,
 };
 use tokio_rustls::TlsStream;
@@ -72,6 +74,17 @@ impl Transport {
     pub(super) fn socket(&self) -> Option<&TcpStream> {
         let Self::Tcp(tls) = self else { return None };
         Some(tls.get_ref().0.get_ref())
+    }
+
+    /// Lets `runtime` poll a TCP socket. Without a spare descriptor it stays with the former one, which only costs time.
+    pub(super) fn move_to(&mut self, runtime: &Handle) {
+        let Self::Tcp(tls) = self else { return };
+        let (socket, _runtime) = (tls.get_mut().0.get_mut(), runtime.enter());
+        if let Ok(moved) =
+            socket.as_fd().try_clone_to_owned().and_then(|copy| TcpStream::from_std(copy.into()))
+        {
+            *socket = moved;
+        }
     }
 
     /// Sends both, the second without copying it, and flushes.

@@ -100,7 +100,7 @@ impl Inner {
     async fn open_spare(self: Arc<Self>, peer: Arc<PeerEntry>, addresses: Addresses) {
         let within = self.settings.connect_timeout;
         let opened = timeout(within + self.settings.ack_timeout, async {
-            let mut framed = self.open_tcp(&peer, addresses.mesh).await?;
+            let mut framed = self.open_tcp(&peer, addresses.mesh, None).await?;
             framed.belongs_to(&peer);
             framed.flush(within).await?;
             self.read_hello(&mut framed, peer.id, addresses.mesh).await.map(|()| framed)

@@ -14,7 +14,7 @@ use crate::{
     config::{Config, LogFormat, Sources},
     output::print_line,
     process::{
-        open_files,
+        control, open_files,
         service_manager::{self, KeepAlive},
         watchdog::Watchdog,
     },
@@ -61,7 +61,11 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
 /// Waits for [`run`]. The crate that polls a future compiles it, so this crate compiles the node while another core compiles the
 /// commands.
 pub fn run_on(runtime: &Runtime, config: Config, sources: Sources) -> anyhow::Result<()> {
-    runtime.block_on(run(config, sources))
+    let (is_alone, node) = (config.mesh.is_none(), Box::pin(run(config, sources)));
+    if is_alone {
+        return runtime.block_on(node);
+    }
+    control::block_on(runtime, node).context("the threads of the control plane cannot start")?
 }
 
 /// Prints each listener's address, so that a caller that asked for port 0 learns the real port.

@@ -1,5 +1,6 @@
 //! Tests of standalone nodes in this process.
 
+mod control;
 mod replication;
 mod services;
 

@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use starling_base::tasks::Tasks;
 use starling_proto::{
     UnixMs,
@@ -25,6 +26,7 @@ use starling_proto::{
     wire::Hello,
 };
 use tokio::{
+    runtime::Handle,
     sync::{mpsc, watch},
     time::timeout,
 };
@@ -37,7 +39,8 @@ use crate::{
     gossip::{self, Gossip, GossipError, Local, ReadLocal},
     identity::Identity,
     identity::NodeSettings,
-    link::{Incoming, IncomingCall, Link},
+    link::{ControlPlane, Incoming, IncomingCall, Link},
+    process::control,
     purges::Replication,
     region::{self, HAND_OVER_TIMEOUT},
     store::Store,
@@ -74,6 +77,8 @@ pub struct Mesh {
     /// Another process has this node's key.
     withdrawn: CancellationToken,
     listening: Once,
+    /// Runs gossip, Raft and replication.
+    control: Handle,
     stop_replicating: CancellationToken,
     stop_serving: CancellationToken,
     gossip_tasks: TaskGroup,
@@ -86,6 +91,7 @@ pub struct Unstarted {
     gossip: Box<gossip::Task>,
     fetches: mpsc::Receiver<Incoming>,
     calls: mpsc::Receiver<IncomingCall>,
+    control_calls: mpsc::Receiver<IncomingCall>,
 }
 
 impl Mesh {
@@ -123,11 +129,14 @@ impl Mesh {
         // No handshake happens before the real ports replace these.
         let unbound = Addresses { mesh: settings.link.listen, link_quic: settings.link.listen_quic };
         let (hello, is_hello) = watch::channel(Arc::new(greeting(me(unbound))));
-        let bind = |link| Link::bind(link, Arc::clone(identity), is_hello.clone());
-        let (link, events) = match bind(settings.with_usual_quic_port()).await {
+        let control = control::runtime();
+        let (plane, control_calls) = ControlPlane::new(control.clone());
+        let bind =
+            |link| Link::bind_with_control(link, Arc::clone(identity), is_hello.clone(), plane.clone());
+        let (link, events) = match bind(settings.with_usual_quic_port()) {
             Ok(bound) => bound,
             Err(error) => {
-                let bound = bind(settings.link.clone()).await?;
+                let bound = bind(settings.link.clone())?;
                 let address = bound.0.addresses().1;
                 tracing::warn!(%error, %address, "other PoPs must reach this node at a random UDP port; set `mesh.link_quic`");
                 bound
@@ -142,9 +151,13 @@ impl Mesh {
         let (probe_sender, probes) = mpsc::channel(WAITING_MAX);
         let wires = gossip::Channels { greetings, link_news, probes: probe_sender, hello };
         let to_gossip = gossip::Settings { listen, incarnation, addresses, ..settings.gossip.clone() };
-        let (gossip, task) = Gossip::bind(to_gossip, Arc::clone(identity), wires)?;
+        let (gossip, task) = {
+            let _runtime = control.enter();
+            Gossip::bind(to_gossip, Arc::clone(identity), wires)?
+        };
         link.follow(gossip.view());
-        let unstarted = Unstarted { gossip: Box::new(task), fetches: events.fetches, calls: events.calls };
+        let unstarted =
+            Unstarted { gossip: Box::new(task), fetches: events.fetches, calls: events.calls, control_calls };
 
         let region = Region::new(&node.region);
         let to_group = region::Settings {
@@ -160,6 +173,7 @@ impl Mesh {
         let prober =
             Prober { link: link.clone(), view: gossip.view(), ping_timeout: settings.link.ack_timeout };
         let (shields, update_shields) = shields(region, store);
+        let _runtime = control.enter();
         let link_tasks = TaskGroup::default();
         link_tasks.spawn_until_stopped("shields", update_shields);
         link_tasks
@@ -181,6 +195,7 @@ impl Mesh {
             listen,
             withdrawn: CancellationToken::new(),
             listening: Once::new(),
+            control: control.clone(),
             stop_replicating: link_tasks.stop.child_token(),
             stop_serving,
             gossip_tasks,
@@ -196,13 +211,20 @@ impl Mesh {
         unstarted: Unstarted,
         local: ReadLocal,
         on_fetch: impl Fn(Incoming) + Send + 'static,
-        mut on_call: impl FnMut(IncomingCall) + Send + 'static,
+        on_call: impl FnMut(IncomingCall) + Send + 'static,
     ) {
-        let Unstarted { gossip, fetches, mut calls } = unstarted;
+        let Unstarted { gossip, fetches, calls, control_calls } = unstarted;
         self.listen();
         if self.withdrawn.is_cancelled() {
             return;
         }
+        let serve = self.replication.replicator.clone().catch_up(fetches, on_fetch);
+        self.link_tasks.tasks.keep_until("fetches of peers", &self.stop_serving, serve);
+        let on_call = Arc::new(Mutex::new(on_call));
+        self.link_tasks.spawn_until_stopped("calls of peers", pass_calls(calls, Arc::clone(&on_call)));
+
+        let _runtime = self.control.enter();
+        self.link_tasks.spawn_until_stopped("control calls of peers", pass_calls(control_calls, on_call));
         // A leave message would speak for the other process, too.
         let (group, withdrawn) = (self.replication.group.clone(), self.withdrawn.clone());
         self.gossip_tasks.spawn("gossip", |stop| async move {
@@ -223,13 +245,6 @@ impl Mesh {
             replication.trust.fence(0);
             replication.trust.set_caught_up(false);
         });
-        self.link_tasks.spawn_until_stopped("calls of peers", async move {
-            while let Some(call) = calls.recv().await {
-                on_call(call);
-            }
-        });
-        let serve = self.replication.replicator.clone().catch_up(fetches, on_fetch);
-        self.link_tasks.tasks.keep_until("fetches of peers", &self.stop_serving, serve);
     }
 
     /// Accepts connections, which [`start`](Self::start) does at the latest.
@@ -285,6 +300,13 @@ impl Mesh {
             tracing::error!("the region's Raft group did not stop in time; its disk may be stalled");
         }
         self.link_tasks.stop().await;
+    }
+}
+
+/// The tasks that `on_call` starts run on the same runtime as this one.
+async fn pass_calls(mut calls: mpsc::Receiver<IncomingCall>, on_call: Arc<Mutex<impl FnMut(IncomingCall)>>) {
+    while let Some(call) = calls.recv().await {
+        (*on_call.lock())(call);
     }
 }
 

@@ -115,6 +115,8 @@ fn is_asleep() -> bool {
     others.all(|thread| {
         let told = |file| fs::read_to_string(thread.path().join(file));
         match (told("stat"), told("syscall")) {
+            // The control plane goes on beside a deadlock of the clients' threads.
+            (Ok(stat), _) if state(&stat) == Some('R') && stat.contains(super::control::THREAD_NAME) => true,
             (Ok(stat), Ok(call)) => state(&stat) == Some('S') && call_number(&call).is_some_and(is_waiting),
             // A thread that has exited blocks nothing.
             _ => !thread.path().exists(),

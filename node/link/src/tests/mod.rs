@@ -1,6 +1,7 @@
 //! Tests with links on loopback, and with raw peers that violate the protocol.
 
 mod body;
+mod control;
 mod distance;
 mod failing;
 mod greeting;
@@ -142,9 +143,19 @@ impl Node {
     }
 
     fn start_as(settings: Settings, limits: Limits, identity: Identity) -> Self {
+        Self::start_on(settings, limits, identity, None)
+    }
+
+    fn start_on(
+        settings: Settings,
+        limits: Limits,
+        identity: Identity,
+        control: Option<ControlPlane>,
+    ) -> Self {
         let identity = Arc::new(identity);
         let (hello, heard) = watch::channel(Arc::new(hello(identity.ticket.clone(), 3)));
-        let (link, events) = Link::bind_limited(settings, limits, identity.clone(), heard).expect("bound");
+        let (link, events) =
+            Link::bind_limited(settings, limits, identity.clone(), heard, control).expect("bound");
         let stop = CancellationToken::new();
         let running = {
             let (link, stop) = (link.clone(), stop.clone());

@@ -1,0 +1,74 @@
+//! Keeps the calls of Raft, leases, purges and failure detection apart from the work for clients.
+//!
+//! These calls have their own runtime, queue and TCP connections. An inbound connection starts on that runtime, and moves
+//! to that of the clients for good with its first other request.
+
+use starling_proto::wire::Call;
+use tokio::{
+    runtime::{EnterGuard, Handle},
+    sync::mpsc,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    Inner,
+    events::{CALLS_MAX, IncomingCall},
+};
+
+/// Where a link handles the calls whose timing holds the mesh together.
+#[derive(Clone)]
+pub struct ControlPlane {
+    pub(super) runtime: Handle,
+    pub(super) clients: Handle,
+    pub(super) calls: mpsc::Sender<IncomingCall>,
+}
+
+impl ControlPlane {
+    /// Also returns the queue of these calls. Everything else stays on the caller's runtime.
+    pub fn new(runtime: Handle) -> (Self, mpsc::Receiver<IncomingCall>) {
+        let (calls, queue) = mpsc::channel(CALLS_MAX);
+        (Self { runtime, clients: Handle::current(), calls }, queue)
+    }
+
+    /// Sockets and tasks that are made under this guard belong to the control plane.
+    pub(super) fn enter(&self) -> EnterGuard<'_> {
+        self.runtime.enter()
+    }
+}
+
+impl Inner {
+    /// The control plane, if it carries this call.
+    pub(super) fn control_of(&self, call: &Call) -> Option<&ControlPlane> {
+        match call {
+            Call::Ping
+            | Call::PingFor(_)
+            | Call::Group(_)
+            | Call::Propose(_)
+            | Call::Head
+            | Call::Leases
+            | Call::Push { .. }
+            | Call::Missing(_)
+            | Call::Compare(..)
+            | Call::Receipt { .. }
+            | Call::Detour { .. } => self.control.as_ref(),
+            Call::Catalog
+            | Call::Certificates(_)
+            | Call::Telemetry(_)
+            | Call::Analytics(_)
+            | Call::Admin(_)
+            | Call::Lookups(_)
+            | Call::FullLookups(_)
+            | Call::Counts(_)
+            | Call::RoundTrips(_) => None,
+        }
+    }
+}
+
+/// Runs `work` on another runtime as a part of the calling task: it ends with that task, and passes a panic on.
+pub(super) async fn run_on(runtime: &Handle, work: impl Future<Output = ()> + Send + 'static) {
+    if let Err(error) = AbortOnDropHandle::new(runtime.spawn(work)).await
+        && let Ok(panic) = error.try_into_panic()
+    {
+        std::panic::resume_unwind(panic);
+    }
+}
