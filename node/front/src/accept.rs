@@ -48,13 +48,15 @@ pub(super) struct Listener {
     inner: TcpListener,
     address: SocketAddr,
     pub(super) is_tls: bool,
+    /// The tasks that accept. They share one socket, so that the next process inherits one backlog, whatever its cores.
+    tasks: usize,
 }
 
 impl Listener {
-    pub(super) fn bind(address: SocketAddr, is_tls: bool) -> io::Result<Self> {
+    pub(super) fn bind(address: SocketAddr, is_tls: bool, tasks: usize) -> io::Result<Self> {
         let inner = listen::tcp(address, BACKLOG)?;
         let address = inner.local_addr()?;
-        Ok(Self { inner, address, is_tls })
+        Ok(Self { inner, address, is_tls, tasks })
     }
 
     pub(super) fn address(&self) -> SocketAddr {
@@ -165,7 +167,8 @@ impl Acceptor {
     }
 
     fn accept_all(self: &Arc<Self>, listeners: &[Arc<Listener>]) -> JoinSet<Drained> {
-        listeners.iter().map(|listener| self.clone().accept(listener.clone())).collect()
+        let tasks = listeners.iter().flat_map(|listener| std::iter::repeat_n(listener, listener.tasks));
+        tasks.map(|listener| self.clone().accept(listener.clone())).collect()
     }
 
     async fn accept(self: Arc<Self>, listener: Arc<Listener>) -> Drained {
@@ -244,7 +247,7 @@ impl Acceptor {
     }
 }
 
-fn sum(all: Vec<Drained>) -> Drained {
+pub(super) fn sum(all: Vec<Drained>) -> Drained {
     all.iter().fold(Drained::default(), |sum, ended| Drained {
         finished: sum.finished + ended.finished,
         aborted: sum.aborted + ended.aborted,

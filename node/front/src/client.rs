@@ -10,7 +10,10 @@ use std::{
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
-use starling_base::handler::{Begun, ConnectionOptions, Request, Scheme, login::Login};
+use starling_base::{
+    handler::{Begun, ConnectionOptions, Request, Scheme, login::Login},
+    machine::Machine,
+};
 use starling_proto::{Authority, FieldList};
 use tokio_util::sync::CancellationToken;
 
@@ -26,8 +29,8 @@ use super::{
     tls::certificates::Certificate,
 };
 
-/// Connections that get large write buffers.
-const LARGE_BUFFERS_MAX: u64 = 512;
+/// Connections that get large write buffers on two cores.
+const LARGE_BUFFERS_MAX: usize = 512;
 
 /// [`Handler::begin`](starling_base::handler::Handler::begin). Without the handler's type, the front is compiled once.
 pub(crate) type Begin = Arc<dyn Fn(Request) -> Begun + Send + Sync>;
@@ -82,7 +85,8 @@ impl Shared {
     /// How many bytes a new connection may gather for one write, in TLS and again in HTTP/2. Large writes cost less for each
     /// byte, but a client that does not read keeps its buffers, so only a bounded number of connections get them.
     pub(crate) fn write_buffer_bytes(&self) -> usize {
-        if self.counters.connections_open.get() <= LARGE_BUFFERS_MAX { 128 << 10 } else { 32 << 10 }
+        let large_max = Machine::current().scale(LARGE_BUFFERS_MAX, 8 << 20) as u64;
+        if self.counters.connections_open.get() <= large_max { 128 << 10 } else { 32 << 10 }
     }
 
     pub(crate) fn is_draining(&self) -> bool {

@@ -47,7 +47,7 @@ mod transport;
 
 use std::{io, net::SocketAddr, os::fd::BorrowedFd, sync::Arc};
 
-use starling_base::handler::Handler;
+use starling_base::{handler::Handler, machine::Machine};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -98,6 +98,11 @@ impl Front {
     /// Binds all listeners and loads all certificates; on failure nothing is left bound. It is to be called
     /// inside a runtime.
     pub fn bind(settings: Settings) -> Result<Self, BindError> {
+        Self::bind_queues(settings, Machine::current().queues())
+    }
+
+    /// Each TCP port gets `queues` tasks that accept, and each UDP port as many sockets.
+    fn bind_queues(settings: Settings, queues: usize) -> Result<Self, BindError> {
         let tls = match settings.https.is_empty() {
             true => None,
             false => {
@@ -115,19 +120,19 @@ impl Front {
         let is_missed =
             |error: &BindError| settings.http3 == Http3::IfFree && matches!(error, BindError::Http3 { .. });
         for &address in &settings.http {
-            listeners.push(listen(address, false)?);
+            listeners.push(listen(address, false, queues)?);
         }
         for &address in &settings.https {
             let tls = tls.as_ref().filter(|_| settings.http3 != Http3::Off);
-            match tls.map(|tls| listen_twice(address, tls, &settings)).transpose() {
+            match tls.map(|tls| listen_twice(address, tls, &settings, queues)).transpose() {
                 Ok(Some((listener, beside))) => {
                     listeners.push(listener);
                     quic.push(beside);
                 }
-                Ok(None) => listeners.push(listen(address, true)?),
+                Ok(None) => listeners.push(listen(address, true, queues)?),
                 Err(error) if is_missed(&error) => {
                     tracing::warn!("{error}; without HTTP/3 there");
-                    listeners.push(listen(address, true)?);
+                    listeners.push(listen(address, true, queues)?);
                 }
                 Err(error) => return Err(error),
             }
@@ -184,8 +189,8 @@ impl Front {
     }
 }
 
-fn listen(address: SocketAddr, is_tls: bool) -> Result<Listener, BindError> {
-    Listener::bind(address, is_tls).map_err(|source| BindError::Listen { address, source })
+fn listen(address: SocketAddr, is_tls: bool, queues: usize) -> Result<Listener, BindError> {
+    Listener::bind(address, is_tls, queues).map_err(|source| BindError::Listen { address, source })
 }
 
 /// Listens on the TCP and UDP ports of one number.
@@ -193,14 +198,15 @@ fn listen_twice(
     address: SocketAddr,
     tls: &tls::Tls,
     settings: &Settings,
+    queues: usize,
 ) -> Result<(Listener, h3::Listener), BindError> {
     /// A port that the system chooses is only known to be free for TCP.
     const CHOICES_MAX: usize = 16;
     let mut choices = 1;
     loop {
-        let listener = listen(address, true)?;
+        let listener = listen(address, true, queues)?;
         let address_of_both = listener.address();
-        match h3::Listener::bind(address_of_both, tls, settings) {
+        match h3::Listener::bind(address_of_both, tls, settings, queues) {
             Ok(quic) => return Ok((listener, quic)),
             Err(h3::ListenError::Tls(error)) => return Err(error.into()),
             Err(h3::ListenError::Socket(source)) => {

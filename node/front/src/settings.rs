@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
-use starling_base::secret::ClusterSecret;
+use starling_base::{machine::Machine, secret::ClusterSecret};
 use starling_proto::settings::Section;
 
 use super::{CertificateError, check_certificate, tls::Managed};
@@ -83,7 +83,8 @@ starling_proto::settings! {
         /// The node accepts this many connections at a time. It raises its soft limit of open files to the hard limit.
         /// If that is too low, it logs a warning and accepts fewer (systemd: set `LimitNOFILE` to this value plus
         /// 1,000).
-        connections_max: usize = number(1..).default(20_000),
+        connections_max: usize = number(1..)
+            .computed("[by cores and memory](sizing.md#defaults)", || connections_max(Machine::current())),
         /// One IPv4 address or IPv6 /64 may have this many connections.
         connections_per_address_max: usize = number(1..).default(10_000),
         /// One HTTP/2 or HTTP/3 connection may have this many open streams.
@@ -183,6 +184,30 @@ impl CertificateSettings {
     }
 }
 
+/// Beyond the number for two cores, clients leave half of the open files to origins, peers and disks.
+fn connections_max(machine: Machine) -> usize {
+    const OF_TWO_CORES: usize = 20_000;
+    const BYTES_EACH: u64 = 64 << 10;
+    let files = usize::try_from(machine.open_files / 2).unwrap_or(usize::MAX);
+    machine.scale(OF_TWO_CORES, 4 * BYTES_EACH).min(files.max(OF_TWO_CORES)).min(machine.fitting(BYTES_EACH))
+}
+
 fn read_secret(file: PathBuf) -> Result<ClusterSecret, String> {
     ClusterSecret::read(&file).map_err(|error| format!("{} {error}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_follow_the_scarcest_of_cores_memory_and_files() {
+        let derived = |cores, memory_bytes, files| connections_max(Machine::new(cores, memory_bytes, files));
+        assert_eq!(derived(2, 4 << 30, 1 << 20), 20_000);
+        assert_eq!(derived(32, 256 << 30, 1 << 20), 320_000);
+        assert_eq!(derived(32, 16 << 30, 1 << 20), 65_536);
+        assert_eq!(derived(32, 512 << 20, 1 << 20), 8_192);
+        assert_eq!(derived(32, 256 << 30, 65_536), 32_768);
+        assert_eq!(derived(32, 256 << 30, 1_024), 20_000, "the node warns of so few files");
+    }
 }

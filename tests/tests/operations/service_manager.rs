@@ -129,7 +129,8 @@ async fn a_client_that_connects_during_a_restart_is_served_by_the_next_process()
     let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
     let mut manager = Manager::start();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-    let mut node = manager.node(&origin).http(address).start().await;
+    // The two processes differ in the number of tasks that accept.
+    let mut node = manager.node(&origin).http(address).env("TOKIO_WORKER_THREADS", "32").start().await;
     let kept = manager.receives(&["FDSTORE=1", "FDNAME="]).await.files;
     assert!(node.stop().await.success());
 
@@ -137,7 +138,7 @@ async fn a_client_that_connects_during_a_restart_is_served_by_the_next_process()
     let mut early = RawConn::connect(address).await.expect("the listener is open");
     early.write(format!("GET /early HTTP/1.1\r\nHost: {address}\r\n\r\n")).await.expect("it is taken");
 
-    let next = manager.node(&origin).http(address).env("LISTEN_FDS", "1");
+    let next = manager.node(&origin).http(address).env("TOKIO_WORKER_THREADS", "12").env("LISTEN_FDS", "1");
     let next = next.env("LISTEN_FDS_FIRST_FD", &kept[0].to_string()).start().await;
     assert_eq!(early.read_response("GET").await.expect("it is answered").status, 200);
     assert_eq!(next.send(Request::get("/late")).await.status, 200);

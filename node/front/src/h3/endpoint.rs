@@ -1,4 +1,4 @@
-//! The QUIC endpoint beside an HTTPS listener: admission and shutdown.
+//! The QUIC endpoints beside an HTTPS listener: admission and shutdown.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,15 +20,19 @@ use starling_base::{
     secret::ClusterSecret,
 };
 use starling_proto::http3::Code;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Handshake, Link, SEND_WINDOW, connection, number,
+    sockets::{self, SocketIds},
     upload::{CONNECTION_WINDOW, STREAM_WINDOW},
 };
 use crate::{
-    accept::admit,
+    accept::{admit, sum},
     alt_svc::Offer,
     client::{Begin, Client, Shared},
     settings::{Limits, Settings},
@@ -51,12 +55,17 @@ const END_TIME: Duration = Duration::from_secs(1);
 
 /// One bound UDP port.
 pub(crate) struct Listener {
-    endpoint: Endpoint,
+    endpoints: Vec<Endpoint>,
     address: SocketAddr,
 }
 
 impl Listener {
-    pub(crate) fn bind(address: SocketAddr, tls: &Tls, settings: &Settings) -> Result<Self, ListenError> {
+    pub(crate) fn bind(
+        address: SocketAddr,
+        tls: &Tls,
+        settings: &Settings,
+        sockets: usize,
+    ) -> Result<Self, ListenError> {
         let crypto = QuicServerConfig::try_from(tls.quic()?).expect("TLS 1.3 has what QUIC begins with");
         let mut config = ServerConfig::with_crypto(Arc::new(crypto));
         config
@@ -65,11 +74,14 @@ impl Listener {
             .max_incoming(INCOMING_MAX)
             .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
             .incoming_buffer_size_total(INCOMING_BYTES_MAX);
-        let socket = listen::quic(address)?;
-        let runtime = Arc::new(quinn::TokioRuntime);
-        let endpoint =
-            Endpoint::new(endpoint_config(settings.reset_secret.as_ref()), Some(config), socket, runtime)?;
-        Ok(Self { endpoint, address })
+        let sockets = sockets::bind(address, sockets)?;
+        let count = sockets.len();
+        let endpoint = |(index, socket)| {
+            let own = endpoint_config(settings.reset_secret.as_ref(), index, count);
+            Endpoint::new(own, Some(config.clone()), socket, Arc::new(quinn::TokioRuntime))
+        };
+        let endpoints = sockets.into_iter().enumerate().map(endpoint).collect::<io::Result<_>>()?;
+        Ok(Self { endpoints, address })
     }
 }
 
@@ -83,12 +95,19 @@ pub(crate) enum ListenError {
 
 /// With the same keys, a restarted node recognises the connections of its last run, and resets them at their next packet (RFC
 /// 9000 section 10.3).
-fn endpoint_config(secret: Option<&ClusterSecret>) -> EndpointConfig {
-    let Some(secret) = secret else { return EndpointConfig::default() };
-    let reset_key = ResetKey(hmac::Key::new(hmac::HMAC_SHA256, &secret.subkey::<32>("QUIC resets")));
-    let id_key = u64::from_le_bytes(secret.subkey("QUIC connection ids"));
-    let mut config = EndpointConfig::new(Arc::new(reset_key));
-    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+fn endpoint_config(secret: Option<&ClusterSecret>, socket: usize, count: usize) -> EndpointConfig {
+    let mut config = EndpointConfig::default();
+    if let Some(secret) = secret {
+        config.reset_key(Arc::new(ResetKey(hmac::Key::new(
+            hmac::HMAC_SHA256,
+            &secret.subkey::<32>("QUIC resets"),
+        ))));
+    }
+    let id_key = secret.map(|secret| u64::from_le_bytes(secret.subkey("QUIC connection ids")));
+    config.cid_generator(move || {
+        let all = id_key.map(HashedConnectionIdGenerator::from_key).unwrap_or_default();
+        Box::new(SocketIds { all, socket, count })
+    });
     config
 }
 
@@ -137,8 +156,19 @@ pub(crate) struct QuicAcceptor {
 impl QuicAcceptor {
     /// Serves until `closing`, then until the remaining clients are gone or the drain times out.
     pub(crate) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
-        let Listener { endpoint, address } = listener;
         let unvalidated = ConnectionLimiter::new(UNVALIDATED);
+        // `listener` keeps every socket open until all are done.
+        let accept = |endpoint| Arc::clone(&self).accept(endpoint, listener.address, unvalidated.clone());
+        let loops: JoinSet<_> = listener.endpoints.iter().cloned().map(accept).collect();
+        sum(loops.join_all().await)
+    }
+
+    async fn accept(
+        self: Arc<Self>,
+        endpoint: Endpoint,
+        address: SocketAddr,
+        unvalidated: ConnectionLimiter,
+    ) -> Drained {
         let serve = |incoming| {
             let (incoming, slot) = self.admit(incoming, &unvalidated)?;
             Some(Arc::clone(&self).serve(incoming, slot, address))

@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | [`endpoint`] | the UDP port: handshakes and shutdown |
+//! | [`sockets`] | the sockets of that port, and which one gets a packet |
 //! | [`connection`] | a connection: its limits, its streams, its end |
 //! | [`control`] | the client's unidirectional streams |
 //! | [`request_reader`] | a request, frame by frame |
@@ -16,6 +17,7 @@ mod connection;
 mod control;
 mod endpoint;
 mod request_reader;
+pub(crate) mod sockets;
 mod stream;
 mod upload;
 

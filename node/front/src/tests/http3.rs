@@ -1,6 +1,7 @@
 //! HTTP/3: requests and attacks as bytes on the streams of `quinn`.
 
 mod flow;
+mod sockets;
 mod transport;
 
 use std::{
@@ -24,10 +25,12 @@ use starling_proto::http3::{
 };
 use tempfile::TempDir;
 
-use super::{Running, limits, run_with, tls};
+use super::{Running, begin, limits, run_with, tls};
 use crate::{BindError, Front, Http3, Settings, settings::Limits};
 
 const NAME: &str = "a.example";
+/// As on a machine with 32 cores.
+const SOCKETS: usize = 8;
 
 /// A front, and one client of it.
 struct Pair {
@@ -36,6 +39,7 @@ struct Pair {
     /// A client must keep its control stream open.
     _control: SendStream,
     endpoint: Endpoint,
+    config: quinn::ClientConfig,
 }
 
 async fn pair(limits: Limits) -> Pair {
@@ -45,7 +49,7 @@ async fn pair(limits: Limits) -> Pair {
 async fn pair_with(change: impl FnOnce(Settings) -> Settings) -> Pair {
     let directory = TempDir::new().unwrap();
     let (pair, der) = tls::certificate(directory.path(), "a", &[NAME]);
-    let (front, _) = run_with(change(tls::settings(vec![pair]))).await;
+    let (front, _) = begin(Front::bind_queues(change(tls::settings(vec![pair])), SOCKETS).unwrap());
     let mut roots = RootCertStore::empty();
     roots.add(der).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -58,9 +62,9 @@ async fn pair_with(change: impl FnOnce(Settings) -> Settings) -> Pair {
     config.enable_early_data = true;
     let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).unwrap()));
     let mut endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-    endpoint.set_default_client_config(config);
+    endpoint.set_default_client_config(config.clone());
     let (quic, control) = connect(&endpoint, &front).await;
-    Pair { front, quic, _control: control, endpoint }
+    Pair { front, quic, _control: control, endpoint, config }
 }
 
 async fn connect(endpoint: &Endpoint, front: &Running) -> (Connection, SendStream) {

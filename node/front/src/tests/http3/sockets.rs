@@ -1,0 +1,78 @@
+//! The many sockets of one port.
+
+use quinn::ConnectionId;
+
+use super::*;
+
+/// Opens one connection at each of the front's sockets.
+async fn at_each_socket(pair: &Pair) -> Vec<Connection> {
+    let mut all = Vec::new();
+    for socket in 0..SOCKETS as u8 {
+        let mut config = pair.config.clone();
+        config.initial_dst_cid_provider(Arc::new(move || ConnectionId::new(&[socket; 16])));
+        all.push(pair.endpoint.connect_with(config, pair.front.address, NAME).unwrap().await.unwrap());
+    }
+    all
+}
+
+#[test]
+fn the_connection_id_picks_the_socket_whatever_the_sender() {
+    let sockets = crate::h3::sockets::bind(([127, 0, 0, 1], 0).into(), 6).unwrap();
+    assert_eq!(sockets.len(), 6);
+    for id in 0..=u8::MAX {
+        let (sender, socket) = (UdpSocket::bind("127.0.0.1:0").unwrap(), &sockets[usize::from(id) % 6]);
+        socket.set_nonblocking(false).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        for packet in [[0x40, id, 0, 0, 0, 0, 0], [0xc0, 0, 0, 0, 1, 8, id]] {
+            sender.send_to(&packet, socket.local_addr().unwrap()).unwrap();
+            let mut received = [0; 7];
+            socket.recv(&mut received).unwrap();
+            assert_eq!(received, packet);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_second_node_gets_no_share_of_a_port() {
+    let pair = pair(limits()).await;
+    for count in [1, SOCKETS] {
+        let refused = crate::h3::sockets::bind(pair.front.address, count).unwrap_err();
+        assert_eq!(refused.kind(), std::io::ErrorKind::AddrInUse);
+    }
+}
+
+#[tokio::test]
+async fn clients_that_change_their_address_keep_their_connections() {
+    let mut pair = pair(limits()).await;
+    let all = at_each_socket(&pair).await;
+    for host in 2..6 {
+        for quic in &all {
+            pair.quic = quic.clone();
+            assert_eq!(pair.ask(&get("/")).await.unwrap().status, 200);
+        }
+        pair.endpoint.rebind(UdpSocket::bind(SocketAddr::from(([127, 0, 0, host], 0))).unwrap()).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn uploads_go_on_during_a_drain_while_other_sockets_finish() {
+    let pair = pair(limits()).await;
+    let mut uploads = Vec::new();
+    for quic in at_each_socket(&pair).await {
+        let (mut send, receive) = quic.open_bi().await.unwrap();
+        send.write_all(&fields(&request("POST", "/echo"))).await.unwrap();
+        send.write_all(&frame(0, b"early ")).await.unwrap();
+        uploads.push((quic, send, receive));
+    }
+    while pair.front.requests() < SOCKETS {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    pair.front.stop.cancel();
+    for (quic, mut send, receive) in uploads {
+        send.write_all(&frame(0, b"late")).await.unwrap();
+        send.finish().unwrap();
+        assert!(answer(receive).await.unwrap()[0].body.contains("early late"));
+        quic.closed().await;
+    }
+    assert_eq!(pair.front.ended.await.unwrap().aborted, 0);
+}
