@@ -21,7 +21,7 @@ use std::{
 use http::{HeaderMap, HeaderName, HeaderValue, header::VARY};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use starling_base::channels::seen;
+use starling_base::{channels::seen, per_core::Sharded};
 use starling_origin::FetchError;
 use starling_proto::{
     Key, UnixMs,
@@ -148,8 +148,10 @@ struct Variant {
     values: u64,
 }
 
+type ByKey = HashMap<Key, Vec<Arc<InFlightFetch>>>;
+
 pub struct InFlightFetches {
-    fetches: Mutex<HashMap<Key, Vec<Arc<InFlightFetch>>>>,
+    fetches: Sharded<Mutex<ByKey>>,
     unshareable: Cache<Key, (UnixMs, Variant)>,
     /// What the origin's latest responses suggest about its next ones.
     pub expected: Cache<Key, Expected>,
@@ -160,7 +162,7 @@ pub struct InFlightFetches {
 impl Default for InFlightFetches {
     fn default() -> Self {
         Self {
-            fetches: Mutex::default(),
+            fetches: Sharded::default(),
             unshareable: Cache::new(UNSHAREABLE_KEYS_MAX),
             expected: Cache::new(EXPECTED_KEYS_MAX),
             begun: AtomicU64::new(0),
@@ -171,7 +173,7 @@ impl Default for InFlightFetches {
 impl InFlightFetches {
     /// Joins a matching fetch, or leads a new one. `at` is the request's hop, and `hop` that of a new fetch.
     pub fn join(&self, key: Key, want: &CollapseKey, at: Hop, hop: Hop) -> Joined {
-        let mut fetches = self.fetches.lock();
+        let mut fetches = self.fetches.of(&key).lock();
         let at_key = fetches.entry(key).or_default();
         let joinable = |inflight: &&Arc<InFlightFetch>| {
             inflight.want.as_ref() == Some(want) && inflight.hop >= at && !inflight.is_outdated()
@@ -195,14 +197,14 @@ impl InFlightFetches {
                     .as_ref()
                     .is_some_and(|other| other.part != want.part && other.selecting == want.selecting)
         };
-        Some(self.fetches.lock().get(key)?.iter().find(is_other)?.outcome())
+        Some(self.fetches.of(key).lock().get(key)?.iter().find(is_other)?.outcome())
     }
 
     /// The number of requests waiting for a fetch.
     #[cfg(test)]
     pub fn waiting(&self) -> usize {
-        let fetches = self.fetches.lock();
-        fetches.values().flatten().map(|inflight| inflight.outcome.receiver_count()).sum()
+        let fetches = self.fetches.iter().flat_map(|shard| shard.lock().clone().into_values()).flatten();
+        fetches.map(|inflight| inflight.outcome.receiver_count()).sum()
     }
 
     /// The number of fetches started. Later fetches have greater sequence numbers.
@@ -219,14 +221,14 @@ impl InFlightFetches {
     /// Registers a fetch that cannot be joined, so that invalidations still find it.
     pub fn alone(&self, key: Key) -> Arc<InFlightFetch> {
         let inflight = self.begin(None, Hop::Client);
-        self.fetches.lock().entry(key).or_default().push(Arc::clone(&inflight));
+        self.fetches.of(&key).lock().entry(key).or_default().push(Arc::clone(&inflight));
         inflight
     }
 
     /// Ends a fetch. Its object must already be in the store, so that a request finds either the fetch or the object.
     pub fn complete(&self, key: Key, inflight: &Arc<InFlightFetch>, outcome: FetchOutcome) {
         {
-            let mut fetches = self.fetches.lock();
+            let mut fetches = self.fetches.of(&key).lock();
             if let Some(at_key) = fetches.get_mut(&key) {
                 at_key.retain(|other| !Arc::ptr_eq(other, inflight));
                 if at_key.is_empty() {
@@ -239,7 +241,7 @@ impl InFlightFetches {
 
     /// Marks the in-flight fetches of `key` as outdated.
     pub fn invalidate(&self, key: &Key) {
-        if let Some(at_key) = self.fetches.lock().get(key) {
+        if let Some(at_key) = self.fetches.of(key).lock().get(key) {
             for inflight in at_key {
                 inflight.outdated.store(true, Ordering::Release);
             }
@@ -274,12 +276,12 @@ impl InFlightFetches {
 
     /// The number of keys with an in-flight fetch.
     pub fn len(&self) -> usize {
-        self.fetches.lock().len()
+        self.fetches.iter().map(|shard| shard.lock().len()).sum()
     }
 
     /// Whether a fetch of this key is waiting for its head.
     pub fn has(&self, key: &Key) -> bool {
-        self.fetches.lock().contains_key(key)
+        self.fetches.of(key).lock().contains_key(key)
     }
 }
 

@@ -66,7 +66,7 @@ starling_proto::settings! {
         held_back_bytes: usize = internal(|| 1 << 20),
         held_back_for: Duration = internal(|| Duration::from_millis(5)),
         /// The node refuses further requests of peers while it works on this many.
-        peer_requests_max: usize = internal(|| 4_096),
+        peer_requests_max: usize = internal(|| starling_base::machine::Machine::current().scale(4_096, 2 << 20)),
     }
 }
 

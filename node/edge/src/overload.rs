@@ -12,6 +12,7 @@ use std::{
 };
 
 use http::StatusCode;
+use starling_base::machine::Machine;
 use starling_base::metrics::{Counter, usage_percent};
 use starling_rules::rate::{Rate, mix_address, network_of};
 
@@ -34,7 +35,8 @@ starling_proto::settings! {
     pub struct OverloadSettings {
         /// This many requests may wait for a response from a peer or an origin. From half of that on, the node [refuses
         /// the misses](protection.md#overload) of the heaviest networks.
-        misses_max as "limits.misses_max": usize = number(16..).default(8192),
+        misses_max as "limits.misses_max": usize = number(16..)
+            .computed("[by cores and memory](sizing.md#defaults)", || Machine::current().scale(8_192, 1 << 20)),
     }
 }
 

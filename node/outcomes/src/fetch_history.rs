@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
+use starling_base::per_core::Sharded;
 use starling_proto::{Key, UnixMs, cache::NoStoreReason, purge::Stamp};
 
-/// The history has between one and two generations of this many keys.
+/// The history has between one and two generations of this many keys, divided among its shards.
 const GENERATION_KEYS: usize = 7_000;
 
 #[derive(Clone)]
@@ -18,13 +19,15 @@ pub enum FetchEnd {
 }
 
 /// The current generation, and the one before.
+type Generations = [HashMap<Key, (UnixMs, FetchEnd)>; 2];
+
 #[derive(Default)]
-pub struct FetchHistory(Mutex<[HashMap<Key, (UnixMs, FetchEnd)>; 2]>);
+pub struct FetchHistory(Sharded<Mutex<Generations>>);
 
 impl FetchHistory {
     pub fn note(&self, key: Key, now: UnixMs, end: FetchEnd) {
-        let mut generations = self.0.lock();
-        if generations[0].len() == GENERATION_KEYS {
+        let mut generations = self.0.of(&key).lock();
+        if generations[0].len() == GENERATION_KEYS.div_ceil(self.0.iter().len()) {
             generations.swap(0, 1);
             generations[0].clear();
         }
@@ -32,6 +35,6 @@ impl FetchHistory {
     }
 
     pub fn last(&self, key: &Key) -> Option<(UnixMs, FetchEnd)> {
-        self.0.lock().iter().find_map(|generation| generation.get(key)).cloned()
+        self.0.of(key).lock().iter().find_map(|generation| generation.get(key)).cloned()
     }
 }

@@ -261,6 +261,8 @@ const FAILED: u8 = 1;
 const TIMED_OUT: u8 = 3;
 /// The allowance for the network, on top of the time that the node may take.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each disk bounds its own threads, and one that hangs keeps them all. That must leave threads for the others.
+const BLOCKING_THREADS_MAX: usize = 8_192;
 /// The wait for threads that still run after a node has stopped.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -335,7 +337,11 @@ fn run_node(options: &NodeOptions) -> ExitCode {
     log_to_stderr(&config.log);
     config.notes.iter().for_each(|note| tracing::warn!("{note}"));
     listen::inherit(&[&config.front.http[..], &config.front.https].concat());
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_multi_thread()
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(error) => {
             complain(format_args!("starling: the runtime cannot start: {error}"));

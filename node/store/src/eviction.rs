@@ -13,6 +13,7 @@ use std::{
 };
 
 use quick_cache::{DefaultHashBuilder, Lifecycle, OptionsBuilder, Weighter, sync::Cache};
+use starling_base::machine::Machine;
 
 /// The share of the budget for entries that were used more than once.
 const HOT_SHARE: f64 = 0.9;
@@ -54,7 +55,7 @@ impl<K: Copy + Eq + Hash, V: Cached> BoundedCache<K, V> {
     /// An empty cache for entries that mostly weigh no more than `entry_bytes`.
     pub fn new(budget: u64, entry_bytes: u64) -> Self {
         // A shard that holds but a few entries would evict by chance.
-        let shards = (budget / (16 * entry_bytes)).clamp(1, 16) as usize;
+        let shards = (budget / (16 * entry_bytes)).clamp(1, Machine::current().shards() as u64) as usize;
         let options = OptionsBuilder::new()
             .weight_capacity(budget)
             .estimated_items_capacity((budget / ENTRY_BYTES_USUAL).clamp(1 << 10, 1 << 22) as usize)

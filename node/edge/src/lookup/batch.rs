@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use starling_link::Peer;
 use starling_proto::{
     Key, NodeId,
@@ -28,7 +28,7 @@ use super::super::{
 const PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub struct Batches(Mutex<HashMap<NodeId, Arc<Owner>>>);
+pub struct Batches(RwLock<HashMap<NodeId, Arc<Owner>>>);
 
 pub(super) struct Owner {
     id: NodeId,
@@ -81,10 +81,11 @@ impl Batches {
     }
 
     fn owner(&self, view: &View, id: NodeId) -> Option<Arc<Owner>> {
-        let (name, mut owners) = (view.members.get(&id)?.profile.name(), self.0.lock());
-        if let Some(owner) = owners.get(&id).filter(|owner| *owner.name == *name) {
+        let name = view.members.get(&id)?.profile.name();
+        if let Some(owner) = self.0.read().get(&id).filter(|owner| *owner.name == *name) {
             return Some(Arc::clone(owner));
         }
+        let mut owners = self.0.write();
         owners.retain(|id, _| view.members.contains_key(id));
         let hit = CacheResult::new(Outcome::Hit).before_ttl(name);
         let owner = Arc::new(Owner { id, name: name.into(), hit, queue: Mutex::default() });

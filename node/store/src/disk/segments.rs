@@ -15,11 +15,9 @@ use std::{
 
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
+use starling_base::machine::Machine;
 
 use super::super::record::{SliceLocation, checksum};
-
-/// Segment files that are kept open for reading.
-const OPEN_FILES_MAX: usize = 256;
 
 /// Why a slice could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +66,7 @@ impl Segments {
                 sizes.insert(id, Size { file: entry.metadata()?.len(), records: cost(id) });
             }
         }
-        Ok(Self { dir: dir.to_owned(), open: Cache::new(OPEN_FILES_MAX), sizes: Mutex::new(sizes) })
+        Ok(Self { dir: dir.to_owned(), open: Cache::new(open_files_max()), sizes: Mutex::new(sizes) })
     }
 
     /// Reads a slice and verifies its checksum.
@@ -130,6 +128,11 @@ impl Segments {
     fn path(&self, id: u32) -> PathBuf {
         self.dir.join(format!("{id:08}.seg"))
     }
+}
+
+/// Segment files that are kept open for reading.
+fn open_files_max() -> usize {
+    (Machine::current().open_files / 128).clamp(256, 8_192) as usize
 }
 
 fn id_of(name: &str) -> Option<u32> {

@@ -20,7 +20,7 @@ use std::{
 };
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
-use rocksdb::{Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Options, WriteBatch, WriteOptions};
+use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Options, WriteBatch, WriteOptions};
 use starling_base::metrics::Counter;
 use starling_rocksdb::{
     formats,
@@ -28,11 +28,7 @@ use starling_rocksdb::{
 };
 use tokio::sync::watch;
 
-use super::{
-    super::errors::IndexError,
-    FAMILIES,
-    tuning::{CACHE_BYTES, Tuning},
-};
+use super::{super::errors::IndexError, FAMILIES, tuning::Tuning};
 
 /// The content of the probe file.
 const PROBE: [u8; 4096] = [0; 4096];
@@ -47,6 +43,7 @@ pub(super) struct Opened(DB);
 pub(super) struct Handle {
     pub path: PathBuf,
     tuning: Tuning,
+    _buffers: starling_base::memory::Lease,
     /// None: it was closed, and could not be opened again yet.
     db: RwLock<Option<Opened>>,
     /// The failure that blocks all further writes.
@@ -76,10 +73,9 @@ impl Deref for Opened {
 
 impl Opened {
     fn open(path: &Path, tuning: Tuning) -> Result<Self, rocksdb::Error> {
-        let cache = Cache::new_lru_cache(CACHE_BYTES);
         let others = formats::other_families(path, &FAMILIES);
         let families = FAMILIES.into_iter().chain(others.iter().map(String::as_str));
-        let families = families.map(|name| ColumnFamilyDescriptor::new(name, tuning.family(name, &cache)));
+        let families = families.map(|name| ColumnFamilyDescriptor::new(name, tuning.family(name)));
         DB::open_cf_descriptors(&tuning.database(), path, families).map(Self)
     }
 
@@ -96,6 +92,7 @@ impl Handle {
         Ok(Self {
             path: path.to_owned(),
             tuning,
+            _buffers: tuning.charge(),
             db: RwLock::new(Some(db)),
             failure: watch::Sender::new(None),
             reopened: Counter::default(),

@@ -4,18 +4,28 @@
 //! a large table would not fit a shard, and every lookup would read them again. Tables grow threefold from level to level,
 //! so the open ones cover some hundred million objects.
 
+use std::sync::LazyLock;
+
 use rocksdb::{Cache, DBCompressionType, Options, SliceTransform};
+use starling_base::{
+    machine::Machine,
+    memory::{Lease, Use, budget},
+};
 use starling_rocksdb::formats;
 
 use super::{OBJECTS, SEGMENTS};
 use crate::{disk, settings::Settings};
 
-/// The smallest and the largest write buffer, in bytes.
+/// The smallest and the largest write buffer on two cores, in bytes.
 const BUFFER_BYTES: (u64, u64) = (128 << 10, 8 << 20);
 /// The largest write buffer of the logs and of the catalog. They take few bytes, and a larger one would only hold old versions.
 const LOG_BUFFER_BYTES: u64 = 1 << 20;
-/// The cache of data blocks, in bytes.
-pub(super) const CACHE_BYTES: usize = 8 << 20;
+
+/// The cache of data blocks, which the indexes of all volumes share.
+static BLOCK_CACHE: LazyLock<(Cache, Lease)> = LazyLock::new(|| {
+    let bytes = cache_bytes(Machine::current());
+    (Cache::new_lru_cache(bytes), budget().charge(Use::Cache, bytes as u64))
+});
 
 /// Sizes that follow the cap of the disk: RocksDB's log and newest tables must fit under a small cap, too.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +35,16 @@ pub(crate) struct Tuning {
 
 impl Tuning {
     pub fn of(settings: &Settings) -> Self {
-        let share = if disk::is_wanted(settings) { settings.disk_bytes_max / 64 } else { u64::MAX };
-        Self { buffer_bytes: share.clamp(BUFFER_BYTES.0, BUFFER_BYTES.1) }
+        let share = if disk::is_wanted(settings) { settings.disk_bytes_max / 64 } else { BUFFER_BYTES.1 };
+        Self::on(Machine::current(), share)
+    }
+
+    /// A buffer outgrows that of two cores only where it is negligible beside the disk.
+    fn on(machine: Machine, share: u64) -> Self {
+        let largest = (machine.scale(BUFFER_BYTES.1 as usize, 1_024) as u64)
+            .min(share / 128)
+            .clamp(BUFFER_BYTES.1, 64 << 20);
+        Self { buffer_bytes: share.clamp(BUFFER_BYTES.0, largest) }
     }
 
     /// Disk usage beyond the records: the write-ahead log, and tables being compacted.
@@ -34,25 +52,32 @@ impl Tuning {
         8 * self.buffer_bytes
     }
 
+    /// Takes the write buffers of one index from the memory budget.
+    pub(super) fn charge(self) -> Lease {
+        budget().charge(Use::Cache, 2 * self.buffer_bytes)
+    }
+
     pub(super) fn database(self) -> Options {
         let mut options = Options::default();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
-        options.set_db_write_buffer_size(2 * BUFFER_BYTES.1 as usize);
+        options.set_db_write_buffer_size(2 * self.buffer_bytes.max(BUFFER_BYTES.1) as usize);
         options.set_max_total_wal_size(2 * self.buffer_bytes);
         options.set_manifest_preallocation_size(64 << 10);
         options.set_max_manifest_file_size(self.buffer_bytes as usize);
-        options.set_max_open_files(192);
-        options.set_table_cache_num_shard_bits(0);
-        options.set_max_background_jobs(2);
+        let machine = Machine::current();
+        let table_shards = machine.queues().min((machine.open_files / 16_384).max(1) as usize);
+        options.set_max_open_files(192 * table_shards as i32);
+        options.set_table_cache_num_shard_bits(table_shards.ilog2() as i32);
+        options.set_max_background_jobs(machine.queues().clamp(2, 8) as i32);
         options.set_max_log_file_size(self.buffer_bytes.min(1 << 20) as usize);
         options.set_keep_log_file_num(2);
         options
     }
 
-    pub(super) fn family(self, name: &str, cache: &Cache) -> Options {
+    pub(super) fn family(self, name: &str) -> Options {
         let mut blocks = formats::tables();
-        blocks.set_block_cache(cache);
+        blocks.set_block_cache(&BLOCK_CACHE.0);
         let mut options = Options::default();
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.buffer_bytes as usize);
@@ -73,5 +98,27 @@ impl Tuning {
         }
         options.set_block_based_table_factory(&blocks);
         options
+    }
+}
+
+fn cache_bytes(machine: Machine) -> usize {
+    machine.fitting(128).max(8 << 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_grows_with_the_machine_and_the_disk() {
+        let [small, large] =
+            [512 << 20, 256 << 30].map(|memory_bytes| Machine::new(32, memory_bytes, 1 << 20));
+        assert_eq!([small, large].map(cache_bytes), [8 << 20, 2 << 30]);
+        let buffer = |machine, disk_bytes: u64| Tuning::on(machine, disk_bytes / 64).buffer_bytes;
+        assert_eq!(
+            [64 << 20, 10 << 30, 4 << 40].map(|disk| buffer(large, disk)),
+            [1 << 20, 8 << 20, 64 << 20]
+        );
+        assert_eq!(buffer(small, 4 << 40), 8 << 20);
     }
 }
