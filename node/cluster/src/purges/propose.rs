@@ -127,6 +127,10 @@ pub async fn commit(
             if slice < SLICE_MIN {
                 break;
             }
+            // A round that has no time left keeps the errors of the one before.
+            if tried == 0 {
+                failures.texts.clear();
+            }
             let proposal = pending.proposal(slice);
             let asked = match whom {
                 None => proposer.local(proposal),
@@ -148,7 +152,6 @@ pub async fn commit(
             return Err(failures.sum());
         }
         sleep(PAUSE).await;
-        failures.next_round();
     }
 }
 
@@ -191,10 +194,6 @@ impl Failures {
         if !self.texts.contains(&text) {
             self.texts.push(text);
         }
-    }
-
-    fn next_round(&mut self) {
-        self.texts.clear();
     }
 
     fn sum(mut self) -> Failure {

@@ -151,6 +151,13 @@ async fn a_failure_names_every_region_that_was_asked() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_that_outlasts_the_deadline_keeps_the_cause() {
+    let script = Script::new(&[no_quorum("eu")], &[]);
+    let (result, ()) = tokio::join!(committed(&script, SHORT), tokio::time::advance(SHORT));
+    assert!(matches!(&result, Err(Failure::NoQuorum(text)) if text.contains("region eu")), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_disk_is_reported_at_once_and_a_refusal_ends_the_retries() {
     let full = NotCommitted::NotDurable { node: "lon-1".to_owned(), why: "no space left".to_owned() };
     let script = Script::new(&[Response::No(full)], &[(1, no_quorum("us"))]);
