@@ -53,6 +53,8 @@ use steps::Steps;
 
 /// The nodes' default.
 const FENCE_MS: u64 = 5000;
+/// A late schedule keeps this much of the traffic after its last step, which closes the nodes' circuit breakers.
+const RECOVERY: Duration = Duration::from_secs(5);
 /// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -270,7 +272,8 @@ async fn during(
     let steps = Steps { mesh, faults, registrar, rates: &rates, on_progress: say, seed: *seed };
     let scheduled = async {
         steps.carry_out(schedule, begun).await?;
-        sleep_until(begun + *time).await;
+        let rest = time.saturating_sub(schedule.last().map_or(*time, |(when, _)| *when));
+        sleep_until((begun + *time).max(Instant::now() + rest.min(RECOVERY))).await;
         anyhow::Ok(())
     };
     tokio::select! {
