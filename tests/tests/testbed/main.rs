@@ -99,7 +99,10 @@ impl Testbed {
     /// Runs the command and asserts success.
     async fn done(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
-        assert_eq!(output.code, Some(0), "{arguments:?}\n{}{}", output.stdout, output.stderr);
+        let is_finding =
+            |line: &&str| [" s [", "FAIL", "lacks ", "aborted"].iter().any(|mark| line.contains(mark));
+        let findings = Vec::from_iter(output.stdout.lines().filter(is_finding).take(4));
+        assert_eq!(output.code, Some(0), "{findings:?}\n{arguments:?}\n{}{}", output.stdout, output.stderr);
         output.stdout
     }
 
