@@ -6,7 +6,7 @@ use axum::{
     Json,
     extract::{Path, Request, State},
 };
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
@@ -26,7 +26,7 @@ use super::{
     overview::Relayed,
     router::{Access::Global, Route, route},
     routes::COMMIT_ERRORS,
-    services::{self, may_set, versions},
+    services::{self, invalid, may_set, versions},
 };
 use crate::{
     analytics::Missing,
@@ -357,8 +357,4 @@ fn section(api: &Api, name: &str) -> Answer<&'static str> {
     let unknown =
         || ApiError::not_found(format!("there is no section {name:?}; the mesh has {}", all.join(", ")));
     all.iter().copied().find(|known| *known == name).ok_or_else(unknown)
-}
-
-pub(super) fn invalid(why: String) -> ApiError {
-    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why)
 }

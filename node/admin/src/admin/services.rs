@@ -245,7 +245,7 @@ async fn check(api: &Api, name: &str, written: &str) -> Answer<(String, Vec<Stri
     Ok((definition, warnings))
 }
 
-fn invalid(why: String) -> ApiError {
+pub(super) fn invalid(why: String) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why)
 }
 

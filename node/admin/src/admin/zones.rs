@@ -20,8 +20,9 @@ use toml::{Table, Value};
 use super::{
     Answer, Api, ApiError, SettingsChange,
     extract::JsonBody,
-    mesh_settings::{changes, check, invalid},
+    mesh_settings::{changes, check},
     router::{Access::Global, Route, route},
+    services::invalid,
 };
 
 /// The time for the nodes to enter their new listeners in the roster.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file, reload ─┐
-//! records ──────┼─► effective configuration ─► configure(section) ─► places, DNS, ACME, telemetry, forwarding
+//! records ──────┼─► effective configuration ─► configure(part) ─► places, DNS, ACME, telemetry, forwarding
 //! downloads ────┘
 //! ```
 //!
@@ -10,7 +10,11 @@
 
 mod report;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use starling_admin::settings::{self, Departure, DepartureState};
@@ -30,7 +34,7 @@ use crate::{
     audit::Author,
     config::{
         Config,
-        shared::{SECTIONS, Shared, Text},
+        shared::{Part, SECTIONS, Shared, Text},
         without_url_details,
     },
     forward::Forwarder,
@@ -78,8 +82,8 @@ struct State {
     config: Config,
     /// The texts of the mesh that are part of `config`.
     texts: BTreeMap<&'static str, Text>,
-    /// The sections that their parts have not taken yet.
-    due: Vec<&'static str>,
+    /// The parts that have not taken their sections yet.
+    due: BTreeSet<Part>,
     /// The `[acme]` from `cluster create` or `join`, which holds until the mesh has a record.
     first_acme: Option<String>,
 }
@@ -94,8 +98,8 @@ impl Settings {
     ) -> Self {
         let membership = Membership::of(&config.node.data);
         let first_acme = membership.first_acme();
-        let mut due = vec!["dns"];
-        due.extend((!config.outline.added.geo.urls.is_empty()).then_some("geo"));
+        let mut due = BTreeSet::from([Part::Dns]);
+        due.extend((!config.outline.added.geo.urls.is_empty()).then_some(Part::Geo));
         let this = Self(Arc::new(Inner {
             node: config.node.name.clone(),
             records: core.records.clone(),
@@ -142,7 +146,7 @@ impl Settings {
                 None => {}
             }
         }
-        (state.config, state.due) = (config, SECTIONS.iter().map(|section| section.name).collect());
+        (state.config, state.due) = (config, SECTIONS.iter().map(|section| section.part).collect());
         self.update(&mut state);
         self.diagnosis().into_iter().map(|problem| problem.text).collect()
     }
@@ -168,8 +172,8 @@ impl Settings {
         }
     }
 
-    /// Applies the catalog, and the section `due` even if it has not changed.
-    async fn refresh(&self, due: Option<&'static str>) {
+    /// Applies the catalog, and configures `due` even if nothing has changed.
+    async fn refresh(&self, due: Option<Part>) {
         let this = self.clone();
         // A panic is reported by the runtime, and leaves the settings as they were.
         let _ = spawn_blocking(move || {
@@ -192,13 +196,10 @@ impl Settings {
             let text = toml.map(|toml| Text { toml: toml.to_owned(), is_trusted: first.is_some() });
             departures.extend(self.read(state, section, text));
         }
-        let mut due = Vec::from_iter(state.due.drain(..).map(configured_with));
-        due.sort_unstable();
-        due.dedup();
-        for name in due {
-            if let Err(why) = self.configure(name, &state.config) {
-                departures.push(self.departure(name, DepartureState::Failed, why));
-                state.due.push(name);
+        for part in std::mem::take(&mut state.due) {
+            if let Err(why) = self.configure(part, &state.config) {
+                departures.push(self.departure(part.section(), DepartureState::Failed, why));
+                state.due.insert(part);
             }
         }
         let hashes =
@@ -230,16 +231,15 @@ impl Settings {
         tracing::info!(section = section.name, "the node applies a setting of the mesh");
         state.texts.remove(section.name);
         state.texts.extend(text.map(|text| (section.name, text)));
-        state.due.push(section.name);
+        state.due.insert(section.part);
         None
     }
 
-    /// Hands a section to the part that uses it.
-    fn configure(&self, section: &str, config: &Config) -> Result<(), String> {
+    fn configure(&self, part: Part, config: &Config) -> Result<(), String> {
         let (Inner { lists, routes, acme, telemetry, forwarder, geo_source, .. }, added) =
             (&*self.0, &config.outline.added);
-        match section {
-            "geo" => {
+        match part {
+            Part::Geo => {
                 geo_source
                     .send_if_modified(|source| std::mem::replace(source, added.geo.clone()) != added.geo);
                 let mut settings = config.lists.clone();
@@ -247,12 +247,12 @@ impl Settings {
                 lists.configure(settings);
                 opened?;
             }
-            "dns" => routes.configure(config.anycast.clone(), config.dns.as_ref(), added.dns_port)?,
-            "acme" => acme
+            Part::Dns => routes.configure(config.anycast.clone(), config.dns.as_ref(), added.dns_port)?,
+            Part::Acme => acme
                 .configure(config.acme.clone(), &added.acme)
                 .map_err(|error| format!("`acme.ca_file` {error}"))?,
-            "logs" => telemetry.configure(&config.telemetry),
-            _ => forwarder.configure(&config.purge_forward),
+            Part::Telemetry => telemetry.configure(&config.telemetry),
+            Part::Forwarding => forwarder.configure(&config.purge_forward),
         }
         Ok(())
     }
@@ -268,7 +268,7 @@ impl Settings {
                     let mut errors = Vec::new();
                     for (index, url) in source.urls.iter().enumerate() {
                         match source.download(index, &data).await {
-                            Ok(true) => self.refresh(Some("geo")).await,
+                            Ok(true) => self.refresh(Some(Part::Geo)).await,
                             Ok(false) => {}
                             Err(why) => errors
                                 .push(without_url_details(&format!("the download from {url} fails: {why}"))),
@@ -305,14 +305,5 @@ impl Settings {
             }
             sleep(RETRY / 8).await;
         }
-    }
-}
-
-/// Some parts take several sections at once.
-fn configured_with(section: &'static str) -> &'static str {
-    match section {
-        "pops" => "dns",
-        "alerts" | "tracing" => "logs",
-        other => other,
     }
 }

@@ -25,8 +25,26 @@ use crate::{anycast, forward, lists, telemetry};
 const TEXT_BYTES_MAX: usize = 64 << 10;
 const SOURCE: &str = "settings";
 
+/// A part of the node that takes one or more sections.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    Acme,
+    Dns,
+    Geo,
+    Telemetry,
+    Forwarding,
+}
+
+impl Part {
+    /// The section under which its failures are reported.
+    pub fn section(self) -> &'static str {
+        SECTIONS.iter().find(|section| section.part == self).map_or("", |section| section.name)
+    }
+}
+
 pub(crate) struct Shared {
     pub name: &'static str,
+    pub part: Part,
     path: &'static str,
     /// Without this key, a node's table only adds to that of the mesh.
     needs: Option<&'static str>,
@@ -36,17 +54,23 @@ pub(crate) struct Shared {
 
 /// A section comes after those that it relies on.
 pub(crate) static SECTIONS: [Shared; 8] = [
-    Shared::new("geo", |config, root| {
+    Shared::new("geo", Part::Geo, |config, root| {
         (config.lists.geo, config.outline.added.geo) =
             (lists::Settings::read(root).geo, lists::GeoSource::read(root));
     }),
-    Shared { needs: Some("zones"), ..Shared::new("dns", read_dns) },
-    Shared { path: "anycast.pops", ..Shared::new("pops", read_pops) },
-    Shared { needs: Some("email"), ..Shared::new("acme", read_acme) },
-    Shared::new("alerts", |config, root| config.telemetry.alerts = telemetry::Settings::read(root).alerts),
-    Shared::new("logs", |config, root| config.telemetry.logs = telemetry::Settings::read(root).logs),
-    Shared::new("tracing", |config, root| config.telemetry.tracing = telemetry::Settings::read(root).tracing),
-    Shared::new("purge_forward", |config, root| {
+    Shared { needs: Some("zones"), ..Shared::new("dns", Part::Dns, read_dns) },
+    Shared { path: "anycast.pops", ..Shared::new("pops", Part::Dns, read_pops) },
+    Shared { needs: Some("email"), ..Shared::new("acme", Part::Acme, read_acme) },
+    Shared::new("alerts", Part::Telemetry, |config, root| {
+        config.telemetry.alerts = telemetry::Settings::read(root).alerts
+    }),
+    Shared::new("logs", Part::Telemetry, |config, root| {
+        config.telemetry.logs = telemetry::Settings::read(root).logs
+    }),
+    Shared::new("tracing", Part::Telemetry, |config, root| {
+        config.telemetry.tracing = telemetry::Settings::read(root).tracing
+    }),
+    Shared::new("purge_forward", Part::Forwarding, |config, root| {
         config.purge_forward = fields::tables().named("purge_forward", "").read(root);
         forward::Target::check_all(&config.purge_forward, root);
     }),
@@ -65,8 +89,8 @@ pub(crate) struct Text {
 }
 
 impl Shared {
-    const fn new(name: &'static str, read: fn(&mut Config, &Section<'_>)) -> Self {
-        Self { name, path: name, needs: None, read }
+    const fn new(name: &'static str, part: Part, read: fn(&mut Config, &Section<'_>)) -> Self {
+        Self { name, part, path: name, needs: None, read }
     }
 
     /// Returns `config` with this section read anew, from the mesh's text and the node's own keys. It may read files.
