@@ -16,6 +16,9 @@ use starling_tests::{Node, Reply, Request, TestOrigin, content, starling, until}
 
 use machine::{FAIL, FREEZE, MOUNT, Machine, THAW};
 
+/// The node's port changes with each start.
+const HOST: &str = "site.test";
+
 /// An origin whose files have versions.
 struct Site {
     origin: TestOrigin,
@@ -57,7 +60,7 @@ impl Site {
         for path in paths {
             let version = self.versions.lock().unwrap().get(path).copied().unwrap_or_default();
             let before = self.origin.count(path);
-            let response = node.get(path).await.expect_status(200);
+            let response = node.send(Request::get(path).host(HOST)).await.expect_status(200);
             assert!(
                 response.body == body(path, version),
                 "{path} is not version {version}: {:?}",
@@ -73,7 +76,7 @@ impl Site {
         if by_purge {
             assert_eq!(node.purge(json!({ "tags": [path], "timeout_ms": 60_000 })).await["complete"], true);
         } else {
-            node.send(Request::new("POST", path).body("new")).await.expect_status(200);
+            node.send(Request::new("POST", path).host(HOST).body("new")).await.expect_status(200);
         }
     }
 
