@@ -319,8 +319,7 @@ impl Tiers {
         {
             return;
         }
-        // The disk still has what this replaces.
-        self.volumes.outdate_key(object.key, None);
+        self.outdate_replaced(object);
         object.set_unrecorded(false);
         self.settle(object);
     }
@@ -362,6 +361,13 @@ impl Tiers {
     pub fn remove_later(&self, key: Key, body: u64) {
         if let Some(volume) = self.volumes.of(body).filter(|volume| volume.member.outdated.has_room()) {
             volume.member.outdated.add(key, body);
+        }
+    }
+
+    /// Hides what an object replaces, since its own record could not be written. A further block replaces nothing.
+    pub fn outdate_replaced(&self, object: &Object) {
+        if object.is_new.load(Relaxed) && !object.is_dropped() {
+            self.outdate(object.key);
         }
     }
 

@@ -185,8 +185,7 @@ impl DiskWriter {
                 match self.records.write(&object, self.oldest, self.active.as_ref().map(|active| active.id)) {
                     Ok(cost) => self.charge(cost),
                     Err(error) => {
-                        // The index still has what this replaces.
-                        self.tiers.outdate(object.key);
+                        self.tiers.outdate_replaced(&object);
                         self.failed(&io::Error::other(error));
                     }
                 }

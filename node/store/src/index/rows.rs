@@ -120,3 +120,16 @@ fn row_name(object: &[u8], segment: u32, offset: u32) -> Vec<u8> {
 fn cost_of(value: &[u8]) -> u64 {
     (value.len() + 2 * OBJECT_KEY_BYTES) as u64 * 3 / 2
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::SliceLocation;
+
+    #[test]
+    fn the_bytes_of_a_row_stay_as_they_are() {
+        assert_eq!(row_name(&[9], 3, 4), [255, 255, 255, 255, 9, 0, 0, 0, 3, 0, 0, 0, 4]);
+        let slice = SliceRecord { start: 7, len: 6, place: SliceLocation { segment: 3, offset: 4, sum: 5 } };
+        assert_eq!(codec::decode::<Vec<SliceRecord>>(&[2, 1, 7, 6, 3, 4, 5]).expect("decodes"), [slice]);
+    }
+}
