@@ -23,7 +23,7 @@ use starling_benches::{
     rounds::median,
     servers::{Kind, Server, Setup},
 };
-use starling_images::{Options, Transformed, transform};
+use starling_images::{Limits, Options, Transformed, transform};
 
 const WIDTH: u32 = 800;
 /// The score of a single quality strays by up to a point from that of its neighbours.
@@ -149,7 +149,7 @@ impl Judged {
 
 fn variant(photograph: &[u8], quality: u8) -> Result<Vec<u8>> {
     let options = Options::from_list(&format!("width={WIDTH},format=webp,quality={quality}"))?;
-    match transform(photograph, &options, u64::MAX)? {
+    match transform(photograph, &options, Limits::new(u64::MAX, u64::MAX))? {
         Transformed::Made { bytes, .. } => Ok(bytes),
         Transformed::Unchanged => bail!("the photograph is no large JPEG"),
     }

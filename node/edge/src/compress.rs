@@ -16,6 +16,7 @@ use futures_util::{
     stream::{self, BoxStream, StreamExt},
 };
 use http::{Method, StatusCode};
+use starling_base::memory::{Use, budget};
 use starling_proto::cache::{
     encoding::{self, Coding, CompressionRules},
     packed::Lines,
@@ -27,7 +28,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use super::{
     CompressionSettings,
     blocks::{FillingReader, Refill},
-    content::esi,
+    content::{esi, leased},
     pipeline::Exchange,
     request::RequestContext,
     service::Service,
@@ -46,7 +47,7 @@ pub async fn choose(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) 
         return Some(Arc::clone(sibling));
     }
     // A body that nobody reads is not encoded.
-    if ctx.request.method == Method::HEAD {
+    if ctx.request.method == Method::HEAD || !has_room_for(coding) {
         return None;
     }
     let is_stored = variants.is_some_and(|variants| variants.objects.iter().any(|stored| stored.is(object)));
@@ -76,7 +77,9 @@ pub fn negotiate(
     if !is_compressible(exchange.service, status.as_u16(), fields, bytes) {
         return Coding::Identity;
     }
-    let coding = exchange.accepted().best(&OFFERED);
+    let mut choices =
+        [&OFFERED[..], &[Coding::Gzip]].into_iter().map(|offered| exchange.accepted().best(offered));
+    let coding = choices.find(|coding| has_room_for(*coding)).unwrap_or(Coding::Identity);
     encoding::mark_encoded(fields, coding);
     coding
 }
@@ -151,12 +154,35 @@ async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
 
 /// Encodes a stream. Flushes whenever the source is pending, so that encoding does not delay a slow body.
 pub fn encoded(source: Stream, coding: Coding) -> Stream {
-    match coding {
-        Coding::Identity => source,
+    let encoded = match coding {
+        Coding::Identity => return source,
         Coding::Gzip => encode_with(source, GzipEncoder::with_quality(Vec::new(), Level::Precise(6))),
         Coding::Brotli => encode_with(source, BrotliEncoder::with_quality(Vec::new(), Level::Precise(5))),
         Coding::Zstd => encode_with(source, ZstdEncoder::with_quality(Vec::new(), Level::Precise(3))),
+    };
+    leased(encoded, budget().charge(Use::Bodies, encoder_bytes(coding)))
+}
+
+/// About what an encoder holds for a long body.
+fn encoder_bytes(coding: Coding) -> u64 {
+    match coding {
+        Coding::Identity => 0,
+        Coding::Gzip => 512 << 10,
+        Coding::Brotli => 12 << 20,
+        Coding::Zstd => 4 << 20,
     }
+}
+
+/// Compression is optional, so it leaves room for other bodies. The large encoders give way first.
+fn has_room_for(coding: Coding) -> bool {
+    let (budget, quarters) = (budget(), if coding == Coding::Gzip { 3 } else { 2 });
+    let fits = coding == Coding::Identity
+        || budget.used_bytes(Use::Bodies) + encoder_bytes(coding)
+            <= budget.allowed_bytes(Use::Bodies) / 4 * quarters;
+    if !fits {
+        budget.note_refusal(Use::Bodies);
+    }
+    fits
 }
 
 /// An encoder into memory.

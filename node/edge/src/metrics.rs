@@ -80,7 +80,7 @@ impl Collector for Edge {
     fn collect(&self, out: &mut Scrape) {
         let counters = self.counters();
         counters.expose(out);
-        self.0.pool.expose(out);
+        self.0.derived.expose(out);
         self.0.pacer.counters.expose(out);
         let requests = Outcome::ALL.map(|outcome| (outcome.as_str(), counters.requests_with(&[outcome])));
         let body_bytes =

@@ -1,15 +1,13 @@
 //! Reads the start of a request's body, and puts it back for the origin.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
-use starling_base::handler::{BoxError, RequestBody};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout_at},
+use starling_base::{
+    handler::{BoxError, RequestBody},
+    memory::Lease,
 };
+use tokio::time::{Instant, timeout_at};
 
 use crate::Settings;
 
@@ -19,24 +17,23 @@ pub(crate) enum End {
     Whole,
     Long,
     Slow,
-    /// The bodies of all requests have used up the room.
+    /// The memory budget has no room for more.
     NoRoom,
 }
 
 /// It holds its part of the room until the inspection and the origin's connection have dropped it.
-#[derive(Default)]
 struct Buffer {
     bytes: Vec<u8>,
-    room: Option<OwnedSemaphorePermit>,
+    room: Lease,
 }
 
 /// Room is taken as bytes arrive, so a client that sends nothing holds none.
 pub(crate) async fn read_start(
     body: &mut RequestBody,
     settings: &Settings,
-    room: &Arc<Semaphore>,
+    room: Lease,
 ) -> Result<(Bytes, End), BoxError> {
-    let (mut buffer, mut unread) = (Buffer::default(), None);
+    let (mut buffer, mut unread) = (Buffer { bytes: Vec::new(), room }, None);
     let deadline = Instant::now() + settings.body_timeout;
     let (end, has_more) = loop {
         let Ok(frame) = timeout_at(deadline, body.frame()).await else { break (End::Slow, true) };
@@ -45,7 +42,7 @@ pub(crate) async fn read_start(
             None => End::Whole,
             Some(data) => {
                 let wanted = data.len().min(settings.body_bytes_max - buffer.bytes.len());
-                match buffer.append(&data[..wanted], settings.body_bytes_max, room) {
+                match buffer.append(&data[..wanted], settings.body_bytes_max) {
                     None => End::NoRoom,
                     Some(()) if wanted == data.len() => continue,
                     Some(()) => {
@@ -66,15 +63,11 @@ pub(crate) async fn read_start(
 }
 
 impl Buffer {
-    fn append(&mut self, data: &[u8], bytes_max: usize, room: &Arc<Semaphore>) -> Option<()> {
+    fn append(&mut self, data: &[u8], bytes_max: usize) -> Option<()> {
         let (needed, held) = (self.bytes.len() + data.len(), self.bytes.capacity());
         if needed > held {
             let size = needed.max(2 * held).min(bytes_max);
-            let more = Arc::clone(room).try_acquire_many_owned((size - held) as u32).ok()?;
-            match &mut self.room {
-                Some(room) => room.merge(more),
-                None => self.room = Some(more),
-            }
+            self.room.grow_to(size as u64).then_some(())?;
             self.bytes.reserve_exact(size - self.bytes.len());
         }
         self.bytes.extend_from_slice(data);
@@ -91,6 +84,7 @@ impl AsRef<[u8]> for Buffer {
 #[cfg(test)]
 mod tests {
     use http::HeaderMap;
+    use starling_base::memory::{Budget, Use};
 
     use super::*;
 
@@ -105,14 +99,17 @@ mod tests {
                 .with_trailers(std::future::ready(Some(Ok(trailers.clone()))))
                 .map_err(|never| match never {})
                 .boxed_unsync();
-            let (settings, room) =
-                (Settings { body_bytes_max, ..Settings::default() }, Arc::new(Semaphore::new(room_bytes)));
-            assert_eq!(read_start(&mut body, &settings, &room).await.unwrap(), (start.into(), end));
-            assert!(room.available_permits() <= room_bytes - start.len());
+            let settings = Settings { body_bytes_max, ..Settings::default() };
+            let budget: &Budget = Box::leak(Box::new(Budget::new(1 << 30)));
+            let others = budget.charge(Use::Firewall, budget.use_bytes_max() - room_bytes);
+            let room = budget.lease(Use::Firewall);
+            assert_eq!(read_start(&mut body, &settings, room).await.unwrap(), (start.into(), end));
+            drop(others);
+            assert!(budget.used_bytes(Use::Firewall) >= start.len() as u64);
             let forwarded = body.collect().await.unwrap();
             assert_eq!(forwarded.trailers(), Some(&trailers));
             assert_eq!(forwarded.to_bytes(), "abcdef");
-            assert_eq!(room.available_permits(), room_bytes);
+            assert_eq!(budget.used_bytes(Use::Firewall), 0);
         }
     }
 }

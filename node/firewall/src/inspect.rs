@@ -2,7 +2,6 @@
 
 use std::{
     sync::Arc,
-    thread::available_parallelism,
     time::{Duration, Instant},
 };
 
@@ -12,13 +11,13 @@ use http::{Method, StatusCode, Version};
 use parking_lot::Mutex;
 use starling_base::{
     handler::{Request, RequestBody},
+    memory::{Use, budget},
     metrics::Counter,
+    pool::{Busy, Class},
     records::Follower,
-    tasks::spawn_blocking,
 };
 use starling_proto::purge::kinds::Reader;
 use starling_waf::{self as waf, Inspection, Limit};
-use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{
     Event, Exclusion, Inspected, Mode, Observed, Set, Settings,
@@ -27,9 +26,6 @@ use crate::{
     metrics::Counters,
     stored::Stored,
 };
-
-pub(crate) const BUFFERED_BYTES_MAX: usize = 128 << 20;
-const WAITING_MAX: usize = 4_096;
 
 /// The firewall of this node; a cheap handle.
 #[derive(Clone)]
@@ -40,10 +36,6 @@ pub(crate) struct Shared {
     pub follower: Follower,
     pub loading: Mutex<()>,
     pub counters: Counters,
-    /// One permit for each byte of the bodies.
-    pub room: Arc<Semaphore>,
-    queue: Semaphore,
-    cores: Arc<Semaphore>,
     history: Arc<History>,
 }
 
@@ -92,9 +84,6 @@ impl Default for Firewall {
             follower: Follower::new(Reader::Firewall),
             loading: Mutex::default(),
             counters: Counters::default(),
-            room: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
-            queue: Semaphore::new(WAITING_MAX),
-            cores: Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from))),
             history: Arc::default(),
         }))
     }
@@ -122,7 +111,9 @@ impl Firewall {
             None => (Bytes::new(), End::Whole),
             Some(_) if is_long && blocks && settings.refuses_oversize => (Bytes::new(), End::Long),
             Some(_) if is_grpc(request) => (Bytes::new(), End::Slow),
-            Some(body) => body::read_start(body, settings, &self.0.room).await.map_err(|_| BROKEN)?,
+            Some(body) => {
+                body::read_start(body, settings, budget().lease(Use::Firewall)).await.map_err(|_| BROKEN)?
+            }
         };
         match end {
             End::Whole => {}
@@ -158,14 +149,10 @@ impl Firewall {
     /// The error is the counter of the limit that kept the job from running.
     async fn run(&self, job: Job, limit: Duration) -> Result<(Option<Event>, Option<Limit>), &Counter> {
         let (counters, began) = (&self.0.counters, Instant::now());
-        let _place = self.0.queue.try_acquire().map_err(|_| &counters.capacity)?;
-        let core = timeout(limit, Arc::clone(&self.0.cores).acquire_owned()).await;
-        let core = core.map_err(|_| &counters.time)?;
-        let found = spawn_blocking(move || {
-            let _core = core;
-            job.run(&|| began.elapsed() >= limit)
-        });
-        let found = found.await.map_err(|_| &counters.capacity);
+        let turn = Class::Firewall.turn(tokio::time::Instant::now() + limit).await;
+        let turn =
+            turn.map_err(|busy| if busy == Busy::Late { &counters.time } else { &counters.capacity })?;
+        let found = turn.run(move || job.run(&|| began.elapsed() >= limit)).await.ok_or(&counters.capacity);
         counters.duration.observe_ms(began.elapsed().as_secs_f64() * 1_000.0);
         found
     }

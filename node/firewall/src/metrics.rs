@@ -1,8 +1,11 @@
 //! The firewall's metrics.
 
-use starling_base::metrics::{Collector, Histogram, Scrape, counters, expose};
+use starling_base::{
+    memory::{Use, budget},
+    metrics::{Collector, Histogram, Scrape, counters, expose},
+};
 
-use crate::{Firewall, inspect::BUFFERED_BYTES_MAX};
+use crate::Firewall;
 
 counters! {
     pub(crate) struct Counters {
@@ -28,7 +31,7 @@ impl Collector for Firewall {
             /// The time of an inspection, with its wait for a core.
             histogram starling_waf_duration_seconds = &self.0.counters.duration;
             /// Bytes of request bodies that are held for the WAF.
-            gauge starling_waf_buffered_bytes = (BUFFERED_BYTES_MAX - self.0.room.available_permits()) as u64;
+            gauge starling_waf_buffered_bytes = budget().used_bytes(Use::Firewall);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
+use starling_base::memory::patterns::one_set;
 use starling_proto::purge::Record;
 use starling_waf::{DEBIAN_SETUP, RuleSet, Rules, is_rule_file};
 use walkdir::WalkDir;
@@ -95,7 +96,7 @@ impl Files {
         if let Some(known) = compiled.iter().filter_map(Weak::upgrade).find(|set| set.digest == digest) {
             return Ok(known);
         }
-        let engine = RuleSet::compile(&self.0).map_err(|error| error.to_string())?;
+        let engine = one_set(|| RuleSet::compile(&self.0)).map_err(|error| error.to_string())?;
         engine.self_test().map_err(|error| error.to_string())?;
         let set = Arc::new(Set { engine, digest });
         compiled.push(Arc::downgrade(&set));

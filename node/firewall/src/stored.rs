@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use starling_base::{problem::Problem, records::Records, tasks::spawn_blocking};
+use starling_base::{memory::patterns::accepted, problem::Problem, records::Records, tasks::spawn_blocking};
 use starling_proto::purge::{Catalog, kinds};
 use tokio::sync::watch;
 
@@ -140,7 +140,7 @@ impl Firewall {
                 continue;
             }
             stored.failures.remove(name);
-            match value.map(|value| Files::of_record(value)?.compile()) {
+            match value.map(|value| accepted(|| Files::of_record(value)?.compile())) {
                 None => drop(stored.sets.remove(name)),
                 Some(Ok(set)) => drop(stored.sets.insert(name.to_owned(), set)),
                 Some(Err(why)) => {

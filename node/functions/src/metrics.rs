@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::memory::{Use, budget};
 use starling_base::metrics::{By, Collector, Counter, Scrape, expose};
 
 use crate::Functions;
@@ -95,7 +96,7 @@ impl Collector for Functions {
             /// The worker processes of functions.
             gauge starling_function_workers = host.workers.get();
             /// Their resident memory.
-            gauge starling_function_worker_bytes = host.worker_bytes.get();
+            gauge starling_function_worker_bytes = budget().used_bytes(Use::Functions);
             /// Workers that crashed or were killed.
             counter starling_function_worker_failures_total = host.worker_failures.get();
         }

@@ -125,6 +125,8 @@ impl ProgramParts {
         };
         *code = Code::Given(bytes.clone());
         let Options { file, mut variables, kv, cpu_ms, memory_bytes, .. } = self.options.clone();
+        // The engine then ends one call, before the node has to end the worker.
+        let memory_bytes = memory_bytes.min(starling_base::memory::budget().use_bytes_max());
         variables.remove(Options::SKIP_GUARDS);
         let (variables, stores) =
             (variables.into_iter().chain(self.secrets.clone()).collect(), kv.into_keys().collect());

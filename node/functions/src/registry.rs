@@ -80,7 +80,6 @@ pub struct Host {
     /// Notified when a load has ended.
     pub loads: Notify,
     pub workers: Counter,
-    pub worker_bytes: Counter,
     pub worker_failures: Counter,
     values: Arc<Values>,
     outbound: OnceCell<Outbound>,
@@ -145,9 +144,8 @@ impl Functions {
     pub fn new(parts: Parts, edge: Edge) -> Self {
         let follower = Follower::new(Reader::Functions);
         parts.records.register(&follower);
-        let (calls, loads, workers, worker_bytes, worker_failures, values, outbound) = Default::default();
-        let host =
-            Arc::new(Host { parts, calls, loads, workers, worker_bytes, worker_failures, values, outbound });
+        let (calls, loads, workers, worker_failures, values, outbound) = Default::default();
+        let host = Arc::new(Host { parts, calls, loads, workers, worker_failures, values, outbound });
         let (table, programs, slots, counters, last_program, writing) = Default::default();
         let functions = Self(Arc::new(Inner {
             host,

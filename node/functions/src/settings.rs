@@ -18,7 +18,7 @@ starling_proto::settings! {
         ca_file: Option<PathBuf> = file().optional(),
         /// A worker takes this many calls at once, and further ones fail.
         calls_max: usize = number(1..=65_536).default(1024),
-        /// The node restarts a worker that uses more memory.
+        /// The node restarts a worker that uses more memory, or more than the [budget](memory.md) has room for.
         worker_bytes_max: u64 = bytes(16 << 20..).default("1GiB"),
         /// This program runs WebAssembly.
         wasm_program: Option<PathBuf> = file().optional().shown("`starling-wasm` beside the node's binary, or in `PATH`"),

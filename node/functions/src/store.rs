@@ -63,7 +63,7 @@ impl Weighter<Content, Bytes> for ByLength {
 
 impl Default for Values {
     fn default() -> Self {
-        Self(Cache::with_weighter(4096, MEMORY_BYTES, ByLength))
+        Self(Cache::with_weighter(4096, starling_base::memory::budget().fit(MEMORY_BYTES), ByLength))
     }
 }
 

@@ -14,13 +14,17 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use starling_base::{clock::ticks, tasks::Tasks};
+use starling_base::{
+    clock::ticks,
+    memory::{Lease, Use, budget},
+    tasks::Tasks,
+};
 use starling_worker::{self as wire, FRAME_BYTES_MAX, FromWorker, Id, PROTOCOL, ToWorker, receive};
 use tokio::{
     net::UnixStream,
     process::{Child, Command},
-    sync::{Semaphore, oneshot},
-    time::{Instant, sleep_until, timeout},
+    sync::{Notify, Semaphore, oneshot},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -32,6 +36,10 @@ type Loaded = oneshot::Sender<Result<(), String>>;
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// A script takes memory quickly, so a worker with calls is weighed this often.
+const WEIGH_EVERY: Duration = Duration::from_millis(20);
+/// A worker starts only if the budget has this much room.
+const START_BYTES: u64 = 4 << 20;
 /// A silent worker is killed after this long, unless it only waits for a core.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// It may use this much CPU time in silence, beyond that of a call.
@@ -60,6 +68,8 @@ pub struct Worker {
     silent_checks: AtomicU64,
     cpu_ms_max: AtomicU64,
     pub resident_bytes: AtomicU64,
+    /// It was given work, or has sent a message.
+    activity: Notify,
 }
 
 impl Slot {
@@ -84,6 +94,10 @@ impl Slot {
             Some((_, started)) => sleep_until(*started + RESTART_PAUSE).await,
             None => {}
         }
+        let mut lease = budget().lease(Use::Functions);
+        if !lease.grow_to(START_BYTES) {
+            return Err("the node's memory budget has no room for another worker".to_owned());
+        }
         let (child, socket) = self.spawn(host)?;
         let (ready, is_ready) = oneshot::channel();
         let worker = Arc::new(Worker {
@@ -94,6 +108,7 @@ impl Slot {
             silent_checks: 0.into(),
             cpu_ms_max: 0.into(),
             resident_bytes: 0.into(),
+            activity: Notify::new(),
         });
         // A worker without a sandbox must end, also if this future is dropped.
         let unless_ready = worker.channel.closed.clone().drop_guard();
@@ -102,6 +117,7 @@ impl Slot {
             self.service.clone(),
             child,
             socket,
+            lease,
         ));
         let started = timeout(START_TIMEOUT, is_ready).await.ok().and_then(Result::ok);
         started.unwrap_or_else(|| Err("the worker does not start".to_owned()))?;
@@ -158,6 +174,7 @@ impl Worker {
         self.cpu_ms_max.fetch_max(program.cpu_ms, Relaxed);
         self.loads.lock().insert(id, loaded);
         self.channel.send(&ToWorker::Load(id, Box::new(program)));
+        self.activity.notify_one();
         let loaded = self.channel.closed.run_until_cancelled(is_loaded).await.and_then(Result::ok);
         loaded.unwrap_or_else(|| Err("the worker has ended while it loaded the function".to_owned()))
     }
@@ -167,9 +184,17 @@ impl Worker {
         let Some(calls) = &mut *calls else { return abandon(&running, "it has just ended") };
         calls.insert(call.id, running);
         self.channel.send(&ToWorker::Call(call));
+        self.activity.notify_one();
     }
 
-    async fn run(self: Arc<Self>, host: Arc<Host>, service: String, mut child: Child, socket: UnixStream) {
+    async fn run(
+        self: Arc<Self>,
+        host: Arc<Host>,
+        service: String,
+        mut child: Child,
+        socket: UnixStream,
+        mut lease: Lease,
+    ) {
         let (reader, writer) = socket.into_split();
         host.workers.increment();
         let failure = tokio::select! {
@@ -177,7 +202,8 @@ impl Worker {
             () = self.channel.closed.cancelled() => None,
             why = receive(reader, FRAME_BYTES_MAX, |message| self.handle(&host, message)) => Some(why),
             error = self.channel.write(writer) => Some(error.to_string()),
-            why = self.watch(&host) => Some(why),
+            why = self.watch() => Some(why),
+            why = self.weigh(&host, &mut lease) => Some(why),
         };
         self.channel.closed.cancel();
         // It may have ended by itself.
@@ -189,7 +215,6 @@ impl Worker {
         self.loads.lock().clear();
         let status = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
         host.workers.decrement();
-        host.worker_bytes.sub(self.resident_bytes.load(Relaxed));
         if let Some(why) = failure {
             host.worker_failures.increment();
             tracing::warn!(service, pid = self.pid, status, "a worker has ended: {why}");
@@ -198,6 +223,7 @@ impl Worker {
 
     fn handle(&self, host: &Host, message: FromWorker) {
         self.silent_checks.store(0, Relaxed);
+        self.activity.notify_one();
         let running = |id: Id| self.calls.lock().as_ref()?.get(&id).cloned();
         match message {
             FromWorker::Ready { protocol, sandbox } => self.loaded(START, admit(host, protocol, sandbox)),
@@ -231,8 +257,8 @@ impl Worker {
     }
 
     /// Returns why the worker must end. It counts checks and not time, so a pause of the whole machine is no silence.
-    async fn watch(&self, host: &Host) -> String {
-        let (mut checks, bytes_max) = (ticks(CHECK_EVERY), host.parts.settings.worker_bytes_max);
+    async fn watch(&self) -> String {
+        let mut checks = ticks(CHECK_EVERY);
         let mut cpu_ms_at_ping = 0;
         loop {
             checks.tick().await;
@@ -252,13 +278,34 @@ impl Worker {
             if self.channel.unsent_bytes() > UNSENT_BYTES_MAX {
                 return "it does not read its socket".to_owned();
             }
-            if silent_checks <= 1 || !calls.is_empty() {
-                let bytes = resident_bytes(self.pid).unwrap_or(0);
-                host.worker_bytes.add(bytes);
-                host.worker_bytes.sub(self.resident_bytes.swap(bytes, Relaxed));
-                if bytes > bytes_max {
-                    return format!("it uses {bytes} bytes, and `functions.worker_bytes_max` is {bytes_max}");
-                }
+        }
+    }
+
+    /// Keeps the lease at the worker's size, and returns why the worker must end.
+    async fn weigh(&self, host: &Host, lease: &mut Lease) -> String {
+        let (budget, bytes_max) = (budget(), host.parts.settings.worker_bytes_max);
+        loop {
+            let is_idle = self.loads.lock().is_empty() && self.calls.lock().iter().all(HashMap::is_empty);
+            if is_idle {
+                self.activity.notified().await;
+            }
+            sleep(WEIGH_EVERY).await;
+            let bytes = resident_bytes(self.pid).unwrap_or(0);
+            self.resident_bytes.store(bytes, Relaxed);
+            lease.set(bytes);
+            if bytes > bytes_max {
+                return format!("it uses {bytes} bytes, and `functions.worker_bytes_max` is {bytes_max}");
+            }
+            // A worker cannot wait for room, so it may overdraw a little until other work returns its memory.
+            let allowed = budget.allowed_bytes(Use::Functions) + budget.room_bytes() / 8;
+            let of_all = budget.used_bytes(Use::Functions);
+            if of_all > allowed && bytes * host.workers.get() >= of_all {
+                budget.note_refusal(Use::Functions);
+                // No other worker must end for the same lack.
+                lease.set(0);
+                return format!(
+                    "it uses {bytes} bytes, and the node's memory budget has {allowed} for all workers"
+                );
             }
         }
     }

@@ -22,6 +22,21 @@ pub(crate) struct Encoding {
     pub is_pristine: bool,
 }
 
+impl Encoding {
+    /// An estimate of the most that a picture, its encoder and its file hold together.
+    pub fn memory_bytes(&self, pixels: u64, may_have_alpha: bool) -> u64 {
+        let may_be_lossless = pixels <= THOROUGH_PIXELS_MAX && (self.is_pristine || self.quality == 100);
+        let pixel_bytes = match self.format {
+            Format::Jpeg => 8,
+            Format::Png | Format::Gif => 16,
+            Format::Avif if pixels <= AVIF_PIXELS_MAX => 40,
+            _ if may_be_lossless || may_have_alpha => 30,
+            Format::Webp | Format::Avif => 16,
+        };
+        pixels * pixel_bytes
+    }
+}
+
 /// Returns the file, and its format after any fallback.
 pub(crate) fn encode(picture: Picture, encoding: &Encoding) -> Result<(Vec<u8>, Format), ImageError> {
     let pixels = area(picture.size);

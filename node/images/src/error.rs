@@ -13,7 +13,7 @@ pub enum OptionError {
     Value { name: String, value: String, expected: &'static str },
 }
 
-/// Why no variant was made. The same original and options always fail in the same way.
+/// Why no variant was made. The same original, options and limits always fail in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     #[error(

@@ -18,4 +18,4 @@ mod transform;
 pub use error::{ImageError, OptionError};
 pub use format::Format;
 pub use options::Options;
-pub use transform::{Transformed, transform};
+pub use transform::{Limits, Transformed, memory_bytes, transform};

@@ -15,6 +15,8 @@ const RESULT_SIDE_MAX: u32 = 16_383;
 const RESULT_PIXELS_MAX: u64 = 25_000_000;
 /// What decoding and scaling may hold at once. The later steps stay below it by `RESULT_PIXELS_MAX`.
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
+/// For rows, tables and the profile.
+const BUFFER_BYTES: u64 = 2 << 20;
 const PLACEHOLDER_SIGMA: f64 = 1.2;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -25,11 +27,44 @@ pub enum Transformed {
     Unchanged,
 }
 
-/// Makes a variant on the calling thread, which can take seconds. An original of more than `pixels_max` pixels is refused.
-pub fn transform(original: &[u8], options: &Options, pixels_max: u64) -> Result<Transformed, ImageError> {
+/// A picture beyond these is refused.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Limits {
+    /// Of the original.
+    pub pixels_max: u64,
+    pub memory_bytes_max: u64,
+}
+
+impl Limits {
+    pub fn new(pixels_max: u64, memory_bytes_max: u64) -> Self {
+        Self { pixels_max, memory_bytes_max }
+    }
+}
+
+/// What the headers say about making a variant.
+struct Job<'a> {
+    decoder: Box<dyn Decoder + 'a>,
+    divisor: u32,
+    plan: Plan,
+    encoding: Encoding,
+    original_will_do: bool,
+    memory_bytes: u64,
+}
+
+/// Makes a variant on the calling thread, which can take seconds.
+pub fn transform(original: &[u8], options: &Options, limits: Limits) -> Result<Transformed, ImageError> {
     without_panic(|| match Container::read(original)? {
-        Some(container) => transform_image(container, options, pixels_max),
+        Some(container) => transform_image(container, options, limits),
         None => Ok(Transformed::Unchanged),
+    })
+}
+
+/// An estimate of what [`transform`] allocates. It decodes no pixel.
+pub fn memory_bytes(original: &[u8], options: &Options, limits: Limits) -> Result<u64, ImageError> {
+    without_panic(|| {
+        let Some(container) = Container::read(original)? else { return Ok(0) };
+        Ok(prepare(&container, options, limits)?.map_or(original.len() as u64, |job| job.memory_bytes))
     })
 }
 
@@ -41,19 +76,20 @@ pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, ImageError>) -> 
     })
 }
 
-fn transform_image(
-    original: Container,
+/// `None` if the original passes through.
+fn prepare<'a>(
+    original: &Container<'a>,
     options: &Options,
-    pixels_max: u64,
-) -> Result<Transformed, ImageError> {
+    limits: Limits,
+) -> Result<Option<Job<'a>>, ImageError> {
     let format = options.format().unwrap_or(original.format);
     // A client that names one of the old formats may read no other. One that reads WebP or AVIF also reads the original.
     let needs_format = format != original.format && !matches!(format, Format::Webp | Format::Avif);
     if original.is_animated && !options.still && !needs_format {
-        return Ok(pass_through(original));
+        return Ok(None);
     }
     let mut decoder = decode::open(original.format, original.bytes)?;
-    check_original(decoder.size(), original.format, pixels_max)?;
+    check_original(decoder.size(), original.format, limits.pixels_max)?;
     let plan = Plan::new(decoder.size(), original.orientation, options)?;
     let original_will_do = !needs_format
         && !original.is_animated
@@ -61,14 +97,26 @@ fn transform_image(
         && !options.changes_pixels()
         && plan == Plan::new(decoder.size(), original.orientation, &Options::default())?;
     let divisor = decoder.reduce(plan.shrink());
-    match check_plan(&plan, &*decoder, divisor) {
-        Err(_) if original_will_do => return Ok(pass_through(original)),
-        checked => checked?,
-    }
     let is_pristine = !decoder.is_lossy() && !options.placeholder;
-    let picture = render(decoder, divisor, &plan, options)?;
-    let (bytes, format) = encode(picture, &Encoding { format, quality: options.quality(), is_pristine })?;
-    if original_will_do {
+    let encoding = Encoding { format, quality: options.quality(), is_pristine };
+    match check_plan(&plan, &*decoder, divisor, &encoding, limits) {
+        Ok(memory_bytes) => {
+            Ok(Some(Job { decoder, divisor, plan, encoding, original_will_do, memory_bytes }))
+        }
+        Err(_) if original_will_do => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn transform_image(
+    original: Container,
+    options: &Options,
+    limits: Limits,
+) -> Result<Transformed, ImageError> {
+    let Some(job) = prepare(&original, options, limits)? else { return Ok(pass_through(original)) };
+    let picture = render(job.decoder, job.divisor, &job.plan, options)?;
+    let (bytes, format) = encode(picture, &job.encoding)?;
+    if job.original_will_do {
         let original_bytes = original.bytes.len();
         let passed = pass_through(original);
         let passed_bytes =
@@ -97,7 +145,14 @@ fn check_original(size: [u32; 2], format: Format, pixels_max: u64) -> Result<(),
     Ok(())
 }
 
-fn check_plan(plan: &Plan, decoder: &dyn Decoder, divisor: u32) -> Result<(), ImageError> {
+/// Returns the memory that the plan needs.
+fn check_plan(
+    plan: &Plan,
+    decoder: &dyn Decoder,
+    divisor: u32,
+    encoding: &Encoding,
+    limits: Limits,
+) -> Result<u64, ImageError> {
     for size @ [width, height] in [plan.canvas, plan.orientation.size(plan.scaled)] {
         if area(size) > RESULT_PIXELS_MAX || width.max(height) > RESULT_SIDE_MAX {
             let (side_max, pixels_max) = (RESULT_SIDE_MAX, RESULT_PIXELS_MAX);
@@ -107,13 +162,18 @@ fn check_plan(plan: &Plan, decoder: &dyn Decoder, divisor: u32) -> Result<(), Im
     // The resizer scales the height first, so it holds a picture of the old width and the new height.
     let decoded = decoder.size().map(|side| side.div_ceil(divisor));
     let scaling = 4 * (area(decoded) + area([decoded[0], plan.scaled[1]]) + area(plan.scaled));
-    match scaling.max(decoder.memory_bytes()) {
-        ..=MEMORY_BYTES_MAX => Ok(()),
-        needed => Err(ImageError::TooMuchMemory {
+    let early = scaling.max(decoder.memory_bytes());
+    let late = encoding.memory_bytes(area(plan.canvas), decoder.may_have_alpha() || !plan.fills_canvas());
+    // They add up, because the allocator does not return the memory of the early steps at once.
+    let needed = (early + late + BUFFER_BYTES).min(MEMORY_BYTES_MAX).max(early);
+    let limit = limits.memory_bytes_max.min(MEMORY_BYTES_MAX);
+    if needed > limit {
+        return Err(ImageError::TooMuchMemory {
             needed_mib: needed.div_ceil(1 << 20),
-            limit_mib: MEMORY_BYTES_MAX >> 20,
-        }),
+            limit_mib: limit >> 20,
+        });
     }
+    Ok(needed)
 }
 
 /// Shrinks first, so that all other steps work on few pixels.

@@ -122,7 +122,7 @@ impl Target {
         let text = source.value(facts, &Value::Missing).into_text();
         let (mut groups, mut captures) = (Vec::new(), None);
         let matched = match function {
-            Function::RegexReplace(regex, _) => captures.insert(regex.captures(&text)?).get(0)?.range(),
+            Function::RegexReplace(regex, _) => captures.insert(regex.captures(&text)).get_match()?.range(),
             Function::WildcardReplace(pattern, _) => {
                 pattern.captures(&text, |range| groups.push(range)).then_some(0..text.len())?
             }
@@ -135,7 +135,7 @@ impl Target {
             let (piece, separator) = piece.split_at(piece.len() - usize::from(has_separator));
             let mut value = Vec::new();
             match &captures {
-                Some(captures) => captures.expand(piece, &mut value),
+                Some(captures) => captures.interpolate_bytes_into(&text, piece, &mut value),
                 None => {
                     value = expand(piece, |group| Some(&text[groups.get(group.checked_sub(1)?)?.clone()]))
                 }

@@ -6,6 +6,7 @@ use std::fmt;
 
 use http::StatusCode;
 use regex::{Regex, RegexBuilder};
+use starling_base::memory::patterns;
 use starling_origin::PoolSettings;
 use starling_proto::settings::{Field, Format, Section, formats};
 use starling_rules::template::Template;
@@ -128,8 +129,12 @@ fn bare_path() -> Format<String> {
 }
 
 fn compile(pattern: String) -> Result<Pattern, String> {
+    patterns::count(0)?;
     let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
-    built.map(Pattern).map_err(|error| format!("this is not a regular expression: {error}"))
+    let built = built.map_err(|error| format!("this is not a regular expression: {error}"))?;
+    // Requests are matched with this form, which must fit into the service's set.
+    starling_rules::language::Pattern::new(format!("(?u){pattern}").as_bytes())?;
+    Ok(Pattern(built))
 }
 
 impl RedirectKeys {

@@ -156,7 +156,7 @@ impl Service {
             written.push((wanted.clone(), pool.clone()));
             Ok(pool)
         };
-        let rules = implied::all(&settings)
+        let rules = starling_base::memory::patterns::accepted(|| implied::all(&settings))
             .map_err(|why| ServicesError::Rule { service: settings.name.clone(), why })?;
         let rules =
             Rules::new(Arc::clone(shared), RuleSet::compile(&settings.name, rules, pool).map_err(failed)?);

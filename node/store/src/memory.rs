@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use starling_base::memory::{self, Lease, Use};
 use starling_proto::Key;
 
 use super::{
@@ -90,7 +91,7 @@ impl Cached for Entry {
 
 pub(super) struct Memory {
     cache: BoundedCache<MemKey, Entry>,
-    budget: u64,
+    budget: Lease,
     reserved: Mutex<Reserved>,
 }
 
@@ -106,7 +107,7 @@ impl Memory {
         let budget = settings.memory_bytes_max;
         Self {
             cache: BoundedCache::new(budget, settings.slice_bytes.into()),
-            budget,
+            budget: memory::budget().charge(Use::Cache, budget),
             reserved: Mutex::default(),
         }
     }
@@ -185,8 +186,8 @@ impl Memory {
     fn reserve(&self, change: impl FnOnce(&mut Reserved)) {
         let mut reserved = self.reserved.lock();
         change(&mut reserved);
-        let rest = self.budget.saturating_sub(reserved.purges + reserved.files);
-        if self.cache.capacity().abs_diff(rest) > self.budget / 100 {
+        let rest = self.budget.bytes().saturating_sub(reserved.purges + reserved.files);
+        if self.cache.capacity().abs_diff(rest) > self.budget.bytes() / 100 {
             self.cache.set_capacity(rest);
         }
     }

@@ -11,6 +11,7 @@ use std::{
     sync::Arc,
 };
 
+use starling_base::memory::patterns::accepted;
 use starling_edge::{ServiceSettings, Staged, StagedChange};
 use starling_proto::purge::{Catalog, Hlc, ServiceChange};
 
@@ -263,7 +264,7 @@ impl Registry {
         let record = StagedRecord::running(&self.applied, name)
             .filter(|record| record.is_at(&self.place.0, &self.place.1));
         let Some(StagedRecord { id, definition: Some(definition), .. }) = record else { return };
-        match self.parse(name, &definition) {
+        match accepted(|| self.parse(name, &definition)) {
             Ok(settings) => {
                 self.staged.insert(name.to_owned(), (Arc::new(StagedChange::new(id)), settings));
                 self.retry(name);
@@ -276,7 +277,7 @@ impl Registry {
         let (parsed, problem) = match change
             .definition
             .as_deref()
-            .map(|text| (self.parse)(&change.name, text))
+            .map(|text| accepted(|| self.parse(&change.name, text)))
         {
             None => (None, None),
             Some(Ok(settings)) => (Some((change.at, Arc::new(settings))), None),

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use starling_base::memory::patterns::{accepted, one_set};
 use starling_proto::{
     Authority,
     settings::{Content, Declared, Section, Value, fields, formats::NAME_RULE},
@@ -47,10 +48,10 @@ pub(super) fn read(
     lifetime_max_ms: u64,
 ) -> Result<ServiceSettings, ConfigError> {
     if name == ALL {
-        return read_rules(document).map(ServiceSettings::of_shared_rules);
+        return one_set(|| read_rules(document)).map(ServiceSettings::of_shared_rules);
     }
     document.read(|section| {
-        let mut service = ServiceSettings::read(section);
+        let mut service = one_set(|| ServiceSettings::read(section));
         let found = std::mem::replace(&mut service.name, name.to_owned());
         if section.is_set("name") && found != name {
             section.problem("name", format!("found {found:?}, but this is the definition of {name:?}"));
@@ -105,8 +106,8 @@ fn preset_rules(name: &str) -> Arc<[Arc<Rule>]> {
         return Arc::default();
     };
     Arc::clone(parsed.get_or_init(|| {
-        let rules =
-            Document::of_service(name, text, ALL).and_then(read_rules).expect("the presets are valid");
+        let rules = accepted(|| Document::of_service(name, text, ALL).and_then(read_rules))
+            .expect("the presets are valid");
         rules.iter().map(|rule| Arc::new(Rule { source: Source::Preset, ..Rule::clone(rule) })).collect()
     }))
 }

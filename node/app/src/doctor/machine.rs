@@ -10,6 +10,7 @@ use crate::{
     config::{Config, Disk},
     congestion::granted,
     listen::{self, QUIC_BYTES},
+    memory::Budget,
     metrics::memory_limit,
     process::open_files,
     text::size,
@@ -84,8 +85,10 @@ impl Needs {
             size(self.memory_bytes),
             size(limit)
         );
-        let remedy = format!("lower it to about {}, or the kernel may kill the node", size(limit / 2));
-        (self.memory_bytes > limit / 100 * CACHE_PERCENT_MAX)
+        let bytes_max = Budget::new(limit).cache_bytes_max();
+        let remedy =
+            format!("lower it: the cache gets only {}, and leaves little to other work", size(bytes_max));
+        (self.memory_bytes > bytes_max)
             .then(|| Finding::warning("limits", problem, remedy).failing_if(self.memory_bytes >= limit))
     }
 
@@ -132,7 +135,7 @@ mod tests {
             uses_quic: false,
             tcp_congestion: None,
         };
-        let severities = [800, 1_000, 1_100].map(|limit| needs.of_memory(limit).map(|found| found.severity));
+        let severities = [800, 1_000, 2_200].map(|limit| needs.of_memory(limit).map(|found| found.severity));
         assert_eq!(severities, [Some(Failure), Some(Warning), None]);
         let disk = Disk { bytes: 1_000, free_bytes: 100 };
         assert_eq!(

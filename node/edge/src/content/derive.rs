@@ -9,7 +9,8 @@ use std::{borrow::Cow, sync::Arc};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::{StatusCode, header};
-use starling_images::{Options, Transformed};
+use starling_base::memory::{Lease, Use, budget};
+use starling_images::{ImageError, Limits, Options, Transformed};
 use starling_origin::{FetchError, FetchErrorKind};
 use starling_proto::{
     FieldList,
@@ -19,11 +20,11 @@ use starling_proto::{
 use starling_service::{Action, Caller, Context, Routed, RoutedRequest, key, request::Notes, route};
 
 use super::{
-    Chunks, Collected, Stream, collect, decoded,
+    Chunks, Collected, Stream, decoded,
     dictionaries::{self, Dictionary},
-    pool::Reservation,
+    leased,
     recipe::{DERIVED, Occasion, Recipe, SAVED},
-    remove_fields_of_bytes, subrequest,
+    remove_fields_of_bytes, subrequest, work,
 };
 use crate::{
     Service, Shared,
@@ -38,6 +39,8 @@ use crate::{
 
 /// So many answers to dictionaries that the node cannot find are stored for one file.
 const FALLBACKS_MAX: usize = 64;
+/// An original that does not tell its decoded length counts as this long until it is read.
+const ASSUMED_BYTES: u64 = 4 << 20;
 
 /// A request for a derived object, at the node that makes it.
 pub struct Derivation<'a> {
@@ -73,6 +76,8 @@ enum Made {
 struct Original {
     reply: Reply,
     fields: FieldList,
+    /// For what has been read of its body.
+    lease: Lease,
 }
 
 impl Derivation<'_> {
@@ -98,8 +103,7 @@ impl Derivation<'_> {
             original.turn_into(made);
         }
         original.fields.set(DERIVED, "1");
-        original.reply.headers = original.fields.to_map();
-        Ok(original.reply)
+        Ok(original.into_reply())
     }
 
     async fn fetch(&self, routed: Routed<'_>, mut request: RoutedRequest) -> Original {
@@ -107,7 +111,7 @@ impl Derivation<'_> {
         let requester = Requester { hop: Hop::Client, node: None, ..self.requester.clone() };
         let ctx = RequestContext::new(Arc::clone(self.shared), routed, request, requester);
         let reply = ctx.into_source().await;
-        Original { fields: FieldList::from(&reply.headers), reply }
+        Original { fields: FieldList::from(&reply.headers), reply, lease: budget().lease(Use::Originals) }
     }
 
     async fn image(
@@ -118,7 +122,7 @@ impl Derivation<'_> {
     ) -> Result<Made, FetchError> {
         let Some(images) = &self.service.settings.images else { return Ok(Made::Declined) };
         original.stop_varying_by_accept();
-        let (is_converted, pixels_max) = (occasion == Occasion::Converted, images.pixels_max);
+        let is_converted = occasion == Occasion::Converted;
         let falls_back = is_converted || options.falls_back();
         // Nobody asked for a conversion, so it is worth its time only if the result is stored.
         if is_converted && (encoding::is_no_transform(&original.fields) || original.reply.is_private()) {
@@ -127,8 +131,7 @@ impl Derivation<'_> {
         if !self.admits(original, images.variants_max) {
             return Ok(Made::TooMany);
         }
-        let Some(mut reservation) = self.shared.pool.reserve() else { return Ok(Made::Busy) };
-        let source = match original.read(&mut reservation, 0, images.bytes_max).await? {
+        let source = match original.read_in_turn(images.bytes_max).await? {
             Read::Whole(bytes) => bytes,
             Read::Busy => return Ok(Made::Busy),
             Read::TooLong if !falls_back => {
@@ -138,24 +141,32 @@ impl Derivation<'_> {
             }
             Read::TooLong | Read::Undecodable => return Ok(Made::Declined),
         };
-        let (source, reservation) = match self.validate(original, source, reservation).await {
+        let source = match self.validate(original, source).await {
             Ok(joined) => joined,
             Err(made) => return Ok(made),
         };
-        let job = move || match starling_images::transform(&source, &options, pixels_max) {
+        let refused = move |error: ImageError| match error {
+            _ if falls_back => Made::Unchanged,
+            _ if error.is_too_large() => Made::Refused(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+            _ => Made::Refused(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
+        };
+        let limits = Limits::new(images.pixels_max, budget().use_bytes_max());
+        let measure = move || (starling_images::memory_bytes(&source, &options, limits), source, options);
+        let (needed, source, options) = match work::look(0, measure).await {
+            Some((Ok(needed), source, options)) => (needed, source, options),
+            Some((Err(error), ..)) => return Ok(refused(error)),
+            None => return Ok(Made::Busy),
+        };
+        let job = move || match starling_images::transform(&source, &options, limits) {
             Ok(Transformed::Made { bytes, format }) => Made::Body {
                 saved_bytes: source.len().saturating_sub(bytes.len()) as u64,
                 bytes,
                 field: ("content-type", format.media_type()),
             },
             Ok(Transformed::Unchanged) => Made::Unchanged,
-            Err(_) if falls_back => Made::Unchanged,
-            Err(error) if error.is_too_large() => {
-                Made::Refused(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
-            }
-            Err(error) => Made::Refused(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
+            Err(error) => refused(error),
         };
-        Ok(self.shared.pool.run(reservation, job).await.unwrap_or(Made::Busy))
+        Ok(work::make(needed, job).await.unwrap_or(Made::Busy))
     }
 
     async fn delta(&self, original: &mut Original, dictionary: Dictionary) -> Result<Made, FetchError> {
@@ -169,11 +180,12 @@ impl Derivation<'_> {
         {
             return Ok(Made::Declined);
         }
-        let Some(mut reservation) = self.shared.pool.reserve() else { return Ok(Made::Busy) };
-        let Read::Whole(new) = original.read(&mut reservation, 0, dictionaries::BYTES_MAX).await? else {
-            return Ok(Made::Declined);
+        let new = match original.read_in_turn(dictionaries::BYTES_MAX).await? {
+            Read::Whole(bytes) => bytes,
+            Read::Busy => return Ok(Made::Busy),
+            Read::TooLong | Read::Undecodable => return Ok(Made::Declined),
         };
-        let (new, mut reservation) = match self.validate(original, new, reservation).await {
+        let new = match self.validate(original, new).await {
             Ok(joined) => joined,
             Err(made) => return Ok(made),
         };
@@ -181,29 +193,33 @@ impl Derivation<'_> {
         let fallback = |original: &Original| {
             if self.admits(original, FALLBACKS_MAX) { Made::Unchanged } else { Made::Declined }
         };
-        let Some(old) = self.earlier_version(&dictionary, &mut reservation, new.len()).await else {
+        let Some(mut earlier) = self.earlier_version(&dictionary).await else {
             return Ok(fallback(original));
         };
+        // A job that holds one original must not wait for room for another.
+        let old = match earlier.read(dictionaries::BYTES_MAX).await {
+            Ok(Read::Whole(bytes)) => bytes,
+            Ok(Read::Busy) => return Ok(Made::Busy),
+            _ => return Ok(fallback(original)),
+        };
+        drop(earlier.reply);
+        let old_bytes = old.bytes();
         let check = move || Some(old.join()).filter(|old| dictionary.is(old)).map(|old| (old, dictionary));
-        let Some((checked, reservation)) = reservation.run(check).await else { return Ok(Made::Busy) };
+        let Some(checked) = work::look(old_bytes, check).await else { return Ok(Made::Busy) };
         let Some((old, dictionary)) = checked else { return Ok(fallback(original)) };
+        let needed = Dictionary::memory_bytes(old.len() + new.len());
         let job = move || match dictionary.delta(&old, &new) {
             Ok(Some((bytes, saved_bytes))) => {
                 Made::Body { bytes, field: ("content-encoding", "dcz"), saved_bytes }
             }
             Ok(None) | Err(_) => Made::Unchanged,
         };
-        Ok(self.shared.pool.run(reservation, job).await.unwrap_or(Made::Busy))
+        Ok(work::make(needed, job).await.unwrap_or(Made::Busy))
     }
 
     /// The file that a dictionary names, under the rules for its own path. All visitors share a delta, so that
     /// file must have no guard.
-    async fn earlier_version(
-        &self,
-        dictionary: &Dictionary,
-        reservation: &mut Reservation,
-        held: usize,
-    ) -> Option<Chunks> {
+    async fn earlier_version(&self, dictionary: &Dictionary) -> Option<Original> {
         let mut request = RoutedRequest::from(subrequest(self.request, dictionary.target.clone()));
         request.fields.remove("available-dictionary");
         let (services, protection) = (self.shared.services.load_full(), self.shared.protection.load_full());
@@ -217,27 +233,18 @@ impl Derivation<'_> {
         if !matches!(routed.action, Action::Cache) || is_guarded || !has_same_key || old.recipe.is_some() {
             return None;
         }
-        let mut old = self.fetch(routed, request).await;
-        match old.read(reservation, held, dictionaries::BYTES_MAX).await {
-            Ok(Read::Whole(bytes)) => Some(bytes),
-            _ => None,
-        }
+        Some(self.fetch(routed, request).await)
     }
 
     /// Gives the response the tag of this source and recipe, and returns the source unless the requester has that tag. The tag
     /// is weak, because another release may encode other bytes.
-    async fn validate(
-        &self,
-        original: &mut Original,
-        source: Chunks,
-        reservation: Reservation,
-    ) -> Result<(Bytes, Reservation), Made> {
-        let recipe = self.recipe().to_vec();
+    async fn validate(&self, original: &mut Original, source: Chunks) -> Result<Bytes, Made> {
+        let (recipe, bytes) = (self.recipe().to_vec(), source.bytes());
         let hash = move || {
             let source = source.join();
             (blake3::Hasher::new().update(&recipe).update(&source).finalize(), source)
         };
-        let ((hash, source), reservation) = reservation.run(hash).await.ok_or(Made::Busy)?;
+        let (hash, source) = work::look(bytes, hash).await.ok_or(Made::Busy)?;
         // The chunks may be a second copy.
         original.set_body(Chunks(vec![source.clone()]));
         let etag = format!("W/\"{}\"", &hash.to_hex()[..32]);
@@ -246,17 +253,13 @@ impl Derivation<'_> {
         let is_known =
             known.iter().flat_map(|line| fields::list(line.as_bytes())).any(|tag| tag == etag.as_bytes());
         // A stored object must not adopt the stamp of an original that is not stored itself.
-        if is_known && !original.reply.is_private() {
-            Err(Made::NotModified)
-        } else {
-            Ok((source, reservation))
-        }
+        if is_known && !original.reply.is_private() { Err(Made::NotModified) } else { Ok(source) }
     }
 
     /// A purge gives the next copy of the original another stamp, so its variants are counted anew.
     fn admits(&self, original: &Original, count_max: usize) -> bool {
         let url = (&self.service.name, &self.request.authority, &self.forward.path_and_query);
-        self.shared.pool.admits((url, &original.reply.stamp), self.recipe(), count_max)
+        self.shared.derived.admits((url, &original.reply.stamp), self.recipe(), count_max)
     }
 
     fn recipe(&self) -> &[u8] {
@@ -264,7 +267,7 @@ impl Derivation<'_> {
     }
 
     fn count(&self, made: &Made) {
-        let counters = &self.shared.pool.counters;
+        let counters = &self.shared.derived.counters;
         match made {
             Made::Body { .. } => counters.made.increment(),
             Made::NotModified => {}
@@ -309,13 +312,31 @@ impl Original {
         }
     }
 
-    /// Reads the decoded body into a reservation that holds `held` bytes already. The reply keeps all of the body in any case.
-    async fn read(
-        &mut self,
-        reservation: &mut Reservation,
-        held: usize,
-        bytes_max: u64,
-    ) -> Result<Read, FetchError> {
+    /// A body in memory stays in the budget until it is sent.
+    fn into_reply(mut self) -> Reply {
+        self.reply.headers = self.fields.to_map();
+        if self.lease.bytes() > 0 {
+            let lease = budget().charge(Use::Bodies, self.lease.bytes());
+            self.reply.body = ReplyBody::made(leased(body_stream(self.reply.body, None), lease));
+        }
+        self.reply
+    }
+
+    /// Waits for room before it reads.
+    async fn read_in_turn(&mut self, bytes_max: u64) -> Result<Read, FetchError> {
+        let length = content_length(&self.reply.headers);
+        if length <= Some(bytes_max) {
+            let decoded = length.filter(|_| !self.fields.has("content-encoding"));
+            let Some(lease) = work::admit(decoded.unwrap_or(ASSUMED_BYTES)).await else {
+                return Ok(Read::Busy);
+            };
+            self.lease = lease;
+        }
+        self.read(bytes_max).await
+    }
+
+    /// Reads the decoded body. The reply keeps all of the body in any case.
+    async fn read(&mut self, bytes_max: u64) -> Result<Read, FetchError> {
         if content_length(&self.reply.headers).is_some_and(|bytes| bytes > bytes_max) {
             return Ok(Read::TooLong);
         }
@@ -327,19 +348,14 @@ impl Original {
         let body: Stream = decoded(coding.as_deref(), body_stream(body, None)).expect("the coding is known");
         remove_fields_of_bytes(&mut self.fields);
         self.fields.remove("etag");
-        let mut is_short = true;
-        let allows = |bytes: usize| {
-            is_short = bytes as u64 <= bytes_max;
-            is_short && reservation.grow_to(held + bytes)
-        };
-        match collect(body, allows).await {
-            Ok(Collected::Whole(chunks)) => {
+        match work::read(body, &mut self.lease, bytes_max).await {
+            Ok((Collected::Whole(chunks), _)) => {
                 self.set_body(chunks.clone());
                 Ok(Read::Whole(chunks))
             }
-            Ok(Collected::TooLong(body)) => {
+            Ok((Collected::TooLong(body), bytes)) => {
                 self.reply.body = ReplyBody::made(body);
-                Ok(if is_short { Read::Busy } else { Read::TooLong })
+                Ok(if bytes <= bytes_max { Read::Busy } else { Read::TooLong })
             }
             Err(error) => Err(FetchError {
                 kind: FetchErrorKind::Reset,
@@ -350,6 +366,7 @@ impl Original {
     }
 
     fn set_body(&mut self, body: Chunks) {
+        self.lease.set(body.bytes() as u64);
         self.fields.set_number("content-length", body.bytes() as u64);
         self.reply.body = ReplyBody::made(body.into_stream());
     }

@@ -2,7 +2,7 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `derive`, `pool` | the source of derived objects, and the threads that make them |
+//! | `derive`, `work`, `variants` | the source of derived objects, their memory and threads, and their number |
 //! | `pages` | what the source does to a page: rewritten HTML, and the mark of a template |
 //! | `esi` | pages from templates and fragments |
 
@@ -13,7 +13,8 @@ pub mod dictionaries {
 }
 pub(crate) mod esi;
 pub(crate) mod pages;
-pub(crate) mod pool;
+pub(crate) mod variants;
+mod work;
 pub mod recipe {
     pub(crate) use starling_service::content::recipe::*;
     pub use starling_service::content::recipe::{RECIPE, original_target};
@@ -22,12 +23,13 @@ pub mod recipe {
 use async_compression::tokio::bufread::{BrotliDecoder, GzipDecoder, ZstdDecoder};
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
+use starling_base::memory::Lease;
 pub use starling_outcomes::savings::{Feature, Saved};
 use starling_proto::{FieldList, cache::encoding::DIGESTS};
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
 
-pub(crate) use self::{derive::Derivation, pool::Pool, recipe::DERIVED};
+pub(crate) use self::{derive::Derivation, recipe::DERIVED, variants::Variants};
 use crate::{
     forward::CONDITIONS,
     types::{BodyError, Request},
@@ -67,6 +69,14 @@ pub fn decoded(coding: Option<&[u8]>, body: Stream) -> Option<Stream> {
         }
         _ => return None,
     })
+}
+
+/// Holds a lease for as long as the body exists.
+pub(crate) fn leased(body: Stream, lease: Lease) -> Stream {
+    body.inspect(move |_| {
+        let _held = &lease;
+    })
+    .boxed()
 }
 
 /// Removes the fields that no longer hold once a body is decoded or changed.

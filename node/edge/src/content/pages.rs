@@ -7,6 +7,7 @@ use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
+use starling_base::memory::{Use, budget};
 use starling_markup::{
     esi::has_markup,
     html::{Options, Rewriter},
@@ -18,7 +19,9 @@ use starling_proto::{
 };
 use starling_service::content::replace::{Replacer, is_text};
 
-use super::{Collected, Feature, HtmlSettings, Stream, collect, decoded, esi, remove_fields_of_bytes};
+use super::{
+    Collected, Feature, HtmlSettings, Stream, collect, decoded, esi, leased, remove_fields_of_bytes,
+};
 use crate::{
     Service,
     pipeline::Delivery,
@@ -146,8 +149,8 @@ impl PageRequest {
                     source: Some(error.into()),
                 };
                 body = match marked(body, &mut head).await.map_err(failed)? {
-                    Some(body) => body,
-                    None => refusal(&mut reply.status, &mut head),
+                    Ok(body) => body,
+                    Err(answer) => refusal(*answer, &mut reply.status, &mut head),
                 };
             }
             reply.body = ReplyBody::made(body);
@@ -279,20 +282,30 @@ fn rewritten(body: Stream, options: Options) -> Stream {
     chunks.try_filter(|chunk| future::ready(!chunk.is_empty())).boxed()
 }
 
-/// Marks the head if the body is a template. Returns `None` for a template that is too long or too slow.
-async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Option<Stream>, BodyError> {
-    let mut page = Vec::new();
+/// Marks the head if the body is a template. The inner error is the response in its place.
+async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Result<Stream, Box<Synthetic>>, BodyError> {
+    let (mut page, mut lease) = (Vec::new(), budget().lease(Use::Bodies));
     let read = async {
-        while page.len() <= esi::TEMPLATE_BYTES_MAX {
+        while lease.grow_to(page.capacity() as u64) && page.len() <= esi::TEMPLATE_BYTES_MAX {
             let Some(chunk) = body.try_next().await? else { return Ok(true) };
             page.extend_from_slice(&chunk);
         }
         Ok::<_, BodyError>(false)
     };
     let is_whole = tokio::time::timeout(TEMPLATE_TIMEOUT, read).await.unwrap_or(Ok(false))?;
+    if lease.bytes() < page.capacity() as u64 {
+        let text = "the node has no memory for the page now";
+        return Ok(Err(Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", text)
+            .retry_after(5)
+            .into()));
+    }
     if has_markup(&page) {
         if !is_whole {
-            return Ok(None);
+            let (mebibytes, seconds) = (esi::TEMPLATE_BYTES_MAX >> 20, TEMPLATE_TIMEOUT.as_secs());
+            let text = format!(
+                "a page with ESI markup must have at most {mebibytes} MiB, and arrive within {seconds} s"
+            );
+            return Ok(Err(Synthetic::new(StatusCode::BAD_GATEWAY, "esi-limit", text).into()));
         }
         head.set(esi::MARK, blake3::hash(&page).to_hex().as_str());
     }
@@ -301,14 +314,12 @@ async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Option<Stream>
         body = stream::empty().boxed();
     }
     page.shrink_to_fit();
-    Ok(Some(stream::iter((!page.is_empty()).then(|| Ok(Bytes::from(page)))).chain(body).boxed()))
+    lease.set(page.len() as u64);
+    Ok(Ok(leased(stream::iter((!page.is_empty()).then(|| Ok(Bytes::from(page)))).chain(body).boxed(), lease)))
 }
 
-fn refusal(status: &mut StatusCode, head: &mut FieldList) -> Stream {
-    let (mebibytes, seconds) = (esi::TEMPLATE_BYTES_MAX >> 20, TEMPLATE_TIMEOUT.as_secs());
-    let text =
-        format!("a page with ESI markup must have at most {mebibytes} MiB, and arrive within {seconds} s");
-    let mut answer = Delivery::from(Synthetic::new(StatusCode::BAD_GATEWAY, "esi-limit", text));
+fn refusal(answer: Synthetic, status: &mut StatusCode, head: &mut FieldList) -> Stream {
+    let mut answer = Delivery::from(answer);
     (*status, *head) = (answer.status, answer.fields);
     stream::iter(answer.body.take_full().map(Ok)).boxed()
 }

@@ -1,14 +1,14 @@
 //! Authentication by a password, or by another server.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use http::{HeaderValue, Method, StatusCode, header};
-use starling_base::tasks::spawn_blocking;
+use starling_base::pool::Class;
 use starling_origin::Pool;
 use starling_proto::{FieldList, cache::fields};
 use starling_rules::password;
-use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::{
     BasicAuth, ForwardAuth,
@@ -21,24 +21,12 @@ use crate::{
     types::Request,
 };
 
-/// So many passwords may wait for their hash.
-const HASHES_WAITING_MAX: usize = 64;
+/// A password waits this long for its hash.
+const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A refusal of the server may have a body of this size.
 const BODY_BYTES_MAX: usize = 256 << 10;
 
-/// Passwords are hashed one at a time, so that guesses take at most one core.
-pub struct Hashing {
-    places: Arc<Semaphore>,
-    turn: Arc<Semaphore>,
-}
-
-impl Default for Hashing {
-    fn default() -> Self {
-        Self { places: Arc::new(Semaphore::new(HASHES_WAITING_MAX)), turn: Arc::new(Semaphore::new(1)) }
-    }
-}
-
-pub(super) fn by_password(shared: &Shared, service: &Arc<Service>, position: u32, request: &Request) -> Step {
+pub(super) fn by_password(service: &Arc<Service>, position: u32, request: &Request) -> Step {
     let compiled = service.rules.get(position);
     let (Some(auth), Some(known)) = (&compiled.rule.basic_auth, &compiled.credentials) else {
         return Step::Passed;
@@ -53,15 +41,11 @@ pub(super) fn by_password(shared: &Shared, service: &Arc<Service>, position: u32
     });
     let refusal = unauthorised(auth);
     let Some((user, password)) = found else { return Step::Refused(refusal) };
-    let Ok(place) = Arc::clone(&shared.hashing.places).try_acquire_owned() else {
-        return Step::Refused(unavailable("too many passwords wait for their check"));
-    };
-    let (turn, service) = (Arc::clone(&shared.hashing.turn), Arc::clone(service));
+    let service = Arc::clone(service);
     Step::Waits(Box::pin(async move {
-        let permits = (place, turn.acquire_owned().await);
-        let is_valid = spawn_blocking(move || {
-            // The permits stay with the thread, which goes on if the client leaves.
-            let _permits = permits;
+        let turn = Class::Passwords.turn(Instant::now() + HASH_WAIT_MAX).await;
+        let turn = turn.map_err(|_| unavailable("too many passwords wait for their check"))?;
+        let is_valid = turn.run(move || {
             let known = service.rules.get(position).credentials.iter();
             // A browser sends the same password with many requests at once.
             let is_valid =

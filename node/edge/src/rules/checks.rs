@@ -124,7 +124,7 @@ impl Checks<'_> {
                     compiled.rule.bandwidth.as_ref().map(|limit| limit.allowance()).unwrap_or_default();
                 shared.pacer.admit(*key, allowance).map_or_else(Step::Refused, Step::Holds)
             }
-            (Kind::Password, _) => authenticate::by_password(shared, self.service, check.position, request),
+            (Kind::Password, _) => authenticate::by_password(self.service, check.position, request),
             (Kind::Forward(request), _) => {
                 let (shared, service, request) =
                     (Arc::clone(shared), Arc::clone(self.service), request.clone());

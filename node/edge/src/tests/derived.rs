@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     ServiceSettings,
-    content::{ImageSettings, dictionaries::VersionedPath, pool::PoolCounters},
+    content::{ImageSettings, dictionaries::VersionedPath, variants::Counters},
 };
 
 const NODES: usize = 4;
@@ -56,8 +56,8 @@ fn size(fetched: &Fetched) -> (u32, u32) {
     png::Decoder::new(std::io::Cursor::new(fetched.whole())).read_info().unwrap().info().size()
 }
 
-fn total(mesh: &TestMesh, counter: fn(&PoolCounters) -> u64) -> u64 {
-    mesh.edges.iter().map(|edge| counter(&edge.0.pool.counters)).sum()
+fn total(mesh: &TestMesh, counter: fn(&Counters) -> u64) -> u64 {
+    mesh.edges.iter().map(|edge| counter(&edge.0.derived.counters)).sum()
 }
 
 fn made(mesh: &TestMesh) -> u64 {

@@ -5,7 +5,9 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::Relaxed},
 };
 
-/// All connections together may grow their windows by this much.
+use starling_base::memory::{self, Lease, Use};
+
+/// All connections together may grow their windows by this much, and by a quarter of the room in the memory budget.
 const BUDGET_BYTES: u32 = 256 << 20;
 
 /// Counts the bytes that are lent.
@@ -15,31 +17,31 @@ pub(crate) struct WindowBudget(Arc<AtomicU32>);
 /// What one connection has borrowed. Neither protocol can revoke credit, so the loan lasts as long as the connection.
 pub(crate) struct Loan {
     budget: WindowBudget,
-    bytes: u32,
+    lease: Lease,
 }
 
 impl Loan {
     pub(crate) fn new(budget: &WindowBudget) -> Self {
-        Self { budget: budget.clone(), bytes: 0 }
+        Self { budget: budget.clone(), lease: memory::budget().lease(Use::Bodies) }
     }
 
     pub(crate) fn bytes(&self) -> u32 {
-        self.bytes
+        self.lease.bytes() as u32
     }
 
     /// Grows towards `wanted` bytes, and returns the growth. A connection gets at most a quarter of what the others leave.
     pub(crate) fn raise_to(&mut self, wanted: u32) -> u32 {
-        let growth =
-            |lent: u32| wanted.min((BUDGET_BYTES - lent + self.bytes) / 4).saturating_sub(self.bytes);
+        let (own, all) = (self.bytes(), (memory::budget().room_bytes() / 4).min(BUDGET_BYTES.into()) as u32);
+        let growth = |lent: u32| wanted.min((all + own).saturating_sub(lent) / 4).saturating_sub(own);
         let growth = growth(self.budget.0.update(Relaxed, Relaxed, |lent| lent + growth(lent)));
-        self.bytes += growth;
+        self.lease.set((own + growth).into());
         growth
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        self.budget.0.fetch_sub(self.bytes, Relaxed);
+        self.budget.0.fetch_sub(self.bytes(), Relaxed);
     }
 }
 

@@ -58,8 +58,8 @@ fn stray_bytes_in_a_whole_jpeg_do_no_harm() {
 #[test]
 fn sizes_are_refused_from_the_header() {
     for original in originals() {
-        assert!(transform(&original, &options("w=8"), 37 * 23).is_ok());
-        assert!(transform(&original, &options("w=8"), 37 * 23 - 1).unwrap_err().is_too_large());
+        assert!(transform(&original, &options("w=8"), limits(37 * 23)).is_ok());
+        assert!(transform(&original, &options("w=8"), limits(37 * 23 - 1)).unwrap_err().is_too_large());
     }
     let long = file(Picture::filled([16_000, 1], RED), Format::Png);
     for (original, options, reason) in [
@@ -93,7 +93,7 @@ proptest! {
 
     #[test]
     fn any_options_give_a_readable_file_or_a_refusal(original in select(originals()), options in any_options()) {
-        match transform(&original, &options, PIXELS_MAX) {
+        match transform(&original, &options, limits(PIXELS_MAX)) {
             Ok(Transformed::Made { bytes, format }) => {
                 prop_assert_eq!(Container::read(&bytes).unwrap().unwrap().format, format);
                 prop_assert!(!pixels(&bytes).pixels.is_empty());
@@ -112,7 +112,7 @@ proptest! {
             let at = at.index(if is_in_header { 48 } else { original.len() });
             original[at] = byte;
         }
-        let result = transform(&original, &options("w=8"), 10_000);
+        let result = transform(&original, &options("w=8"), limits(10_000));
         prop_assert!(!matches!(result, Err(ImageError::Failed(_))), "{:?}", result);
     }
 }

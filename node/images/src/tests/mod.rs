@@ -72,7 +72,11 @@ fn with_segment(jpeg: &[u8], marker: u8, body: &[u8]) -> Vec<u8> {
 }
 
 fn attempt(original: &[u8], text: &str) -> Result<Transformed, ImageError> {
-    transform(original, &options(text), PIXELS_MAX)
+    transform(original, &options(text), limits(PIXELS_MAX))
+}
+
+fn limits(pixels_max: u64) -> crate::Limits {
+    crate::Limits::new(pixels_max, u64::MAX)
 }
 
 #[track_caller]

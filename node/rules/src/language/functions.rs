@@ -1,13 +1,12 @@
 //! The functions that compute a value.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
-use regex::bytes::Regex;
 use starling_proto::cache::key::NO_URI;
 
-use super::{Type, Value, scanner::regex, wildcard::Wildcard};
+use super::{Pattern, Type, Value, wildcard::Wildcard};
 use crate::rate::network_of;
 
 const NO_PATH: &AsciiSet = &NO_URI.add(b'#').add(b'%').add(b'?');
@@ -26,8 +25,8 @@ pub(crate) enum Function {
     DecodeBase64,
     RemoveBytes(Vec<u8>),
     Cidr(u8, u8),
-    RegexGroup(Regex, usize),
-    RegexReplace(Regex, Vec<u8>),
+    RegexGroup(Arc<Pattern>, usize),
+    RegexReplace(Arc<Pattern>, Vec<u8>),
     WildcardReplace(Wildcard, Vec<u8>),
 }
 
@@ -58,10 +57,10 @@ impl Function {
             ("decode_base64", Text, []) => Self::DecodeBase64,
             ("remove_bytes", Text, [T(bytes)]) => Self::RemoveBytes(bytes.to_vec()),
             ("regex_group", Text, [T(pattern), N(group)]) => {
-                Self::RegexGroup(regex(pattern)?, *group as usize)
+                Self::RegexGroup(Pattern::new(pattern)?, *group as usize)
             }
             ("regex_replace", Text, [T(pattern), T(with)]) => {
-                Self::RegexReplace(regex(pattern)?, with.to_vec())
+                Self::RegexReplace(Pattern::new(pattern)?, with.to_vec())
             }
             ("wildcard_replace", Text, [T(pattern), T(with), flags @ ..]) if flags.len() < 2 => {
                 Self::WildcardReplace(Wildcard::new(pattern, flags == [Value::of("s")]), with.to_vec())
@@ -110,10 +109,10 @@ impl Function {
                 Value::owned(text.iter().copied().filter(|byte| !bytes.contains(byte)).collect::<Vec<_>>())
             }
             Self::RegexGroup(regex, group) => {
-                let found = regex.captures(&text).and_then(|groups| groups.get(*group));
-                Value::owned(found.map(|found| found.as_bytes()).unwrap_or_default())
+                let found = regex.captures(&text).get_group(*group);
+                Value::owned(found.map(|found| &text[found.range()]).unwrap_or_default())
             }
-            Self::RegexReplace(regex, with) => Value::owned(regex.replace(&text, &with[..])),
+            Self::RegexReplace(regex, with) => Value::owned(regex.replace(&text, with)),
             Self::WildcardReplace(pattern, with) => {
                 let mut groups = Vec::new();
                 if !pattern.captures(&text, |range| groups.push(range)) {

@@ -5,6 +5,7 @@
 mod evaluate;
 pub(crate) mod functions;
 mod parser;
+mod pattern;
 mod reads;
 mod scanner;
 #[cfg(test)]
@@ -13,11 +14,10 @@ pub mod wildcard;
 
 use std::{borrow::Cow, cmp::Ordering, fmt, net::IpAddr, str::FromStr, sync::Arc};
 
-use regex::bytes::Regex;
 use starling_proto::cache::path::Reading;
 
 use self::{functions::Function, wildcard::Wildcard};
-pub use self::{functions::encode_path, reads::Read, scanner::quote};
+pub use self::{functions::encode_path, pattern::Pattern, reads::Read, scanner::quote};
 use crate::list::Networks;
 
 /// The fields of one kind of subject.
@@ -150,7 +150,7 @@ pub(crate) enum Test {
     Contains(Vec<u8>),
     StartsWith(Vec<u8>),
     EndsWith(Vec<u8>),
-    Matches(Regex),
+    Matches(Arc<Pattern>),
     Wildcard(Wildcard),
     /// Sorted by [`evaluate::order`].
     Texts(Vec<Vec<u8>>),

@@ -2,10 +2,12 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
+use starling_base::memory::patterns::one_set;
+
 use super::{
-    Array, Check, Field, Node, Parsed, Shape, Term, Test, Type, Uses, Value,
+    Array, Check, Field, Node, Parsed, Pattern, Shape, Term, Test, Type, Uses, Value,
     functions::Function,
-    scanner::{Escapes, Scanner, regex},
+    scanner::{Escapes, Scanner},
     wildcard::Wildcard,
 };
 use crate::list::{self, Networks};
@@ -58,7 +60,7 @@ pub(super) fn parse<'a, F: Field, T>(
     }
     let (text, uses) = (text.trim(), Uses { fields: Vec::new(), lists: Vec::new(), reading: false });
     let mut parser = Parser { rest: Scanner(text), depth: 0, uses, each: None };
-    let root = rule(&mut parser)?;
+    let root = one_set(|| rule(&mut parser))?;
     if !parser.rest.0.is_empty() {
         return Err(parser.rest.expected("`and` or `or`"));
     }
@@ -236,7 +238,7 @@ impl<F: Field> Parser<'_, F> {
                 Test::Orders(is_wanted, Value::owned(self.text(Self::ESCAPES)?))
             }
             (Operator::Contains, Type::Text) => Test::Contains(self.text(Self::ESCAPES)?),
-            (Operator::Matches, Type::Text) => Test::Matches(regex(&self.text(Self::PATTERN)?)?),
+            (Operator::Matches, Type::Text) => Test::Matches(Pattern::new(&self.text(Self::PATTERN)?)?),
             (Operator::Wildcard, Type::Text) => {
                 Test::Wildcard(Wildcard::new(&self.text(Self::ESCAPES)?, false))
             }

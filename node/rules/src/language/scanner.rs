@@ -1,10 +1,5 @@
 //! The words, symbols and strings of an expression.
 
-use regex::bytes::{Regex, RegexBuilder};
-
-/// A compiled pattern may be this large.
-const REGEX_BYTES_MAX: usize = 1 << 20;
-
 /// The text that is left, which never begins with a space.
 #[derive(Clone, Copy)]
 pub(super) struct Scanner<'a>(pub &'a str);
@@ -29,16 +24,6 @@ pub fn quote(text: &str) -> String {
         marks.push('#');
     }
     format!("r{marks}\"{text}\"{marks}")
-}
-
-pub(super) fn regex(pattern: &[u8]) -> Result<Regex, String> {
-    let pattern = String::from_utf8_lossy(pattern);
-    let built = RegexBuilder::new(&pattern).unicode(false).size_limit(REGEX_BYTES_MAX).build();
-    built.map_err(|error| {
-        let error = error.to_string();
-        let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("`{pattern}` is not a regular expression: {why}")
-    })
 }
 
 impl<'a> Scanner<'a> {

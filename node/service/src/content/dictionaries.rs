@@ -97,6 +97,13 @@ impl Dictionary {
         digest(&SHA256, bytes).as_ref() == self.hash
     }
 
+    /// An estimate of what [`delta`](Self::delta) allocates for versions that have this length together.
+    #[doc(hidden)]
+    pub fn memory_bytes(bytes: usize) -> u64 {
+        let tables = if bytes <= STRONG_BYTES_MAX { 16 * bytes.next_power_of_two() } else { 16 << 20 };
+        (tables + 2 * bytes + (2 << 20)) as u64
+    }
+
     /// The `dcz` body that makes `new` out of `old`, and how much shorter it is than `new` in the usual coding. `None` if
     /// it is no shorter.
     pub fn delta(&self, old: &[u8], new: &[u8]) -> io::Result<Option<(Vec<u8>, u64)>> {

@@ -10,6 +10,7 @@ use std::{
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use ipnet::IpNet;
 use memchr::memmem;
+use starling_base::memory::{Lease, patterns};
 
 use super::{Names, Template};
 use crate::{
@@ -26,7 +27,10 @@ pub enum Operator {
     Pattern(Box<Pattern>, Range<usize>),
     /// A pattern with macros, and the last one that was compiled from it.
     ComputedPattern(Template, Mutex<Option<(Vec<u8>, Arc<Pattern>)>>),
-    Phrases(AhoCorasick),
+    Phrases {
+        automaton: AhoCorasick,
+        _lease: Lease,
+    },
     Text(Relation, Template),
     Number(fn(Ordering) -> bool, Template),
     Networks(Vec<IpNet>),
@@ -144,7 +148,7 @@ impl Operator {
                 Some(pattern) => at(pattern.find(value, deadline)?),
                 None => None,
             },
-            Self::Phrases(phrases) => phrases.find(value).map(|found| found.range()),
+            Self::Phrases { automaton, .. } => automaton.find(value).map(|found| found.range()),
             Self::Text(holds, _) => whole(holds(value, operand)),
             Self::Number(holds, _) => whole(holds(leading_number(value).cmp(&leading_number(operand)))),
             Self::Networks(networks) => {
@@ -179,7 +183,7 @@ pub fn leading_number(text: &[u8]) -> i64 {
 fn computed(source: &[u8], last: &Mutex<Option<(Vec<u8>, Arc<Pattern>)>>) -> Option<Arc<Pattern>> {
     let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
     if last.as_ref().is_none_or(|(known, _)| known != source) {
-        let pattern = Pattern::new(&Syntax::parse(source, false).ok()?, false).ok()?;
+        let pattern = patterns::accepted(|| Pattern::new(&Syntax::parse(source, false)?, false)).ok()?;
         *last = Some((source.to_vec(), pattern.into()));
     }
     last.as_ref().map(|(_, pattern)| pattern.clone())
@@ -188,7 +192,8 @@ fn computed(source: &[u8], last: &Mutex<Option<(Vec<u8>, Arc<Pattern>)>>) -> Opt
 fn phrases(phrases: Vec<&[u8]>) -> Result<Operator, String> {
     let mut builder = AhoCorasick::builder();
     builder.ascii_case_insensitive(true).prefilter(false).kind(Some(AhoCorasickKind::ContiguousNFA));
-    builder.build(phrases).map(Operator::Phrases).map_err(|error| error.to_string())
+    let automaton = builder.build(phrases).map_err(|error| error.to_string())?;
+    Ok(Operator::Phrases { _lease: patterns::admit(automaton.memory_usage() as u64)?, automaton })
 }
 
 fn network(text: &str) -> Result<IpNet, String> {

@@ -3,11 +3,7 @@
 mod backtrack;
 mod pcre;
 
-use std::{
-    ops::Range,
-    panic::{RefUnwindSafe, UnwindSafe},
-    sync::Arc,
-};
+use std::ops::Range;
 
 use regex_automata::{
     Input,
@@ -17,6 +13,10 @@ use regex_automata::{
     util::pool::Pool,
 };
 use regex_syntax::hir::Hir;
+use starling_base::memory::{
+    Lease,
+    patterns::{self, Scratch},
+};
 
 use crate::{Limit, deadline::Deadline};
 
@@ -24,8 +24,6 @@ const AUTOMATON_BYTES_MAX: usize = 2 << 20;
 /// For each pattern and thread. A full cache is cleared.
 const CACHE_BYTES_MAX: usize = 256 << 10;
 const CHUNK_BYTES: usize = 256;
-
-type NewCache = Box<dyn Fn() -> Cache + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// A parsed pattern.
 pub struct Syntax {
@@ -45,11 +43,13 @@ impl Syntax {
 }
 
 pub struct Pattern {
-    automaton: Arc<DFA>,
-    caches: Pool<Cache, NewCache>,
+    automaton: DFA,
+    caches: Pool<Scratch<Cache>>,
     exact: Option<Hir>,
     /// Only if a rule reads the groups.
     groups: Option<meta::Regex>,
+    group_caches: Pool<Scratch<meta::Cache>>,
+    _lease: Lease,
 }
 
 impl Pattern {
@@ -63,23 +63,28 @@ impl Pattern {
             .build_from_hir(&syntax.regular)
             .map_err(too_large)?;
         let config = DFA::config().cache_capacity(CACHE_BYTES_MAX).skip_cache_capacity_check(true);
-        let automaton = Arc::new(DFA::builder().configure(config).build_from_nfa(nfa).map_err(too_large)?);
+        let automaton = DFA::builder().configure(config).build_from_nfa(nfa).map_err(too_large)?;
         let config = meta::Config::new().utf8_empty(false).dfa(false).hybrid_cache_capacity(CACHE_BYTES_MAX);
         let groups = has_groups.then(|| {
             meta::Builder::new().configure(config).build_from_hir(&syntax.regular).map_err(too_large)
         });
-        let shared = automaton.clone();
+        let groups = groups.transpose()?;
+        let bytes = automaton.get_nfa().memory_usage() + groups.as_ref().map_or(0, meta::Regex::memory_usage);
         Ok(Self {
             automaton,
-            caches: Pool::new(Box::new(move || shared.create_cache())),
+            caches: Pool::new(Scratch::default),
             exact: syntax.exact.clone(),
-            groups: groups.transpose()?,
+            groups,
+            group_caches: Pool::new(Scratch::default),
+            _lease: patterns::admit((bytes + size_of::<Self>()) as u64)?,
         })
     }
 
     /// Where a match ends.
     pub fn find(&self, text: &[u8], deadline: &Deadline) -> Result<Option<usize>, Limit> {
-        match (self.find_regular(text, deadline)?, &self.exact) {
+        let search = |cache: &mut Cache| self.find_regular(cache, text, deadline);
+        let end = self.caches.get().search(|| self.automaton.create_cache(), Cache::memory_usage, search)?;
+        match (end, &self.exact) {
             (Some(_), Some(exact)) => backtrack::find(exact, text, deadline),
             (end, _) => Ok(end),
         }
@@ -89,14 +94,21 @@ impl Pattern {
     pub fn groups(&self, text: &[u8]) -> Vec<Option<Range<usize>>> {
         let Some(regex) = &self.groups else { return Vec::new() };
         let mut groups = regex.create_captures();
-        regex.captures(text, &mut groups);
+        let search =
+            |cache: &mut meta::Cache| regex.search_captures_with(cache, &Input::new(text), &mut groups);
+        self.group_caches.get().search(|| regex.create_cache(), meta::Cache::memory_usage, search);
         groups.iter().take(10).map(|group| Some(group?.range())).collect()
     }
 
     /// Walks the automaton here, because a search of the library cannot be interrupted.
-    fn find_regular(&self, text: &[u8], deadline: &Deadline) -> Result<Option<usize>, Limit> {
+    fn find_regular(
+        &self,
+        cache: &mut Cache,
+        text: &[u8],
+        deadline: &Deadline,
+    ) -> Result<Option<usize>, Limit> {
         const NEVER: &str = "the automaton may clear its cache any number of times, and quits at no byte";
-        let (automaton, cache) = (&*self.automaton, &mut *self.caches.get());
+        let automaton = &self.automaton;
         let mut state = automaton.start_state_forward(cache, &Input::new(text)).expect(NEVER);
         for (number, chunk) in text.chunks(CHUNK_BYTES).enumerate() {
             deadline.spend(chunk.len())?;

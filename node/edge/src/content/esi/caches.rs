@@ -5,12 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
+use starling_base::memory::budget;
 use starling_markup::esi::Template;
 use starling_proto::{Key, cache::encoding::Coding};
 
 use crate::compress;
 
-/// The size of each cache.
+/// The size of each cache, unless the machine is small.
 const BYTES_MAX: u64 = 32 << 20;
 /// A shard must have room for the longest template.
 const SHARDS: usize = 4;
@@ -42,7 +43,7 @@ impl Default for Caches {
             ByBytes: Weighter<K, V>,
         {
             let mut options = OptionsBuilder::new();
-            options.estimated_items_capacity(1_024).weight_capacity(BYTES_MAX).shards(SHARDS);
+            options.estimated_items_capacity(1_024).weight_capacity(budget().fit(BYTES_MAX)).shards(SHARDS);
             let options = options.build().expect("both capacities are set");
             Cache::with_options(options, ByBytes, Default::default(), Default::default())
         }

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Empty};
 use memchr::memmem;
 use parking_lot::Mutex;
 use percent_encoding::{CONTROLS, percent_encode};
+use starling_base::memory::{Lease, Use, budget};
 use starling_markup::esi::{Include, Lifetime, LimitError, Part, Template, Visitor};
 use starling_proto::{
     FieldList,
@@ -58,6 +59,8 @@ pub(super) enum EsiError {
     Includes,
     #[error("the page and its fragments have more than {BYTES_MAX} bytes")]
     Bytes,
+    #[error("the node has no memory for the page now")]
+    Memory,
     #[error("the page took more than {TIMEOUT:?}")]
     Timeout,
     #[error(transparent)]
@@ -71,6 +74,7 @@ impl EsiError {
         match self {
             Self::Url => "esi-url",
             Self::Depth | Self::Includes | Self::Bytes | Self::Template(_) => "esi-limit",
+            Self::Memory => "overloaded",
             Self::Timeout => "esi-timeout",
             Self::Body(_) => FAILED,
         }
@@ -89,11 +93,10 @@ pub(super) struct Page {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
     includes: usize,
     bytes: usize,
-
+    lease: Lease,
     /// Why the first include failed.
     failure: Option<&'static str>,
     has_waited: bool,
@@ -120,7 +123,13 @@ impl Page {
             request,
             deadline: Instant::now() + TIMEOUT,
             turns: Semaphore::new(PARALLEL_MAX),
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                includes: 0,
+                bytes: 0,
+                lease: budget().lease(Use::Bodies),
+                failure: None,
+                has_waited: false,
+            }),
         })
     }
 
@@ -288,14 +297,17 @@ impl Page {
         let mut held = 0;
         match collect(chunks, |bytes| self.hold(bytes - std::mem::replace(&mut held, bytes)).is_ok()).await? {
             Collected::Whole(body) => Ok(body.join()),
-            Collected::TooLong(_) => Err(EsiError::Bytes),
+            Collected::TooLong(_) => Err(self.hold(0).err().unwrap_or(EsiError::Memory)),
         }
     }
 
     fn hold(&self, bytes: usize) -> Result<(), EsiError> {
         let mut state = self.state.lock();
         state.bytes += bytes;
-        if state.bytes > BYTES_MAX { Err(EsiError::Bytes) } else { Ok(()) }
+        match state.bytes {
+            bytes if bytes > BYTES_MAX => Err(EsiError::Bytes),
+            bytes => state.lease.grow_to(bytes as u64).then_some(()).ok_or(EsiError::Memory),
+        }
     }
 
     /// The authority and target of an include. It keeps the page's scheme, since Magento always writes `http://`.
