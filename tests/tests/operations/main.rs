@@ -5,6 +5,7 @@ mod applications;
 mod certificates;
 mod containers;
 mod fleet;
+mod memory;
 mod mirrors;
 mod monitoring;
 mod service_manager;
