@@ -134,6 +134,7 @@ impl Store {
     #[doc(hidden)]
     #[starling_base::boxed]
     pub async fn open_with(settings: Settings, disks: DiskSettings, now: UnixMs) -> Result<Self, OpenError> {
+        let settings = memory::within_budget(settings);
         let (dir, has_volumes) = (settings.dir.clone(), !disks.volumes.is_empty());
         let open = move || {
             Reserve::new(&settings.dir).check(false);

@@ -102,6 +102,27 @@ struct Reserved {
     files: u64,
 }
 
+/// Lowers a size that would leave the node too little for its other work.
+pub(super) fn within_budget(mut settings: Settings) -> Settings {
+    let bytes_max = memory::budget().cache_bytes_max();
+    if settings.memory_bytes_max > bytes_max {
+        tracing::warn!(
+            "`store.memory_bytes_max` exceeds the memory budget: the cache gets {} MiB",
+            bytes_max >> 20
+        );
+        settings.memory_bytes_max = bytes_max;
+    }
+    settings
+}
+
+impl crate::Store {
+    /// The size of the memory tier, which the memory budget may have lowered.
+    #[doc(hidden)]
+    pub fn memory_bytes_max(&self) -> u64 {
+        self.0.tiers.settings.memory_bytes_max
+    }
+}
+
 impl Memory {
     pub fn new(settings: &Settings) -> Self {
         let budget = settings.memory_bytes_max;

@@ -127,7 +127,7 @@ impl Deps<'_> {
             labels: core.labels.clone(),
             clock: core.clock,
             store: core.store.clone(),
-            store_limits: (config.store.memory_bytes_max, config.store.disk_bytes_max),
+            store_limits: (core.store.memory_bytes_max(), config.store.disk_bytes_max),
             edge: core.edge.clone(),
             services: self.reconciler.views(),
             certificates: self.listeners.certificates(),

@@ -260,7 +260,7 @@ impl Core {
         let stats = NodeStats {
             edge: self.edge.clone(),
             store: self.store.clone(),
-            memory_bytes_max: config.store.memory_bytes_max,
+            memory_bytes_max: self.store.memory_bytes_max(),
             draining: self.draining.subscribe(),
             ending: self.ending.subscribe(),
             trust: self.trust.clone(),

@@ -16,9 +16,6 @@ use crate::{
     text::size,
 };
 
-/// Connections, buffers and the disk's index need the rest of the memory.
-const CACHE_PERCENT_MAX: u64 = 75;
-
 pub struct Needs {
     data: PathBuf,
     memory_bytes: u64,
