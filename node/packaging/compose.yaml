@@ -15,6 +15,7 @@ x-node: &node
   depends_on:
     keys: {condition: service_completed_successfully}
   restart: unless-stopped
+  # The cache, images, the firewall and functions share this, however many cores the host has.
   mem_limit: 1g
   # Requests get 30 seconds to finish, and then fills get as many.
   stop_grace_period: 90s

@@ -30,6 +30,7 @@ storage:
   # The default is the cluster's default class.
   className: ""
 
+# The cache, images, the firewall and functions share the limit on memory, however many cores the host has.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1Gi}
