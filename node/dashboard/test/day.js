@@ -165,6 +165,7 @@ async function purgeATag(page) {
 async function drainAPop(page) {
   await button(page, 'Use the dark theme').click();
   await visit(page, 'Network');
+  await card(page, 'Memory').getByText('cache').first().waitFor();
   await card(page, 'Disks').getByText('ok', { exact: true }).first().waitFor();
   await card(page, 'Paths')
     .getByText(/\d ms$/)

@@ -83,6 +83,14 @@ fn volume(disk: DiskStatus) -> String {
     line
 }
 
+fn budget(memory: &Value) -> Option<String> {
+    let leases = memory["leased_bytes"].as_object()?.iter();
+    let held = leases.filter_map(|(name, bytes)| Some((name, bytes.as_u64().filter(|bytes| *bytes > 0)?)));
+    let (sum, all) = (held.clone().map(|(_, bytes)| bytes).sum(), memory["budget_bytes"].as_u64()?);
+    let uses: Vec<_> = held.map(|(name, bytes)| format!("{name} {}", size(bytes))).collect();
+    Some(format!("budget  {} of {}: {}\n", size(sum), size(all), uses.join(", ")))
+}
+
 pub(super) fn status(answer: &Value) -> String {
     read(answer, |s: StatusReport| {
         let state = match (s.draining, s.ready) {
@@ -122,6 +130,7 @@ pub(super) fn status(answer: &Value) -> String {
         for disk in answer["disks"].as_array().into_iter().flatten() {
             let _ = writeln!(text, "volume  {}", read(disk, volume));
         }
+        text.extend(budget(&answer["memory"]));
         for (region, version) in &s.versions {
             let _ = writeln!(
                 text,

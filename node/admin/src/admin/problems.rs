@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_base::problem::Problem;
+use starling_base::{memory::budget, problem::Problem};
 use starling_store::DiskStatus;
 
 use super::{Severity, StatusReport};
@@ -20,6 +20,18 @@ pub(super) struct DiagnosedStatus {
     /// The disks of the cache. A token for some services sees none.
     #[serde(default)]
     disks: Vec<DiskStatus>,
+    /// Earlier releases have none.
+    memory: Option<MemoryStatus>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct MemoryStatus {
+    /// The memory of the machine or the cgroup.
+    limit_bytes: u64,
+    /// What the cache and all work share.
+    budget_bytes: u64,
+    /// What each use holds of the budget. The `cache` holds its full size from the start.
+    leased_bytes: BTreeMap<&'static str, u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -46,6 +58,11 @@ impl DiagnosedStatus {
             let severity = if is_failure { Severity::Failure } else { Severity::Warning };
             ProblemReport { code, severity, text, remedy, subject: subject.into_iter().collect(), check }
         };
-        Self { status, disks, diagnosis: problems.into_iter().map(report).collect() }
+        let memory = Some(MemoryStatus {
+            limit_bytes: budget().limit_bytes(),
+            budget_bytes: budget().bytes(),
+            leased_bytes: budget().uses().collect(),
+        });
+        Self { status, disks, memory, diagnosis: problems.into_iter().map(report).collect() }
     }
 }

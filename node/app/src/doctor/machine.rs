@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
+use starling_base::memory::Budget;
 
 use crate::{
     admin::Finding,
     config::{Config, Disk},
     congestion::granted,
     listen::{self, QUIC_BYTES},
-    memory::Budget,
     metrics::memory_limit,
     process::open_files,
     text::size,

@@ -13,6 +13,7 @@ export const Network = ({ mesh }) => (
     ))}
     {mesh.nodes.some((node) => routesOf(node)?.weights.pops.length) && <Choice />}
     <Disks nodes={mesh.nodes} />
+    <Memory nodes={mesh.nodes} />
     <Paths nodes={mesh.nodes} />
     {mesh.nodes.some((node) => routesOf(node)?.adverts.length) && <Blackholes />}
   </>
@@ -99,6 +100,37 @@ function Disks({ nodes }) {
     rows.length > 0 && (
       <Card title="Disks">
         <Table columns={DISKS} rows={rows} pageSize={20} />
+      </Card>
+    )
+  );
+}
+
+const MEMORY = [
+  { title: 'Node', cell: ({ node }) => <b>{node}</b> },
+  { title: 'Limit', kind: 'number', cell: (memory) => bytes(memory.limit_bytes) },
+  {
+    title: 'Use of the budget',
+    kind: 'number',
+    cell: ({ leased_bytes, budget_bytes }) => {
+      const sum = Object.values(leased_bytes).reduce((a, b) => a + b, 0);
+      return <Meter ratio={sum / budget_bytes}>{bytes(sum)}</Meter>;
+    },
+  },
+  {
+    title: 'Held by',
+    cell: ({ leased_bytes }) =>
+      Object.entries(leased_bytes)
+        .flatMap(([use, held]) => (held ? `${use} ${bytes(held)}` : []))
+        .join(', '),
+  },
+];
+
+function Memory({ nodes }) {
+  const rows = nodes.flatMap(({ node, report }) => (report?.status.memory ? { node, ...report.status.memory } : []));
+  return (
+    rows.length > 0 && (
+      <Card title="Memory">
+        <Table columns={MEMORY} rows={rows} pageSize={20} />
       </Card>
     )
   );
