@@ -69,7 +69,7 @@ impl Inner {
             let (incoming, handshake) = self.admit_quic(incoming)?;
             Some(self.clone().serve_quic(incoming, handshake))
         });
-        let (tcp, quic) = tokio::join!(tcp, quic);
+        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(self.watch_clients()));
         drop(listener);
         self.stopping.cancel();
         tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
@@ -173,7 +173,7 @@ impl Inner {
         self.control.is_some()
             && match request {
                 Frame::Call(call) => self.control_of(call).is_none(),
-                other => matches!(other, Frame::Fetch(_)),
+                other => matches!(other, Frame::Fetch(_)) && !self.is_behind.load(Relaxed),
             }
     }
 

@@ -2,11 +2,17 @@
 //!
 //! These calls have their own runtime, queue and TCP connections. An inbound connection starts on that runtime, and moves
 //! to that of the clients for good with its first other request.
+//!
+//! A saturated node thus stays a member. So that its peers need not wait for it, the control plane refuses their fetches
+//! while the clients' runtime is too far behind to accept them in time.
+
+use std::{pin::pin, sync::atomic::Ordering::Relaxed};
 
 use starling_proto::wire::Call;
 use tokio::{
     runtime::{EnterGuard, Handle},
     sync::mpsc,
+    time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -37,6 +43,18 @@ impl ControlPlane {
 }
 
 impl Inner {
+    /// Keeps `is_behind` current. A fetch needs two turns of the clients' runtime to be acknowledged.
+    pub(super) async fn watch_clients(&self) {
+        let Some(control) = &self.control else { return };
+        let turn_max = self.settings.ack_timeout / 2;
+        loop {
+            let mut turn = pin!(run_on(&control.clients, async {}));
+            let is_behind = timeout(turn_max, &mut turn).await.is_err();
+            self.is_behind.store(is_behind, Relaxed);
+            if is_behind { turn.await } else { sleep(turn_max).await }
+        }
+    }
+
     /// The control plane, if it carries this call.
     pub(super) fn control_of(&self, call: &Call) -> Option<&ControlPlane> {
         match call {

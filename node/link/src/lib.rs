@@ -55,7 +55,7 @@ mod window;
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -101,6 +101,8 @@ struct Inner {
     auth: Authenticator,
     senders: EventSenders,
     control: Option<ControlPlane>,
+    /// Whether the runtime of the clients is too slow for fetches.
+    is_behind: AtomicBool,
     joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
     detours: detour::Detours,
@@ -164,6 +166,7 @@ impl Link {
             auth: Authenticator::new(identity, hello),
             senders,
             control: control.clone(),
+            is_behind: AtomicBool::new(false),
             joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
             detours: detour::Detours::default(),

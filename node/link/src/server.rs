@@ -6,7 +6,11 @@
 //! A handler must therefore bound every wait for an origin, a peer or the disk. It must drop its sender when it gives
 //! up, so that the requester fails over.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use starling_proto::{
@@ -140,7 +144,7 @@ impl Inner {
         let stall = self.limits.stall_timeout;
         let (sender, mut parts) = mpsc::channel(QUEUE_MAX);
         let incoming = Incoming { from: peer.id, fetch, answering: Answering { sender } };
-        let slot = peer.answering.take();
+        let slot = peer.answering.take().filter(|_| !self.is_behind.load(Relaxed));
         let refusal = match &slot {
             None => Some(Refusal::Busy),
             Some(_) => match self.senders.fetches.try_send(incoming) {

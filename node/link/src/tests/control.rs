@@ -1,5 +1,7 @@
 //! A link whose control plane has its own runtime.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use tokio::runtime::{Builder, Handle};
 
 use super::*;
@@ -21,7 +23,7 @@ fn start(clients: &Handle) -> Node {
 }
 
 #[tokio::test]
-async fn control_calls_are_answered_while_the_threads_for_clients_stand_still() {
+async fn control_calls_are_answered_and_fetches_refused_while_the_threads_for_clients_stand_still() {
     let clients = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let (client, server) = (start(clients.handle()), start(clients.handle()));
     let tcp = server.peer(Carrier::Tcp);
@@ -36,7 +38,14 @@ async fn control_calls_are_answered_while_the_threads_for_clients_stand_still() 
             assert_eq!(client.link.call(server.peer(carrier), call, SOON).await.unwrap(), wire::Reply::Pong);
         }
     }
+    eventually(|| server.link.0.is_behind.load(Relaxed)).await;
+    let other = Node::start().await;
+    for carrier in BOTH {
+        let refused = get(&other, server.peer(carrier), "/1").await.unwrap_err();
+        assert_eq!(refused.kind, AskErrorKind::Refused(wire::Refusal::Busy));
+    }
     drop(resume);
+    eventually(|| !server.link.0.is_behind.load(Relaxed)).await;
 
     assert_eq!(get(&client, tcp, "/300000").await.unwrap(), pattern(300_000));
     assert_eq!(
