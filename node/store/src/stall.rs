@@ -182,10 +182,10 @@ impl DiskHealth {
         let seconds = self.stalled()?.as_secs() + 1;
         let dir = self.dir.display();
         let what = match (self.reads.stalled(), self.logs.stalled()) {
-            (None, None) => "new objects are kept in memory only",
-            (Some(_), None) => "objects on disk are fetched again and kept in memory only",
-            (None, Some(_)) => "new objects are kept in memory only, and no purge is applied here",
-            (Some(_), Some(_)) => "objects on disk are fetched again, and no purge is applied here",
+            (None, None) => "it takes no new objects",
+            (Some(_), None) => "its objects are fetched again",
+            (None, Some(_)) => "it takes no new objects, and no purge is applied here",
+            (Some(_), Some(_)) => "its objects are fetched again, and no purge is applied here",
         };
         Some(format!("the disk of {dir} has not answered for {seconds} s: until it does, {what}"))
     }

@@ -49,7 +49,7 @@ pub struct FillingReader {
     /// Failures in a row, and where the last one was.
     failures: u32,
     failed_at: u64,
-    /// Accounts for the piece that [`Self::start`] read.
+    /// Accounts for what [`Self::start`] read.
     first: Option<OwnedSemaphorePermit>,
 }
 
@@ -105,16 +105,33 @@ impl FillingReader {
             .as_ref()
             .map(|refill| refill.requester.hop)
             .is_some_and(|hop| body.is_arriving_at(hop) && body.first_missing(at..at + 1, hop).is_none());
-        let mut first = None;
+        let mut first = Vec::new();
         self.look_ahead();
-        if !is_arriving && let Some(chunk) = self.next().await? {
+        self.first = self.room_for_all();
+        if self.first.is_some() {
+            while let Some(chunk) = self.next().await? {
+                first.push(chunk);
+            }
+        } else if !is_arriving && let Some(chunk) = self.next().await? {
             let budget = self.refill.as_ref().map(|refill| Arc::clone(&refill.shared.first_bytes));
             match budget.map(|budget| budget.try_acquire_many_owned(chunk.len() as u32)).transpose() {
-                Ok(permit) => (self.first, first) = (permit, Some(chunk)),
+                Ok(permit) => (self.first, first) = (permit, vec![chunk]),
                 Err(_) => self.reader.unread(chunk),
             }
         }
         Ok(stream::iter(first).map(Ok).chain(self.into_stream()).boxed())
+    }
+
+    /// A small body that cannot be resumed is read whole before its head, so that a failing disk does not cut it short.
+    /// Half of the budget stays for first pieces.
+    fn room_for_all(&self) -> Option<OwnedSemaphorePermit> {
+        let (refill, bytes) = (self.refill.as_ref()?, self.end.saturating_sub(self.reader.position()));
+        let budget = &refill.shared.first_bytes;
+        let is_wanted = bytes <= super::SMALL_BYTES_MAX
+            && budget.available_permits() >= FIRST_BYTES_MAX / 2 + bytes as usize
+            && !super::is_resumable(&refill.service, &self.object)
+            && self.object.body.is_whole();
+        is_wanted.then(|| Arc::clone(budget).try_acquire_many_owned(bytes as u32).ok())?
     }
 
     pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, BodyError>> {

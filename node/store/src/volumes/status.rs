@@ -179,7 +179,7 @@ impl Disks {
         }
         let rows = &self.rows();
         expose! { out;
-            /// 1 for the [state](disks.md#states) that a volume is in, and 0 for the others.
+            /// 1 for the state that a volume is in, and 0 for the others.
             gauge starling_volume_state = each(rows, |row| By("state", STATES.map(|state| (state, state == row.status.state))));
             /// Size of the cache on a volume, index included.
             gauge starling_volume_bytes = each(rows, |row| row.status.bytes);

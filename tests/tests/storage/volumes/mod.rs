@@ -232,3 +232,16 @@ async fn a_node_starts_without_an_unmounted_disk_and_a_crash_restores_no_invalid
     assert_eq!(site.read(&node, &on_b).await, on_b.len());
     assert_eq!(bare.path().read_dir().unwrap().count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_body_without_a_validator_is_not_cut_short_by_its_disk() {
+    let (machine, site) = (Machine::start().await, Site::start().await);
+    site.origin.answer(|request| Reply::cacheable(body(request.path(), 0)));
+    let mut node = machine.node().toml(site.config(&store_on(&machine, &["b"]))).start().await;
+    let file = paths("plain", 1);
+    site.read(&node, &file).await;
+    assert!(node.stop().await.success());
+    machine.run("truncate --size -1 b/starling-cache/segments/*.seg").await;
+    node.restart().await;
+    assert_eq!(site.read(&node, &file).await, 1);
+}
