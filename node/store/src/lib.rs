@@ -37,6 +37,7 @@ mod inspect;
 mod memory;
 mod metrics;
 mod object;
+mod open;
 mod packed;
 mod pinned;
 mod purges;
@@ -62,7 +63,7 @@ use std::{
     time::Duration,
 };
 
-use starling_base::tasks::{Tasks, spawn_blocking};
+use starling_base::tasks::spawn_blocking;
 use starling_proto::{
     Key, UnixMs,
     cache::storing::StoredHead,
@@ -88,23 +89,15 @@ pub use volumes::DiskStatus;
 
 use disk::Job;
 use hot_files::HotFiles;
-use index::{Index, StartupState, Tuning};
-use index_recovery::IndexRecovery;
+use index::Index;
 use purges::Purges;
 use reserve::Reserve;
 use stall::DiskHealth;
-use sweeper::Sweeper;
 use tiers::Tiers;
-use volumes::{Disks, Files, Ledger, Volume};
-
-/// The bits of a body id that count within one run.
-const IDS_PER_START_BITS: u32 = 40;
+use volumes::Disks;
 
 /// Writes still queued after this time are abandoned.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The slice size is clamped to these bounds.
-const SLICE_BYTES: (u32, u32) = (4 << 10, 8 << 20);
 
 /// A cheap handle to the store.
 #[derive(Clone)]
@@ -125,62 +118,6 @@ struct Inner {
 }
 
 impl Store {
-    /// Opens or creates the store in `settings.dir`. All persisted purges are applied on return. No body is read.
-    pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
-        Self::open_with(settings, DiskSettings::default(), now).await
-    }
-
-    /// The same with further disks. One that cannot be opened is no error: it is reported, and tried again.
-    #[doc(hidden)]
-    #[starling_base::boxed]
-    pub async fn open_with(settings: Settings, disks: DiskSettings, now: UnixMs) -> Result<Self, OpenError> {
-        let settings = memory::within_budget(settings);
-        let (dir, has_volumes) = (settings.dir.clone(), !disks.volumes.is_empty());
-        let open = move || {
-            Reserve::new(&settings.dir).check(false);
-            Opened::open(settings, has_volumes, now)
-        };
-        let opened = spawn_blocking(open).await;
-        let Opened { settings, index, startup, purges, ledger, first } = match opened {
-            Ok(opened) => opened?,
-            Err(error) => {
-                return Err(OpenError::Directory { path: dir, source: std::io::Error::other(error) });
-            }
-        };
-        let health = DiskHealth::watch(&settings.dir);
-        let first_id = startup.number << IDS_PER_START_BITS;
-        let tiers = Arc::new(Tiers::new(settings, index.clone(), first_id));
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let purges = Arc::new(purges);
-        let disks = Disks::new(tiers.clone(), purges.clone(), ledger, disks, now);
-        if let Some(files) = first {
-            Volume::start_first(&disks, files, health.clone(), &tasks, &stop);
-        }
-        disks.start(&tasks, &stop).await;
-        tiers.memory.leave(purges.bytes());
-        let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone(), index };
-        tasks.keep("sweeper", &stop, sweeper.run(now, stop.clone()));
-        let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.keep("index recovery", &stop, recovery.run(stop.clone()));
-        let files = Arc::new(HotFiles::new(tiers.clone()));
-        tasks.keep_until("hot files", &stop, files.clone().expire());
-        let reserve = Arc::new(Reserve::new(&dir));
-        tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
-        let (writing, surveying) = Default::default();
-        Ok(Self(Arc::new(Inner {
-            tiers,
-            disks,
-            purges,
-            files,
-            health,
-            reserve,
-            writing,
-            surveying,
-            tasks,
-            stop,
-        })))
-    }
-
     /// Begins to open and close disks, so that these are in use beside the data directory.
     #[doc(hidden)]
     pub fn set_volumes(&self, volumes: &[VolumeSettings]) {
@@ -571,48 +508,5 @@ impl Store {
         let (gone, kept): (Vec<_>, Vec<_>) = variants.objects.iter().cloned().partition(is_gone);
         gone.iter().for_each(|object| self.0.tiers.drop_from_memory(object));
         (!kept.is_empty()).then(|| Arc::new(Variants::new(kept)))
-    }
-}
-
-/// The parts that are opened on a blocking thread.
-struct Opened {
-    settings: Settings,
-    index: Arc<Index>,
-    startup: StartupState,
-    purges: Purges,
-    ledger: Ledger,
-    /// None: the data directory keeps no bodies.
-    first: Option<Files>,
-}
-
-impl Opened {
-    fn open(mut settings: Settings, has_volumes: bool, now: UnixMs) -> Result<Self, OpenError> {
-        settings.slice_bytes = settings.slice_bytes.clamp(SLICE_BYTES.0, SLICE_BYTES.1);
-        let failed = |path: &std::path::Path| {
-            let path = path.to_owned();
-            move |source| OpenError::Directory { path, source }
-        };
-        std::fs::create_dir_all(&settings.dir).map_err(failed(&settings.dir))?;
-        let index_dir = settings.dir.join("index");
-        let oldest_ms = now.saturating_sub(settings.object_lifetime_max_ms);
-        let (keeps_bodies, segments) = (disk::is_wanted(&settings), settings.dir.join("segments"));
-        // Objects that stayed here would miss the changes on the other disks.
-        let is_vacated = has_volumes && !keeps_bodies && segments.exists();
-        let (index, startup, (purges, ledger)) =
-            Index::restore(&index_dir, Tuning::of(&settings), |index, startup| {
-                let purges = Purges::restore(&settings, index, startup)?;
-                purges.sweep(index, oldest_ms)?;
-                if is_vacated {
-                    index.clear_objects()?;
-                }
-                Ok((purges, Ledger::restore(index, startup)?))
-            })?;
-        if is_vacated && let Err(error) = std::fs::remove_dir_all(&segments) {
-            tracing::warn!(%error, dir = %segments.display(), "unused segments could not be deleted");
-        }
-        let index = Arc::new(index);
-        let first = keeps_bodies.then(|| Files::open(settings.clone(), index.clone(), &startup));
-        let first = first.transpose().map_err(failed(&segments))?;
-        Ok(Self { settings, index, startup, purges, ledger, first })
     }
 }

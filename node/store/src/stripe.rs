@@ -38,6 +38,11 @@ impl Stripe {
         self.absent.push_front(key);
     }
 
+    pub fn all_changed(&mut self) {
+        self.absent.clear();
+        self.running.iter().filter_map(|(_, flag)| flag.upgrade()).for_each(|flag| flag.store(true, Relaxed));
+    }
+
     pub fn changed(&mut self, key: &Key) {
         self.absent.retain(|absent| absent != key);
         let flags =

@@ -371,6 +371,11 @@ impl Tiers {
         }
     }
 
+    /// A disk that has returned may have keys that were absent.
+    pub fn forget_absent(&self) {
+        self.stripes.iter().for_each(|stripe| stripe.lock().all_changed());
+    }
+
     /// Hides the records of a key on all volumes, and has them deleted.
     pub fn outdate(&self, key: Key) {
         self.volumes.outdate_key(key, None);

@@ -36,7 +36,7 @@ use starling_proto::{
     ring::Hop,
 };
 
-use super::*;
+use super::{index::Tuning, sweeper::Sweeper, *};
 
 const NOW: UnixMs = 1_700_000_000_000;
 const SLICE: u32 = 4 << 10;

@@ -184,3 +184,30 @@ async fn a_second_node_leaves_a_disk_alone_that_is_in_use() {
     assert!(second.diagnosis()[0].text.contains("another node"));
     assert!(on_disk(&store, "kept").await.is_some());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_that_hung_until_a_crash_returns_no_invalidated_object() {
+    let machine = Machine::new();
+    let store = machine.open("data", 16 << 20, &[]).await;
+    put(&store, "old", &content(1, 100)).await;
+    machine.set(&store, &["a"]).await;
+    let hang = Hang::begin(&store.0.health.writes);
+    until("it hangs", async || store.stats().disk_problem.is_some()).await;
+    store.invalidate(&Key::of("old")).await;
+    until("it lags", async || !store.0.tiers.volumes.open()[0].is_up_to_date()).await;
+    store.0.disks.close().await;
+    copy(&machine.0.path().join("data"), &machine.0.path().join("crashed"));
+    hang.end();
+    assert!(on_disk(&machine.open("crashed", 16 << 20, &["a"]).await, "old").await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_was_absent_with_its_disk_returns_with_it() {
+    let machine = Machine::new();
+    let store = machine.open("data", 0, &["a"]).await;
+    put(&store, "kept", &content(1, 100)).await;
+    machine.set(&store, &["b"]).await;
+    assert!(on_disk(&store, "kept").await.is_none());
+    machine.set(&store, &["a"]).await;
+    assert!(on_disk(&store, "kept").await.is_some());
+}

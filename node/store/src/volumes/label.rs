@@ -26,6 +26,8 @@ pub(super) struct Label {
     /// The last start of the node that used the disk, and the purges that it had applied.
     pub start: u64,
     pub applied: Versions,
+    /// The data directory has outdated records, and cannot note that itself. The next start drops its objects.
+    pub is_first_behind: bool,
 }
 
 pub(super) struct LabelFile {

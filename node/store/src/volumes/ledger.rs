@@ -138,7 +138,7 @@ mod tests {
                 }
         );
         let label: Label =
-            CODEC.decode(b"\x01\x09\x07\x01\x02eu\x03\x04 the end of a longer one").expect("decodes");
+            CODEC.decode(b"\x01\x09\x07\x01\x02eu\x03\x04\x00 the end of a longer one").expect("decodes");
         assert_eq!(
             (label.id, label.start, label.applied.get(&Region::new("eu"))),
             (9, 7, Some(Version { epoch: 3, index: 4 }))

@@ -85,7 +85,8 @@ struct Claim {
 impl Claim {
     fn write_label(&self, disks: &Disks) -> io::Result<()> {
         let applied = disks.purges.stamp().as_ref().clone();
-        self.label.write(&Label { id: self.member.id, start: disks.ledger.start, applied })
+        let is_first_behind = disks.tiers.volumes.first().is_some_and(|first| !first.is_up_to_date());
+        self.label.write(&Label { id: self.member.id, start: disks.ledger.start, applied, is_first_behind })
     }
 }
 
@@ -143,6 +144,7 @@ impl Slot {
         let sweeper =
             Sweeper { tiers: disks.tiers.clone(), purges: disks.purges.clone(), index: volume.index.clone() };
         tasks.keep("sweeper", &stop, sweeper.run(disks.now(), stop.clone()));
+        disks.tiers.forget_absent();
         *self.volume.lock() = Ok(volume.clone());
         self.tried.cancel();
         tracing::info!(path = %self.settings.path.display(), "the volume is in use");
@@ -226,7 +228,12 @@ fn claim(disks: &Disks, dir: &Path) -> io::Result<Claim> {
             .find(|member| member.id == found.id && disks.ledger.trusts(member, found) && member.claim())
     });
     if let Some(member) = known {
-        member.is_verified.store(true, SeqCst);
+        if !member.is_verified.swap(true, SeqCst)
+            && found.is_some_and(|found| found.is_first_behind)
+            && let Some(first) = volumes.first()
+        {
+            first.member.outdated.add_all();
+        }
         let claim = Claim { label, member: member.clone() };
         return claim.write_label(disks).map(|()| claim);
     }

@@ -131,7 +131,7 @@ impl Volume {
         self.is_full.load(Relaxed)
     }
 
-    pub(super) fn is_up_to_date(&self) -> bool {
+    pub fn is_up_to_date(&self) -> bool {
         self.member.outdated.is_empty() || self.caught_up_at.lock().is_some_and(|at| at.elapsed() < LAG_MAX)
     }
 
