@@ -17,6 +17,7 @@
 //! | [`wrk`], [`h2load`] | run a load generator and parse its output |
 //! | [`rounds`] | the order of measuring, and medians |
 //! | [`report`], [`plot`] | tables, JSON and charts |
+//! | [`trace`] | reads traces of requests |
 //! | [`policies`] | eviction policies to compare with |
 //! | [`mesh`] | a simulated mesh, phase by phase |
 //! | [`modsecurity`] | the firewall's engine beside ModSecurity |
@@ -42,5 +43,6 @@ pub mod push;
 pub mod report;
 pub mod rounds;
 pub mod servers;
+pub mod trace;
 pub mod versions;
 pub mod wrk;

@@ -91,7 +91,7 @@ impl Behind {
 }}"#,
             dir = dir.display()
         );
-        let process = nginx::run(&Programs::find()?, Cores::choose()?.generator, dir, &http, addr)?;
+        let process = nginx::run(&Programs::find()?.nginx, Cores::choose()?.generator, dir, &http, addr)?;
         Ok(Self { addr, polls: Cell::new(0), interrupt, _process: process })
     }
 

@@ -91,10 +91,13 @@ impl Process {
         self.tree().iter().filter_map(|stat| pss_bytes(stat.pid)).sum()
     }
 
-    /// Bytes that the process has written to files, as the kernel accounts them for the disk.
+    /// Bytes that the process and all below it have written to files, as the kernel accounts them for the disk.
     pub fn written_bytes(&self) -> Option<u64> {
-        let io = fs::read_to_string(format!("/proc/{}/io", self.child.id())).ok()?;
-        io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
+        let written = |stat: &Stat| {
+            let io = fs::read_to_string(format!("/proc/{}/io", stat.pid)).ok()?;
+            io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok())
+        };
+        self.tree().iter().map(written).sum()
     }
 
     fn tree(&self) -> Vec<Stat> {

@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use starling_benches::{
     client,
@@ -17,13 +17,10 @@ use starling_benches::{
     origin,
     process::Process,
     servers::listening,
+    trace,
 };
 use starling_testbed::{
-    load::{
-        lines::{Line, Lines},
-        trace,
-        units::{self, percent, size},
-    },
+    load::units::{self, percent, size},
     origin::{Origin, Settings},
 };
 use tempfile::TempDir;
@@ -63,7 +60,9 @@ struct Node {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let paths = read_trace(&arguments)?;
+    let requests = trace::read(&arguments.trace, arguments.sample, arguments.object_bytes)?;
+    let paths: Vec<_> =
+        requests.into_iter().map(|(id, bytes)| origin::numbered(bytes as usize, id)).collect();
     let (before, peak) = paths.split_at(paths.len() * usize::from(100 - arguments.peak_percent) / 100);
     ensure!(!before.is_empty(), "the trace is too short");
     let scratch = tempfile::tempdir()?;
@@ -101,23 +100,6 @@ fn main() -> Result<()> {
     let summary: Vec<_> = plan.lines().filter_map(|line| line.strip_prefix("# ")).collect();
     println!("\n`--dry-run`: {}", summary.join("; "));
     Ok(())
-}
-
-fn read_trace(arguments: &Arguments) -> Result<Vec<String>> {
-    let mut lines = Lines::open(&arguments.trace)?;
-    let mut paths = Vec::new();
-    while let Some(line) = lines.next_line()? {
-        let entry = match line {
-            Line::Text(_, text) if text.trim().is_empty() => continue,
-            Line::Text(number, text) => trace::parse(&text).map_err(|why| anyhow!("line {number}: {why}"))?,
-            Line::TooLong(number) => bail!("line {number} is too long"),
-        };
-        let id = trace::hash(&format!("{}/{}", entry.place.0, entry.place.1));
-        if id.is_multiple_of(arguments.sample) {
-            paths.push(origin::numbered(entry.bytes.unwrap_or(arguments.object_bytes).try_into()?, id));
-        }
-    }
-    Ok(paths)
 }
 
 fn warm(log: &Path, budget: u64, option: &str) -> Result<String> {

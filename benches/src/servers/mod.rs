@@ -8,8 +8,9 @@
 //! | Varnish | `malloc` storage | one thread pool, storage size; its shared memory log stays on, as in practice |
 
 mod haproxy;
-pub(crate) mod nginx;
+pub mod nginx;
 mod starling;
+pub mod trafficserver;
 mod varnish;
 
 use std::{
@@ -228,7 +229,7 @@ pub fn wait_until_listening(process: &mut Process, addr: SocketAddr) -> Result<(
 }
 
 /// Sums the allocated blocks under `dir`, ignoring files that vanish meanwhile.
-fn tree_bytes(dir: &Path) -> u64 {
+pub fn tree_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries

@@ -8,25 +8,19 @@ use std::{net::SocketAddr, path::Path, process::Command};
 use anyhow::Result;
 
 use super::{Listening, Setup, free_addr, wait_until_listening};
-use crate::{cases::RESPONSE_HEADER, machine::Programs, process::Process};
+use crate::{cases::RESPONSE_HEADER, process::Process};
 
 pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     let (http, https) = (free_addr()?, free_addr()?);
-    let process = run(&setup.programs, setup.cores.server, dir, &proxy(setup, dir, http, https), http)?;
+    let process = run(&setup.programs.nginx, setup.cores.server, dir, &proxy(setup, dir, http, https), http)?;
     Ok(Listening { process, http, https: Some(https) })
 }
 
 /// Starts nginx with these directives in its `http` block, and waits until it listens on `addr`.
-pub(crate) fn run(
-    programs: &Programs,
-    core: usize,
-    dir: &Path,
-    http: &str,
-    addr: SocketAddr,
-) -> Result<Process> {
+pub fn run(program: &Path, core: usize, dir: &Path, http: &str, addr: SocketAddr) -> Result<Process> {
     let config = dir.join("nginx.conf");
     std::fs::write(&config, text(dir, http))?;
-    let mut command = Command::new(&programs.nginx);
+    let mut command = Command::new(program);
     command.arg("-p").arg(dir).arg("-c").arg(&config).arg("-e").arg(dir.join("error.log"));
     let mut process = Process::start("nginx", core, &command, dir)?;
     wait_until_listening(&mut process, addr)?;
