@@ -22,7 +22,7 @@ use starling_proto::cache::{
     packed::Lines,
 };
 use starling_proto::{FieldList, ring::Hop};
-use starling_store::{BodyWriter, NewObject, Object, Variants};
+use starling_store::{Admission, BodyWriter, NewObject, Object, Variants};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{
@@ -112,7 +112,7 @@ pub fn sibling<'v>(variants: &'v Variants, object: &Object, coding: Coding) -> O
 async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding, is_stored: bool) -> Arc<Object> {
     let mut head = object.head.clone();
     head.headers = encoding::encoded_headers(&head.headers.to_map(), coding).into();
-    let (sibling, writer) = ctx.shared.store.begin(NewObject {
+    let (sibling, mut writer) = ctx.shared.store.begin(NewObject {
         key: object.key,
         key_text: object.key_text.clone(),
         service: Arc::clone(&object.service),
@@ -127,6 +127,8 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding, is_sto
         fed_by: Hop::Owner,
         transient: false,
     });
+    writer.pace_by_first_reader();
+    writer.set_admission(Admission::Popular, false);
     if is_stored {
         ctx.shared.store.commit(&sibling).await;
     }

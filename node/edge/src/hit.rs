@@ -58,7 +58,7 @@ impl Exchange<'_> {
         let (trust, result) = (self.shared.trust(self.service), self.shared.hit());
         let held = find()?;
         let hit = self.hit(&held, trust, self.shared.clock.now_ms()).ok()?;
-        self.shared.store.count_hit(&held);
+        self.shared.store.count_hit_of(&self.key.key, &held);
         Some(Delivery { result, ..hit.response })
     }
 
@@ -176,7 +176,8 @@ pub fn from_memory(body: &Body, part: Range<u64>) -> Option<ClientBody> {
     if let Some(whole) = body.inline() {
         return Some(ClientBody::full(whole.slice(part.start as usize..part.end as usize)));
     }
-    let mut pieces = (bytes <= PART_BYTES_MAX).then(|| body.pieces_in_memory(part))??;
+    let mut pieces = (bytes <= PART_BYTES_MAX).then(|| body.pieces_in_memory(part.clone()))??;
+    body.count_read(part);
     Some(match pieces.len() {
         0 | 1 => ClientBody::full(pieces.pop().unwrap_or_default()),
         _ => ClientBody::stream(stream::iter(pieces).map(Ok).boxed(), Some(bytes)),

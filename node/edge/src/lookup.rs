@@ -170,7 +170,7 @@ fn find(shared: &Arc<Shared>, services: &Services, lookup: FullLookup) -> Option
         ttl_ms: hit.ttl_ms.try_into().ok()?,
         asked_ago_ms: now.saturating_sub(hit.request_ms),
     };
-    shared.store.count_hit(&held);
+    shared.store.count_hit_of(&key.key, &held);
     let counters = &shared.request_log.counters().peers;
     counters.hits.increment();
     counters.body_bytes.add(found.body.len() as u64);

@@ -17,7 +17,7 @@ use starling_proto::{
     purge::{Mode, Purge, Purged, Selector, Stamp},
     ring::Hop,
 };
-use starling_store::{NewObject, Object};
+use starling_store::{Admission, NewObject, Object};
 
 use super::{
     cache_result::{CacheResult, Outcome},
@@ -97,7 +97,7 @@ pub async fn pass(
             storing::post_stores_for_get(&fetched(), &ctx.request.authority, &ctx.service.settings.policy)
     {
         let own = personal::fields_of(&head, &reply.headers);
-        let (object, writer) = ctx.shared.store.begin(NewObject {
+        let (object, mut writer) = ctx.shared.store.begin(NewObject {
             key: ctx.key.key,
             key_text: ctx.key.text.clone(),
             service: Arc::clone(&ctx.service.name),
@@ -111,6 +111,8 @@ pub async fn pass(
             fed_by: Hop::Origin,
             transient: false,
         });
+        writer.pace_by_first_reader();
+        writer.set_admission(Admission::Popular, false);
         ctx.shared.store.commit(&object).await;
         ctx.shared.spawn(fill::pump(reply.body, writer, ctx.requester.request_id));
         result.stored = true;

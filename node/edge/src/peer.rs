@@ -177,6 +177,7 @@ async fn reply(
     let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
     let arrived_ms = shared.clock.now_ms();
     let mut request = request_of(request).ok_or(Refusal::NotServed)?;
+    let is_prefill = Purpose::is_prefill(&request.fields);
     let (sent, purpose) = (Sent::take(&mut request.fields), Purpose::take(&mut request.fields));
     let services = shared.services.load_full();
     let (request, routed) =
@@ -198,7 +199,8 @@ async fn reply(
         .recorder
         .trace_context(&request)
         .and_then(|headers| shared.recorder.tracer.follow(request_id, &headers));
-    let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
+    let requester =
+        Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span, is_prefill };
     let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
     let mut step = ctx.first_step();
     (ctx.purpose, ctx.until, ctx.sent) = (purpose, until, sent.map(Arc::new));

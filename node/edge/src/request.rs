@@ -113,8 +113,6 @@ pub struct RequestContext {
     pub own: HeaderMap,
     /// The result of the rules of a client's request.
     pub decision: rules::Decision,
-    /// It is made to fill the cache, so the origin need not get it as it was sent.
-    pub is_prefill: bool,
     /// The request need not pass [`Self::admit`] any more. A peer's has passed it at the client's node.
     is_admitted: bool,
     /// The same for the firewall.
@@ -160,7 +158,6 @@ impl RequestContext {
             forwarded: OnceLock::new(),
             selecting: None,
             since: None,
-            is_prefill: false,
             lookups: 0,
         }
     }

@@ -25,6 +25,7 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod admission;
 mod body;
 mod codec;
 mod disk;
@@ -40,6 +41,8 @@ mod object;
 mod open;
 mod packed;
 mod pinned;
+#[doc(hidden)]
+pub mod popularity;
 mod purges;
 mod recent_entries;
 mod record;
@@ -75,15 +78,19 @@ use starling_proto::{
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+#[doc(hidden)]
+pub use admission::Admission;
 pub use body::{Body, BodyReader, BodyWriter};
 pub use codec::CodecError;
+#[doc(hidden)]
+pub use disk::{segment_bytes, usable_bytes};
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
 pub use inspect::{InspectError, StoredCopy};
 pub use memory::CachedHead;
 pub use metrics::Stats;
 pub use object::{NewObject, Object, Variants};
 pub use packed::Packed;
-pub use settings::{DiskSettings, Settings, VolumeSettings, VolumeSize};
+pub use settings::{DiskSettings, Settings, ShareSettings, VolumeSettings, VolumeSize};
 pub use survey::{Survey, Surveyed};
 pub use volumes::DiskStatus;
 
@@ -197,9 +204,22 @@ impl Store {
         }
     }
 
+    /// Counts a hit, also towards the popularity of `key`.
+    #[doc(hidden)]
+    pub fn count_hit_of(&self, key: &Key, held: &CachedHead) {
+        self.count_hit(held);
+        self.0.tiers.count_head(key, held);
+    }
+
+    /// Counts the request that fetched an object towards the popularity of its key.
+    #[doc(hidden)]
+    pub fn count_fetch(&self, object: &Object) {
+        self.0.tiers.count_fetch(object);
+    }
+
     /// A memory file that holds `part` of a whole body at its offset, if large parts of it are often requested as a file.
     pub fn part_as_file(&self, body: &Body, part: &Range<u64>) -> Option<Arc<File>> {
-        self.0.files.get(body, part)
+        self.0.files.get(body, part).inspect(|_| body.count_read(part.clone()))
     }
 
     /// The same for all of the body.
@@ -214,6 +234,12 @@ impl Store {
 
     /// The variants of `key`, from memory or disk. Disk hits are promoted to memory.
     pub async fn lookup(&self, key: &Key) -> Option<Arc<Variants>> {
+        let found = self.search(key).await?;
+        self.0.tiers.count_head(key, &CachedHead::Ready(found.clone()));
+        Some(found)
+    }
+
+    async fn search(&self, key: &Key) -> Option<Arc<Variants>> {
         if let Some(found) = self.lookup_memory(key) {
             return Some(found);
         }
@@ -256,6 +282,9 @@ impl Store {
             None => self.0.tiers.lookup_disk(&object.key).await,
         };
         let arriving = object.body.commit(object);
+        let is_readable =
+            self.0.tiers.volumes.of(object.body.id()).is_some_and(|volume| volume.is_readable());
+        object.body.set_replaces_nothing(beside.is_none() && is_readable);
         object.set_unrecorded(!arriving);
         self.0.tiers.put(object, beside);
         if !arriving {

@@ -1,5 +1,7 @@
 //! Metrics of the cache tiers and of the purge table.
 
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
+
 use starling_base::metrics::{By, Collector, Counter, Scrape, counters, expose};
 use starling_proto::purge::Versions;
 
@@ -36,6 +38,10 @@ counters! {
     gauge starling_disk_segments { segments }
     /// Segment files evicted to make room.
     counter starling_disk_segments_evicted_total { segments_evicted }
+    /// Bytes that [passed the disks by](admission.md) when they arrived, by reason (`unpopular`, `budget`, `slow`).
+    counter starling_disk_skipped_bytes_total {
+        skipped_unpopular(reason = "unpopular"), skipped_budget(reason = "budget"), skipped_slow(reason = "slow"),
+    }
     /// Failed disk writes.
     counter starling_disk_write_errors_total { disk_write_errors }
 }
@@ -55,6 +61,8 @@ impl Collector for Store {
             counter starling_memory_evictions_total = stats.memory_evictions;
             /// Size of the disk cache, index included.
             gauge starling_disk_bytes = counters.disk_bytes.get() + counters.index_bytes.get();
+            /// Bytes on disk that count against a service's share.
+            gauge starling_disk_share_bytes = By("service", self.share_bytes().into_iter());
             /// Bytes waiting to be written to disk.
             gauge starling_disk_write_queue_bytes = stats.write_queue_bytes;
             /// 1 while the disk of the data directory does not respond.
@@ -111,6 +119,14 @@ impl Store {
         counters.index_bytes.set(self.sum(|volume| volume.meters.index_bytes.get()));
         counters.disk_objects.set(self.sum(|volume| volume.meters.objects.get()));
         counters
+    }
+
+    fn share_bytes(&self) -> BTreeMap<String, u64> {
+        let mut sums = BTreeMap::new();
+        for share in self.0.tiers.volumes.open().iter().flat_map(|volume| &volume.disk.gate.shares) {
+            *sums.entry(share.service.clone()).or_default() += share.bytes.load(Relaxed);
+        }
+        sums
     }
 
     fn sum(&self, of: fn(&Volume) -> u64) -> u64 {

@@ -147,6 +147,14 @@ impl Packed {
         (&self.stamp, self.decode().1.tags.into_owned())
     }
 
+    pub(super) fn service(&self) -> &str {
+        &self.service
+    }
+
+    pub(super) fn body_bytes(&self) -> u64 {
+        self.body.len() as u64
+    }
+
     pub(super) fn body_id(&self) -> u64 {
         self.body_id
     }

@@ -23,7 +23,7 @@ starling_proto::settings! {
         slice_bytes: u32 = bytes::<u32>(4 << 10..64 << 20)
             .rule("this is a power of two", |bytes| bytes.is_power_of_two())
             .default("256KiB"),
-        /// Fills wait while this many bytes are queued for the disk.
+        /// Fills [pass a disk by](admission.md#a-slow-disk) while this many bytes are queued for it.
         write_queue_bytes_max: u64 = bytes(1 << 20..).default("16MiB"),
         /// The node keeps this many variants of one key and evicts the oldest.
         variants_max: usize = number(1..=4096).default(64),
@@ -43,10 +43,22 @@ starling_proto::settings! {
     /// The keys of `[store]` that [`Settings`] lacks, because programs build that by a literal.
     #[derive(Clone, Debug)]
     pub struct DiskSettings {
+        /// The cache [writes at most this much](admission.md#a-write-budget) to each disk in a day.
+        write_bytes_per_day_max as "store.write_bytes_per_day_max": Option<u64> = bytes(1 << 20..).optional(),
+        shares as "store.shares": Vec<ShareSettings> = tables(),
         volumes as "store.volumes": Vec<VolumeSettings> =
             tables_or(file().map(|path| VolumeSettings { path, ..VolumeSettings::default() })),
     }
     then Self::check;
+
+    /// A service has [a share of each disk](admission.md#shares), which other services cannot take from it.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct ShareSettings {
+        /// The share is for the service of this name, which may be set later.
+        service: String = name().required(),
+        /// All shares together have at most 80.
+        percent: u64 = number(1..=SHARED_PERCENT_MAX).required(),
+    }
 
     /// The cache uses [these disks](disks.md) beside the data directory. A path alone is short for a table. A reload applies
     /// changes.
@@ -62,6 +74,8 @@ starling_proto::settings! {
     }
 }
 
+/// Eviction needs the rest to make progress.
+const SHARED_PERCENT_MAX: u64 = 80;
 const VOLUMES_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -96,6 +110,14 @@ impl VolumeSettings {
 
 impl DiskSettings {
     fn check(&mut self, section: &Section<'_>) {
+        let percent: u64 = self.shares.iter().map(|share| share.percent).sum();
+        let message =
+            format!("the shares add up to {percent} %, but may take at most {SHARED_PERCENT_MAX} %");
+        section.ensure(percent <= SHARED_PERCENT_MAX, "store.shares", message);
+        for (at, ShareSettings { service, .. }) in self.shares.iter().enumerate() {
+            let is_new = self.shares[..at].iter().all(|other| other.service != *service);
+            section.ensure(is_new, "store.shares", format!("{service} is listed twice"));
+        }
         section.at_most("store.volumes", VOLUMES_MAX);
         for (at, VolumeSettings { path, .. }) in self.volumes.iter().enumerate() {
             let is_new = self.volumes[..at].iter().all(|other| other.path != *path);

@@ -18,7 +18,7 @@ use starling_proto::{
     purge::{Stamp, Versions},
     ring::Hop,
 };
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 use super::{
     body::{Body, Extents},
@@ -28,7 +28,8 @@ use super::{
     metrics::Counters,
     object::{NewObject, Object, Variants},
     packed::Packed,
-    record::{Record, SliceLocation},
+    popularity::Popularity,
+    record::{Record, SliceLocation, SliceRecord},
     settings::Settings,
     stripe::Stripe,
     transit::Transit,
@@ -52,6 +53,7 @@ pub(super) struct Tiers {
     pub settings: Settings,
     pub memory: Memory,
     pub transit: Transit,
+    pub popularity: Popularity,
     pub volumes: Volumes,
     /// The index in the data directory, which has the logs.
     pub index: SharedIndex,
@@ -82,6 +84,7 @@ impl Tiers {
         Self {
             memory: Memory::new(&settings),
             transit: Transit::new(settings.slice_bytes),
+            popularity: Popularity::new(starling_base::memory::budget().limit_bytes() / 64),
             volumes: Volumes::default(),
             index,
             counters: Counters::default(),
@@ -305,6 +308,7 @@ impl Tiers {
     /// Handles a completed fill. `committed` is the body's object, if lookups can find it.
     pub async fn body_arrived(&self, body: &Body, committed: Option<Arc<Object>>) {
         match committed {
+            Some(object) if body.is_off_disk() => self.settle(&object),
             Some(object) => self.record(&object).await,
             None if self.volumes.is_empty() || body.is_transient() => drop(body.settle()),
             None => {}
@@ -396,6 +400,13 @@ impl Tiers {
         variants.objects.iter().find(|object| object.body.id() == id).map(|object| object.body.clone())
     }
 
+/// Follows slices whose record now names new places. A lookup that has read the old ones reads again.
+pub fn relocate(&self, key: &Key, id: u64, moved: &[SliceRecord]) {
+ if moved.is_empty() { return; }
+ self.stripe(key).lock().changed(key);
+ if let Some(body) = self.body_in_memory(key, id) { body.relocate(moved); }
+}
+
     fn forget_slices(&self, body: &Body) {
         for start in body.slice_starts() {
             self.memory.remove_slice(body.id(), start);
@@ -442,30 +453,6 @@ impl Tiers {
     /// All segments before this one are deleted.
     pub fn oldest_segment(&self, body: u64) -> u32 {
         self.disk(body).and_then(|disk| disk.segments.oldest()).map_or(0, |(id, _)| id)
-    }
-
-    /// Reserves space in the write queue; `None` if the slice will stay in memory only.
-    pub async fn dirty(&self, body: u64, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.disk(body)?.dirty(bytes).await
-    }
-
-    pub async fn write_slice(
-        &self,
-        body: &Body,
-        start: u64,
-        buf: Arc<SliceBuf>,
-        keep: bool,
-        permit: OwnedSemaphorePermit,
-    ) {
-        let job = Job::Slice { body: body.clone(), start, buf: buf.clone(), keep, permit };
-        let is_queued = match self.disk(body.id()) {
-            Some(disk) => disk.send(job).await,
-            None => false,
-        };
-        if !is_queued && !keep {
-            self.memory.put_slice(body.id(), start, buf);
-            body.release(start);
-        }
     }
 
     /// How many slices each fill keeps for its followers while the disk does not.

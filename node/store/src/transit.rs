@@ -3,17 +3,38 @@
 //! All bodies share one queue, and its oldest slice gives way. A reader that pauses therefore loses what was fetched ahead
 //! of it, and takes no room from others.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
+use starling_base::{
+    machine::cores,
+    memory::{Lease, Use, budget},
+};
 
 use super::memory::SliceBuf;
 
-const BYTES_MAX: usize = 32 << 20;
+const BYTES_PER_CORE: usize = 16 << 20;
+/// The reader of an older slice has paused or left.
+const UNREAD_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Transit {
     slices: Mutex<VecDeque<Entry>>,
     slices_max: usize,
+    /// Each [`Loan`] holds this.
+    loans: Arc<()>,
+}
+
+/// A slice that waits for a reader, in this queue or in the reader's own.
+#[derive(Debug)]
+pub(super) struct Loan {
+    _slice: Arc<SliceBuf>,
+    _lease: Lease,
+    _counted: Arc<()>,
 }
 
 struct Entry {
@@ -21,15 +42,33 @@ struct Entry {
     /// The offset of its last byte.
     last: u64,
     is_read: bool,
-    _slice: Arc<SliceBuf>,
+    since: Instant,
+    _loan: Loan,
 }
 
 impl Transit {
     pub fn new(slice_bytes: u32) -> Self {
+        let bytes = (BYTES_PER_CORE * cores().max(2)).min((budget().room_bytes() / 8) as usize);
         Self {
+            loans: Arc::default(),
             slices: Mutex::default(),
-            slices_max: (BYTES_MAX / slice_bytes.max(1) as usize).clamp(4, 1024),
+            slices_max: (bytes / slice_bytes.max(1) as usize).clamp(4, 1024),
         }
+    }
+
+    pub fn lend(&self, slice: Arc<SliceBuf>) -> Loan {
+        let lease = budget().charge(Use::Bodies, slice.as_slice().len() as u64);
+        Loan { _slice: slice, _lease: lease, _counted: self.loans.clone() }
+    }
+
+    /// Whether as many slices wait for readers as the queue holds.
+    pub fn is_crowded(&self) -> bool {
+        let Some(excess) = (Arc::strong_count(&self.loans) - 1).checked_sub(self.slices_max) else {
+            return false;
+        };
+        let now = Instant::now();
+        self.slices.lock().iter().filter(|entry| entry.is_read || now - entry.since > UNREAD_MAX).count()
+            <= excess
     }
 
     pub fn keep(&self, body: u64, start: u64, slice: Arc<SliceBuf>) {
@@ -39,7 +78,13 @@ impl Transit {
             slices.remove(oldest);
         }
         let last = start + slice.as_slice().len() as u64 - 1;
-        slices.push_back(Entry { body, last, is_read: false, _slice: slice });
+        slices.push_back(Entry {
+            body,
+            last,
+            is_read: false,
+            since: Instant::now(),
+            _loan: self.lend(slice),
+        });
     }
 
     /// Lets go of the slices that end in `read`. If the body has further readers, they only give way first.

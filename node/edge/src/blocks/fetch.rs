@@ -186,6 +186,7 @@ impl Refill {
         reply.verify_digest();
         let is_kept = super::are_kept(&self.shared, &object, &upstream, &reply);
         writer.drive(claim.end, rest.end, is_kept);
+        writer.set_admission(upstream.admission(&reply), true);
         let status = fill::answered(&reply, false, is_kept && !object.body.is_transient());
         let (shared, service) = (Arc::clone(&self.shared), Arc::clone(&self.service));
         Ok((status, Pump { shared, service, object, writer, body: reply.body, rest, request_id }))

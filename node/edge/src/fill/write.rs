@@ -11,7 +11,7 @@ use starling_proto::{
     },
     purge::Purged,
 };
-use starling_store::{BodyWriter, NewObject, Object};
+use starling_store::{Admission, BodyWriter, NewObject, Object};
 
 use super::{Fill, answered};
 use crate::{
@@ -33,8 +33,8 @@ impl Fill {
     ) -> FetchOutcome {
         let is_kept = self.is_kept(&head, total, &reply, upstream);
         let mut answered = answered(&reply, false, is_kept && !inflight.is_outdated());
-        let driven =
-            self.may_stop(&head, total, &reply).then(|| self.claim(&part, total, upstream)).flatten();
+        let is_resumable = self.may_stop(&head, total, &reply);
+        let driven = is_resumable.then(|| self.claim(&part, total, upstream)).flatten();
         let known = driven.as_ref().and_then(|_| self.same_version(&head, total, &reply));
         // Another fill was faster. Add the piece to its object, or use it for this fetch only.
         let joined = known.clone().zip(driven.as_ref()).and_then(|(known, (claim, _))| {
@@ -53,9 +53,20 @@ impl Fill {
             }
             None => writer.pace_by_first_reader(),
         }
+        let admission = match upstream.admission(&reply) {
+            // Several ranges are read one after the other, so no single reader can pace the fill.
+            Admission::Popular | Admission::Copy if !is_resumable && self.request.fields.has("range") => {
+                Admission::Always
+            }
+            admission => admission,
+        };
+        writer.set_admission(admission, is_resumable);
         // An object purged during its fetch must not replace one that was fetched since.
         answered.stored &= self.exchange().purged(&object) == Purged::No;
         if answered.stored && is_new {
+            if self.stored.is_none() {
+                self.shared.store.count_fetch(&object);
+            }
             self.shared.store.commit(&object).await;
             answered.stored = !self.forget_if_outdated(&object, inflight).await;
         }

@@ -342,7 +342,7 @@ impl Received {
         let has_shortcuts = self.has_shortcuts(&routed);
         let (Self { request, requester, decision, sender, held }, service) = (self, Arc::clone(site.service));
         let mut ctx = Box::new(RequestContext::new(Arc::clone(site.shared), routed, request, requester));
-        (ctx.decision, ctx.is_prefill) = (decision, sender.caller == Caller::Operator);
+        (ctx.decision, ctx.requester.is_prefill) = (decision, sender.caller == Caller::Operator);
         let is_own = |held: &Delivery| matches!(held.result.outcome, Outcome::Pass | Outcome::Uncacheable);
         if let Some(held) = held.filter(|held| ctx.bypass.is_none() || is_own(held)) {
             let mut rest = async move { sender.finish(service, &mut ctx, *held).await }.boxed();

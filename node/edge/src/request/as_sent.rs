@@ -60,7 +60,7 @@ impl RequestContext {
 
     /// Whether this node's client wants a response of the origin, which a derived object is not.
     fn asks_for_client(&self) -> bool {
-        self.requester.hop == Hop::Client && !self.is_prefill && !recipe::is_derived(&self.request)
+        self.requester.hop == Hop::Client && !self.requester.is_prefill && !recipe::is_derived(&self.request)
     }
 
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {

@@ -31,6 +31,7 @@ use starling_proto::{
     ring::{self, Candidate, Hop},
     wire::{self, Refusal},
 };
+use starling_store::Admission;
 
 pub(super) use starling_outcomes::upstream_kind::UpstreamKind;
 
@@ -193,6 +194,17 @@ impl Upstream {
     /// The hop of this fetch. Only requests at this hop or below may wait for it.
     pub fn hop(&self) -> Hop {
         self.hop
+    }
+
+    /// What the fill of this reply asks of the disk. A shield keeps everything, so that the origin is asked once.
+    pub fn admission(&self, reply: &Reply) -> Admission {
+        let has_peers = self.view.as_ref().is_some_and(|view| view.members.len() > 1);
+        match self.hop {
+            Hop::Client if reply.is_of_peer() => Admission::Copy,
+            _ if self.requester.is_prefill => Admission::Prefill,
+            _ if self.is_copy || (self.hop >= Hop::Shield && has_peers) => Admission::Always,
+            _ => Admission::Popular,
+        }
     }
 
     pub fn shard_end(&self) -> u64 {
@@ -443,7 +455,7 @@ impl Upstream {
 
     fn fetch(&self, upstream_request: &UpstreamRequest<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
-        let mut request = upstream_request.wire(&self.shared, &self.service, self.requester.span);
+        let mut request = upstream_request.wire(&self.shared, &self.service, &self.requester);
         Sent::write(self.sent.as_deref(), &mut request);
         wire::Fetch {
             request,

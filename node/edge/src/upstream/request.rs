@@ -32,12 +32,14 @@ pub struct Requester {
     pub request_id: u64,
     /// The request's span at this node, if it is traced.
     pub span: Option<SpanContext>,
+    /// An operator fills the cache, and no visitor waits.
+    pub is_prefill: bool,
 }
 
 impl Requester {
     /// A client of this node.
     pub fn client(request_id: u64, span: Option<SpanContext>) -> Self {
-        Self { hop: Hop::Client, node: None, versions: None, request_id, span }
+        Self { hop: Hop::Client, node: None, versions: None, request_id, span, is_prefill: false }
     }
 }
 
@@ -55,6 +57,13 @@ pub enum Purpose {
 impl Purpose {
     /// No release sends this field on to an origin.
     const FIELD: &str = "expect";
+    /// A further line of it.
+    const PREFILL: &str = "starling-prefill";
+
+    /// Whether a peer's request is for a prefill. Call it before [`Self::take`].
+    pub fn is_prefill(fields: &FieldList) -> bool {
+        fields.all(Self::FIELD).any(|line| line == Self::PREFILL.as_bytes())
+    }
 
     fn mark(self) -> Option<&'static str> {
         match self {
@@ -86,7 +95,7 @@ pub struct UpstreamRequest<'a> {
 
 impl UpstreamRequest<'_> {
     /// Builds the peer request: the client's request with this node's conditions.
-    pub(super) fn wire(&self, shared: &Shared, service: &Service, span: Option<SpanContext>) -> HttpRequest {
+    pub(super) fn wire(&self, shared: &Shared, service: &Service, requester: &Requester) -> HttpRequest {
         let mut fields = self.request.fields_for_peers(service);
         for name in forward::CONDITIONS {
             match self.forward.headers.get(name) {
@@ -98,9 +107,12 @@ impl UpstreamRequest<'_> {
             Some(mark) => fields.set(Purpose::FIELD, mark),
             None => fields.remove(Purpose::FIELD),
         }
+        if requester.is_prefill {
+            fields.add(Purpose::FIELD, Purpose::PREFILL);
+        }
         forward::mark(shared, self.request.version, &mut fields);
         let mut headers = fields.to_map();
-        if let Some(span) = span {
+        if let Some(span) = requester.span {
             span.inject(&mut headers);
         }
         for_peers(self.request, self.forward.method.clone(), headers)

@@ -89,6 +89,7 @@ impl Scenario<'_> {
                 tiers.put(
                     key,
                     Object { bytes: bytes.unwrap_or(self.default_bytes), fetched_ms: request.time_ms },
+                    stored.is_none(),
                 );
             }
         })?;

@@ -2,7 +2,12 @@
 
 use std::collections::VecDeque;
 
-use starling_store::eviction::{BoundedCache, Cached};
+use starling_store::{
+    Settings,
+    eviction::{BoundedCache, Cached},
+    popularity::{Item, Popularity},
+    segment_bytes, usable_bytes,
+};
 
 use super::{Map, spool::mix};
 
@@ -16,8 +21,8 @@ const PACKED_BYTES: u64 = 300;
 const UNPACKED_BYTES: u64 = 1_050;
 const SLICE_ENTRY_BYTES: u64 = 176;
 const RECORD_BYTES: u64 = 260;
-/// An object that was read from disk this often survives the eviction of its segment.
-const HOT_READS: u8 = 2;
+/// The files of an empty index.
+const INDEX_BYTES: u64 = 200 << 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct Sizes {
@@ -50,15 +55,21 @@ struct Disk {
     segments: VecDeque<Segment>,
     first: u32,
     used: u64,
+    settings: Settings,
+    share: f64,
+    popularity: Popularity,
+    /// The bytes that eviction may rewrite.
+    credit: u64,
     room: u64,
     segment_bytes: u64,
+    /// Eviction keeps this much free.
+    headroom: u64,
     record_bytes: u64,
 }
 
 struct Stored {
     object: Object,
     segment: u32,
-    reads: u8,
 }
 
 #[derive(Default)]
@@ -77,37 +88,54 @@ impl Tiers {
     /// The tiers for a sample with this share of the keys.
     pub fn new(Sizes { memory, disk, head }: Sizes, share: f64) -> Self {
         let scaled = |bytes: u64| ((bytes as f64 * share) as u64).max(1);
-        let room = disk - (8 * (disk / 64).clamp(128 << 10, 8 << 20)).min(disk / 4);
         let disk = (disk >= 4 * SLICE_BYTES).then(|| Disk {
             objects: Map::default(),
             segments: [Segment::default()].into(),
             first: 0,
             used: 0,
-            room: scaled(room),
-            segment_bytes: scaled((room / 64).clamp(8 << 20, 128 << 20).min(room / 4)),
+            settings: Settings { disk_bytes_max: disk, ..Settings::default() },
+            share,
+            popularity: Popularity::new(u64::MAX),
+            credit: u64::MAX,
+            room: u64::MAX,
+            segment_bytes: 0,
+            headroom: 0,
             record_bytes: RECORD_BYTES + head * 3 / 2,
         });
         Self { memory: BoundedCache::new(scaled(memory), scaled(SLICE_BYTES)), disk, head_bytes: head }
     }
 
     pub fn get(&mut self, key: u64) -> Option<Object> {
+        let object = self.find(key)?;
+        if let Some(disk) = &mut self.disk
+            && disk.count(key, object)
+        {
+            disk.put(key, object);
+        }
+        Some(object)
+    }
+
+    fn find(&self, key: u64) -> Option<Object> {
         let head = self.memory.get(&key).map(|entry| entry.object);
         let has_slices =
             |object: &Object| slices(key, object.bytes).all(|(key, _)| self.memory.get(&key).is_some());
         if let Some(object) = head.filter(has_slices) {
             return Some(object);
         }
-        let stored = self.disk.as_mut()?.objects.get_mut(&key)?;
-        stored.reads = stored.reads.saturating_add(1);
-        let object = stored.object;
+        let object = self.disk.as_ref()?.objects.get(&key)?.object;
         self.remember(key, object, true);
         Some(object)
     }
 
-    pub fn put(&mut self, key: u64, object: Object) {
+    /// `is_new`: [`Self::get`] found nothing, and has not counted the request.
+    pub fn put(&mut self, key: u64, object: Object, is_new: bool) {
         self.remember(key, object, self.disk.is_none() || self.memory.admits(object.bytes));
         if let Some(disk) = &mut self.disk {
-            disk.put(key, object, |key| self.memory.contains_key(&key));
+            disk.measure();
+            if is_new {
+                disk.count(key, object);
+            }
+            disk.put(key, object);
         }
     }
 
@@ -129,7 +157,28 @@ impl Tiers {
 }
 
 impl Disk {
-    fn put(&mut self, key: u64, object: Object, is_in_memory: impl Fn(u64) -> bool) {
+    /// The room shrinks as the index grows.
+    fn measure(&mut self) {
+        let index_bytes =
+            INDEX_BYTES + ((self.objects.len() as u64 * self.record_bytes) as f64 / self.share) as u64;
+        let usable = usable_bytes(&self.settings, index_bytes);
+        let (segment, scaled) =
+            (segment_bytes(usable), |bytes: u64| ((bytes as f64 * self.share) as u64).max(1));
+        self.room = self.room.min(scaled(usable - segment));
+        (self.segment_bytes, self.headroom) = (scaled(segment), scaled(segment.max(SLICE_BYTES)));
+        self.popularity.set_capacity(self.room);
+    }
+
+    /// Returns whether the request promotes the object.
+    fn count(&self, key: u64, object: Object) -> bool {
+        let is_promoted = self.popularity.count(Item(key), object.bytes);
+        if is_promoted {
+            self.popularity.advance(object.bytes);
+        }
+        is_promoted
+    }
+
+    fn put(&mut self, key: u64, object: Object) {
         // A revalidation writes no body.
         if let Some(stored) = self.objects.get_mut(&key).filter(|stored| stored.object.bytes == object.bytes)
         {
@@ -137,40 +186,40 @@ impl Disk {
             return;
         }
         let cost = object.bytes + self.record_bytes;
-        if cost > self.room {
+        let is_full = self.used + 2 * self.headroom + cost >= self.room;
+        if cost > self.room || (is_full && !self.popularity.is_popular(Item(key))) {
+            self.objects.remove(&key);
             return;
         }
-        if self.active().bytes + cost > self.segment_bytes {
-            self.segments.push_back(Segment::default());
-            while self.segments.len() > 1
-                && self.used + self.segment_bytes.max(cost).saturating_sub(self.active().bytes) > self.room
-            {
-                self.evict(&is_in_memory);
-            }
+        self.append(key, object);
+        while self.segments.len() > 1 && self.used + self.headroom > self.room {
+            self.evict();
         }
-        self.append(key, Stored { object, segment: 0, reads: 0 });
     }
 
-    fn evict(&mut self, is_in_memory: &impl Fn(u64) -> bool) {
-        let oldest = self.segments.pop_front().unwrap_or_default();
-        let (number, mut room) = (self.first, self.segment_bytes / 2);
+    fn evict(&mut self) {
+        let (oldest, number) = (self.segments.pop_front().unwrap_or_default(), self.first);
         (self.first, self.used) = (number + 1, self.used - oldest.bytes);
+        self.credit = self.credit.min(self.room / 8) + oldest.bytes / 8 * 7;
         for key in oldest.keys {
             let is_here = self.objects.get(&key).is_some_and(|stored| stored.segment == number);
             let Some(stored) = is_here.then(|| self.objects.remove(&key)).flatten() else { continue };
             let cost = stored.object.bytes + self.record_bytes;
-            let fits = cost <= room && self.active().bytes + cost <= self.segment_bytes;
-            if fits && (stored.reads >= HOT_READS || is_in_memory(key)) {
-                room -= cost;
-                self.append(key, stored);
+            if cost <= self.credit && self.popularity.survives(Item(key)) {
+                self.credit -= cost;
+                self.append(key, stored.object);
+            } else {
+                self.popularity.evicted(Item(key));
             }
         }
     }
 
-    fn append(&mut self, key: u64, stored: Stored) {
-        let (cost, segment) =
-            (stored.object.bytes + self.record_bytes, self.first + self.segments.len() as u32 - 1);
-        self.objects.insert(key, Stored { segment, ..stored });
+    fn append(&mut self, key: u64, object: Object) {
+        if self.active().bytes >= self.segment_bytes {
+            self.segments.push_back(Segment::default());
+        }
+        let (cost, segment) = (object.bytes + self.record_bytes, self.first + self.segments.len() as u32 - 1);
+        self.objects.insert(key, Stored { object, segment });
         self.used += cost;
         let active = self.active();
         active.bytes += cost;

@@ -47,6 +47,12 @@ pub(in super::super) struct Extents {
     pub(super) offer: Option<super::lead::Offer>,
     /// Some of its slices have passed through `transit`.
     pub is_in_transit: bool,
+    /// The disk has no slice of it and no record that it replaces, so it needs no record.
+    pub is_off_disk: bool,
+    /// It may pass the disk by, though a lost slice cannot be fetched again.
+    pub is_irreplaceable: bool,
+    /// The readers of an irreplaceable body that do not pace its fill.
+    pub followers: u32,
     /// It failed a check that covers all of its bytes, so no fill may complete it.
     pub is_corrupt: bool,
     /// The slices that are on disk, but not yet in the index.
@@ -369,6 +375,22 @@ impl Extents {
         if let Some(slice) = self.slice_mut(moved.start).filter(|slice| slice.len == moved.len) {
             slice.place = Some(moved.place);
         }
+    }
+
+    /// The slices in `range` that are in memory, and neither on the disk nor on their way there.
+    pub fn unwritten(&self, range: Range<u64>, oldest_segment: u32) -> Vec<(u64, Arc<SliceBuf>)> {
+        let is_unwritten =
+            |s: &&Slice| s.held.is_none() && s.place.is_none_or(|place| place.segment < oldest_segment);
+        let slices = self.slices[self.overlapping(&range)].iter().filter(is_unwritten);
+        slices.filter_map(|slice| Some((slice.start, slice.live.upgrade()?))).collect()
+    }
+
+    /// Holds an unwritten slice until it is released; `None` if there is none.
+    pub fn hold_for_disk(&mut self, start: u64, oldest_segment: u32) -> Option<()> {
+        self.is_off_disk = false;
+        let (_, buf) = self.unwritten(start..start + 1, oldest_segment).pop()?;
+        self.slice_mut(start)?.held = Some(buf);
+        Some(())
     }
 
     /// Stops holding the slice. Readers then get it from the tiers.

@@ -3,21 +3,21 @@
 //! The memory tier may evict a slice at once. If the body cannot be fetched by range either, that reader could never finish. The
 //! writer therefore hands it each slice through a bounded queue, and waits when that is full.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
 
-use super::super::memory::SliceBuf;
+use crate::transit::Loan;
 
 const QUEUED_SLICES_MAX: usize = 8;
 /// A fill waits this long for a first reader. A `HEAD` or a background refresh has none.
 const READER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A slice, and its end in the body.
-type QueuedSlice = (u64, Arc<SliceBuf>);
+type QueuedSlice = (u64, Loan);
 
 /// Lies in a new body until a reader takes it.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Offer {
 
 impl Feed {
     /// Waits until the reader has room for the slice, or is gone.
-    pub async fn keep(&mut self, end: u64, slice: &Arc<SliceBuf>) {
+    pub async fn keep(&mut self, end: u64, slice: Loan) {
         if let Self::Offered(taken) = self {
             *self = timeout(READER_TIMEOUT, taken)
                 .await
@@ -69,7 +69,7 @@ impl Feed {
         }
         if let Self::Taken(queue) = self
             && end > queue.start
-            && queue.slices.send((end, Arc::clone(slice))).await.is_err()
+            && queue.slices.send((end, slice)).await.is_err()
         {
             *self = Self::Over;
         }
@@ -77,6 +77,13 @@ impl Feed {
 }
 
 impl Lead {
+    /// Keeps the slices that are there when a further reader begins.
+    pub fn of(kept: Vec<QueuedSlice>) -> Self {
+        let (sender, slices) = mpsc::channel(kept.len().max(1));
+        kept.into_iter().for_each(|slice| drop(sender.try_send(slice)));
+        Self { slices, current: None }
+    }
+
     /// Lets go of the slices before `position`.
     pub fn pass(&mut self, position: u64) {
         while self.current.as_ref().is_none_or(|(end, _)| *end <= position) {

@@ -26,6 +26,7 @@ pub use writer::BodyWriter;
 pub(super) use extents::{Extents, ReadState};
 
 use super::{
+    memory::SliceBuf,
     object::{ALLOCATION, NewObject, Object},
     record::{SliceLocation, SliceRecord},
     tiers::Tiers,
@@ -313,6 +314,47 @@ impl Body {
 
     pub(super) fn place(&self, start: u64, place: SliceLocation) {
         self.with_extents(|extents| extents.place(start, place));
+    }
+
+    /// The object that lookups find it under, until it settles.
+    pub(super) fn object(&self) -> Option<Arc<Object>> {
+        self.with_extents(|extents| extents.committed.upgrade())?
+    }
+
+    pub(super) fn service(&self) -> Option<Arc<str>> {
+        self.object().map(|object| object.service.clone())
+    }
+
+    /// Counts a request for the blocks of `range`. A [`BodyReader`] does so by itself.
+    #[doc(hidden)]
+    pub fn count_read(&self, range: Range<u64>) {
+        if let Some(object) = self.object()
+            && let Some(tiers) = self.0.tiers.upgrade()
+        {
+            tiers.count_blocks(&object, range);
+        }
+    }
+
+    pub(super) fn unwritten(&self, range: Range<u64>) -> Vec<(u64, Arc<SliceBuf>)> {
+        let oldest = self.oldest_segment();
+        self.with_extents(|extents| extents.unwritten(range, oldest)).unwrap_or_default()
+    }
+
+    pub(super) fn hold_for_disk(&self, start: u64) -> bool {
+        let oldest = self.oldest_segment();
+        self.with_extents(|extents| extents.hold_for_disk(start, oldest)).flatten().is_some()
+    }
+
+    fn oldest_segment(&self) -> u32 {
+        self.0.tiers.upgrade().map_or(0, |tiers| tiers.oldest_segment(self.id()))
+    }
+
+    pub(super) fn set_replaces_nothing(&self, holds: bool) {
+        self.with_extents(|extents| extents.is_off_disk = holds && extents.slice_count() == 0);
+    }
+
+    pub(super) fn is_off_disk(&self) -> bool {
+        self.with_extents(|extents| extents.is_off_disk).unwrap_or_default()
     }
 
     pub(super) fn release(&self, start: u64) {

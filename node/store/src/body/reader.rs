@@ -28,11 +28,18 @@ pub struct BodyReader {
     /// The fills that it needs, and its position when it chose them.
     followed: Vec<Arc<()>>,
     followed_at: u64,
+    /// It is among the body's `followers`.
+    is_follower: bool,
+    /// The end of the last block that it has counted a request for.
+    counted_until: u64,
 }
 
 impl Drop for BodyReader {
     fn drop(&mut self) {
         self.hold(Vec::new());
+        if self.is_follower {
+            self.body.with_extents(|extents| extents.followers -= 1);
+        }
         self.body.0.readers.fetch_sub(1, Relaxed);
     }
 }
@@ -40,7 +47,7 @@ impl Drop for BodyReader {
 impl BodyReader {
     pub(super) fn new(body: Body, range: Range<u64>, (born, hop): (u64, Hop), lead: Option<Lead>) -> Self {
         body.0.readers.fetch_add(1, Relaxed);
-        Self {
+        let mut reader = Self {
             body,
             position: range.start,
             end: range.end,
@@ -49,6 +56,31 @@ impl BodyReader {
             lead,
             followed: Vec::new(),
             followed_at: range.start,
+            is_follower: false,
+            counted_until: 0,
+        };
+        if reader.lead.is_none() {
+            reader.secure();
+        }
+        reader
+    }
+
+    /// Keeps what only memory has of an irreplaceable body, and has the fill write the rest to the disk.
+    fn secure(&mut self) {
+        self.body.with_extents(|extents| {
+            if extents.is_irreplaceable {
+                self.is_follower = true;
+                extents.followers += 1;
+                extents.changed.notify_waiters();
+            }
+        });
+        if self.is_follower
+            && let Some(tiers) = self.body.0.tiers.upgrade().filter(|tiers| !tiers.transit.is_crowded())
+        {
+            let slices = self.body.unwritten(self.position..self.end).into_iter();
+            let loans =
+                slices.map(|(start, buf)| (start + buf.as_slice().len() as u64, tiers.transit.lend(buf)));
+            self.lead = Some(Lead::of(loans.collect()));
         }
     }
 
@@ -131,6 +163,12 @@ impl BodyReader {
     }
 
     fn advance(&mut self, bytes: Bytes) -> Bytes {
+        if self.position >= self.counted_until
+            && let Some(tiers) = self.body.0.tiers.upgrade()
+        {
+            self.counted_until = (self.position + 1).next_multiple_of(tiers.settings.slice_bytes.into());
+            self.body.count_read(self.position..self.position + 1);
+        }
         self.position += bytes.len() as u64;
         bytes
     }

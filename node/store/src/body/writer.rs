@@ -1,5 +1,7 @@
 //! Writes the bytes of a body.
 
+mod sealing;
+
 use std::{
     collections::VecDeque,
     ops::Range,
@@ -11,7 +13,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{
-    super::{errors::WriteError, memory::SliceBuf, tiers::Tiers},
+    super::{Admission, errors::WriteError, memory::SliceBuf, tiers::Tiers},
     Body,
     lead::Feed,
 };
@@ -39,6 +41,10 @@ pub struct BodyWriter {
     window: VecDeque<Arc<SliceBuf>>,
     pub(super) feed: Option<Feed>,
     is_paced: bool,
+    admission: Admission,
+    is_resumable: bool,
+    /// The disk has refused some of it for that reason.
+    was_unpopular: bool,
     /// Set if readers drive the fill: the tiers keep its bytes before this offset.
     kept_until: Option<u64>,
 }
@@ -62,6 +68,9 @@ impl BodyWriter {
             window,
             feed: None,
             is_paced: false,
+            admission: Admission::Prefill,
+            is_resumable: false,
+            was_unpopular: false,
             kept_until: None,
         }
     }
@@ -147,7 +156,7 @@ impl BodyWriter {
         self.unread_since.get_or_insert_with(Instant::now).elapsed() >= UNREAD_MAX
     }
 
-    /// Appends bytes, which readers see immediately. Waits while the disk write queue is full.
+    /// Appends bytes, which readers see immediately. It may wait for the disk, as its admission says.
     ///
     /// After an error, or when the future was dropped, the fill can only be given up.
     pub async fn push(&mut self, mut chunk: Bytes) -> Result<(), WriteError> {
@@ -208,7 +217,11 @@ impl BodyWriter {
             let is_kept = self.kept_until.is_none_or(|until| until > self.range.start);
             extents.committed.upgrade().filter(|_| is_kept || extents.is_whole())
         });
-        self.tiers.body_arrived(&self.body, committed.flatten()).await;
+        let committed = committed.flatten();
+        self.tiers.body_arrived(&self.body, committed.clone()).await;
+        if let Some(object) = committed {
+            self.admit_if_promoted(&object);
+        }
     }
 
     /// Aborts the fill. Readers get `why` where the bytes end, and lookups no longer find a new body.
@@ -226,56 +239,6 @@ impl BodyWriter {
         });
         if let (Some(object), true) = (committed.flatten(), self.first) {
             self.tiers.drop_from_memory(&object);
-        }
-    }
-
-    /// Seals the open part into a slice and hands it to the tiers. `total` is the body length, if it has only now
-    /// become known. A single-slice body stays with its head.
-    async fn seal(&mut self, total: Option<u64>) {
-        let open = self.body.with_extents(|extents| extents.open_part(self.fill));
-        let Some((start, buf)) = open.flatten() else { return };
-        let whole_in_one = start == 0 && total.or(self.body.total()) == Some(self.position);
-        if !whole_in_one && self.kept_until.is_some_and(|until| self.position > until) {
-            self.body.with_extents(|extents| extents.seal(self.fill, &buf, false));
-            return self.keep_in_transit(start, buf);
-        }
-        let permit = match self.body.is_transient() {
-            true => None,
-            false => self.tiers.dirty(self.body.id(), buf.as_slice().len()).await,
-        };
-        // A transient slice cannot be read back from disk.
-        let held = permit.is_some() || whole_in_one || self.body.is_transient();
-        self.body.with_extents(|extents| extents.seal(self.fill, &buf, held));
-        // A long body that the disk keeps enters memory when it is read again.
-        let is_admitted = || self.tiers.memory.admits(self.body.total().unwrap_or(self.position));
-        if !whole_in_one && (permit.is_none() || is_admitted()) {
-            self.tiers.memory.put_slice(self.body.id(), start, buf.clone());
-        }
-        match permit {
-            Some(permit) => {
-                self.window.clear();
-                self.tiers.write_slice(&self.body, start, buf, whole_in_one, permit).await;
-            }
-            None if self.kept_until.is_some() => self.keep_in_transit(start, buf),
-            None => {
-                if let Some(feed) = self.feed.as_mut().filter(|_| self.is_paced) {
-                    feed.keep(self.position, &buf).await;
-                }
-                self.keep_in_window(buf);
-            }
-        }
-    }
-
-    fn keep_in_transit(&self, start: u64, buf: Arc<SliceBuf>) {
-        self.body.with_extents(|extents| extents.is_in_transit = true);
-        self.tiers.transit.keep(self.body.id(), start, buf);
-    }
-
-    fn keep_in_window(&mut self, buf: Arc<SliceBuf>) {
-        self.window.push_back(buf);
-        let kept_max = self.tiers.window_slices();
-        while self.window.len() > kept_max {
-            self.window.pop_front();
         }
     }
 }

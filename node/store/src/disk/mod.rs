@@ -1,34 +1,50 @@
 //! The disk tier's interface for readers and fills.
 //!
 //! All changes go through one queue to one [`writer`], so a record is written after its slices and changes to a key
-//! never race. Readers access the [`segments`] directly.
+//! never race. The [`gate`] limits what enters the queue, and the [`evictor`] makes room beside it. Readers access the
+//! [`segments`] directly.
 
+mod evictor;
 mod free_space;
+mod gate;
+mod log;
 mod read_pool;
 pub(super) mod records;
 mod segments;
-mod sketch;
+mod write_budget;
 mod writer;
 
-use std::{io, sync::Arc, time::Instant};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
-use parking_lot::Mutex;
 use starling_proto::Key;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 pub(super) use segments::{Segments, SliceError};
 
 use super::{
-    body::Body, index::Index, memory::SliceBuf, object::Object, record::SliceLocation, settings::Settings,
+    body::Body,
+    index::{Index, Tuning},
+    memory::SliceBuf,
+    object::Object,
+    record::SliceLocation,
+    settings::{DiskSettings, Settings},
     stall::DiskHealth,
 };
 pub(super) use free_space::FreeSpace;
+use gate::Gate;
+pub(super) use gate::{Permit, Skip, Urgency};
 use read_pool::ReadPool;
-use sketch::Sketch;
 pub(super) use writer::DiskWriter;
 
 /// The capacity of the writer's queue.
-const JOBS_MAX: usize = 256;
+const JOBS_MAX: usize = 8_192;
+
+/// The interval between checks of the space.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Limit on concurrent slice reads, which bounds their memory.
 const READS_MAX: usize = 32;
@@ -39,7 +55,9 @@ const LOOKUPS_MAX: usize = 128;
 /// One change of the disk.
 pub(super) enum Job {
     /// Write a slice. `keep`: it is the whole body and stays in memory until that is settled.
-    Slice { body: Body, start: u64, buf: Arc<SliceBuf>, keep: bool, permit: OwnedSemaphorePermit },
+    Slice { body: Body, start: u64, buf: Arc<SliceBuf>, keep: bool, permit: Permit },
+    /// Write the small bodies of a key that are only in memory, with their records.
+    Admit { key: Key, permit: Permit },
     /// Write the object's record, for the slices that are on disk.
     Record(Arc<Object>),
     /// Delete the outdated records of a key.
@@ -56,47 +74,29 @@ pub(super) struct Disk {
     pub free_space: FreeSpace,
     health: Arc<DiskHealth>,
     jobs: mpsc::Sender<Job>,
-    dirty: Arc<Semaphore>,
-    write_queue_bytes_max: usize,
+    pub gate: Arc<Gate>,
     reads: Arc<ReadPool>,
     lookups: Arc<ReadPool>,
-    sketch: Sketch,
-    /// The end of the backoff after a failed write. Until then, nothing is written and no fill waits for the disk.
-    rests_until: Mutex<Option<Instant>>,
 }
 
 impl Disk {
     pub fn new(
         settings: &Settings,
+        policy: &DiskSettings,
         segments: Segments,
         health: Arc<DiskHealth>,
     ) -> (Self, mpsc::Receiver<Job>) {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
-        let least = 2 * u64::from(settings.slice_bytes);
-        let write_queue_bytes_max =
-            settings.write_queue_bytes_max.max(least).min(u64::from(u32::MAX)) as usize;
         let disk = Self {
             segments,
             free_space: FreeSpace::new(&settings.dir),
             health,
             jobs,
-            dirty: Arc::new(Semaphore::new(write_queue_bytes_max)),
-            write_queue_bytes_max,
+            gate: Arc::new(Gate::new(settings, policy)),
             reads: ReadPool::new(READS_MAX),
             lookups: ReadPool::new(LOOKUPS_MAX),
-            sketch: Sketch::new(),
-            rests_until: Mutex::new(None),
         };
         (disk, queue)
-    }
-
-    /// Reserves space in the write queue; `None` while the disk accepts no writes.
-    pub async fn dirty(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        if self.is_resting() {
-            return None;
-        }
-        let room = self.dirty.clone().acquire_many_owned(bytes as u32);
-        self.health.writes.unless_stalled(room).await?.ok()
     }
 
     /// Queues a job, waiting for space. Returns false if it was dropped because the store is closed or the disk is
@@ -157,33 +157,35 @@ impl Disk {
         len: u32,
         place: SliceLocation,
     ) -> Result<Vec<u8>, SliceError> {
-        self.sketch.count(body, start);
         self.segments.read(body, start, len, place)
-    }
-
-    pub fn dirty_bytes(&self) -> u64 {
-        (self.write_queue_bytes_max - self.dirty.available_permits()) as u64
     }
 
     /// Whether writes are suspended because one failed recently or is stalled.
     pub fn is_resting(&self) -> bool {
-        self.rests_until.lock().is_some_and(|until| Instant::now() < until)
-            || self.health.writes.stalled().is_some()
+        self.gate.is_resting.load(Relaxed) || self.health.writes.stalled().is_some()
     }
 
-    fn rest_until(&self, until: Option<Instant>) {
-        *self.rests_until.lock() = until;
+    /// Runs a step of the writer or the evictor under the stall detector.
+    fn watched<T>(&self, step: impl FnOnce() -> T) -> T {
+        let _operation = self.health.writes.begin();
+        step()
     }
 }
 
-/// The size of a segment: a 64th of what the cache may take, within bounds; at least four fit.
-fn segment_bytes(usable: u64) -> u64 {
-    (usable / 64).clamp(8 << 20, 128 << 20).min(usable / 4)
+/// A segment ends at this size: a 128th of what the cache may take, within bounds; at least four fit.
+pub fn segment_bytes(usable: u64) -> u64 {
+    (usable / 128).clamp(64 << 10, 128 << 20).min(usable / 4)
+}
+
+/// What the cap leaves to segments and records, beside an index whose files have this length.
+pub fn usable_bytes(settings: &Settings, index_bytes: u64) -> u64 {
+    let (cap, overhead_max) = (settings.disk_bytes_max, Tuning::of(settings).overhead_bytes());
+    cap - (overhead_max / 4 + 2 * index_bytes).min(overhead_max).min(cap / 4)
 }
 
 /// A cap below four slices disables the disk tier.
 pub(super) fn is_wanted(settings: &Settings) -> bool {
-    segment_bytes(settings.disk_bytes_max) >= u64::from(settings.slice_bytes)
+    settings.disk_bytes_max / 4 >= u64::from(settings.slice_bytes)
 }
 
 pub(super) type SharedIndex = Arc<Index>;

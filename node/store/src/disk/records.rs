@@ -21,6 +21,7 @@ use crate::{
 /// A body of up to so many slices has them in its record, so that one read finds it. A longer one has them in rows.
 const INLINE_SLICES_MAX: usize = 64;
 
+#[derive(Clone)]
 pub(crate) struct Records {
     pub tiers: Arc<Tiers>,
     pub volume: Arc<Volume>,
@@ -41,7 +42,14 @@ impl Records {
     /// Records an object and its new slices, in the place of those it supersedes. Returns the disk space that this adds.
     ///
     /// `oldest` is the first segment whose eviction has not begun. An empty body is evicted with the `active` one.
-    pub fn write(&self, object: &Object, oldest: u32, active: Option<u32>) -> Result<u64, IndexError> {
+    /// A body that was admitted after it settled knows no slices, so they are passed as `late`.
+    pub fn write(
+        &self,
+        object: &Object,
+        late: Option<Vec<SliceRecord>>,
+        oldest: u32,
+        active: Option<u32>,
+    ) -> Result<u64, IndexError> {
         self.volume.before_record(&object.key)?;
         if object.is_dropped() {
             return Ok(0);
@@ -60,7 +68,7 @@ impl Records {
             stamp: Cow::Borrowed(&object.stamp),
             coding: object.coding,
             total: object.body.total(),
-            slices: object.body.take_unrecorded(known.is_none()),
+            slices: late.unwrap_or_else(|| object.body.take_unrecorded(known.is_none())),
         };
         record.slices.retain(|slice| slice.place.segment >= oldest);
         let mut change = Change::of(&object.key, id);
@@ -110,9 +118,6 @@ impl Records {
     pub fn evict(&self, resident: Resident, moved: &[SliceRecord]) -> Result<u64, IndexError> {
         let Resident { mut record, slices, mut change, segment } = resident;
         let (key, id, next) = (change.key, change.id, segment + 1);
-        if let Some(body) = self.tiers.body_in_memory(&key, id) {
-            body.relocate(moved);
-        }
         record.slices.retain(|slice| slice.place.segment > segment);
         record.slices.extend(moved);
         let is_kept = (moved.len() == slices.len() || record.can_be_completed())
@@ -123,6 +128,7 @@ impl Records {
         change.list(moved);
         self.arrange(&mut record, &mut change, next);
         let cost = self.index.change(&change, Some(&record))?;
+self.tiers.relocate(&key, id, moved);
         Ok(if moved.is_empty() { 0 } else { cost.record + cost.rows })
     }
 

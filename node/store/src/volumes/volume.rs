@@ -89,11 +89,12 @@ impl Volume {
         stop: &CancellationToken,
     ) -> Arc<Self> {
         let Files { settings, index, segments, oldest_segment, capacity } = files;
-        let (disk, queue) = Disk::new(&settings, segments, health.clone());
+        let (disk, queue) = Disk::new(&settings, &disks.settings, segments, health.clone());
         let (disk, (is_full, caught_up_at)) = (Arc::new(disk), Default::default());
         let volume =
             Arc::new(Self { settings, index, disk, health, meters, member, capacity, is_full, caught_up_at });
-        let writer = DiskWriter::new(disks.tiers.clone(), volume.clone(), oldest_segment);
+        let writer =
+            DiskWriter::new(disks.tiers.clone(), disks.purges.clone(), volume.clone(), oldest_segment);
         tasks.keep("disk writer", stop, writer.run(queue, stop.clone()));
         let (this, has_several) = (volume.clone(), disks.has_several.clone());
         let (tracker, stopped) = (tasks.clone(), stop.clone());
@@ -104,6 +105,7 @@ impl Volume {
         });
         volume.meters.sample(&volume.health);
         volume.member.volume.store(Some(volume.clone()));
+        disks.tiers.measure_capacity();
         volume
     }
 

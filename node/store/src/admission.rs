@@ -1,0 +1,146 @@
+//! Which bodies are written to a disk, and when.
+//!
+//! A fill offers each slice as it arrives. One that is refused stays in memory for a while, and is offered again by the request
+//! that promotes it (see [`crate::popularity`]).
+
+use std::{ops::Range, sync::Arc};
+
+use starling_proto::{Key, cache::encoding::Coding};
+
+use crate::{
+    Body, CachedHead, Object,
+    disk::{Disk, Job, Permit, Skip, Urgency},
+    memory::SliceBuf,
+    popularity::Item,
+    tiers::Tiers,
+};
+
+/// What a fill asks of the disk. None of these overrides the write budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Admission {
+    /// Another node of the PoP has the body on its disk.
+    Copy,
+    /// A full disk takes it only if it is popular.
+    Popular,
+    /// A full disk takes it too.
+    Always,
+    /// Like `Always`, and the fill waits for a slow disk.
+    Prefill,
+}
+
+impl Tiers {
+    /// Scales the clocks of the counts to the disks that are open.
+    pub fn measure_capacity(&self) {
+        self.popularity.set_capacity(
+            self.volumes.open().iter().map(|volume| volume.disk.gate.limit()).fold(0, u64::saturating_add),
+        );
+    }
+
+    /// What counts the requests for the byte at `at` of a body.
+    pub fn item(&self, key: &Key, coding: Coding, total: Option<u64>, at: u64) -> Item {
+        match self.small(total) {
+            Some(_) => Item::head(key),
+            None => Item::block(key, coding, at / u64::from(self.settings.slice_bytes)),
+        }
+    }
+
+    /// The length of a body that stays with its head.
+    fn small(&self, total: Option<u64>) -> Option<u64> {
+        total.filter(|total| *total <= u64::from(self.settings.slice_bytes))
+    }
+
+    /// Counts the request that fetched an object.
+    pub fn count_fetch(&self, object: &Object) {
+        let bytes = self.small(object.body.total()).unwrap_or_default();
+        self.count(Item::head(&object.key), bytes, &object.service, object.body.id());
+    }
+
+    /// Counts a request that found something under `key`.
+    pub fn count_head(&self, key: &Key, held: &CachedHead) {
+        let (service, body, bytes) = match held {
+            CachedHead::Packed(packed) => (packed.service(), packed.body_id(), packed.body_bytes()),
+            CachedHead::Ready(variants) => {
+                let Some(first) = variants.objects.first() else { return };
+                let lengths = variants.objects.iter().filter_map(|object| self.small(object.body.total()));
+                (&*first.service, first.body.id(), lengths.sum())
+            }
+        };
+        if let Some(disk) = self.count(Item::head(key), bytes, service, body) {
+            disk.admit_small(*key, bytes);
+        }
+    }
+
+    /// Counts a request for each block in `range` of a long body.
+    pub fn count_blocks(&self, object: &Arc<Object>, range: Range<u64>) {
+        let (body, block) = (&object.body, u64::from(self.settings.slice_bytes));
+        let total = body.total();
+        if self.small(total).is_some() {
+            return;
+        }
+        for index in range.start / block..range.end.div_ceil(block) {
+            let (item, start) = (Item::block(&object.key, object.coding, index), index * block);
+            let bytes = total.map_or(block, |total| total.saturating_sub(start).min(block));
+            let Some(disk) = self.count(item, bytes, &object.service, body.id()) else { continue };
+            for (start, buf) in body.unwritten(start..start + block) {
+                let Ok(permit) = disk.try_reserve(buf.as_slice().len() as u64, Urgency::Visitor) else {
+                    break;
+                };
+                // A running fill records the object when it ends.
+                if disk.write_slice(body, start, &buf, false, permit).is_ok() && !body.is_arriving() {
+                    object.set_unrecorded(true);
+                    if !disk.try_send(Job::Record(object.clone())) {
+                        object.set_unrecorded(false);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the body's disk if this request promotes the item. A service above its share lets no counts fade.
+    fn count(&self, item: Item, bytes: u64, service: &str, body: u64) -> Option<Arc<Disk>> {
+        let disk = self.popularity.count(item, bytes).then(|| self.disk(body))??;
+        if disk.gate.fits_share(service, bytes) != Some(false) {
+            self.popularity.advance(bytes);
+        }
+        Some(disk)
+    }
+
+    pub fn count_skip(&self, skip: Skip, bytes: u64) {
+        match skip {
+            Skip::Unpopular => self.counters.skipped_unpopular.add(bytes),
+            Skip::Budget => self.counters.skipped_budget.add(bytes),
+            Skip::Slow => self.counters.skipped_slow.add(bytes),
+            Skip::Copy | Skip::NoDisk => {}
+        }
+    }
+}
+
+impl Disk {
+    /// Has the small bodies of `key` written from memory, unless the disk has them.
+    pub fn admit_small(&self, key: Key, bytes: u64) {
+        if let Ok(permit) = self.try_reserve(bytes, Urgency::Visitor) {
+            self.try_send(Job::Admit { key, permit });
+        }
+    }
+
+    /// Queues a slice, unless that has happened already. `keep`: it is the whole body.
+    pub fn write_slice(
+        &self,
+        body: &Body,
+        start: u64,
+        buf: &Arc<SliceBuf>,
+        keep: bool,
+        permit: Permit,
+    ) -> Result<(), Skip> {
+        if !(body.hold_for_disk(start) || keep)
+            || self.try_send(Job::Slice { body: body.clone(), start, buf: buf.clone(), keep, permit })
+        {
+            return Ok(());
+        }
+        if !keep {
+            body.release(start);
+        }
+        Err(Skip::Slow)
+    }
+}

@@ -1,0 +1,149 @@
+//! Evicts the oldest segments ahead of the writer, and appends their survivors again.
+//!
+//! It lists, reads and deletes on a thread of its own, and holds the [`Log`] only to append a slice or to change a record.
+
+use std::{io, sync::Arc};
+
+use parking_lot::Mutex;
+use starling_base::{clock, tasks::spawn_blocking};
+use starling_proto::{Key, purge::Purged};
+use tokio_util::sync::CancellationToken;
+
+use super::{LOOK_EVERY, log::Log, records::Records};
+use crate::{
+    popularity::Item,
+    purges::Purges,
+    record::{Record, SliceRecord},
+};
+
+/// In the long run, eviction frees at least one byte in so many, however popular they all are.
+const FREED_PART: u64 = 8;
+
+pub(super) struct Evictor {
+    records: Records,
+    purges: Arc<Purges>,
+    log: Arc<Mutex<Log>>,
+    stop: CancellationToken,
+    /// The first segment that the index may list.
+    next: u32,
+    /// The bytes that may be rewritten. Popular slices lie together, so savings last for one round of the disk.
+    credit: u64,
+}
+
+impl Evictor {
+    pub fn new(records: Records, purges: Arc<Purges>, log: Arc<Mutex<Log>>, stop: CancellationToken) -> Self {
+        let next = log.lock().oldest;
+        Self { records, purges, log, stop, next, credit: u64::MAX }
+    }
+
+    pub async fn run(mut self) {
+        let (mut look, gate) = (clock::ticks(LOOK_EVERY), self.records.volume.disk.gate.clone());
+        loop {
+            tokio::select! {
+                biased;
+                () = self.stop.cancelled() => return,
+                () = gate.filled.notified() => {}
+                _ = look.tick() => {}
+            }
+            let work = move || {
+                if let Err(error) = self.make_room() {
+                    self.log.lock().failed(&error);
+                }
+                self
+            };
+            match spawn_blocking(work).await {
+                Ok(evictor) => self = evictor,
+                Err(error) => return tracing::error!(%error, "the evictor stopped"),
+            }
+        }
+    }
+
+    fn make_room(&mut self) -> io::Result<()> {
+        let disk = self.records.volume.disk.clone();
+        while !self.stop.is_cancelled() {
+            // The index still lists the segments that were deleted to free space.
+let is_deleted = self.next < self.log.lock().kept_from;
+if is_deleted {
+ if let Err(error) = self.evict(self.next, false) {
+  tracing::debug!(%error, "the index still refers to deleted segments");
+  break;
+ }
+} else if disk.segments.count() > 0 && disk.gate.wants_eviction() && !disk.is_resting() {
+ self.evict(self.next, disk.gate.has_budget())?;
+} else { break; }
+        }
+        Ok(())
+    }
+
+    fn evict(&mut self, segment: u32, may_rewrite: bool) -> io::Result<()> {
+        let (disk, index) = (self.records.volume.disk.clone(), self.records.index.clone());
+        let bytes = disk.segments.oldest().filter(|(id, _)| *id == segment).map(|(_, bytes)| bytes);
+        self.credit = self.credit.min(disk.gate.limit() / FREED_PART)
+            + bytes.map_or(0, |bytes| bytes - bytes / FREED_PART);
+        self.log.lock().retire(segment);
+        for (key, id) in disk.watched(|| index.in_segment(segment)).map_err(io::Error::other)? {
+            if self.stop.is_cancelled() {
+                return Ok(());
+            }
+            self.evict_object(segment, &key, id, may_rewrite)?;
+        }
+        disk.watched(|| index.forget_segment(segment)).map_err(io::Error::other)?;
+        if bytes.is_some() {
+            disk.watched(|| disk.segments.delete(segment))?;
+            self.log.lock().deleted(segment);
+        }
+        self.next = segment + 1;
+        Ok(())
+    }
+
+    fn evict_object(&mut self, segment: u32, key: &Key, id: u64, may_rewrite: bool) -> io::Result<()> {
+        let records = self.records.clone();
+        let (tiers, disk) = (&records.tiers, &records.volume.disk);
+        let read = || disk.watched(|| records.resident(segment, key, id)).map_err(io::Error::other);
+        let Some(resident) = read()? else { return Ok(()) };
+        let (record, mut moved) = (&resident.record, Vec::new());
+        let may_rewrite =
+            may_rewrite && self.purges.check_subject(record.subject(), &record.stamp) != Purged::Hard;
+        if record.total == Some(0) {
+            tiers.popularity.evicted(Item::head(key));
+        }
+        for slice in &resident.slices {
+            let item = tiers.item(key, record.coding, record.total, slice.start);
+            if may_rewrite
+                && self.spares(record, item, slice.len.into())
+                && let Ok(bytes) =
+                    disk.watched(|| disk.segments.read(id, slice.start, slice.len, slice.place))
+                && let Some(place) = self.log.lock().append(id, slice.start, &bytes, &record.service)
+            {
+                moved.push(SliceRecord { place, ..*slice });
+                tiers.counters.slices_reinserted.add(1);
+            } else {
+                tiers.popularity.evicted(item);
+                tiers.counters.slices_evicted.add(1);
+            }
+        }
+        // The writer may have changed or removed the record meanwhile.
+        let mut log = self.log.lock();
+        let Some(current) = read()? else { return Ok(()) };
+        moved.retain(|slice| {
+            current.slices.binary_search_by_key(&(slice.start, slice.len), |s| (s.start, s.len)).is_ok()
+        });
+        let cost = disk.watched(|| records.evict(current, &moved)).map_err(io::Error::other)?;
+        log.charge(cost, &record.service);
+        Ok(())
+    }
+
+    /// A service with a share keeps all that fits into it, and nothing beyond.
+    fn spares(&mut self, record: &Record<'_>, item: Item, bytes: u64) -> bool {
+        let Records { tiers, volume, .. } = &self.records;
+        let is_spared = volume
+            .disk
+            .gate
+            .fits_share(&record.service, bytes)
+            .unwrap_or_else(|| bytes <= self.credit && tiers.popularity.survives(item));
+        if is_spared {
+            self.credit = self.credit.saturating_sub(bytes);
+        }
+        is_spared
+    }
+}

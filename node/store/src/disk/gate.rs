@@ -1,0 +1,235 @@
+//! Decides whether a disk takes more bytes now, by its queue, its space and its write budget. Nothing here does IO.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use starling_base::memory::{Lease, Use, budget};
+use tokio::{sync::Notify, time::Instant};
+
+use super::{Disk, JOBS_MAX, segment_bytes, write_budget::WriteBudget};
+use crate::{DiskSettings, Settings};
+
+/// Visitors' fills may wait for a disk a quarter of the time, and half a second in a row, which absorbs a burst. A disk that
+/// takes longer is slow: nobody waits for it until it has caught up.
+const DEBT_PER_WAIT: u32 = 4;
+const DEBT_MAX: Duration = Duration::from_millis(1_500);
+/// A stall or a close wakes no fill, so each looks again after this time.
+const WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// Reserved with each slice for its record.
+const RECORD_BYTES: u64 = 1 << 10;
+
+/// Why a slice is not written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Skip {
+    Copy,
+    Unpopular,
+    Budget,
+    Slow,
+    /// There is no disk for it, or that has failed.
+    NoDisk,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    /// The fill passes a slow disk by.
+    Visitor,
+    /// The fill waits.
+    Prefill,
+    /// A download would break without the slice, so the fill waits and may overdraw the budget.
+    Needed,
+}
+
+pub(crate) struct Gate {
+    /// The bytes of segments and records, and how far fills may raise them.
+    used: AtomicU64,
+    limit: AtomicU64,
+    queued: AtomicU64,
+    queued_max: u64,
+    slice_bytes: u64,
+    budget: Option<WriteBudget>,
+    pub shares: Vec<Share>,
+    waits: Mutex<Waits>,
+    /// A write has failed recently. Nothing is written, and no fill waits for the disk.
+    pub(super) is_resting: AtomicBool,
+    /// Wakes the fills that wait.
+    changed: Notify,
+    /// Wakes the evictor.
+    pub(super) filled: Notify,
+}
+
+/// The time in which any visitor's fill waited.
+struct Waits {
+    counted_until: Instant,
+    repaid_at: Instant,
+    is_slow: bool,
+}
+
+pub(crate) struct Share {
+    pub service: String,
+    percent: u64,
+    /// What the service has in the segments that were written since the disk was opened.
+    pub bytes: AtomicU64,
+}
+
+/// Room in the queue and on the disk.
+pub(crate) struct Permit {
+    gate: Arc<Gate>,
+    lease: Lease,
+}
+
+impl Disk {
+    pub async fn reserve(&self, bytes: u64, urgency: Urgency) -> Result<Permit, Skip> {
+        loop {
+            let changed = self.gate.changed.notified();
+            match self.try_reserve(bytes, urgency) {
+                Err(Skip::Slow) => {}
+                decided => return decided,
+            }
+            let (since, is_visitor) = (Instant::now(), urgency == Urgency::Visitor);
+            if is_visitor && self.gate.waits.lock().is_slow {
+                return Err(Skip::Slow);
+            }
+            let _ = tokio::time::timeout(WAIT_MAX, changed).await;
+            if is_visitor {
+                self.gate.waits.lock().add(since, Instant::now());
+            }
+        }
+    }
+
+    pub fn try_reserve(&self, bytes: u64, urgency: Urgency) -> Result<Permit, Skip> {
+        let (gate, bytes, is_needed) = (&self.gate, bytes + RECORD_BYTES, urgency == Urgency::Needed);
+        if self.is_resting() || self.jobs.is_closed() {
+            return Err(Skip::NoDisk);
+        }
+        if !is_needed && !gate.has_budget() {
+            return Err(Skip::Budget);
+        }
+        let take = |queued: u64| {
+            let taken = gate.used.load(Relaxed) + queued;
+            // Without budget, only an overfull disk makes the evictor work.
+            let has_space = taken == 0 || taken + if is_needed { 0 } else { bytes } <= gate.limit();
+            // Half of the jobs are left to records and removals.
+            (has_space && queued < gate.queued_max && self.jobs.capacity() > JOBS_MAX / 2)
+                .then_some(queued + bytes)
+        };
+        let queued = gate.queued.fetch_update(Relaxed, Relaxed, take);
+        gate.wake_evictor();
+        if queued.map_err(|_| Skip::Slow)? == 0 {
+            let mut waits = gate.waits.lock();
+            waits.is_slow &= Instant::now() < waits.repaid_at;
+        }
+        Ok(Permit { gate: gate.clone(), lease: budget().charge(Use::Bodies, bytes) })
+    }
+
+    pub fn dirty_bytes(&self) -> u64 {
+        self.gate.queued.load(Relaxed)
+    }
+}
+
+impl Gate {
+    pub(super) fn new(settings: &Settings, policy: &DiskSettings) -> Self {
+        let shares = policy.shares.iter().map(|share| Share {
+            service: share.service.clone(),
+            percent: share.percent,
+            bytes: AtomicU64::new(0),
+        });
+        Self {
+            used: AtomicU64::new(0),
+            limit: AtomicU64::new(0),
+            queued: AtomicU64::new(0),
+            queued_max: settings.write_queue_bytes_max.max(2 * u64::from(settings.slice_bytes)),
+            slice_bytes: settings.slice_bytes.into(),
+            budget: policy.write_bytes_per_day_max.map(|bytes| WriteBudget::new(bytes, Instant::now())),
+            shares: shares.collect(),
+            waits: Mutex::new(Waits {
+                counted_until: Instant::now(),
+                repaid_at: Instant::now(),
+                is_slow: false,
+            }),
+            is_resting: AtomicBool::new(false),
+            changed: Notify::new(),
+            filled: Notify::new(),
+        }
+    }
+
+    /// Whether the disk takes what was requested only once.
+    pub fn takes_all(&self, service: Option<&str>, bytes: u64) -> bool {
+        // The margin exceeds what one eviction frees, so a full disk stays full.
+        let has_space = self.free() > 2 * self.headroom() + bytes;
+        (has_space || service.and_then(|service| self.fits_share(service, bytes)) == Some(true))
+            && self.budget.as_ref().is_none_or(|budget| budget.is_ample(Instant::now()))
+    }
+
+    /// Whether the service's share has room for these bytes; `None` if it has no share.
+    pub fn fits_share(&self, service: &str, bytes: u64) -> Option<bool> {
+        let share = &self.shares[self.share_of(service)?];
+        Some(share.bytes.load(Relaxed) + bytes <= self.limit() / 100 * share.percent)
+    }
+
+    pub(super) fn share_of(&self, service: &str) -> Option<usize> {
+        self.shares.iter().position(|share| share.service == service)
+    }
+
+    pub(super) fn has_budget(&self) -> bool {
+        self.budget.as_ref().is_none_or(|budget| budget.balance(Instant::now()) > self.queued.load(Relaxed))
+    }
+
+    /// Eviction runs ahead of the fills. It pauses while the budget has nothing for the survivors.
+    pub fn wants_eviction(&self) -> bool {
+        self.used.load(Relaxed) > self.limit() || (self.free() < self.headroom() && self.has_budget())
+    }
+
+    pub fn limit(&self) -> u64 {
+        self.limit.load(Relaxed)
+    }
+
+    pub(super) fn set_space(&self, used: u64, limit: u64) {
+        self.used.store(used, Relaxed);
+        self.limit.store(limit, Relaxed);
+        self.changed.notify_waiters();
+        self.wake_evictor();
+    }
+
+    pub(super) fn wrote(&self, bytes: u64) {
+        self.used.fetch_add(bytes, Relaxed);
+        self.budget.iter().for_each(|budget| budget.spend(bytes, Instant::now()));
+        self.wake_evictor();
+    }
+
+    fn wake_evictor(&self) {
+        if self.wants_eviction() {
+            self.filled.notify_one();
+        }
+    }
+
+    fn free(&self) -> u64 {
+        self.limit().saturating_sub(self.used.load(Relaxed) + self.queued.load(Relaxed))
+    }
+
+    fn headroom(&self) -> u64 {
+        segment_bytes(self.limit()).max(self.slice_bytes + RECORD_BYTES)
+    }
+}
+
+impl Waits {
+    fn add(&mut self, since: Instant, now: Instant) {
+        // What exceeds the timeout is due to busy cores.
+        let waited = (now - since.max(self.counted_until)).min(WAIT_MAX);
+        (self.counted_until, self.repaid_at) = (now, self.repaid_at.max(since) + DEBT_PER_WAIT * waited);
+        self.is_slow |= self.repaid_at - now >= DEBT_MAX;
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.gate.queued.fetch_sub(self.lease.bytes(), Relaxed);
+        self.gate.changed.notify_waiters();
+    }
+}
