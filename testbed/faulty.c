@@ -4,6 +4,7 @@
  *   disk full       writes fail with ENOSPC
  *   disk failing    syncs fail
  *   disk hanging    writes and syncs block until this line is gone
+ *   disk slow       writes and syncs take half a second
  *   clock -3600000  the wall clock is off by so many milliseconds; monotonic time goes on as it does
  * Writes, syncs and clock reads reload the file at most every 100 ms.
  * Descriptors that the process inherited, such as its log, are exempt.
@@ -27,7 +28,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { WELL, FULL, FAILING, HANGING };
+enum { WELL, FULL, FAILING, HANGING, SLOW };
 
 static const char *fault_path;
 static int synced_fd = -1;
@@ -91,6 +92,7 @@ static void read_faults(void) {
         if (!strncmp(line, "disk full", 9)) found_disk = FULL;
         if (!strncmp(line, "disk failing", 12)) found_disk = FAILING;
         if (!strncmp(line, "disk hanging", 12)) found_disk = HANGING;
+        if (!strncmp(line, "disk slow", 9)) found_disk = SLOW;
         if (!strncmp(line, "clock ", 6)) found_ns = strtoll(line + 6, NULL, 10) * 1000000;
     }
     atomic_store_explicit(&disk, found_disk, memory_order_relaxed);
@@ -123,6 +125,8 @@ static int is_file(int fd) {
 static void hang(int fd) {
     const struct timespec pause = {.tv_nsec = LOOK_EVERY_NS / 5};
     int saved = errno;
+    if (atomic_load_explicit(&disk, memory_order_relaxed) == SLOW && is_file(fd))
+        syscall(SYS_nanosleep, &(struct timespec){.tv_nsec = SECOND_NS / 2}, NULL);
     while (atomic_load_explicit(&disk, memory_order_relaxed) == HANGING && is_file(fd)) {
         syscall(SYS_nanosleep, &pause, NULL);
         look();
