@@ -282,9 +282,6 @@ impl Store {
             None => self.0.tiers.lookup_disk(&object.key).await,
         };
         let arriving = object.body.commit(object);
-        let is_readable =
-            self.0.tiers.volumes.of(object.body.id()).is_some_and(|volume| volume.is_readable());
-        object.body.set_replaces_nothing(beside.is_none() && is_readable);
         object.set_unrecorded(!arriving);
         self.0.tiers.put(object, beside);
         if !arriving {

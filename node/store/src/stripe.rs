@@ -24,13 +24,17 @@ pub(super) struct Stripe {
 impl Stripe {
     /// Registers a lookup; `None` if the key is known to have no record.
     pub fn watch(&mut self, key: Key) -> Option<Arc<AtomicBool>> {
-        if self.absent.contains(&key) {
+        if self.is_absent(&key) {
             return None;
         }
         let has_changed = Arc::default();
         self.running.retain(|(_, flag)| flag.strong_count() > 0);
         self.running.push((key, Arc::downgrade(&has_changed)));
         Some(has_changed)
+    }
+
+    pub fn is_absent(&self, key: &Key) -> bool {
+        self.absent.contains(key)
     }
 
     pub fn set_absent(&mut self, key: Key) {

@@ -257,6 +257,10 @@ impl Tiers {
     /// known to be there when memory has none.
     pub fn put(self: &Arc<Self>, object: &Arc<Object>, beside: Option<Arc<Variants>>) {
         let mut stripe = self.stripe(&object.key).lock();
+        // A lookup also finds nothing if the disk fails, or is away.
+        object
+            .body
+            .set_replaces_nothing(stripe.is_absent(&object.key) && self.disk(object.body.id()).is_some());
         stripe.changed(&object.key);
         object.is_new.store(true, Relaxed);
         let others = self.ready(&object.key, &stripe).or(beside);
@@ -400,12 +404,16 @@ impl Tiers {
         variants.objects.iter().find(|object| object.body.id() == id).map(|object| object.body.clone())
     }
 
-/// Follows slices whose record now names new places. A lookup that has read the old ones reads again.
-pub fn relocate(&self, key: &Key, id: u64, moved: &[SliceRecord]) {
- if moved.is_empty() { return; }
- self.stripe(key).lock().changed(key);
- if let Some(body) = self.body_in_memory(key, id) { body.relocate(moved); }
-}
+    /// Follows slices whose record now names new places. A lookup that has read the old ones reads again.
+    pub fn relocate(&self, key: &Key, id: u64, moved: &[SliceRecord]) {
+        if moved.is_empty() {
+            return;
+        }
+        self.stripe(key).lock().changed(key);
+        if let Some(body) = self.body_in_memory(key, id) {
+            body.relocate(moved);
+        }
+    }
 
     fn forget_slices(&self, body: &Body) {
         for start in body.slice_starts() {

@@ -213,9 +213,12 @@ impl BodyWriter {
                 Some(why) => extents.abort_fill(self.fill, why),
                 None => extents.end_fill(self.fill, total),
             }
-            // A block that only passed through memory changes no record.
+            // A block that only passed through memory changes no record, unless it begins a new version.
             let is_kept = self.kept_until.is_none_or(|until| until > self.range.start);
-            extents.committed.upgrade().filter(|_| is_kept || extents.is_whole())
+            extents
+                .committed
+                .upgrade()
+                .filter(|object| is_kept || extents.is_whole() || object.is_new.load(Relaxed))
         });
         let committed = committed.flatten();
         self.tiers.body_arrived(&self.body, committed.clone()).await;

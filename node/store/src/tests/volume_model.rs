@@ -6,11 +6,15 @@ use super::*;
 
 const KEYS: usize = 8;
 const DISKS: usize = 3;
-const DISK_BYTES: u64 = 64 << 20;
+/// The sizes of disks that evict all the time, and of those that never do.
+const SMALL: u64 = 512 << 10;
+const LARGE: u64 = 64 << 20;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Put(usize, usize),
+    Put(usize, usize, Admission),
+    /// A new version, of which one block passes through memory.
+    Relay(usize),
     Freshen(usize),
     Purge(usize),
     Invalidate(usize),
@@ -25,8 +29,15 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let lengths = prop::sample::select(vec![0, 100, 20_000, 300_000]);
+    let admissions = prop::sample::select(vec![
+        Admission::Prefill,
+        Admission::Always,
+        Admission::Popular,
+        Admission::Copy,
+    ]);
     let step = prop_oneof![
-        16 => (0..KEYS, lengths).prop_map(|(key, len)| Step::Put(key, len)),
+        16 => (0..KEYS, lengths, admissions).prop_map(|(key, len, admission)| Step::Put(key, len, admission)),
+        2 => (0..KEYS).prop_map(Step::Relay),
         3 => (0..KEYS).prop_map(Step::Freshen),
         2 => (0..KEYS).prop_map(Step::Purge),
         3 => (0..KEYS).prop_map(Step::Invalidate),
@@ -42,13 +53,15 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 16, max_shrink_time: 30_000, failure_persistence: None, ..ProptestConfig::default()
+        cases: 12, max_shrink_time: 30_000, failure_persistence: None, ..ProptestConfig::default()
     })]
 
     #[test]
-    fn disks_that_come_and_go_have_the_last_version_and_no_other(uses_first: bool, steps in steps()) {
+    fn disks_that_come_and_go_have_the_last_version_and_no_other(
+        uses_first: bool, disk_bytes in prop_oneof![Just(SMALL), Just(LARGE)], steps in steps()
+    ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(run(uses_first, steps));
+        runtime.block_on(run(uses_first, disk_bytes, steps));
     }
 }
 
@@ -64,27 +77,39 @@ struct Expected {
 
 struct Model {
     settings: Settings,
+    disk_bytes: u64,
     attached: [bool; DISKS],
     failed: [bool; DISKS],
     keys: [Expected; KEYS],
 }
 
-async fn run(uses_first: bool, steps: Vec<Step>) {
+async fn run(uses_first: bool, disk_bytes: u64, steps: Vec<Step>) {
     // Each change of the disks syncs several files, which takes no time in memory.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let settings = Settings {
-        disk_bytes_max: if uses_first { DISK_BYTES } else { 0 },
+        disk_bytes_max: if uses_first { disk_bytes } else { 0 },
         write_queue_bytes_max: 1 << 20,
         ..settings(dir.path())
     };
-    let mut model =
-        Model { settings, attached: [true; DISKS], failed: [false; DISKS], keys: Default::default() };
+    let mut model = Model {
+        settings,
+        disk_bytes,
+        attached: [true; DISKS],
+        failed: [false; DISKS],
+        keys: Default::default(),
+    };
     (0..DISKS).for_each(|disk| std::fs::create_dir(model.path(disk)).expect("makes"));
     let mut store = model.open().await;
     let end = [Step::Attach([true; DISKS]), Step::EvictMemory, Step::Check, Step::Restart, Step::Check];
     for (now, step) in (NOW..).zip(steps.into_iter().chain(end)) {
         store = model.step(store, step, now).await;
     }
+    let volumes = store.0.tiers.volumes.open();
+    until("no record outlasts its segments", async || {
+        volumes.iter().for_each(|volume| _ = volume.disk.try_send(Job::GiveBack(u64::MAX)));
+        volumes.iter().all(|volume| volume.index.page(&[], 1).expect("reads").0.is_empty())
+    })
+    .await;
     store.close().await;
 }
 
@@ -102,12 +127,8 @@ fn is_recorded(store: &Store, key: usize, ms: UnixMs) -> bool {
 impl Model {
     async fn step(&mut self, store: Store, step: Step, now: UnixMs) -> Store {
         match step {
-            Step::Put(key, len) => {
-                let (body, expected) = (content(now, len), &mut self.keys[key]);
-                let new = NewObject { head: head(now), ..new(&key.to_string(), &store, Some(len as u64)) };
-                expected.held = [expected.held[1].take(), Some(put_new(&store, new, &body).await)];
-                (expected.version, expected.is_recorded) = (Some((now, body)), is_recorded(&store, key, now));
-            }
+            Step::Put(key, len, admission) => self.put(&store, (key, now), len, Some(admission)).await,
+            Step::Relay(key) => self.put(&store, (key, now), 300_000, None).await,
             Step::Freshen(key) => {
                 if let Some(old) = self.check(&store, key).await {
                     store.freshen(&old, head(now), store.stamp()).await.expect("it is still there");
@@ -169,10 +190,33 @@ impl Model {
         store
     }
 
+    async fn put(
+        &mut self,
+        store: &Store,
+        (key, now): (usize, UnixMs),
+        len: usize,
+        admission: Option<Admission>,
+    ) {
+        let (body, expected) = (content(now, len), &mut self.keys[key]);
+        let (object, mut writer) =
+            store.begin(NewObject { head: head(now), ..new(&key.to_string(), store, Some(len as u64)) });
+        store.commit(&object).await;
+        match admission {
+            Some(admission) => writer.set_admission(admission, true),
+            None => writer.drive(SLICE.into(), SLICE.into(), false),
+        }
+        writer.push(body.slice(..writer.range().end as usize)).await.expect("pushes");
+        writer.finish().await.expect("finishes");
+        store.flush().await;
+        expected.held = [expected.held[1].take(), Some(object)];
+        (expected.version, expected.is_recorded) = (Some((now, body)), is_recorded(store, key, now));
+    }
+
     async fn check(&self, store: &Store, key: usize) -> Option<Arc<Object>> {
         let expected = &self.keys[key];
         if let Some((ms, _)) = expected.version
             && expected.is_recorded
+            && self.disk_bytes == LARGE
             && (self.attached, self.failed) == ([true; DISKS], [false; DISKS])
         {
             assert!(is_recorded(store, key, ms), "{key} is lost, although all disks are back");
@@ -193,7 +237,7 @@ impl Model {
     }
 
     fn volumes(&self) -> Vec<VolumeSettings> {
-        let bytes_max = VolumeSize::Bytes(DISK_BYTES);
+        let bytes_max = VolumeSize::Bytes(self.disk_bytes);
         let volume = |disk| VolumeSettings { path: self.path(disk), bytes_max, own_disk: false };
         (0..DISKS).filter(|disk| self.attached[*disk]).map(volume).collect()
     }
