@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use starling_base::{
     clock::ticks,
     memory::{Lease, Use, budget},
+    metrics::usage_percent,
     tasks::Tasks,
 };
 use starling_worker::{self as wire, FRAME_BYTES_MAX, FromWorker, Id, PROTOCOL, ToWorker, receive};
@@ -40,6 +41,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const WEIGH_EVERY: Duration = Duration::from_millis(20);
 /// A worker starts only if the budget has this much room.
 const START_BYTES: u64 = 4 << 20;
+/// No large worker may grow while the node uses this much of its limit.
+const MEMORY_PERCENT_MAX: u64 = 90;
 /// A silent worker is killed after this long, unless it only waits for a core.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// It may use this much CPU time in silence, beyond that of a call.
@@ -291,21 +294,21 @@ impl Worker {
             }
             sleep(WEIGH_EVERY).await;
             let bytes = resident_bytes(self.pid).unwrap_or(0);
-            self.resident_bytes.store(bytes, Relaxed);
+            let has_grown = self.resident_bytes.swap(bytes, Relaxed) < bytes;
             lease.set(bytes);
             if bytes > bytes_max {
                 return format!("it uses {bytes} bytes, and `functions.worker_bytes_max` is {bytes_max}");
             }
             // A worker cannot wait for room, so it may overdraw a little until other work returns its memory.
-            let allowed = budget.allowed_bytes(Use::Functions) + budget.room_bytes() / 8;
-            let of_all = budget.used_bytes(Use::Functions);
-            if of_all > allowed && bytes * host.workers.get() >= of_all {
+            let (of_all, slack) = (budget.used_bytes(Use::Functions), budget.room_bytes() / 8);
+            let is_overdrawn = of_all > budget.allowed_bytes(Use::Functions) + slack;
+            // What the node has just freed is still with its allocator, where no other process can use it.
+            let is_at_limit = || has_grown && bytes > slack && usage_percent().0 >= MEMORY_PERCENT_MAX;
+            if bytes * host.workers.get() >= of_all && (is_overdrawn || is_at_limit()) {
                 budget.note_refusal(Use::Functions);
                 // No other worker must end for the same lack.
                 lease.set(0);
-                return format!(
-                    "it uses {bytes} bytes, and the node's memory budget has {allowed} for all workers"
-                );
+                return format!("it uses {bytes} bytes, for which the node's memory budget has no room");
             }
         }
     }

@@ -4,10 +4,14 @@
 //! stamp, times and fields, so it expires and is purged with the original at every hop. A subrequest has no recipe and
 //! never waits for a derived object, so it may start again at the client's hop.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, pin::pin, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt};
+use futures_util::{
+    FutureExt,
+    future::maybe_done,
+    stream::{self, StreamExt},
+};
 use http::{StatusCode, header};
 use starling_base::memory::{Lease, Use, budget};
 use starling_images::{ImageError, Limits, Options, Transformed};
@@ -78,10 +82,39 @@ struct Original {
     fields: FieldList,
     /// For what has been read of its body.
     lease: Lease,
+    /// Its body has waited unread in the cache, and not every body can be resumed.
+    may_be_evicted: bool,
 }
 
 impl Derivation<'_> {
     pub async fn answer(&self, recipe: Recipe) -> Result<Reply, FetchError> {
+        let mut original = self.original(&recipe).await;
+        let mut made = self.derive(&mut original, recipe.clone()).await;
+        if original.may_be_evicted && matches!(made, Err(_) | Ok(Some(Made::Busy))) {
+            drop(original.reply);
+            original = Original { lease: original.lease, ..self.original(&recipe).await };
+            if made.is_err() {
+                made = self.derive(&mut original, recipe).await;
+            }
+        }
+        if let Some(made) = made? {
+            self.count(&made);
+            original.turn_into(made);
+        }
+        original.fields.set(DERIVED, "1");
+        Ok(original.into_reply())
+    }
+
+    /// `None` if there is no original.
+    async fn derive(&self, original: &mut Original, recipe: Recipe) -> Result<Option<Made>, FetchError> {
+        match recipe {
+            _ if original.reply.status != StatusCode::OK => Ok(None),
+            Recipe::Image(occasion, options) => self.image(original, occasion, options).await.map(Some),
+            Recipe::Delta(dictionary) => self.delta(original, dictionary).await.map(Some),
+        }
+    }
+
+    async fn original(&self, recipe: &Recipe) -> Original {
         // The request was routed as one for its original.
         let notes = Notes { recipe: None, ..self.request.notes.clone() };
         let mut request =
@@ -92,18 +125,7 @@ impl Derivation<'_> {
         }
         let (action, key) =
             (self.bypass.map_or(Action::Cache, Action::Pass), key::of(self.service, &request));
-        let mut original =
-            self.fetch(Routed { service: Cow::Borrowed(self.service), action, key }, request).await;
-        if original.reply.status == StatusCode::OK {
-            let made = match recipe {
-                Recipe::Image(occasion, options) => self.image(&mut original, occasion, options).await?,
-                Recipe::Delta(dictionary) => self.delta(&mut original, dictionary).await?,
-            };
-            self.count(&made);
-            original.turn_into(made);
-        }
-        original.fields.set(DERIVED, "1");
-        Ok(original.into_reply())
+        self.fetch(Routed { service: Cow::Borrowed(self.service), action, key }, request).await
     }
 
     async fn fetch(&self, routed: Routed<'_>, mut request: RoutedRequest) -> Original {
@@ -111,7 +133,12 @@ impl Derivation<'_> {
         let requester = Requester { hop: Hop::Client, node: None, ..self.requester.clone() };
         let ctx = RequestContext::new(Arc::clone(self.shared), routed, request, requester);
         let reply = ctx.into_source().await;
-        Original { fields: FieldList::from(&reply.headers), reply, lease: budget().lease(Use::Originals) }
+        Original {
+            fields: FieldList::from(&reply.headers),
+            reply,
+            lease: budget().lease(Use::Originals),
+            may_be_evicted: false,
+        }
     }
 
     async fn image(
@@ -322,12 +349,15 @@ impl Original {
         self.reply
     }
 
-    /// Waits for room before it reads.
+    /// Waits for room before it reads, unless it has some already.
     async fn read_in_turn(&mut self, bytes_max: u64) -> Result<Read, FetchError> {
         let length = content_length(&self.reply.headers);
-        if length <= Some(bytes_max) {
+        if self.lease.bytes() == 0 && length <= Some(bytes_max) {
             let decoded = length.filter(|_| !self.fields.has("content-encoding"));
-            let Some(lease) = work::admit(decoded.unwrap_or(ASSUMED_BYTES)).await else {
+            let mut admission = pin!(maybe_done(work::admit(decoded.unwrap_or(ASSUMED_BYTES))));
+            self.may_be_evicted = admission.as_mut().now_or_never().is_none() && !self.reply.is_private();
+            admission.as_mut().await;
+            let Some(lease) = admission.take_output().flatten() else {
                 return Ok(Read::Busy);
             };
             self.lease = lease;
@@ -366,6 +396,7 @@ impl Original {
     }
 
     fn set_body(&mut self, body: Chunks) {
+        self.may_be_evicted = false;
         self.lease.set(body.bytes() as u64);
         self.fields.set_number("content-length", body.bytes() as u64);
         self.reply.body = ReplyBody::made(body.into_stream());

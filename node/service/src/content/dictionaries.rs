@@ -55,6 +55,7 @@ impl VersionedPath {
 }
 
 /// The version that a client has.
+#[derive(Clone)]
 pub struct Dictionary {
     hash: [u8; 32],
     pub target: String,

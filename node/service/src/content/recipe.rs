@@ -39,6 +39,7 @@ const CONVERTED: [&str; 3] = ["jpg", "jpeg", "png"];
 const KNOWN_MAX: usize = 256;
 const KNOWN_BYTES_MAX: usize = 512;
 
+#[derive(Clone)]
 pub enum Recipe {
     Image(Occasion, Options),
     Delta(Dictionary),

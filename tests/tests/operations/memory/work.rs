@@ -5,7 +5,7 @@ use starling_tests::{Latch, Reply, Response, until};
 
 use super::*;
 
-const IMAGES: [(&str, &str); 1] = [("site", "images = { variants_max = 100 }")];
+const IMAGES: [(&str, &str); 1] = [("site", "images = {}")];
 const LEASED: &str = "starling_memory_leased_bytes";
 
 async fn origin_of(body: Bytes) -> TestOrigin {
@@ -16,7 +16,8 @@ async fn origin_of(body: Bytes) -> TestOrigin {
 async fn all_variants_are_awaited(node: &Node, count: u32) {
     let ask = async |width: u32| {
         let began = std::time::Instant::now();
-        let response = node.send(get("site", &format!("/a.png?width={width}"))).await.expect_status(200);
+        let response =
+            node.send(get("site", &format!("/{width}.png?width={width}"))).await.expect_status(200);
         let is_made = response.body[16..20] == width.to_be_bytes();
         assert!(is_made || began.elapsed().as_secs() >= 10, "{}", response.cache_status());
         is_made
@@ -46,10 +47,12 @@ async fn many_cores_decode_only_as_many_pictures_as_fit() {
     assert_eq!(group.kills(), 0);
 }
 
+/// The cache evicts most of the originals meanwhile, and the origin offers no ranges.
 #[tokio::test]
 async fn thumbnails_wait_without_their_originals() {
     let (group, origin) = (Group::new(LIMIT_BYTES), origin_of(png(500, 500, 4_608 << 10)).await);
-    let node = builder(&group, &origin, &IMAGES).start().await;
+    let node =
+        builder(&group, &origin, &IMAGES).args(&["--set", "store.disk_bytes_max=128MiB"]).start().await;
     all_variants_are_awaited(&node, 80).await;
     assert_eq!(group.kills(), 0);
 }
