@@ -1,10 +1,11 @@
 //! Keeps slices that do not go to the disk until their readers have them.
 //!
-//! All bodies share one queue, and its oldest slice gives way. A reader that pauses therefore loses what was fetched ahead
+//! Bodies share a few queues, whose oldest slices give way. A reader that pauses therefore loses what was fetched ahead
 //! of it, and takes no room from others.
 
 use std::{
     collections::VecDeque,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     ops::Range,
     sync::Arc,
     time::{Duration, Instant},
@@ -12,7 +13,7 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::{
-    machine::cores,
+    machine::Machine,
     memory::{Lease, Use, budget},
 };
 
@@ -22,7 +23,9 @@ const BYTES_PER_CORE: usize = 16 << 20;
 /// The reader of an older slice has paused or left.
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
-pub(super) struct Transit {
+pub(super) struct Transit(Box<[Queue]>);
+
+pub(super) struct Queue {
     slices: Mutex<VecDeque<Entry>>,
     slices_max: usize,
     /// Each [`Loan`] holds this.
@@ -48,14 +51,27 @@ struct Entry {
 
 impl Transit {
     pub fn new(slice_bytes: u32) -> Self {
-        let bytes = (BYTES_PER_CORE * cores().max(2)).min((budget().room_bytes() / 8) as usize);
-        Self {
-            loans: Arc::default(),
-            slices: Mutex::default(),
-            slices_max: (bytes / slice_bytes.max(1) as usize).clamp(4, 1024),
-        }
+        Self::on(Machine::current(), budget().room_bytes(), slice_bytes)
     }
 
+    fn on(machine: Machine, room_bytes: u64, slice_bytes: u32) -> Self {
+        let bytes = (BYTES_PER_CORE * machine.cores.max(2)).min((room_bytes / 8) as usize);
+        // Each must hold all that a body fetches ahead, so little memory gives fewer queues and not shorter ones.
+        let count = (bytes / (4 * BYTES_PER_CORE)).max(1);
+        let slices_max = (bytes / count / slice_bytes.max(1) as usize).clamp(4, 1024);
+        Self(
+            (0..count)
+                .map(|_| Queue { loans: Arc::default(), slices: Mutex::default(), slices_max })
+                .collect(),
+        )
+    }
+
+    pub fn of(&self, body: u64) -> &Queue {
+        &self.0[BuildHasherDefault::<DefaultHasher>::default().hash_one(body) as usize % self.0.len()]
+    }
+}
+
+impl Queue {
     pub fn lend(&self, slice: Arc<SliceBuf>) -> Loan {
         let lease = budget().charge(Use::Bodies, slice.as_slice().len() as u64);
         Loan { _slice: slice, _lease: lease, _counted: self.loans.clone() }
@@ -94,5 +110,22 @@ impl Transit {
             entry.is_read |= is_passed;
             !is_passed || is_shared
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_cores_get_more_queues_if_memory_allows() {
+        let queues = |cores, room_bytes| {
+            let transit = Transit::on(Machine::new(cores, room_bytes, 1_024), room_bytes, 256 << 10);
+            (transit.0.len(), transit.of(7).slices_max)
+        };
+        assert_eq!(
+            [queues(2, 64 << 30), queues(32, 64 << 30), queues(32, 256 << 20)],
+            [(1, 128), (8, 256), (1, 128)]
+        );
     }
 }

@@ -59,7 +59,7 @@ impl Drop for Shared {
             return;
         };
         if extents.is_in_transit {
-            tiers.transit.pass(self.id, 0..u64::MAX, false);
+            tiers.transit.of(self.id).pass(self.id, 0..u64::MAX, false);
         }
         for start in extents.slice_starts() {
             tiers.memory.remove_slice(self.id, start);

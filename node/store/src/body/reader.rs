@@ -75,11 +75,13 @@ impl BodyReader {
             }
         });
         if self.is_follower
-            && let Some(tiers) = self.body.0.tiers.upgrade().filter(|tiers| !tiers.transit.is_crowded())
+            && let Some(tiers) =
+                self.body.0.tiers.upgrade().filter(|tiers| !tiers.transit.of(self.body.id()).is_crowded())
         {
             let slices = self.body.unwritten(self.position..self.end).into_iter();
-            let loans =
-                slices.map(|(start, buf)| (start + buf.as_slice().len() as u64, tiers.transit.lend(buf)));
+            let loans = slices.map(|(start, buf)| {
+                (start + buf.as_slice().len() as u64, tiers.transit.of(self.body.id()).lend(buf))
+            });
             self.lead = Some(Lead::of(loans.collect()));
         }
     }
@@ -142,7 +144,11 @@ impl BodyReader {
                 extents.changed.notify_waiters();
             }
             if let Some(tiers) = extents.is_in_transit.then(|| self.body.0.tiers.upgrade()).flatten() {
-                tiers.transit.pass(self.body.id(), read.clone(), self.body.0.readers.load(Relaxed) > 1);
+                tiers.transit.of(self.body.id()).pass(
+                    self.body.id(),
+                    read.clone(),
+                    self.body.0.readers.load(Relaxed) > 1,
+                );
                 extents.forget_evicted(read, 0);
             }
         });

@@ -62,15 +62,17 @@ impl Evictor {
         let disk = self.records.volume.disk.clone();
         while !self.stop.is_cancelled() {
             // The index still lists the segments that were deleted to free space.
-let is_deleted = self.next < self.log.lock().kept_from;
-if is_deleted {
- if let Err(error) = self.evict(self.next, false) {
-  tracing::debug!(%error, "the index still refers to deleted segments");
-  break;
- }
-} else if disk.segments.count() > 0 && disk.gate.wants_eviction() && !disk.is_resting() {
- self.evict(self.next, disk.gate.has_budget())?;
-} else { break; }
+            let is_deleted = self.next < self.log.lock().kept_from;
+            if is_deleted {
+                if let Err(error) = self.evict(self.next, false) {
+                    tracing::debug!(%error, "the index still refers to deleted segments");
+                    break;
+                }
+            } else if disk.segments.count() > 0 && disk.gate.wants_eviction() && !disk.is_resting() {
+                self.evict(self.next, disk.gate.has_budget())?;
+            } else {
+                break;
+            }
         }
         Ok(())
     }

@@ -128,7 +128,7 @@ impl Records {
         change.list(moved);
         self.arrange(&mut record, &mut change, next);
         let cost = self.index.change(&change, Some(&record))?;
-self.tiers.relocate(&key, id, moved);
+        self.tiers.relocate(&key, id, moved);
         Ok(if moved.is_empty() { 0 } else { cost.record + cost.rows })
     }
 

@@ -100,9 +100,15 @@ async fn put_new(store: &Store, new: NewObject, body: &Bytes) -> Arc<Object> {
     }
     writer.finish().await.expect("finishes");
     store.flush().await;
-let is_evicting = || store.0.tiers.disk(object.body.id()).is_some_and(|disk| disk.gate.wants_eviction() && !disk.is_resting());
-until("eviction has made room", async || !is_evicting()).await;
-object
+    let is_evicting = || {
+        store
+            .0
+            .tiers
+            .disk(object.body.id())
+            .is_some_and(|disk| disk.gate.wants_eviction() && !disk.is_resting())
+    };
+    until("eviction has made room", async || !is_evicting()).await;
+    object
 }
 
 async fn find(store: &Store, text: &str) -> Option<Arc<Object>> {

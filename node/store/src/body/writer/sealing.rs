@@ -78,7 +78,7 @@ impl BodyWriter {
     async fn reserve(&mut self, start: u64, total: Option<u64>) -> Result<(Arc<Disk>, Permit), Skip> {
         let (disk, bytes) = (self.disk()?, self.position - start);
         // A write costs less than dropping what other readers have yet to read.
-        let may_skip = || total == Some(bytes) || !self.tiers.transit.is_crowded();
+        let may_skip = || total == Some(bytes) || !self.tiers.transit.of(self.body.id()).is_crowded();
         let urgency = match self.admission {
             Admission::Copy if may_skip() => {
                 self.exempt(start, total);
@@ -119,7 +119,7 @@ impl BodyWriter {
         }
         let disk = self.disk();
         if let Some(feed) = self.feed.as_mut().filter(|_| self.is_paced) {
-            let lend = || self.tiers.transit.lend(buf.clone());
+            let lend = || self.tiers.transit.of(self.body.id()).lend(buf.clone());
             let has_followers = tokio::select! {
                 biased;
                 () = self.body.wait(|extents| extents.followers > 0), if has_disk => true,
@@ -142,7 +142,7 @@ impl BodyWriter {
 
     fn keep_in_transit(&self, start: u64, buf: Arc<SliceBuf>) {
         self.body.with_extents(|extents| extents.is_in_transit = true);
-        self.tiers.transit.keep(self.body.id(), start, buf);
+        self.tiers.transit.of(self.body.id()).keep(self.body.id(), start, buf);
     }
 
     fn disk(&self) -> Result<Arc<Disk>, Skip> {
