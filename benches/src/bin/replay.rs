@@ -128,12 +128,12 @@ impl Server {
             Self::Nginx => {
                 let program =
                     machine::which("nginx").context("needs `nginx`: apt-get install nginx-light")?;
-                // The manager sleeps for up to ten seconds, in which a replay overfills the cache many times. An
-                // entry that is always about to expire in a second cache wakes it once a second.
+                // The manager sleeps for up to ten seconds, in which a replay overfills the cache many times. So
+                // another cache has an entry that expires in each second.
                 let directives = format!(
                     r#"proxy_cache_path {dir}/cache keys_zone=objects:256m max_size={disk} inactive=1d
                         use_temp_path=off manager_files=100000 manager_sleep=1ms loader_sleep=1ms;
-                    proxy_cache_path {dir}/alarm keys_zone=alarm:1m inactive=1s;
+                    proxy_cache_path {dir}/alarm keys_zone=alarm:1m inactive=3s;
                     upstream origin {{ server {origin}; keepalive 8; }}
                     server {{
                         listen {http};
@@ -141,7 +141,10 @@ impl Server {
                         proxy_http_version 1.1;
                         proxy_set_header Connection "";
                         location / {{ proxy_cache objects; proxy_pass http://origin; }}
-                        location = /alarm {{ proxy_cache alarm; proxy_cache_valid 1d; proxy_pass http://{http}/ok; }}
+                        location = /alarm {{
+                            proxy_cache alarm; proxy_cache_key $time_iso8601; proxy_cache_valid 1d;
+                            proxy_pass http://{http}/ok;
+                        }}
                         location = /ok {{ return 200 ok; }}
                     }}"#,
                     dir = dir.display()
