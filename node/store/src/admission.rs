@@ -29,6 +29,16 @@ pub enum Admission {
     Prefill,
 }
 
+/// What a request has promoted while it may be only in memory.
+pub(crate) enum Promoted {
+    /// The bodies that stay with the heads of a key.
+    Small {
+        key: Key,
+        bytes: u64,
+    },
+    Block(Arc<Object>, Range<u64>),
+}
+
 impl Tiers {
     /// Scales the clocks of the counts to the disks that are open.
     pub fn measure_capacity(&self) {
@@ -67,7 +77,7 @@ impl Tiers {
             }
         };
         if let Some(disk) = self.count(Item::head(key), bytes, service, body) {
-            disk.admit_small(*key, bytes);
+            disk.offer(Promoted::Small { key: *key, bytes });
         }
     }
 
@@ -81,18 +91,10 @@ impl Tiers {
         for index in range.start / block..range.end.div_ceil(block) {
             let (item, start) = (Item::block(&object.key, object.coding, index), index * block);
             let bytes = total.map_or(block, |total| total.saturating_sub(start).min(block));
-            let Some(disk) = self.count(item, bytes, &object.service, body.id()) else { continue };
-            for (start, buf) in body.unwritten(start..start + block) {
-                let Ok(permit) = disk.try_reserve(buf.as_slice().len() as u64, Urgency::Visitor) else {
-                    break;
-                };
-                // A running fill records the object when it ends.
-                if disk.write_slice(body, start, &buf, false, permit).is_ok() && !body.is_arriving() {
-                    object.set_unrecorded(true);
-                    if !disk.try_send(Job::Record(object.clone())) {
-                        object.set_unrecorded(false);
-                    }
-                }
+            if let Some(disk) = self.count(item, bytes, &object.service, body.id())
+                && !body.unwritten(start..start + block).is_empty()
+            {
+                disk.offer(Promoted::Block(object.clone(), start..start + block));
             }
         }
     }
@@ -117,11 +119,25 @@ impl Tiers {
 }
 
 impl Disk {
-    /// Has the small bodies of `key` written from memory, unless the disk has them.
-    pub fn admit_small(&self, key: Key, bytes: u64) {
-        if let Ok(permit) = self.try_reserve(bytes, Urgency::Visitor) {
-            self.try_send(Job::Admit { key, permit });
+    /// Waits for room, and has it written from memory.
+    pub async fn admit(&self, promoted: Promoted) -> Result<(), Skip> {
+        match promoted {
+            Promoted::Small { key, bytes } => {
+                let permit = self.reserve(bytes, Urgency::Prefill).await?;
+                self.try_send(Job::Admit { key, permit });
+            }
+            Promoted::Block(object, range) => {
+                for (start, buf) in object.body.unwritten(range) {
+                    let permit = self.reserve(buf.as_slice().len() as u64, Urgency::Prefill).await?;
+                    self.write_slice(&object.body, start, &buf, false, permit)?;
+                    // A running fill records the object when it ends.
+                    if !object.body.is_arriving() {
+                        self.try_send(Job::Record(object.clone()));
+                    }
+                }
+            }
         }
+        Ok(())
     }
 
     /// Queues a slice, unless that has happened already. `keep`: it is the whole body.

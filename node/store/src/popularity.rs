@@ -131,6 +131,11 @@ impl Popularity {
         self.with(item, false, |entry| entry.score >= POPULAR).unwrap_or_default()
     }
 
+    /// Whether it is popular after one more request.
+    pub(crate) fn is_nearly_popular(&self, item: Item) -> bool {
+        self.with(item, false, |entry| entry.score + REQUEST >= POPULAR).unwrap_or_default()
+    }
+
     /// Whether the item is worth writing again when its segment is evicted.
     pub fn survives(&self, item: Item) -> bool {
         let survives = |entry: &mut Entry| {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use starling_tests::{
-    Check, Mesh, Node, NodeBuilder, Reply, Request, TestOrigin, content, fault_library, starling,
+    Check, Mesh, Node, NodeBuilder, Reply, Request, TestOrigin, content, fault_library, starling, until,
 };
 
 const MIB: usize = 1 << 20;
@@ -51,17 +51,18 @@ impl Library {
     /// Requests each target so many times, at a pace that the disk can follow. Returns the bytes from the origin.
     async fn play(&self, node: &Node, targets: &[String], times: usize) -> usize {
         let before = self.origin.body_bytes();
-        for target in targets.iter().flat_map(|target| vec![target; times]) {
-            self.get(node, target).await;
-            node.metric_is("starling_fills", &[], 0.0).await;
-            node.metric_is("starling_disk_write_queue_bytes", &[], 0.0).await;
+        for target in targets {
+            for _ in 0..times {
+                self.get(node, target).await;
+            }
+            settled(node).await;
         }
         (self.origin.body_bytes() - before) as usize
     }
 
     /// Requests other objects of this size in all, each once.
     async fn scan(&self, node: &Node, service: &str, bytes: usize) {
-        self.play(node, &targets(service, 2 * MIB, 1_000..1_000 + bytes / (2 * MIB)), 1).await;
+        self.play(node, &targets(service, 4 * MIB, 1_000..1_000 + bytes / (4 * MIB)), 1).await;
     }
 }
 
@@ -90,6 +91,15 @@ fn host(target: &str) -> String {
 
 fn request(target: &str) -> Request {
     Request::get(target).host(&host(target))
+}
+
+async fn settled(node: &Node) {
+    until("the disk has caught up", async || {
+        let metrics = node.metrics().await;
+        let busy = ["starling_fills", "starling_disk_write_queue_bytes"].map(|name| metrics.get(name, &[]));
+        if busy == [Some(0.0); 2] { Ok(()) } else { Err(format!("{busy:?}")) }
+    })
+    .await;
 }
 
 async fn written(node: &Node) -> usize {
@@ -161,12 +171,12 @@ async fn a_shield_writes_a_scan_and_keeps_its_favourites() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_share_protects_a_service_and_confines_one() {
-    let library = Library::start(MIB).await;
+    let library = Library::start(4 * MIB).await;
     for (share, requests) in [("service = 'a', percent = 40", 1), ("service = 'b', percent = 20", 2)] {
         let node = library.node(&format!("shares = [{{ {share} }}]")).start().await;
         let quiet = targets("a", MIB, 0..10);
         library.play(&node, &quiet, requests).await;
-        library.play(&node, &targets("b", MIB, 0..64), 2).await;
+        library.play(&node, &targets("b", 4 * MIB, 0..16), 2).await;
         assert!(written(&node).await + skipped(&node, "slow").await > 2 * DISK);
         assert_eq!(library.play(&node, &quiet, 1).await, 0, "{share}");
     }
@@ -195,8 +205,7 @@ async fn a_version_that_stays_off_the_disk_replaces_the_one_on_it() {
     for version in ["\"old\"", "\"new\""] {
         library.origin.answer(move |_| page(version));
         node.send(request("/a/page")).await.expect_status(200);
-        node.metric_is("starling_fills", &[], 0.0).await;
-        node.metric_is("starling_disk_write_queue_bytes", &[], 0.0).await;
+        settled(&node).await;
         assert_eq!(written(&node).await, SMALL);
     }
     node.stop().await;

@@ -45,6 +45,8 @@ pub struct BodyWriter {
     is_resumable: bool,
     /// The disk has refused some of it for that reason.
     was_unpopular: bool,
+    /// Whether the open slice was requested before this fill; `None` while none is open.
+    is_repeated: Option<bool>,
     /// Set if readers drive the fill: the tiers keep its bytes before this offset.
     kept_until: Option<u64>,
 }
@@ -71,6 +73,7 @@ impl BodyWriter {
             admission: Admission::Prefill,
             is_resumable: false,
             was_unpopular: false,
+            is_repeated: None,
             kept_until: None,
         }
     }
@@ -172,6 +175,7 @@ impl BodyWriter {
         }
         let slice_bytes = u64::from(self.tiers.settings.slice_bytes);
         while !chunk.is_empty() {
+            self.open();
             let room = slice_bytes - self.position % slice_bytes;
             let piece = chunk.split_to(room.min(chunk.len() as u64) as usize);
             let wanted = piece.len();

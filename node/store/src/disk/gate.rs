@@ -103,7 +103,7 @@ impl Disk {
         }
     }
 
-    pub fn try_reserve(&self, bytes: u64, urgency: Urgency) -> Result<Permit, Skip> {
+    fn try_reserve(&self, bytes: u64, urgency: Urgency) -> Result<Permit, Skip> {
         let (gate, bytes, is_needed) = (&self.gate, bytes + RECORD_BYTES, urgency == Urgency::Needed);
         if self.is_resting() || self.jobs.is_closed() {
             return Err(Skip::NoDisk);
@@ -164,7 +164,10 @@ impl Gate {
         // The margin exceeds what one eviction frees, so a full disk stays full.
         let has_space = self.free() > 2 * self.headroom() + bytes;
         (has_space || service.and_then(|service| self.fits_share(service, bytes)) == Some(true))
-            && self.budget.as_ref().is_none_or(|budget| budget.is_ample(Instant::now()))
+            && self
+                .budget
+                .as_ref()
+                .is_none_or(|budget| budget.is_ample(self.queued.load(Relaxed), Instant::now()))
     }
 
     /// Whether the service's share has room for these bytes; `None` if it has no share.

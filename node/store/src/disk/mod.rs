@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) use segments::{Segments, SliceError};
 
 use super::{
+    admission::Promoted,
     body::Body,
     index::{Index, Tuning},
     memory::SliceBuf,
@@ -43,6 +44,9 @@ pub(super) use writer::DiskWriter;
 /// The capacity of the writer's queue.
 const JOBS_MAX: usize = 8_192;
 
+/// So many promoted items wait for room. Further ones are written when they are fetched again.
+const PROMOTED_MAX: usize = 1_024;
+
 /// The interval between checks of the space.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -51,6 +55,8 @@ const READS_MAX: usize = 32;
 
 /// Limit on concurrent index lookups, so that a stalled disk cannot occupy all blocking threads.
 const LOOKUPS_MAX: usize = 128;
+
+type Queues = (mpsc::Receiver<Job>, mpsc::Receiver<Promoted>);
 
 /// One change of the disk.
 pub(super) enum Job {
@@ -74,6 +80,7 @@ pub(super) struct Disk {
     pub free_space: FreeSpace,
     health: Arc<DiskHealth>,
     jobs: mpsc::Sender<Job>,
+    promoted: mpsc::Sender<Promoted>,
     pub gate: Arc<Gate>,
     reads: Arc<ReadPool>,
     lookups: Arc<ReadPool>,
@@ -85,24 +92,30 @@ impl Disk {
         policy: &DiskSettings,
         segments: Segments,
         health: Arc<DiskHealth>,
-    ) -> (Self, mpsc::Receiver<Job>) {
+    ) -> (Self, Queues) {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
+        let (promoted, offers) = mpsc::channel(PROMOTED_MAX);
         let disk = Self {
             segments,
             free_space: FreeSpace::new(&settings.dir),
             health,
             jobs,
+            promoted,
             gate: Arc::new(Gate::new(settings, policy)),
             reads: ReadPool::new(READS_MAX),
             lookups: ReadPool::new(LOOKUPS_MAX),
         };
-        (disk, queue)
+        (disk, (queue, offers))
     }
 
     /// Queues a job, waiting for space. Returns false if it was dropped because the store is closed or the disk is
     /// stalled.
     pub async fn send(&self, job: Job) -> bool {
         matches!(self.health.writes.unless_stalled(self.jobs.send(job)).await, Some(Ok(())))
+    }
+
+    pub fn offer(&self, promoted: Promoted) {
+        let _ = self.promoted.try_send(promoted);
     }
 
     /// Queues a job if there is space now.

@@ -21,8 +21,8 @@ impl WriteBudget {
     }
 
     /// The lower half of the balance is left to popular content.
-    pub fn is_ample(&self, now: Instant) -> bool {
-        self.balance(now) as f64 > self.burst / 2.0
+    pub fn is_ample(&self, queued: u64, now: Instant) -> bool {
+        self.balance(now) as f64 > self.burst / 2.0 + queued as f64
     }
 
     pub fn spend(&self, bytes: u64, now: Instant) {

@@ -10,7 +10,7 @@ use starling_proto::Key;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Job, LOOK_EVERY, evictor::Evictor, log::Log, records::Records};
+use super::{Job, LOOK_EVERY, Queues, evictor::Evictor, log::Log, records::Records};
 use crate::{CachedHead, Object, purges::Purges, record::SliceRecord, tiers::Tiers, volumes::Volume};
 
 /// Jobs taken from the queue at one time.
@@ -29,19 +29,26 @@ impl DiskWriter {
     }
 
     /// Works until `stop`, then finishes what was queued before it.
-    pub async fn run(self, queue: mpsc::Receiver<Job>, stop: CancellationToken) {
-        // If one of the two fails, the other ends too.
+    pub async fn run(self, (queue, mut offers): Queues, stop: CancellationToken) {
+        // If one part fails, the others end too.
         let stop = stop.child_token();
         let evictor = Evictor::new(self.records.clone(), self.purges.clone(), self.log.clone(), stop.clone());
         let evict = async {
             evictor.run().await;
             stop.cancel();
         };
+        let disk = self.records.volume.disk.clone();
+        let admit = stop.run_until_cancelled(async move {
+            while let Some(promoted) = offers.recv().await {
+                // What the disk refuses stays in memory.
+                let _ = disk.admit(promoted).await;
+            }
+        });
         let write = async {
             self.write(queue, &stop).await;
             stop.cancel();
         };
-        tokio::join!(evict, write);
+        tokio::join!(evict, admit, write);
     }
 
     async fn write(mut self, mut queue: mpsc::Receiver<Job>, stop: &CancellationToken) {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::BodyWriter;
 use crate::{
     Admission, Object,
+    admission::Promoted,
     disk::{Disk, Permit, Skip, Urgency},
     memory::SliceBuf,
     popularity::Item,
@@ -23,6 +24,15 @@ impl BodyWriter {
         (self.admission, self.is_resumable) = (admission, is_resumable);
         if !is_resumable && self.disk().is_ok() {
             self.body.with_extents(|extents| extents.is_irreplaceable = true);
+        }
+    }
+
+    /// Looks at the count of a block before the fill's own reader can add to it.
+    pub(super) fn open(&mut self) {
+        if self.is_repeated.is_none() && self.kept_until.is_some() {
+            let index = self.position / u64::from(self.tiers.settings.slice_bytes);
+            let item = self.body.object().map(|object| Item::block(&object.key, object.coding, index));
+            self.is_repeated = item.map(|item| self.tiers.popularity.is_nearly_popular(item));
         }
     }
 
@@ -57,6 +67,7 @@ impl BodyWriter {
                 written = self.keep_for_readers(start, buf, skip).await;
             }
         }
+        self.is_repeated = None;
         match written {
             Ok(()) => self.window.clear(),
             Err(skip) => self.tiers.count_skip(skip, self.position - start),
@@ -70,7 +81,7 @@ impl BodyWriter {
             && self.tiers.popularity.is_popular(Item::head(&object.key))
             && let Ok(disk) = self.disk()
         {
-            disk.admit_small(object.key, self.position);
+            disk.offer(Promoted::Small { key: object.key, bytes: self.position });
         }
     }
 
@@ -151,10 +162,12 @@ impl BodyWriter {
 
     /// A body that is fetched whole is judged whole.
     fn is_popular(&self, start: u64, total: Option<u64>) -> bool {
-        self.body.object().is_some_and(|object| {
-            self.tiers.popularity.is_popular(self.tiers.item(&object.key, object.coding, total, start))
-                || (self.kept_until.is_none() && self.tiers.popularity.is_popular(Item::head(&object.key)))
-        })
+        self.is_repeated == Some(true)
+            || self.body.object().is_some_and(|object| {
+                self.tiers.popularity.is_popular(self.tiers.item(&object.key, object.coding, total, start))
+                    || (self.kept_until.is_none()
+                        && self.tiers.popularity.is_popular(Item::head(&object.key)))
+            })
     }
 
     fn exempt(&self, start: u64, total: Option<u64>) {
