@@ -323,6 +323,7 @@ impl Tiers {
     pub async fn record(&self, object: &Arc<Object>) {
         object.set_unrecorded(true);
         if let Some(disk) = self.disk(object.body.id())
+            && !disk.is_too_far_behind(&object.body)
             && disk.send(Job::Record(object.clone())).await
         {
             return;

@@ -345,6 +345,18 @@ impl Body {
         self.with_extents(|extents| extents.hold_for_disk(start, oldest)).flatten().is_some()
     }
 
+    /// Once its readers have left, its slices in transit give way to those that somebody waits for.
+    fn yield_transit(&self) {
+        let is_left = |extents: &mut Extents| {
+            extents.is_in_transit && extents.was_read && self.0.readers.load(Relaxed) == 0
+        };
+        if self.with_extents(is_left) == Some(true)
+            && let Some(tiers) = self.0.tiers.upgrade()
+        {
+            tiers.transit.pass(self.id(), 0..u64::MAX, true);
+        }
+    }
+
     fn oldest_segment(&self) -> u32 {
         self.0.tiers.upgrade().map_or(0, |tiers| tiers.oldest_segment(self.id()))
     }

@@ -37,10 +37,12 @@ pub struct BodyReader {
 impl Drop for BodyReader {
     fn drop(&mut self) {
         self.hold(Vec::new());
-        if self.is_follower {
-            self.body.with_extents(|extents| extents.followers -= 1);
-        }
         self.body.0.readers.fetch_sub(1, Relaxed);
+        self.body.with_extents(|extents| {
+            extents.followers -= u32::from(self.is_follower);
+            extents.was_read = true;
+        });
+        self.body.yield_transit();
     }
 }
 

@@ -104,7 +104,7 @@ impl Evictor {
         let read = || disk.watched(|| records.resident(segment, key, id)).map_err(io::Error::other);
         let Some(resident) = read()? else { return Ok(()) };
         let (record, mut moved) = (&resident.record, Vec::new());
-        let may_rewrite =
+        let mut may_rewrite =
             may_rewrite && self.purges.check_subject(record.subject(), &record.stamp) != Purged::Hard;
         if record.total == Some(0) {
             tiers.popularity.evicted(Item::head(key));
@@ -120,6 +120,7 @@ impl Evictor {
                 moved.push(SliceRecord { place, ..*slice });
                 tiers.counters.slices_reinserted.add(1);
             } else {
+                may_rewrite &= record.can_be_completed();
                 tiers.popularity.evicted(item);
                 tiers.counters.slices_evicted.add(1);
             }

@@ -13,7 +13,7 @@ use starling_base::memory::{Lease, Use, budget};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{Disk, JOBS_MAX, segment_bytes, write_budget::WriteBudget};
-use crate::{DiskSettings, Settings};
+use crate::{Body, DiskSettings, Settings};
 
 /// Visitors' fills may wait for a disk a quarter of the time, and half a second in a row, which absorbs a burst. A disk that
 /// takes longer is slow: nobody waits for it until it has caught up.
@@ -24,6 +24,9 @@ const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Reserved with each slice for its record.
 const RECORD_BYTES: u64 = 1 << 10;
+
+/// Queued records keep about so much in memory.
+const PINNED_BYTES: u64 = 64 << 20;
 
 /// Why a slice is not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,6 +131,13 @@ impl Disk {
         Ok(Permit { gate: gate.clone(), lease: budget().charge(Use::Bodies, bytes) })
     }
 
+    /// A queued record keeps a small body in memory without a permit. The longer the body, the shorter the queue must be.
+    pub fn is_too_far_behind(&self, body: &Body) -> bool {
+        let bytes = body.total().filter(|total| *total <= self.gate.slice_bytes).unwrap_or_default();
+        (JOBS_MAX - self.jobs.capacity()) as u64 * bytes > PINNED_BYTES
+            && (body.is_inline() || self.gate.waits.lock().is_slow)
+    }
+
     pub fn dirty_bytes(&self) -> u64 {
         self.gate.queued.load(Relaxed)
     }
@@ -173,7 +183,10 @@ impl Gate {
     /// Whether the service's share has room for these bytes; `None` if it has no share.
     pub fn fits_share(&self, service: &str, bytes: u64) -> Option<bool> {
         let share = &self.shares[self.share_of(service)?];
-        Some(share.bytes.load(Relaxed) + bytes <= self.limit() / 100 * share.percent)
+        Some(
+            share.bytes.load(Relaxed) + bytes
+                <= self.limit().saturating_sub(self.headroom()) / 100 * share.percent,
+        )
     }
 
     pub(super) fn share_of(&self, service: &str) -> Option<usize> {
