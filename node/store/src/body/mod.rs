@@ -353,7 +353,7 @@ impl Body {
         if self.with_extents(is_left) == Some(true)
             && let Some(tiers) = self.0.tiers.upgrade()
         {
-            tiers.transit.pass(self.id(), 0..u64::MAX, true);
+            tiers.transit.of(self.id()).pass(self.id(), 0..u64::MAX, true);
         }
     }
 

@@ -154,6 +154,7 @@ impl BodyWriter {
     fn keep_in_transit(&self, start: u64, buf: Arc<SliceBuf>) {
         self.body.with_extents(|extents| extents.is_in_transit = true);
         self.tiers.transit.of(self.body.id()).keep(self.body.id(), start, buf);
+        self.body.yield_transit();
     }
 
     fn disk(&self) -> Result<Arc<Disk>, Skip> {
