@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use nix::sys::resource::{UsageWho, getrusage};
 use parking_lot::Mutex;
 use starling_base::memory::{Lease, Use, budget};
 use tokio::{sync::Notify, time::Instant};
@@ -16,7 +17,7 @@ use super::{Disk, JOBS_MAX, segment_bytes, write_budget::WriteBudget};
 use crate::{Body, DiskSettings, Settings};
 
 /// Visitors' fills may wait for a disk a quarter of the time, and half a second in a row, which absorbs a burst. A disk that
-/// takes longer is slow: nobody waits for it until it has caught up.
+/// takes longer is slow: nobody waits for it until it has caught up. A writer that only lacks a core is waited for.
 const DEBT_PER_WAIT: u32 = 4;
 const DEBT_MAX: Duration = Duration::from_millis(1_500);
 /// A stall or a close wakes no fill, so each looks again after this time.
@@ -67,8 +68,9 @@ pub(crate) struct Gate {
     pub(super) filled: Notify,
 }
 
-/// The time in which any visitor's fill waited.
+/// The time in which any visitor's fill waited while the disk worked.
 struct Waits {
+    last_at: Option<Instant>,
     counted_until: Instant,
     repaid_at: Instant,
     is_slow: bool,
@@ -95,14 +97,14 @@ impl Disk {
                 Err(Skip::Slow) => {}
                 decided => return decided,
             }
-            let (since, is_visitor) = (Instant::now(), urgency == Urgency::Visitor);
-            if is_visitor && self.gate.waits.lock().is_slow {
-                return Err(Skip::Slow);
+            if urgency == Urgency::Visitor {
+                let mut waits = self.gate.waits.lock();
+                if waits.is_slow {
+                    return Err(Skip::Slow);
+                }
+                waits.last_at = Some(Instant::now());
             }
             let _ = tokio::time::timeout(WAIT_MAX, changed).await;
-            if is_visitor {
-                self.gate.waits.lock().add(since, Instant::now());
-            }
         }
     }
 
@@ -138,6 +140,18 @@ impl Disk {
             && (body.is_inline() || self.gate.waits.lock().is_slow)
     }
 
+    /// Runs a step of the writer or the evictor under the stall detector. If its thread sleeps, the time is the disk's.
+    pub(super) fn watched<T>(&self, step: impl FnOnce() -> T) -> T {
+        let sleeps = || getrusage(UsageWho::RUSAGE_THREAD).map(|usage| usage.voluntary_context_switches());
+        let _operation = self.health.writes.begin();
+        let (since, before) = (Instant::now(), sleeps());
+        let result = step();
+        if sleeps() != before {
+            self.gate.waits.lock().add(since, Instant::now());
+        }
+        result
+    }
+
     pub fn dirty_bytes(&self) -> u64 {
         self.gate.queued.load(Relaxed)
     }
@@ -159,6 +173,7 @@ impl Gate {
             budget: policy.write_bytes_per_day_max.map(|bytes| WriteBudget::new(bytes, Instant::now())),
             shares: shares.collect(),
             waits: Mutex::new(Waits {
+                last_at: None,
                 counted_until: Instant::now(),
                 repaid_at: Instant::now(),
                 is_slow: false,
@@ -236,8 +251,10 @@ impl Gate {
 
 impl Waits {
     fn add(&mut self, since: Instant, now: Instant) {
-        // What exceeds the timeout is due to busy cores.
-        let waited = (now - since.max(self.counted_until)).min(WAIT_MAX);
+        if self.last_at.is_none_or(|at| at + WAIT_MAX < since) {
+            return;
+        }
+        let waited = (now - since.max(self.counted_until)).min(DEBT_MAX);
         (self.counted_until, self.repaid_at) = (now, self.repaid_at.max(since) + DEBT_PER_WAIT * waited);
         self.is_slow |= self.repaid_at - now >= DEBT_MAX;
     }

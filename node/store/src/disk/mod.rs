@@ -177,12 +177,6 @@ impl Disk {
     pub fn is_resting(&self) -> bool {
         self.gate.is_resting.load(Relaxed) || self.health.writes.stalled().is_some()
     }
-
-    /// Runs a step of the writer or the evictor under the stall detector.
-    fn watched<T>(&self, step: impl FnOnce() -> T) -> T {
-        let _operation = self.health.writes.begin();
-        step()
-    }
 }
 
 /// A segment ends at this size: a 128th of what the cache may take, within bounds; at least four fit.
