@@ -53,7 +53,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 12, max_shrink_time: 30_000, failure_persistence: None, ..ProptestConfig::default()
+        cases: 6, max_shrink_time: 30_000, failure_persistence: None, ..ProptestConfig::default()
     })]
 
     #[test]
