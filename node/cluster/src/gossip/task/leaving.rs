@@ -3,30 +3,34 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::StreamExt;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use super::{super::probes::DialReason, Task};
 
 /// Time for the departure message to reach the neighbours.
 const GOOD_BYE: Duration = Duration::from_millis(150);
 
-/// Time for the whole departure, until the last connection closes.
-const CLOSING: Duration = Duration::from_millis(300);
+/// It is counted in this many parts, so that a pause of the process costs only one.
+const PARTS: u32 = 10;
+
+/// Time for the connections to close.
+const CLOSING: Duration = Duration::from_millis(150);
 
 impl Task {
-    /// Announces the departure and closes all connections, within [`CLOSING`].
+    /// Announces the departure and closes all connections.
     pub(super) async fn leave(mut self) {
-        let started = Instant::now();
         self.good_bye();
         self.greet_with_good_bye();
         // Inbound events no longer matter. The swarm does not report when a message has been sent.
-        let _ = timeout_at(started + GOOD_BYE, self.until_flushed()).await;
+        for _ in 0..PARTS {
+            let _ = timeout(GOOD_BYE / PARTS, self.until_flushed()).await;
+        }
         let peers: Vec<_> = self.swarm.connected_peers().copied().collect();
         for peer in peers {
             // An error says that it is closed already.
             let _ = self.swarm.disconnect_peer_id(peer);
         }
-        let _ = timeout_at(started + CLOSING, self.until_nobody_is_connected()).await;
+        let _ = timeout(CLOSING, self.until_nobody_is_connected()).await;
     }
 
     /// Also announces the departure by greeting, since a node that just joined may have no swarm peers yet.
