@@ -172,7 +172,11 @@ fn status(address: IpAddr, blackhole: &Blackhole, nodes: &[(Claim, RoutesReport)
         let covering =
             || routes.adverts.iter().filter(|one| one.attributes.is_some() && one.prefix.contains(&address));
         let mut routers = routes.routers.iter().flatten();
-        let is_sent = routers.all(|router| !router.withheld.contains(&route));
+        let is_sent = routers.all(|router| {
+            // A session may not have decided on the route yet.
+            let is_concerned = covering().any(|advert| router.advertised.contains(&advert.prefix));
+            !router.withheld.contains(&route) && (router.advertised.contains(&route) || !is_concerned)
+        });
         if is_sent && covering().any(|advert| advert.reason.starts_with(KIND) && advert.prefix == route) {
             announced.push(claim.name.clone());
         } else if covering().next().is_some() {
