@@ -61,10 +61,7 @@ impl Mesh {
 
     /// `kill -9` of all running nodes, one right after the other.
     pub async fn kill9_all(&mut self) {
-        // All signals go out first, so that no node outlives another.
-        let pids: Vec<String> = self.running().map(|node| node.pid().to_string()).collect();
-        let killed = tokio::process::Command::new("kill").arg("-9").args(&pids).status().await;
-        assert!(killed.is_ok_and(|status| status.success()), "kill -9 {pids:?}");
+        self.signal_together("-KILL", &self.names()).await;
         for name in self.names() {
             self.kill9(&name).await;
         }
@@ -72,8 +69,17 @@ impl Mesh {
 
     /// Sends `SIGTERM` to these nodes at once, and waits until they are gone.
     pub async fn stop_together(&mut self, names: &[String]) {
-        let nodes = self.nodes.iter_mut().filter(|(name, _)| names.contains(name));
-        futures_util::future::join_all(nodes.map(|(_, node)| node.stop())).await;
+        self.signal_together("-TERM", names).await;
+        for name in names {
+            self.exited(name).await;
+        }
+    }
+
+    /// One command sends all signals, so that no node outlives another.
+    async fn signal_together(&self, signal: &str, names: &[String]) {
+        let pids = Vec::from_iter(names.iter().map(|name| self.node(name).pid().to_string()));
+        let sent = tokio::process::Command::new("kill").arg(signal).args(&pids).status().await;
+        assert!(sent.is_ok_and(|status| status.success()), "kill {signal} {pids:?}");
     }
 
     /// Starts all nodes that were started before and do not run, at once.

@@ -144,6 +144,12 @@ async fn pure_caches_need_no_log_and_are_not_missed() {
     mesh.node("far").admin_get("/v1/removable").await.expect_status(200);
 
     mesh.stop_together(&["near", "far"].map(str::to_owned)).await;
+    until("the caches have gone", async || {
+        let peers = mesh.peers_at("lon-1").await;
+        let present = peers.peers.iter().filter(|peer| matches!(&*peer.status, "alive" | "suspect"));
+        (present.count() == 1).then_some(()).ok_or_else(|| peers.summary())
+    })
+    .await;
     deploys_to_all(mesh.node("lon-1")).await;
     assert_eq!(mesh.node("lon-1").admin_json("/v1/functions").await["missing"], json!([]));
     lists_only(&mesh, 1).await;

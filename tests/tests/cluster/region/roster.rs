@@ -75,6 +75,7 @@ async fn absent_nodes_and_regions_stay_listed_until_a_command_removes_them() {
     problems_are(mesh.node("lon-1"), |problems| problems == "[]").await;
 
     mesh.stop("lon-3").await;
+    mesh.sees("lon-2", "lon-3", &["left", "dead"]).await;
     let removed = try_command(mesh.node("lon-2"), &["peers", "remove", "lon-3"]).await;
     assert!(
         removed.code == Some(0) && removed.stderr.contains("region eu has one voter left"),

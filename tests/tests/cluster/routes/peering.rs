@@ -48,6 +48,7 @@ async fn a_blackhole_reaches_another_pop_survives_a_restart_and_ends() {
     router.has_not(PREFIX).await;
     mesh.restart("ams-1").await;
     router.has("2001:db8:100::7/128", is_blackhole).await;
+    mesh.settled().await;
     mesh.led("eu", 1).await;
     let output = ask(mesh.node("lon-1"), &["blackhole", "2001:db8:100::7", "--for", "1ms"]).await;
     assert!(output.stdout.contains("2001:db8:100::7"), "{output:?}");

@@ -80,7 +80,12 @@ pub(super) async fn in_dns(node: &Node, count: usize) {
         let text = node.admin_get("/v1/routes").await.text();
         let report: Value = serde_json::from_str(&text).expect("it is JSON");
         let pops = report["weights"]["pops"].as_array().into_iter().flatten();
-        (pops.filter(|pop| pop["keeps_permille"] == 1000).count() == count).then_some(()).ok_or(text)
+        // Degraded PoPs have their full weight too, until the first is healthy.
+        let healthy =
+            report["pops"].as_array().into_iter().flatten().filter(|pop| pop["health"] == "healthy");
+        (healthy.count() >= count && pops.filter(|pop| pop["keeps_permille"] == 1000).count() == count)
+            .then_some(())
+            .ok_or(text)
     })
     .await;
 }

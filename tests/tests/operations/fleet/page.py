@@ -190,11 +190,13 @@ def visit_by_dns(printed, root):
     subprocess.Popen(["unbound", "-d", "-c", DIR / "unbound.conf"], env=ENVIRONMENT, stderr=open(LOGS / "unbound.log", "w"))
     until("the resolver listens", lambda: socket.create_connection((INTERNET, 53))).close()
     for number, nearest in enumerate(ADDRESSES.values()):
-        answer = shell(f"dig @{INTERNET} +short +subnet=198.18.{number}.0/24 {SITE}")
-        assert answer.split()[1:] == [nearest], (number, answer)
+        # A PoP sheds visitors for a while if the machine has stalled.
+        query = f"dig @{INTERNET} +short +subnet=198.18.{number}.0/24 {SITE}"
+        until(f"network {number} gets {nearest}", lambda: shell(query).split()[1:] == [nearest])
     [command] = re.findall(r"# from anywhere\n(.*)", PAGE)
-    head = shell(f"mount --bind {DIR}/resolv.conf /etc/resolv.conf; CURL_CA_BUNDLE={DIR}/root.pem {command}", ["unshare", "--mount"])
-    assert re.search(r"^cache-status: (?=.*hit)(.*, )?ams-1[^,\n]*$", head, re.M | re.I), head
+    visit = f"mount --bind {DIR}/resolv.conf /etc/resolv.conf; CURL_CA_BUNDLE={DIR}/root.pem {command}"
+    hit = re.compile(r"^cache-status: (?=.*hit)(.*, )?ams-1[^,\n]*$", re.M | re.I)
+    until("the visitor gets a hit from ams-1", lambda: hit.search(shell(visit, ["unshare", "--mount"])))
 
 
 def main():
