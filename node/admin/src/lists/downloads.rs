@@ -63,6 +63,9 @@ impl GeoSource {
         let body =
             tokio::time::timeout(TIMEOUT, fetch(url, BYTES_MAX)).await.map_err(|_| "it takes too long")??;
         let stored = spawn_blocking(move || {
+            // A cancelled download may still be writing.
+            static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+            let _turn = TURN.lock();
             let new = file.with_extension("new");
             let stored =
                 store(body, &new).and_then(|()| fs::rename(&new, &file)).and_then(|()| fs::write(mark, hash));

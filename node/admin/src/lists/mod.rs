@@ -187,7 +187,7 @@ impl Lists {
         problems
     }
 
-    fn settings(&self) -> Arc<Settings> {
+    pub fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.0.settings.borrow())
     }
 

@@ -139,14 +139,19 @@ impl Settings {
         let mut state = self.0.state.lock();
         // These need a restart.
         config.node = state.config.node.clone();
+        state.due.extend(SECTIONS.iter().map(|section| section.part));
         for section in &SECTIONS {
             match state.texts.get(section.name).map(|text| section.apply(&config, Some(text))) {
                 Some(Ok(next)) => config = next,
-                Some(Err(_)) => drop(state.texts.remove(section.name)),
+                // Its part stays as it is. The empty text differs from the mesh's, which is thus read again.
+                Some(Err(_)) => {
+                    state.due.remove(&section.part);
+                    state.texts.insert(section.name, Text { toml: String::new(), is_trusted: false });
+                }
                 None => {}
             }
         }
-        (state.config, state.due) = (config, SECTIONS.iter().map(|section| section.part).collect());
+        state.config = config;
         self.update(&mut state);
         self.diagnosis().into_iter().map(|problem| problem.text).collect()
     }
@@ -244,6 +249,9 @@ impl Settings {
                     .send_if_modified(|source| std::mem::replace(source, added.geo.clone()) != added.geo);
                 let mut settings = config.lists.clone();
                 let opened = added.geo.add_to(&mut settings.geo, &config.node.data);
+                if opened.is_err() {
+                    settings.geo = lists.settings().geo.clone();
+                }
                 lists.configure(settings);
                 opened?;
             }

@@ -95,8 +95,15 @@ impl Reloader {
             let (state, sockets) = &mut *self.state.lock().await;
             let (needs_driver, former) = (settings.is_some() || dns.is_some(), &state.anycast);
             // Routes and their speaker stay until a restart, even if the file no longer has them.
-            let has_announcer = former.bgp.is_some() || former.bird.is_some() || former.exabgp.is_some();
-            let mut settings = settings.or_else(|| has_announcer.then(|| former.clone())).unwrap_or_default();
+            let announces =
+                |one: &anycast::Settings| one.bgp.is_some() || one.bird.is_some() || one.exabgp.is_some();
+            let mut settings = match settings {
+                None if announces(former) => former.clone(),
+                Some(new) if announces(former) && !announces(&new) && new.routes.prefixes.is_empty() => {
+                    anycast::Settings { pops: new.pops, ..former.clone() }
+                }
+                settings => settings.unwrap_or_default(),
+            };
             settings.bgp = self.bgp.as_ref().map(Bgp::settings);
             *state = State::new(settings, dns.cloned(), port);
             if needs_driver && !self.is_driven.send_replace(true) && *self.draining.borrow() {
