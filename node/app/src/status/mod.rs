@@ -171,15 +171,20 @@ impl Reporter {
     /// Whether the node has had all services and certificates of the mesh. Losing the mesh later does not undo that, or a
     /// partition would take all nodes out of their load balancers.
     pub(crate) fn has_started(&self) -> bool {
-        let Some(mesh) = self.mesh.as_ref().filter(|_| !self.was_ready.load(Relaxed)) else { return true };
+        let is_ready = self.was_ready.load(Relaxed) || self.is_ready();
+        self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
+    }
+
+    fn is_ready(&self) -> bool {
+        let (has_places, is_overdue) =
+            (!self.settings.awaits_places(), self.clock.up_ms() > ISOLATED_READY_MS);
+        let Some(mesh) = &self.mesh else { return has_places || is_overdue };
         let is_alone = mesh.view.borrow().reachable().next().is_none();
         // A node that is cut off serves sooner than it asks for traffic.
         let is_current = self.trust.is_caught_up() && (!is_alone || self.trust.is_fenced(self.clock.up_ms()));
         let has_certificates = self.acme.has_compared() || is_alone;
-        let is_ready =
-            (is_current && self.records.is_followed() && !self.settings.awaits_places() && has_certificates)
-                || (self.clock.up_ms() > ISOLATED_READY_MS && !self.store.stamp().is_empty());
-        self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
+        (is_current && self.records.is_followed() && has_places && has_certificates)
+            || (is_overdue && !self.store.stamp().is_empty())
     }
 
     fn cache(&self) -> CacheStatus {
