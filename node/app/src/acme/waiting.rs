@@ -12,7 +12,10 @@ use super::{
     answers::{base_of, challenge_name},
     dns::resolver::{Resolver, is_within, plain},
 };
-use crate::anycast::dns::ZoneSettings;
+use crate::{
+    anycast::dns::ZoneSettings,
+    routing::{is_global, is_private},
+};
 
 /// A round of lookups follows the last after this time, and that for each of its hosts.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
@@ -85,7 +88,6 @@ impl Lookup {
         targets: &Targets,
     ) -> Option<Wait> {
         // Behind NAT the nodes do not know the address that leads to them.
-        let is_private = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if v4.is_private());
         let is_foreign = |found| targets.addresses.iter().any(|own| is_private(found) || !is_private(own));
         let (reason, mut records) = match (challenge, self.addresses.first()) {
             (Challenge::Dns01, _) if self.is_delegated => return None,
@@ -114,8 +116,9 @@ impl Targets {
             .find_map(|zone| steered_name(zone, host))
             .filter(|_| host.split('.').count() > 2);
         let records = self.delegation(host).or_else(|| Some(vec![format!("{host}. CNAME {}.", steered?)]));
-        records
-            .unwrap_or_else(|| self.addresses.iter().map(|address| address_record(host, address)).collect())
+        let has_global = self.addresses.iter().any(is_global);
+        let addresses = self.addresses.iter().filter(|address| is_global(address) || !has_global);
+        records.unwrap_or_else(|| addresses.map(|address| address_record(host, address)).collect())
     }
 
     fn for_challenge(&self, host: &str) -> Option<Vec<String>> {

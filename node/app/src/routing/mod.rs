@@ -39,7 +39,7 @@ use self::{
     drain_watcher::DrainWatcher, leave::DrainTiming, reloader::State, sockets::Sockets, warm_up::WarmUpGate,
 };
 pub(crate) use self::{
-    public::{is_global, public_addresses},
+    public::{is_global, is_private, public_addresses},
     reloader::DNS_PORT,
 };
 use crate::{

@@ -45,6 +45,10 @@ pub(crate) fn is_global(address: &IpAddr) -> bool {
     }
 }
 
+pub(crate) fn is_private(address: &IpAddr) -> bool {
+    !address.is_loopback() && !is_global(address)
+}
+
 #[test]
 fn a_node_prefers_a_global_address_of_each_family_that_it_listens_on() {
     fn list<T: std::str::FromStr>(text: &str) -> Vec<T> {

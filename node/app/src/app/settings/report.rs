@@ -120,10 +120,10 @@ impl Settings {
         };
         match section {
             "dns" => {
-                let is_private = |ip: &IpAddr| !ip.is_loopback() && !crate::routing::is_global(ip);
                 let nodes = Roster::of(&catalog).nodes.into_values();
-                let private = nodes
-                    .filter(|node| node.public.iter().flat_map(|public| &public.addresses).any(is_private));
+                let private = nodes.filter(|node| {
+                    node.public.iter().flat_map(|public| &public.addresses).any(crate::routing::is_private)
+                });
                 let remedy = "set `node.public_addresses` in its file, or addresses for its PoP";
                 let mut all = Vec::from_iter(
                     private.map(|node| format!("{} has a private address: {remedy}", node.claim.name)),
