@@ -187,7 +187,9 @@ pub fn segment_bytes(usable: u64) -> u64 {
 /// What the cap leaves to segments and records, beside an index whose files have this length.
 pub fn usable_bytes(settings: &Settings, index_bytes: u64) -> u64 {
     let (cap, overhead_max) = (settings.disk_bytes_max, Tuning::of(settings).overhead_bytes());
-    cap - (overhead_max / 4 + 2 * index_bytes).min(overhead_max).min(cap / 4)
+    // The write-ahead log takes a quarter, and preallocates. Tables are there twice during a compaction.
+    let tables = index_bytes.saturating_sub(overhead_max / 4);
+    cap - (overhead_max / 3 + 2 * tables).min(overhead_max).min(cap / 4)
 }
 
 /// A cap below four slices disables the disk tier.
