@@ -28,7 +28,11 @@ use starling_rocksdb::{
 };
 use tokio::sync::watch;
 
-use super::{super::errors::IndexError, FAMILIES, tuning::Tuning};
+use super::{
+    super::errors::IndexError,
+    FAMILIES,
+    tuning::{Resources, Tuning},
+};
 
 /// The content of the probe file.
 const PROBE: [u8; 4096] = [0; 4096];
@@ -43,7 +47,7 @@ pub(super) struct Opened(DB);
 pub(super) struct Handle {
     pub path: PathBuf,
     tuning: Tuning,
-    _buffers: starling_base::memory::Lease,
+    _resources: Resources,
     /// None: it was closed, and could not be opened again yet.
     db: RwLock<Option<Opened>>,
     /// The failure that blocks all further writes.
@@ -92,7 +96,7 @@ impl Handle {
         Ok(Self {
             path: path.to_owned(),
             tuning,
-            _buffers: tuning.charge(),
+            _resources: tuning.reserve()?,
             db: RwLock::new(Some(db)),
             failure: watch::Sender::new(None),
             reopened: Counter::default(),

@@ -4,9 +4,10 @@
 //! a large table would not fit a shard, and every lookup would read them again. Tables grow threefold from level to level,
 //! so the open ones cover some hundred million objects.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use rocksdb::{Cache, DBCompressionType, Options, SliceTransform};
+use parking_lot::Mutex;
+use rocksdb::{Cache, DBCompressionType, Env, Options, SliceTransform};
 use starling_base::{
     machine::Machine,
     memory::{Lease, Use, budget},
@@ -26,6 +27,15 @@ static BLOCK_CACHE: LazyLock<(Cache, Lease)> = LazyLock::new(|| {
     let bytes = cache_bytes(Machine::current());
     (Cache::new_lru_cache(bytes), budget().charge(Use::Cache, bytes as u64))
 });
+
+/// A token that each open index holds, and the most that were held at once.
+static OPEN: LazyLock<Mutex<(Arc<()>, usize)>> = LazyLock::new(Mutex::default);
+
+/// What one open index takes of the process.
+pub(super) struct Resources {
+    _buffers: Lease,
+    _counted: Arc<()>,
+}
 
 /// Sizes that follow the cap of the disk: RocksDB's log and newest tables must fit under a small cap, too.
 #[derive(Clone, Copy, Debug)]
@@ -52,9 +62,17 @@ impl Tuning {
         8 * self.buffer_bytes
     }
 
-    /// Takes the write buffers of one index from the memory budget.
-    pub(super) fn charge(self) -> Lease {
-        budget().charge(Use::Cache, 2 * self.buffer_bytes)
+    /// Charges the write buffers, and adds background threads. All databases of the process share those, and one on a hung
+    /// disk keeps as many as it has jobs. The token's own reference leaves a further share to the databases that are no index.
+    pub(super) fn reserve(self) -> Result<Resources, rocksdb::Error> {
+        let (mut env, mut open) = (Env::new()?, OPEN.lock());
+        let counted = Arc::clone(&open.0);
+        open.1 = open.1.max(Arc::strong_count(&counted));
+        // RocksDB gives a quarter of the jobs to flushes.
+        let flushes = (jobs_max() / 4).max(1);
+        env.set_high_priority_background_threads(open.1 as i32 * flushes);
+        env.set_low_priority_background_threads(open.1 as i32 * (jobs_max() - flushes));
+        Ok(Resources { _buffers: budget().charge(Use::Cache, 2 * self.buffer_bytes), _counted: counted })
     }
 
     pub(super) fn database(self) -> Options {
@@ -69,7 +87,7 @@ impl Tuning {
         let table_shards = machine.queues().min((machine.open_files / 16_384).max(1) as usize);
         options.set_max_open_files(192 * table_shards as i32);
         options.set_table_cache_num_shard_bits(table_shards.ilog2() as i32);
-        options.set_max_background_jobs(machine.queues().clamp(2, 8) as i32);
+        options.set_max_background_jobs(jobs_max());
         options.set_max_log_file_size(self.buffer_bytes.min(1 << 20) as usize);
         options.set_keep_log_file_num(2);
         options
@@ -99,6 +117,10 @@ impl Tuning {
         options.set_block_based_table_factory(&blocks);
         options
     }
+}
+
+fn jobs_max() -> i32 {
+    Machine::current().queues().clamp(2, 8) as i32
 }
 
 fn cache_bytes(machine: Machine) -> usize {
