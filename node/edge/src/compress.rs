@@ -104,7 +104,7 @@ pub fn sibling<'v>(variants: &'v Variants, object: &Object, coding: Coding) -> O
             && sibling.head.vary == object.head.vary
             && sibling.head.request_ms == object.head.request_ms
             && sibling.head.response_ms == object.head.response_ms
-            && sibling.body.is_here_or_arriving()
+            && sibling.body.is_intact()
     })
 }
 

@@ -183,7 +183,7 @@ impl Fill {
             stored = stored.filter(|object| self.exchange().purged(object) != Purged::Hard);
             let mut forward = Cow::Borrowed(&*self.forward);
             let condition = stored.as_ref().filter(|object| {
-                (object.body.is_here_or_arriving() || blocks::is_resumable(&self.service, object))
+                (object.body.is_intact() || blocks::is_resumable(&self.service, object))
                     && self.may_validate(&object.head)
                     && validate::add_validators(&object.head, &mut forward.to_mut().headers)
             });

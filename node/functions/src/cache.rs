@@ -76,6 +76,7 @@ impl<'a> Cache<'a> {
         let is_usable = |object: &Arc<Object>| {
             vary::matches(&object.head, &self.request.fields)
                 && object.body.is_whole()
+                && object.body.is_intact()
                 && self.running.call.may_serve(object)
                 && self.slot.as_ref().is_none_or(|slot| self.running.call.may_read(slot, object))
         };

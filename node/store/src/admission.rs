@@ -77,7 +77,8 @@ impl Tiers {
             }
         };
         if let Some(disk) = self.count(Item::head(key), bytes, service, body) {
-            disk.offer(Promoted::Small { key: *key, bytes });
+            // The evictor frees room for one slice, not for any number of variants.
+            disk.offer(Promoted::Small { key: *key, bytes: bytes.min(self.settings.slice_bytes.into()) });
         }
     }
 

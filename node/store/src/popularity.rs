@@ -72,6 +72,8 @@ enum State {
     Single,
     Repeated,
     Promoted,
+    /// No request promotes it.
+    Exempt,
 }
 
 impl Item {
@@ -107,7 +109,7 @@ impl Popularity {
             (entry.score, entry.idle) = ((entry.score + REQUEST).min(SCORE_MAX), 0);
             match entry.score {
                 REQUEST => self.add(&self.first_requests, bytes),
-                POPULAR.. => entry.state = State::Promoted,
+                POPULAR.. if before != State::Exempt => entry.state = State::Promoted,
                 _ if before == State::Single => entry.state = State::Repeated,
                 _ => {}
             }
@@ -123,7 +125,7 @@ impl Popularity {
 
     /// Keeps requests from promoting an item that belongs on another node's disk.
     pub(crate) fn exempt(&self, item: Item) {
-        self.with(item, true, |entry| entry.state = State::Promoted);
+        self.with(item, true, |entry| entry.state = State::Exempt);
     }
 
     /// Whether a full disk admits the item.
@@ -147,7 +149,7 @@ impl Popularity {
     /// Notes that the item has left the disk, so that it can be promoted again.
     pub fn evicted(&self, item: Item) {
         self.with(item, false, |entry| {
-            if entry.state == State::Promoted {
+            if entry.state != State::Single {
                 entry.state = State::Repeated;
             }
         });
@@ -176,12 +178,18 @@ impl Popularity {
     }
 }
 
+impl Entry {
+    fn is_single(&self) -> bool {
+        self.state == State::Single || (self.state == State::Exempt && self.score <= REQUEST)
+    }
+}
+
 impl Shard {
     #[cold]
     fn age(&mut self, promotions: u32, first_requests: u32) {
         let factor = (-(promotions as f32) / HALF_LIFE_TICKS).exp2();
         self.entries.retain(|_, entry| {
-            let is_single = entry.state == State::Single;
+            let is_single = entry.is_single();
             let ticks = if is_single { first_requests } else { promotions };
             entry.idle = entry.idle.saturating_add(ticks.try_into().unwrap_or(u8::MAX));
             entry.score = (f32::from(entry.score) * factor).round() as u16;
@@ -193,7 +201,7 @@ impl Shard {
     fn insert(&mut self, hash: u32, entries_max: usize) -> &mut Entry {
         if self.entries.len() >= entries_max {
             while self.entries.len() > entries_max / 8 * 7 {
-                match self.entries.values().filter(|entry| entry.state == State::Single).count() {
+                match self.entries.values().filter(|entry| entry.is_single()).count() {
                     singles if singles >= entries_max / 4 => self.age(0, 4),
                     _ => self.age(4, 0),
                 }
@@ -218,6 +226,10 @@ mod tests {
             popularity.set_capacity(capacity);
             assert_eq!([0; 3].map(|_| popularity.count(item(0), 4_096)), [false, true, false]);
             assert!((1..300_000).all(|number| !popularity.count(item(number), 4_096)));
+            for copy in (300_000..600_000).map(item) {
+                popularity.exempt(copy);
+                popularity.count(copy, 4_096);
+            }
             assert!(popularity.survives(item(0)) && !popularity.count(item(1), 4_096));
             let entries: usize = popularity.shards.iter().map(|shard| shard.lock().entries.len()).sum();
             assert!(entries as u64 * ENTRY_BYTES <= 1 << 20);

@@ -124,6 +124,12 @@ impl Body {
         self.on(|_| true, |extents| extents.is_arriving() || extents.is_whole())
     }
 
+    /// Whether each byte is here or coming. Unlike the above, this notices slices that both tiers have dropped.
+    #[doc(hidden)]
+    pub fn is_intact(&self) -> bool {
+        self.first_gap(0..u64::MAX).is_none()
+    }
+
     /// The whole body, if it is a single buffer in memory.
     pub fn inline(&self) -> Option<Bytes> {
         self.0.whole.get().cloned()
