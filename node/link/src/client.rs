@@ -263,7 +263,7 @@ impl Inner {
         };
         let (framed, first) = timeout(within, self.put(outbound))
             .await
-            .unwrap_or_else(|_| Err(self.failed(&peer, AskErrorKind::Silent)))?;
+            .unwrap_or_else(|_| Err(self.timed_out(&peer, within)))?;
         let (link, address) = (self.clone(), to.address);
         let mut request = InFlight {
             link,
@@ -384,6 +384,7 @@ impl Inner {
                         return Err(self.failed(peer, AskErrorKind::Silent));
                     }
                 }
+                Err(AskErrorKind::Silent) => return Err(self.timed_out(peer, outbound.within)),
                 Err(kind) => return Err(self.failed(peer, kind)),
             }
         }
@@ -436,6 +437,15 @@ impl Inner {
         let first = framed.next(Expect::Hello).await;
         let checked = self.auth.authenticate(first, id, address);
         checked.map(drop).map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))
+    }
+
+    /// A deadline far below the time that a peer has to accept a request proves nothing about its health.
+    fn timed_out(&self, peer: &PeerEntry, within: Duration) -> AskError {
+        if within >= self.settings.ack_timeout / 8 {
+            return self.failed(peer, AskErrorKind::Silent);
+        }
+        peer.counters.failed(&AskErrorKind::Silent);
+        AskErrorKind::Silent.of(peer.id)
     }
 
     /// Counts and reports a failure.

@@ -67,3 +67,13 @@ async fn a_peer_may_mix_control_calls_and_fetches_on_one_connection() {
     }
     assert_eq!(client.entry_of(&server).counters.connects.get(), 1);
 }
+
+#[tokio::test]
+async fn a_call_with_a_very_short_deadline_does_not_discredit_its_peer() {
+    let (mut client, server) = (Node::start().await, Node::start().await);
+    for (within, is_reported) in [(settings().ack_timeout / 100, false), (settings().ack_timeout / 4, true)] {
+        let error = client.link.call(server.peer(Carrier::Tcp), wire::Call::Head, within).await.unwrap_err();
+        assert_eq!(error.kind, AskErrorKind::Silent);
+        assert_eq!(client.events.reports.try_recv().is_ok(), is_reported);
+    }
+}
