@@ -506,8 +506,9 @@ impl Store {
         let Inner { tiers, disks, health, tasks, stop, .. } = &*self.0;
         stop.cancel();
         tasks.close();
+        disks.close().await;
         let close = async {
-            disks.close().await;
+            disks.close_ledger().await;
             tasks.wait().await;
             let tiers = tiers.clone();
             if let Ok(Err(error)) = spawn_blocking(move || tiers.index.flush()).await {
@@ -532,7 +533,10 @@ impl Store {
             return Some(variants);
         }
         let (gone, kept): (Vec<_>, Vec<_>) = variants.objects.iter().cloned().partition(is_gone);
-        gone.iter().for_each(|object| self.0.tiers.drop_from_memory(object));
+        for object in &gone {
+            self.0.tiers.outdate_replaced(object);
+            self.0.tiers.drop_from_memory(object);
+        }
         (!kept.is_empty()).then(|| Arc::new(Variants::new(kept)))
     }
 }

@@ -125,6 +125,7 @@ async fn a_disk_begins_empty_under_logs_that_lack_its_purges() {
         if logs == "cut" {
             machine.set(&store, &[]).await;
             store.0.disks.close().await;
+            store.0.disks.close_ledger().await;
         }
         if logs != "new" {
             copy(&data, &other);
@@ -196,6 +197,7 @@ async fn a_data_directory_that_hung_until_a_crash_returns_no_invalidated_object(
     store.invalidate(&Key::of("old")).await;
     until("it lags", async || !store.0.tiers.volumes.open()[0].is_up_to_date()).await;
     store.0.disks.close().await;
+    store.0.disks.close_ledger().await;
     copy(&machine.0.path().join("data"), &machine.0.path().join("crashed"));
     hang.end();
     assert!(on_disk(&machine.open("crashed", 16 << 20, &["a"]).await, "old").await.is_none());

@@ -34,7 +34,7 @@ pub(crate) use self::{
 pub use status::DiskStatus;
 
 use self::{member::Member, outdated::ALL_BODIES, slot::Slot};
-use crate::{Body, CLOSE_TIMEOUT, DiskSettings, VolumeSettings, purges::Purges, tiers::Tiers};
+use crate::{Body, CLOSE_TIMEOUT, CachedHead, DiskSettings, VolumeSettings, purges::Purges, tiers::Tiers};
 
 /// A node starts without the disks that take longer to open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -209,14 +209,26 @@ impl Disks {
         }
     }
 
-    /// Closes the disks that answer, and records what each one has missed.
+    /// Closes the disks that answer.
     pub async fn close(self: &Arc<Self>) {
         self.tasks.close();
         self.configure(&[]);
         let (slots, deadline) = (self.slots.lock().clone(), Instant::now() + CLOSE_TIMEOUT / 2);
-        for slot in slots {
+        for slot in &slots {
             let _ = timeout_at(deadline, slot.closed.cancelled()).await;
         }
+        if slots.iter().any(|slot| !slot.closed.is_cancelled()) {
+            // The records in a hung disk's queue are never written. Their objects are pinned in memory.
+            for (_, held) in self.tiers.memory.heads().flatten() {
+                if let CachedHead::Ready(variants) = held {
+                    variants.objects.iter().for_each(|object| self.tiers.outdate_replaced(object));
+                }
+            }
+        }
+    }
+
+    /// Records in the data directory what each disk has missed.
+    pub async fn close_ledger(&self) {
         self.ledger.close(&self.tiers).await;
     }
 

@@ -141,8 +141,9 @@ async fn under_load_and_purges_one_of_three_disks_fails_hangs_fills_and_returns(
         {
             let (on_b, others) = site.warm(&node, &machine, state).await;
             machine.run(&format!("sync -f b; {fault}")).await;
-            let (read, rest) = on_b.split_at(on_b.len() / 3);
-            let (changed, untouched) = rest.split_at(rest.len() / 2);
+            // The records of the last files may not be written yet.
+            let (untouched, rest) = on_b.split_at(on_b.len() / 3);
+            let (changed, read) = rest.split_at(rest.len() / 2);
             site.read(&node, read).await;
             assert_eq!(site.read(&node, &others).await, 0, "{state}: the other disks still have hits");
             disk_is(&node, &b, state).await;
