@@ -26,17 +26,17 @@ const HEAD_BYTES: u64 = 512;
 const TICKS_PER_CAPACITY: u128 = 16;
 /// Nothing fades while all that was ever promoted fits on the disks with ease.
 const GRACE_TICKS: u32 = 12;
-const HALF_LIFE_TICKS: f32 = 16.0;
+const HALF_LIFE_TICKS: f32 = 12.0;
 /// A single request is remembered for so many ticks of its clock.
 const SINGLE_TICKS: u8 = 32;
 
 /// Scores, in hundredths of a request.
 const REQUEST: u16 = 100;
 const SCORE_MAX: u16 = 15 * REQUEST;
-const POPULAR: u16 = 190;
+const POPULAR: u16 = 185;
 const FORGOTTEN: u16 = 25;
 /// An item survives eviction with one of these scores, if it has been idle for fewer ticks than this.
-const SURVIVORS: [(u16, u8); 2] = [(POPULAR, 2), (265, 8)];
+const SURVIVORS: [(u16, u8); 2] = [(POPULAR, 2), (3 * REQUEST, 8)];
 
 /// What is counted: a key with its small bodies, or a block of a long body. Its count outlasts purges and new versions.
 #[derive(Clone, Copy, Debug)]
