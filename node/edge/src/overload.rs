@@ -13,6 +13,7 @@ use std::{
 
 use http::StatusCode;
 use starling_base::machine::Machine;
+use starling_base::memory::{Use, budget};
 use starling_base::metrics::{Counter, usage_percent};
 use starling_rules::rate::{Rate, mix_address, network_of};
 
@@ -72,7 +73,10 @@ impl Overload {
     /// The level of the node's own resources.
     pub fn level(&self) -> f64 {
         let misses = 100 * self.misses.load(Relaxed) / self.misses_max.load(Relaxed);
-        level(misses as u64, 50, 100).max(f64::from(self.of_process.load(Relaxed)) / 1_000.0)
+        let bodies = 100 * budget().used_bytes(Use::Bodies) / budget().use_bytes_max().max(1);
+        level(misses as u64, 50, 100)
+            .max(level(bodies, 90, 110))
+            .max(f64::from(self.of_process.load(Relaxed)) / 1_000.0)
     }
 }
 

@@ -49,6 +49,11 @@ struct Entry {
     _loan: Loan,
 }
 
+/// Whether bodies hold half of what the memory budget allows them. Fills then keep as little as they can.
+pub(super) fn is_memory_short() -> bool {
+    budget().used_bytes(Use::Bodies) > budget().allowed_bytes(Use::Bodies) / 2
+}
+
 impl Transit {
     pub fn new(slice_bytes: u32) -> Self {
         Self::on(Machine::current(), budget().room_bytes(), slice_bytes)

@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::transit::Loan;
+use crate::transit::{Loan, is_memory_short};
 
 const QUEUED_SLICES_MAX: usize = 8;
 /// A fill waits this long for a first reader. A `HEAD` or a background refresh has none.
@@ -66,6 +66,12 @@ impl Feed {
                 .ok()
                 .and_then(Result::ok)
                 .map_or(Self::Over, Self::Taken);
+        }
+        if let Self::Taken(queue) = self
+            && is_memory_short()
+        {
+            // This waits until the queue is empty.
+            drop(queue.slices.reserve_many(QUEUED_SLICES_MAX).await);
         }
         if let Self::Taken(queue) = self
             && end > queue.start

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use starling_base::memory::{Lease, Use, budget};
 use tokio::time::Instant;
 
 use super::{
@@ -41,6 +42,8 @@ pub struct BodyWriter {
     window: VecDeque<Arc<SliceBuf>>,
     pub(super) feed: Option<Feed>,
     is_paced: bool,
+    /// For the slice that is being filled or sealed.
+    lease: Lease,
     admission: Admission,
     is_resumable: bool,
     /// The disk has refused some of it for that reason.
@@ -70,6 +73,7 @@ impl BodyWriter {
             window,
             feed: None,
             is_paced: false,
+            lease: budget().lease(Use::Bodies),
             admission: Admission::Prefill,
             is_resumable: false,
             was_unpopular: false,
@@ -174,6 +178,7 @@ impl BodyWriter {
             return Err(WriteError::TooLarge { limit: self.tiers.settings.object_bytes_max });
         }
         let slice_bytes = u64::from(self.tiers.settings.slice_bytes);
+        self.lease.set((end - self.range.start).min(slice_bytes));
         while !chunk.is_empty() {
             self.open();
             let room = slice_bytes - self.position % slice_bytes;

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | is a whole body | its head |
 //! | can be fetched again | [`crate::transit`] |
-//! | any other | the first reader's queue, which paces the fill. With further readers it is written after all. |
+//! | any other | the first reader's queue, which paces the fill. With further readers or little memory, it is written after all. |
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use crate::{
     disk::{Disk, Permit, Skip, Urgency},
     memory::SliceBuf,
     popularity::Item,
+    transit::is_memory_short,
 };
 
 impl BodyWriter {
@@ -131,12 +132,13 @@ impl BodyWriter {
         let disk = self.disk();
         if let Some(feed) = self.feed.as_mut().filter(|_| self.is_paced) {
             let lend = || self.tiers.transit.of(self.body.id()).lend(buf.clone());
-            let has_followers = tokio::select! {
-                biased;
-                () = self.body.wait(|extents| extents.followers > 0), if has_disk => true,
-                () = feed.keep(self.position, lend()) => false,
-            };
-            if has_followers {
+            let needs_disk = (has_disk && skip != Skip::Budget && is_memory_short())
+                || tokio::select! {
+                    biased;
+                    () = self.body.wait(|extents| extents.followers > 0), if has_disk => true,
+                    () = feed.keep(self.position, lend()) => false,
+                };
+            if needs_disk {
                 if let Ok(disk) = disk
                     && let Ok(permit) = disk.reserve(self.position - start, Urgency::Needed).await
                     && disk.write_slice(&self.body, start, &buf, false, permit).is_ok()
@@ -147,7 +149,8 @@ impl BodyWriter {
             }
         }
         self.window.push_back(buf);
-        self.window.drain(..self.window.len().saturating_sub(self.tiers.window_slices()));
+        let kept = if is_memory_short() { 2 } else { self.tiers.window_slices() };
+        self.window.drain(..self.window.len().saturating_sub(kept));
         Err(skip)
     }
 
