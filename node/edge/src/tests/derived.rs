@@ -160,9 +160,13 @@ async fn a_full_pool_and_too_many_variants_send_the_original_and_store_nothing()
     mesh.origin.put("/a.png", picture(8));
     let is_withheld =
         |fetched: Fetched| size(&fetched) == (64, 8) && fetched.field("cache-control") == "no-store";
-    let reservations = Vec::from_iter(std::iter::from_fn(|| mesh.edges[0].0.pool.reserve()));
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(600);
+    let jobs = Vec::from_iter((0..5_000).map(|_| {
+        let mut turn = Box::pin(starling_base::pool::Class::Codecs.turn(deadline));
+        (futures_util::FutureExt::now_or_never(&mut turn), turn)
+    }));
     assert!(is_withheld(mesh.get(0, VARIANT).await));
-    drop(reservations);
+    drop(jobs);
     for width in [8, 16, 24] {
         assert_eq!(size(&mesh.get(0, &format!("/cdn-cgi/image/w={width}/a.png")).await).0, width);
     }
