@@ -147,7 +147,9 @@ impl Budget {
         let taken = others.map(|(other, _)| self.used_bytes(*other).max(room / 32)).sum();
         // Searches keep what they get, and only save time with it.
         let bytes_max = if purpose == Use::Searches { room / 8 } else { self.use_bytes_max() };
-        room.saturating_sub(taken).max(room / 32).min(bytes_max)
+        // Load on other services must not blind the firewall. The reserve covers the difference.
+        let sure = if purpose == Use::Firewall { room / 8 } else { room / 32 };
+        room.saturating_sub(taken).max(sure).min(bytes_max)
     }
 
     /// Counts work that was refused or ended for lack of memory. Leases count their own refusals.

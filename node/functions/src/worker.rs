@@ -303,8 +303,8 @@ impl Worker {
             let (of_all, slack) = (budget.used_bytes(Use::Functions), budget.room_bytes() / 8);
             let is_overdrawn = of_all > budget.allowed_bytes(Use::Functions) + slack;
             // What the node has just freed is still with its allocator, where no other process can use it.
-            let is_at_limit = || has_grown && bytes > slack && usage_percent().0 >= MEMORY_PERCENT_MAX;
-            if bytes * host.workers.get() >= of_all && (is_overdrawn || is_at_limit()) {
+            let is_at_limit = || bytes > slack && usage_percent().0 >= MEMORY_PERCENT_MAX;
+            if has_grown && bytes * host.workers.get() >= of_all && (is_overdrawn || is_at_limit()) {
                 budget.note_refusal(Use::Functions);
                 // No other worker must end for the same lack.
                 lease.set(0);

@@ -18,7 +18,10 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_admin::settings::{self, Departure, DepartureState};
-use starling_base::tasks::{Supervisor, Tasks, spawn_blocking};
+use starling_base::{
+    memory::patterns::accepted,
+    tasks::{Supervisor, Tasks, spawn_blocking},
+};
 use starling_proto::{
     purge::kinds::{Reader, SETTING},
     roster::Public,
@@ -141,7 +144,7 @@ impl Settings {
         config.node = state.config.node.clone();
         state.due.extend(SECTIONS.iter().map(|section| section.part));
         for section in &SECTIONS {
-            match state.texts.get(section.name).map(|text| section.apply(&config, Some(text))) {
+            match state.texts.get(section.name).map(|text| accepted(|| section.apply(&config, Some(text)))) {
                 Some(Ok(next)) => config = next,
                 // Its part stays as it is. The empty text differs from the mesh's, which is thus read again.
                 Some(Err(_)) => {
@@ -224,7 +227,7 @@ impl Settings {
         if state.texts.get(section.name) == text.as_ref() {
             return None;
         }
-        match section.apply(&state.config, text.as_ref()) {
+        match accepted(|| section.apply(&state.config, text.as_ref())) {
             Ok(config) => state.config = config,
             Err(error) => {
                 let text = format!("the node cannot use `{}`", error.problems[0].key);

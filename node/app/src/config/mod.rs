@@ -120,7 +120,8 @@ impl Sources {
 /// Reads and checks a whole configuration.
 pub fn load(sources: &Sources) -> Result<Config, ConfigError> {
     let (name, text) = file(sources)?;
-    parse(&name, &text, sources)
+    // A file that an earlier release has run must not keep the node down.
+    starling_base::memory::patterns::accepted(|| parse(&name, &text, sources))
 }
 
 /// Reads only what a sidecar needs. Its user may be unable to read the node's secrets, and it must start even if a service

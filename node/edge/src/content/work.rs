@@ -25,7 +25,10 @@ const AHEAD_BYTES: u64 = 64 << 20;
 /// Waits until an original of this length may be read. `None` if that takes too long.
 pub(super) async fn admit(bytes: u64) -> Option<Lease> {
     let mut lease = budget().lease(Use::Originals);
-    lease.wait_for(bytes, ahead_bytes(), Instant::now() + WAIT_MAX).await.then_some(lease)
+    lease
+        .wait_for(bytes, ahead_bytes().max(bytes + ahead_bytes() / 2), Instant::now() + WAIT_MAX)
+        .await
+        .then_some(lease)
 }
 
 /// Reads an original for as long as the lease can grow with it. Also returns how many bytes it has read.

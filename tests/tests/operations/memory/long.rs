@@ -57,7 +57,11 @@ async fn a_soak_keeps_memory_and_descriptors_flat() {
         every(2_000, end, async |round| {
             let (name, format) =
                 (if round.is_multiple_of(5) { "large" } else { "photo" }, ["webp", "jpeg", "png"][round % 3]);
-            let variant = fetch("site", format!("/cdn-cgi/image/w=320,f={format}/{name}/{round}.png")).await;
+            let variant = fetch(
+                "site",
+                format!("/cdn-cgi/image/trim.width=640,trim.height=480,w=320,f={format}/{name}/{round}.png"),
+            )
+            .await;
             variants.set(variants.get() + u64::from(variant.header("cache-control") != Some("no-store")));
             node.send(get("site", "/huge/a.png?width=1920")).await.expect_status(413);
         }),

@@ -153,6 +153,26 @@ async fn many_streams_get_a_cheaper_coding() {
     assert_eq!(codings, ["br", "gzip", ""]);
 }
 
+/// Without a disk and without ranges, only memory can keep what a visitor has not read yet.
+#[tokio::test]
+async fn paused_downloads_fit_or_are_refused() {
+    let (group, origin) = (Group::new(LIMIT_BYTES), origin_of(content(1, 8 << 20)).await);
+    let node =
+        builder(&group, &origin, &[("site", "")]).args(&["--set", "store.disk_bytes_max=0"]).start().await;
+    let mut connections = Vec::new();
+    for number in 0..250 {
+        let mut connection = node.connect().await;
+        let head = connection.begin(&get("site", &format!("/{number}"))).await.unwrap();
+        assert!(head.status == 200 || head.joined("cache-status").contains("overloaded"));
+        if head.status == 200 {
+            connection.read_exactly(MIB, &mut |_| ()).await.unwrap();
+            connections.push(connection);
+        }
+    }
+    connections.last_mut().unwrap().read_exactly(7 * MIB, &mut |_| ()).await.unwrap();
+    assert_eq!(group.kills(), 0);
+}
+
 #[tokio::test]
 async fn a_cache_that_is_larger_than_the_budget_is_lowered() {
     let (group, origin) = (Group::new(LIMIT_BYTES), origin_of(Bytes::new()).await);
