@@ -11,14 +11,15 @@ fn of_512_mib() -> (&'static Budget, Lease) {
 }
 
 #[test]
-fn greedy_uses_stay_within_the_budget_and_starve_no_other() {
+fn greedy_uses_are_bounded_and_starve_no_other() {
     let (budget, _cache) = of_512_mib();
     let mut leases: Vec<_> = USES[1..].iter().map(|(purpose, _)| budget.lease(*purpose)).collect();
     for lease in &mut leases {
         while lease.grow_to(lease.bytes() + MIB) {}
     }
-    assert_eq!(leases.iter().map(|lease| lease.bytes() / MIB).collect::<Vec<_>>(), [168, 21, 7, 7, 7, 7, 7]);
-    assert_eq!(budget.uses().map(|(_, bytes)| bytes).sum::<u64>(), budget.bytes());
+    assert_eq!(leases.iter().map(|lease| lease.bytes() / MIB).collect::<Vec<_>>(), [168, 21, 7, 7, 7, 28, 7]);
+    // Only the firewall may draw on the reserve.
+    assert_eq!(budget.uses().map(|(_, bytes)| bytes).sum::<u64>(), budget.bytes() + 21 * MIB);
     leases.clear();
     assert_eq!(budget.uses().map(|(_, bytes)| bytes).sum::<u64>(), 128 * MIB);
 }
