@@ -13,6 +13,7 @@ use crate::{
     memory::SliceBuf,
     popularity::Item,
     tiers::Tiers,
+    transit::Loan,
 };
 
 /// What a fill asks of the disk. None of these overrides the write budget.
@@ -32,11 +33,9 @@ pub enum Admission {
 /// What a request has promoted while it may be only in memory.
 pub(crate) enum Promoted {
     /// The bodies that stay with the heads of a key.
-    Small {
-        key: Key,
-        bytes: u64,
-    },
-    Block(Arc<Object>, Range<u64>),
+    Small { key: Key, bytes: u64 },
+    /// The loans keep its slices until the disk has room.
+    Block(Arc<Object>, Range<u64>, Vec<Loan>),
 }
 
 impl Tiers {
@@ -93,9 +92,13 @@ impl Tiers {
             let (item, start) = (Item::block(&object.key, object.coding, index), index * block);
             let bytes = total.map_or(block, |total| total.saturating_sub(start).min(block));
             if let Some(disk) = self.count(item, bytes, &object.service, body.id())
-                && !body.unwritten(start..start + block).is_empty()
+                && let slices = body.unwritten(start..start + block)
+                && !slices.is_empty()
             {
-                disk.offer(Promoted::Block(object.clone(), start..start + block));
+                let transit = self.transit.of(body.id());
+                let loans =
+                    slices.into_iter().filter(|_| !transit.is_crowded()).map(|(_, buf)| transit.lend(buf));
+                disk.offer(Promoted::Block(object.clone(), start..start + block, loans.collect()));
             }
         }
     }
@@ -127,7 +130,7 @@ impl Disk {
                 let permit = self.reserve(bytes, Urgency::Prefill).await?;
                 self.try_send(Job::Admit { key, permit });
             }
-            Promoted::Block(object, range) => {
+            Promoted::Block(object, range, _loans) => {
                 for (start, buf) in object.body.unwritten(range) {
                     let permit = self.reserve(buf.as_slice().len() as u64, Urgency::Prefill).await?;
                     self.write_slice(&object.body, start, &buf, false, permit)?;
