@@ -154,11 +154,12 @@ async fn a_full_disk_takes_what_is_requested_twice_or_prefilled() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shield_writes_a_scan_and_keeps_its_favourites() {
     let library = Library::start(6 * MIB).await;
-    let mesh = Mesh::builder().node("shield", "eu", "lon").cache("edge", "eu", "ams");
+    let mesh = Mesh::builder().pop("eu", "lon", 1).pop("eu", "ams", 1);
     let mesh = mesh.toml(&library.services()).args(&SIZES).patient().start().await;
-    mesh.led("eu", 1).await;
+    let voter = mesh.led("eu", 1).await;
     mesh.converged().await;
-    let (shield, edge) = (mesh.node("shield"), mesh.node("edge"));
+    let (shield, edge) =
+        (mesh.node(&voter), mesh.running().find(|node| node.name() != voter).expect("another"));
     library.play(shield, &favourites(), 2).await;
     library.scan(shield, "b", 3 * DISK).await;
     let new = targets("b", 2 * MIB, 0..1);
