@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use starling_base::machine::cores;
 use starling_proto::{
     settings::Section,
     traffic::{
@@ -55,7 +56,7 @@ starling_proto::settings! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Capacity {
         /// The node can carry this much load, in a unit that all PoPs share.
-        units as "capacity": u64 = number(1..=NODE_CAPACITY_MAX).computed("1000 per core", || 1000 * cores()),
+        units as "capacity": u64 = number(1..=NODE_CAPACITY_MAX).computed("1000 per core", || 1000 * cores() as u64),
         limits: Limits = flatten(),
     }
 
@@ -209,8 +210,4 @@ impl PlaceKeys {
         let places = Places { ipv4, ipv6, location: latitude.zip(longitude), clients };
         Some((PopName::new(name.region, name.pop), places))
     }
-}
-
-fn cores() -> u64 {
-    std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
 }

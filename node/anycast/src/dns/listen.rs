@@ -4,7 +4,6 @@ use std::{
     io,
     net::{SocketAddr, UdpSocket as StdSocket},
     sync::Arc,
-    thread::available_parallelism,
 };
 
 use starling_base::{listen, tasks::Tasks};
@@ -31,7 +30,7 @@ pub struct Listeners {
 impl Listeners {
     pub(super) fn bind(settings: &Settings, answerer: Arc<Answerer>) -> Result<Self, BindError> {
         let udp_sockets = match settings.udp_sockets {
-            0 => available_parallelism().map_or(1, usize::from),
+            0 => starling_base::machine::cores(),
             count => count,
         };
         let bind = |&address: &SocketAddr| {

@@ -2,10 +2,7 @@
 
 mod queue_delay;
 
-use std::{
-    sync::LazyLock,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use starling_proto::{
@@ -31,10 +28,6 @@ const SAMPLE_MIN: Duration = Duration::from_millis(250);
 const DISK_ERROR_WINDOW: Duration = Duration::from_secs(30);
 /// Ticks of a second in `/proc/self/stat`: `USER_HZ`, which Linux keeps at 100 for all programs.
 const TICKS_PER_S: u64 = 100;
-
-/// Each question would read several files of the cgroup.
-static PROCESSORS: LazyLock<u64> =
-    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |count| count.get() as u64));
 
 /// The sources of the node's load and health.
 pub struct NodeStats {
@@ -181,7 +174,10 @@ impl Sample {
 
         let before = &self.totals;
         let rates = Rates {
-            cpu_permille: permille(per_s(totals.cpu_ticks, before.cpu_ticks), TICKS_PER_S * *PROCESSORS),
+            cpu_permille: permille(
+                per_s(totals.cpu_ticks, before.cpu_ticks),
+                TICKS_PER_S * starling_base::machine::cores() as u64,
+            ),
             requests: clamped(per_s(totals.requests, before.requests)),
             sent_bytes: per_s(totals.sent_bytes, before.sent_bytes),
         };
