@@ -126,9 +126,9 @@ impl Budget {
         self.bytes() - self.used_bytes(Use::Cache).min(self.cache_bytes_max())
     }
 
-    /// The most that one use gets.
+    /// The most that one use gets: the room without what the others are sure of.
     pub fn use_bytes_max(&self) -> u64 {
-        self.room_bytes() / 4 * 3
+        self.room_bytes() / 32 * 23
     }
 
     pub fn used_bytes(&self, purpose: Use) -> u64 {
@@ -144,12 +144,12 @@ impl Budget {
     pub fn allowed_bytes(&self, purpose: Use) -> u64 {
         let room = self.room_bytes();
         let others = USES.iter().filter(|(other, _)| ![Use::Cache, purpose].contains(other));
-        let taken = others.map(|(other, _)| self.used_bytes(*other).max(room / 32)).sum();
+        // Load on other services must not blind the firewall.
+        let sure = |purpose| if purpose == Use::Firewall { room / 8 } else { room / 32 };
+        let taken = others.map(|(other, _)| self.used_bytes(*other).max(sure(*other))).sum();
         // Searches keep what they get, and only save time with it.
         let bytes_max = if purpose == Use::Searches { room / 8 } else { self.use_bytes_max() };
-        // Load on other services must not blind the firewall. The reserve covers the difference.
-        let sure = if purpose == Use::Firewall { room / 8 } else { room / 32 };
-        room.saturating_sub(taken).max(sure).min(bytes_max)
+        room.saturating_sub(taken).max(sure(purpose)).min(bytes_max)
     }
 
     /// Counts work that was refused or ended for lack of memory. Leases count their own refusals.

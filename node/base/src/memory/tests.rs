@@ -17,9 +17,8 @@ fn greedy_uses_are_bounded_and_starve_no_other() {
     for lease in &mut leases {
         while lease.grow_to(lease.bytes() + MIB) {}
     }
-    assert_eq!(leases.iter().map(|lease| lease.bytes() / MIB).collect::<Vec<_>>(), [168, 21, 7, 7, 7, 28, 7]);
-    // Only the firewall may draw on the reserve.
-    assert_eq!(budget.uses().map(|(_, bytes)| bytes).sum::<u64>(), budget.bytes() + 21 * MIB);
+    assert_eq!(leases.iter().map(|lease| lease.bytes() / MIB).collect::<Vec<_>>(), [161, 7, 7, 7, 7, 28, 7]);
+    assert_eq!(budget.uses().map(|(_, bytes)| bytes).sum::<u64>(), budget.bytes());
     leases.clear();
     assert_eq!(budget.uses().map(|(_, bytes)| bytes).sum::<u64>(), 128 * MIB);
 }
