@@ -85,6 +85,8 @@ struct State {
     config: Config,
     /// The texts of the mesh that are part of `config`.
     texts: BTreeMap<&'static str, Text>,
+    /// The sections that `config` has lost in a reload, and that are read again.
+    unread: BTreeSet<&'static str>,
     /// The parts that have not taken their sections yet.
     due: BTreeSet<Part>,
     /// The `[acme]` from `cluster create` or `join`, which holds until the mesh has a record.
@@ -119,6 +121,7 @@ impl Settings {
             state: Mutex::new(State {
                 config: config.clone(),
                 texts: BTreeMap::new(),
+                unread: BTreeSet::new(),
                 due,
                 first_acme: first_acme.clone(),
             }),
@@ -146,10 +149,10 @@ impl Settings {
         for section in &SECTIONS {
             match state.texts.get(section.name).map(|text| accepted(|| section.apply(&config, Some(text)))) {
                 Some(Ok(next)) => config = next,
-                // Its part stays as it is. The empty text differs from the mesh's, which is thus read again.
+                // Its part stays as it is.
                 Some(Err(_)) => {
                     state.due.remove(&section.part);
-                    state.texts.insert(section.name, Text { toml: String::new(), is_trusted: false });
+                    state.unread.insert(section.name);
                 }
                 None => {}
             }
@@ -224,7 +227,7 @@ impl Settings {
 
     /// Takes a section's text into the configuration if it has changed. Returns the failure to do so.
     fn read(&self, state: &mut State, section: &Shared, text: Option<Text>) -> Option<Departure> {
-        if state.texts.get(section.name) == text.as_ref() {
+        if state.texts.get(section.name) == text.as_ref() && !state.unread.contains(section.name) {
             return None;
         }
         match accepted(|| section.apply(&state.config, text.as_ref())) {
@@ -237,6 +240,7 @@ impl Settings {
             }
         }
         tracing::info!(section = section.name, "the node applies a setting of the mesh");
+        state.unread.remove(section.name);
         state.texts.remove(section.name);
         state.texts.extend(text.map(|text| (section.name, text)));
         state.due.insert(section.part);
