@@ -14,7 +14,7 @@ use crate::{
     config::{Config, LogFormat, Sources},
     output::print_line,
     process::{
-        control, open_files,
+        control, huge_pages, open_files,
         service_manager::{self, KeepAlive},
         watchdog::Watchdog,
     },
@@ -35,6 +35,7 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     let _keep_alive = KeepAlive::start(&Handle::current());
     let limits = &mut config.front.limits;
     limits.connections_max = open_files::raise(limits.connections_max);
+    huge_pages::avoid_if_small();
     let node = Running::start_from(config, Some(sources)).await?;
     announce(node.addresses(), is_json);
     print_line(if is_json { r#"{"message":"ready"}"# } else { "ready" });

@@ -98,7 +98,7 @@ async fn a_soak_keeps_memory_and_descriptors_flat() {
     let growth = [(0, "MiB"), (1, "descriptors")]
         .map(|(column, unit)| growth(unit, samples.iter().map(|sample| sample[column]).collect()));
     assert_eq!(group.kills(), 0);
-    assert!(growth[0] <= 32 && growth[1] <= 16, "{growth:?}");
+    assert!(growth[0] <= 24 && growth[1] <= 16, "{growth:?}");
     assert!(variants.get() > 0);
 }
 
@@ -127,14 +127,12 @@ async fn every(period_ms: u64, end: Instant, step: impl AsyncFn(usize)) {
     }
 }
 
-/// By how much the mean of the last third exceeds that of the second. In the first, the disk fills.
-fn growth(unit: &str, samples: Vec<u64>) -> u64 {
-    let means = |parts: usize| -> Vec<u64> {
-        samples
-            .chunks_exact(samples.len() / parts)
-            .map(|part| part.iter().sum::<u64>() / part.len() as u64)
-            .collect()
-    };
-    println!("{unit}: means {:?}, peak {}", means(10), samples.iter().max().unwrap());
-    means(3)[2].saturating_sub(means(3)[1])
+/// By how much any later tenth of the run exceeds the second. In the first, the disk fills. Each counts with its lower quartile,
+/// since the time that large pictures hold their memory depends on the machine's load.
+fn growth(unit: &str, mut samples: Vec<u64>) -> u64 {
+    let (peak, tenth) = (*samples.iter().max().unwrap(), samples.len() / 10);
+    let levels: Vec<u64> =
+        samples.chunks_exact_mut(tenth).map(|part| *part.select_nth_unstable(tenth / 4).1).collect();
+    println!("{unit}: lower quartiles {levels:?}, peak {peak}");
+    levels[1..].iter().max().unwrap() - levels[1]
 }

@@ -1,0 +1,15 @@
+//! Transparent huge pages save CPU time, but the kernel keeps their unused parts resident, and fills in what the allocator has returned.
+
+use starling_base::machine::memory_bytes;
+
+/// Below this limit, those parts would take much of the memory budget's reserve.
+const LIMIT_BYTES_MIN: u64 = 2 << 30;
+
+/// Turns them off for a small node and its workers.
+pub fn avoid_if_small() {
+    if memory_bytes() < LIMIT_BYTES_MIN
+        && let Err(error) = nix::sys::prctl::set_thp_disable(true)
+    {
+        tracing::debug!(%error, "huge pages stay on");
+    }
+}
