@@ -67,12 +67,11 @@ impl Tiers {
 
     /// Counts a request that found something under `key`.
     pub fn count_head(&self, key: &Key, held: &CachedHead) {
-        let (service, body, bytes) = match held {
-            CachedHead::Packed(packed) => (packed.service(), packed.body_id(), packed.body_bytes()),
+        let Some((service, body)) = held.first() else { return };
+        let bytes = match held {
+            CachedHead::Packed(packed) => packed.body_bytes(),
             CachedHead::Ready(variants) => {
-                let Some(first) = variants.objects.first() else { return };
-                let lengths = variants.objects.iter().filter_map(|object| self.small(object.body.total()));
-                (&*first.service, first.body.id(), lengths.sum())
+                variants.objects.iter().filter_map(|object| self.small(object.body.total())).sum()
             }
         };
         if let Some(disk) = self.count(Item::head(key), bytes, service, body) {

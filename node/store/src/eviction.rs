@@ -17,6 +17,8 @@ use starling_base::machine::Machine;
 
 /// The share of the budget for entries that were used more than once.
 const HOT_SHARE: f64 = 0.9;
+/// The same beside disks. They have what is popular, but a full one takes no newcomer, whose second request often comes soon.
+const HOT_SHARE_WITH_DISKS: f64 = 0.5;
 
 /// The assumed weight of an entry. It sets how many evicted keys are remembered.
 const ENTRY_BYTES_USUAL: u64 = 2 << 10;
@@ -54,13 +56,19 @@ pub struct Displaced<K, V> {
 impl<K: Copy + Eq + Hash, V: Cached> BoundedCache<K, V> {
     /// An empty cache for entries that mostly weigh no more than `entry_bytes`.
     pub fn new(budget: u64, entry_bytes: u64) -> Self {
+        Self::with_disks(budget, entry_bytes, false)
+    }
+
+    /// The same for a node that may have disks.
+    #[doc(hidden)]
+    pub fn with_disks(budget: u64, entry_bytes: u64, has_disks: bool) -> Self {
         // A shard that holds but a few entries would evict by chance.
         let shards = (budget / (16 * entry_bytes)).clamp(1, Machine::current().shards() as u64) as usize;
         let options = OptionsBuilder::new()
             .weight_capacity(budget)
             .estimated_items_capacity((budget / ENTRY_BYTES_USUAL).clamp(1 << 10, 1 << 22) as usize)
             .shards(1 << shards.ilog2())
-            .hot_allocation(HOT_SHARE)
+            .hot_allocation(if has_disks { HOT_SHARE_WITH_DISKS } else { HOT_SHARE })
             .build()
             .expect("weight and items are given");
         let evicted = Arc::<AtomicU64>::default();
@@ -79,8 +87,8 @@ impl<K: Copy + Eq + Hash, V: Cached> BoundedCache<K, V> {
         }
     }
 
-    /// Whether a body of this length is cached when it first arrives. One that is longer than the cold queue would push
-    /// out every other newcomer, and then its own beginning.
+    /// Whether a body of this length is cached when it first arrives. One that is longer than the shortest cold queue
+    /// would push out every other newcomer, and then its own beginning.
     pub fn admits(&self, body_bytes: u64) -> bool {
         body_bytes as f64 <= self.cache.capacity() as f64 * (1.0 - HOT_SHARE)
     }

@@ -25,7 +25,7 @@ mod startup;
 mod tuning;
 mod volumes;
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use parking_lot::Mutex;
 use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
@@ -56,7 +56,7 @@ pub(super) use tuning::Tuning;
 pub(super) struct Index {
     handle: Handle,
     checkpoint: Mutex<Checkpoint>,
-    damaged: Counter,
+    damaged: Arc<Counter>,
     /// Where [`Self::next_page`] goes on.
     cursor: Mutex<Vec<u8>>,
 }
@@ -180,6 +180,11 @@ impl Index {
 
     pub fn damaged(&self) -> u64 {
         self.damaged.get()
+    }
+
+    /// Counts damaged records with `other`, so that the sum outlasts this index.
+    pub fn count_damage_with(&mut self, other: &Self) {
+        self.damaged = other.damaged.clone();
     }
 
     /// Watches the failure that blocks writes.

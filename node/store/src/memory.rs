@@ -69,6 +69,16 @@ pub enum CachedHead {
     Packed(Arc<Packed>),
 }
 
+impl CachedHead {
+    /// The service and the body id of the first variant.
+    pub(crate) fn first(&self) -> Option<(&str, u64)> {
+        match self {
+            Self::Ready(variants) => variants.objects.first().map(|first| (&*first.service, first.body.id())),
+            Self::Packed(packed) => Some((packed.service(), packed.body_id())),
+        }
+    }
+}
+
 impl Cached for Entry {
     fn weight(&self) -> u64 {
         ENTRY_BYTES
@@ -124,10 +134,10 @@ impl crate::Store {
 }
 
 impl Memory {
-    pub fn new(settings: &Settings) -> Self {
+    pub fn new(settings: &Settings, has_disks: bool) -> Self {
         let budget = settings.memory_bytes_max;
         Self {
-            cache: BoundedCache::new(budget, settings.slice_bytes.into()),
+            cache: BoundedCache::with_disks(budget, settings.slice_bytes.into(), has_disks),
             budget: memory::budget().charge(Use::Cache, budget),
             reserved: Mutex::default(),
         }

@@ -169,7 +169,7 @@ impl Store {
             memory_bytes: tiers.memory.bytes() + self.0.files.bytes(),
             memory_entries: tiers.memory.entries(),
             memory_evictions: tiers.memory.evictions(),
-            records_damaged: self.sum(|volume| volume.index.damaged()),
+            records_damaged: tiers.index.damaged(),
             index_problem: index_recovery::problem(&tiers.index),
             disk_problem: self.0.health.problem(),
             index_reopened: tiers.index.reopened(),

@@ -51,7 +51,7 @@ impl Store {
         };
         let health = DiskHealth::watch(&settings.dir);
         let first_id = startup.number << IDS_PER_START_BITS;
-        let tiers = Arc::new(Tiers::new(settings, index.clone(), first_id));
+        let tiers = Arc::new(Tiers::new(settings, index.clone(), first_id, has_volumes || first.is_some()));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let purges = Arc::new(purges);
         let disks = Disks::new(tiers.clone(), purges.clone(), ledger, disks, now);

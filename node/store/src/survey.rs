@@ -1,7 +1,7 @@
 //! Counts what a purge would remove, in bounded time and memory.
 //!
 //! Keys are hashes, so those below a bound are a random sample, and it is the same sample on every node. One survey runs
-//! at a time, on one thread. It locks one entry at a time, and its reads bypass the index's cache.
+//! at a time. It locks one entry at a time, and its reads bypass the index's cache.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -15,6 +15,7 @@ use starling_proto::{
     cache::encoding::Coding,
     purge::{Purged, Selector},
 };
+use tokio::runtime::Handle;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -100,7 +101,7 @@ impl Store {
         let (sample, sample_until) = (BTreeMap::new(), u64::MAX);
         let scan = Scan { tiers, purges, matcher, keys, objects_max, sample, sample_until };
         let survey = async {
-            // The thread holds the lock, so a disk that hangs occupies no second one.
+            // The thread holds the lock, since it outlasts a timeout.
             let turn = Arc::clone(&self.0.surveying).lock_owned().await;
             self.0.tasks.spawn_blocking(move || (scan.run(), turn).0).await.ok()
         };
@@ -113,8 +114,8 @@ impl Scan {
         let mut exact = Count::default();
         for key in self.keys.clone() {
             let mut records = Vec::new();
-            for volume in self.tiers.volumes.holders(&key).iter().filter(|volume| volume.is_readable()) {
-                records.extend(volume.variants(&key)?);
+            for volume in self.tiers.volumes.holders(&key) {
+                records.extend(read(&volume, move |volume| volume.variants(&key))?.unwrap_or_default());
             }
             for copy in self.tiers.copies(key, records) {
                 self.add(key, &copy, &mut exact);
@@ -141,8 +142,8 @@ impl Scan {
 
     /// Reads the indexes up to the position `until`, and returns how far it came. `counted` gets the bodies that match.
     fn disk(&mut self, until: u64, counted: &mut HashSet<u64>) -> Result<(Count, u64), IndexError> {
-        let (mut count, mut read, begun) = (Count::default(), 0, Instant::now());
-        let volumes = self.tiers.volumes.open().into_iter().filter(|volume| volume.is_readable());
+        let (mut count, mut seen, begun) = (Count::default(), 0, Instant::now());
+        let volumes = self.tiers.volumes.open().into_iter();
         let mut cursors: Vec<_> =
             volumes.map(|volume| Cursor { volume, page: VecDeque::new(), next: Some(Vec::new()) }).collect();
         loop {
@@ -153,16 +154,21 @@ impl Scan {
             if position(key) > until {
                 return Ok((count, until));
             }
-            if read == self.objects_max || is_late(read, begun) {
+            if seen == self.objects_max || is_late(seen, begun) {
                 return Ok((count, position(key)));
             }
-            read += 1;
+            seen += 1;
             let is_sampled =
                 !self.keys.contains(&key) && !cursor.volume.member.outdated.of(&key).contains(id);
             if !is_sampled || !self.matcher.matches(record.subject()) {
                 continue;
             }
-            cursor.volume.index.complete(&key, id, &mut record)?;
+            if !record.is_whole() {
+                let complete =
+                    move |volume: &Volume| volume.index.complete(&key, id, &mut record).map(|()| record);
+                let Some(completed) = read(&cursor.volume, complete)? else { continue };
+                record = completed;
+            }
             if self.add(key, &record.into(), &mut count) {
                 counted.insert(id);
             }
@@ -220,13 +226,22 @@ struct Cursor {
 impl Cursor {
     fn fill(&mut self) -> Result<(), IndexError> {
         while self.page.is_empty()
-            && let Some(from) = &self.next
+            && let Some(from) = self.next.take()
+            && let Some((page, next)) = read(&self.volume, move |volume| volume.index.page(&from, BATCH))?
         {
-            let (page, next) = self.volume.index.page(from, BATCH)?;
             (self.page, self.next) = (page.into(), next);
         }
         Ok(())
     }
+}
+
+/// Reads on the volume's own threads, so that a disk that hangs is left out. Returns `None` for such a disk.
+fn read<T: Send + 'static>(
+    volume: &Arc<Volume>,
+    work: impl FnOnce(&Volume) -> Result<T, IndexError> + Send + 'static,
+) -> Result<Option<T>, IndexError> {
+    let own = volume.clone();
+    Handle::current().block_on(volume.disk.look_up(move || work(&own))).transpose()
 }
 
 fn is_late(read: usize, begun: Instant) -> bool {

@@ -79,10 +79,10 @@ impl std::fmt::Debug for Tiers {
 }
 
 impl Tiers {
-    pub fn new(settings: Settings, index: SharedIndex, first_id: u64) -> Self {
+    pub fn new(settings: Settings, index: SharedIndex, first_id: u64, has_disks: bool) -> Self {
         let slices = settings.object_bytes_max / u64::from(settings.slice_bytes.max(1));
         Self {
-            memory: Memory::new(&settings),
+            memory: Memory::new(&settings, has_disks),
             transit: Transit::new(settings.slice_bytes),
             popularity: Popularity::new(starling_base::memory::budget().limit_bytes() / 64),
             volumes: Volumes::default(),
@@ -98,10 +98,7 @@ impl Tiers {
 
     /// A body id that is unique across restarts, and names the body's volume. The variants of a key stay together.
     pub fn new_id(&self, key: &Key) -> u64 {
-        let beside = self.memory.peek_head(key).and_then(|held| match held {
-            CachedHead::Packed(packed) => Some(packed.body_id()),
-            CachedHead::Ready(variants) => variants.objects.first().map(|object| object.body.id()),
-        });
+        let beside = self.memory.peek_head(key).and_then(|held| held.first().map(|(_, body)| body));
         self.volumes.place(self.next_id.fetch_add(1, Relaxed), key, beside)
     }
 

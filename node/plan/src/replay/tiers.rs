@@ -102,7 +102,8 @@ impl Tiers {
             headroom: 0,
             record_bytes: RECORD_BYTES + head * 3 / 2,
         });
-        Self { memory: BoundedCache::new(scaled(memory), scaled(SLICE_BYTES)), disk, head_bytes: head }
+        let memory = BoundedCache::with_disks(scaled(memory), scaled(SLICE_BYTES), disk.is_some());
+        Self { memory, disk, head_bytes: head }
     }
 
     pub fn get(&mut self, key: u64) -> Option<Object> {

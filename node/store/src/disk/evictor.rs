@@ -78,7 +78,7 @@ impl Evictor {
     }
 
     fn evict(&mut self, segment: u32, may_rewrite: bool) -> io::Result<()> {
-        let (disk, index) = (self.records.volume.disk.clone(), self.records.index.clone());
+        let (disk, index) = (self.records.volume.disk.clone(), self.records.volume.index.clone());
         let bytes = disk.segments.oldest().filter(|(id, _)| *id == segment).map(|(_, bytes)| bytes);
         self.credit = self.credit.min(disk.gate.limit() / FREED_PART)
             + bytes.map_or(0, |bytes| bytes - bytes / FREED_PART);
@@ -138,7 +138,7 @@ impl Evictor {
 
     /// A service with a share keeps all that fits into it, and nothing beyond.
     fn spares(&mut self, record: &Record<'_>, item: Item, bytes: u64) -> bool {
-        let Records { tiers, volume, .. } = &self.records;
+        let Records { tiers, volume } = &self.records;
         let is_spared = volume
             .disk
             .gate

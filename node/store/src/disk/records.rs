@@ -8,7 +8,6 @@ use std::{
 
 use starling_proto::{Key, cache::credentials};
 
-use super::SharedIndex;
 use crate::{
     errors::IndexError,
     index::Change,
@@ -25,7 +24,6 @@ const INLINE_SLICES_MAX: usize = 64;
 pub(crate) struct Records {
     pub tiers: Arc<Tiers>,
     pub volume: Arc<Volume>,
-    pub index: SharedIndex,
 }
 
 /// What an object has in a segment that is being evicted.
@@ -55,7 +53,7 @@ impl Records {
             return Ok(0);
         }
         let id = object.body.id();
-        let mut others = self.index.records(&object.key)?;
+        let mut others = self.volume.index.records(&object.key)?;
         let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
         if known.is_none() && !self.is_current(object) {
             return Ok(0);
@@ -81,7 +79,7 @@ impl Records {
             // Without a segment, no eviction would ever remove it.
             if !record.is_worth_keeping() || change.segments.is_empty() {
                 for (other, _) in others.iter().filter(|(_, other)| record.supersedes(other)) {
-                    self.index.delete(&object.key, *other)?;
+                    self.volume.index.delete(&object.key, *other)?;
                     self.volume.deleted(object.key, *other);
                 }
                 return Ok(0);
@@ -89,7 +87,7 @@ impl Records {
         }
         change.superseded = self.superseded(&record, others);
         self.arrange(&mut record, &mut change, oldest);
-        let cost = self.index.change(&change, Some(&record))?;
+        let cost = self.volume.index.change(&change, Some(&record))?;
         change.superseded.iter().for_each(|id| self.volume.deleted(object.key, *id));
         self.tiers.counters.records_written.add(1);
         Ok(cost.rows + if is_new { cost.record } else { 0 })
@@ -99,13 +97,13 @@ impl Records {
     /// [`evict`](Self::evict) before any other change of the object.
     pub fn resident(&self, segment: u32, key: &Key, id: u64) -> Result<Option<Resident>, IndexError> {
         let (mut change, mut slices) = (Change::of(key, id), Vec::new());
-        for (name, row) in self.index.rows(key, id, segment..=segment, usize::MAX)? {
+        for (name, row) in self.volume.index.rows(key, id, segment..=segment, usize::MAX)? {
             change.evicted_rows.push(name);
             slices.extend(row);
         }
-        let Some(mut record) = self.index.record(key, id)? else {
+        let Some(mut record) = self.volume.index.record(key, id)? else {
             if !change.evicted_rows.is_empty() {
-                self.index.change(&change, None)?;
+                self.volume.index.change(&change, None)?;
             }
             return Ok(None);
         };
@@ -121,13 +119,14 @@ impl Records {
         record.slices.retain(|slice| slice.place.segment > segment);
         record.slices.extend(moved);
         let is_kept = (moved.len() == slices.len() || record.can_be_completed())
-            && !(record.slices.is_empty() && self.index.rows(&key, id, next..=u32::MAX, 1)?.is_empty());
+            && !(record.slices.is_empty()
+                && self.volume.index.rows(&key, id, next..=u32::MAX, 1)?.is_empty());
         if !is_kept {
-            return self.index.change(&change, None).map(|_| 0);
+            return self.volume.index.change(&change, None).map(|_| 0);
         }
         change.list(moved);
         self.arrange(&mut record, &mut change, next);
-        let cost = self.index.change(&change, Some(&record))?;
+        let cost = self.volume.index.change(&change, Some(&record))?;
         self.tiers.relocate(&key, id, moved);
         Ok(if moved.is_empty() { 0 } else { cost.record + cost.rows })
     }

@@ -25,7 +25,7 @@ pub(in super::super) struct DiskWriter {
 impl DiskWriter {
     pub fn new(tiers: Arc<Tiers>, purges: Arc<Purges>, volume: Arc<Volume>, oldest: u32) -> Self {
         let log = Arc::new(Mutex::new(Log::new(tiers.clone(), volume.clone(), oldest)));
-        Self { records: Records { tiers, index: volume.index.clone(), volume }, purges, log }
+        Self { records: Records { tiers, volume }, purges, log }
     }
 
     /// Works until `stop`, then finishes what was queued before it.
@@ -88,7 +88,7 @@ impl DiskWriter {
     }
 
     fn execute(&self, job: Job, log: &mut Log) {
-        let Records { tiers, volume, .. } = &self.records;
+        let Records { tiers, volume } = &self.records;
         match job {
             Job::GiveBack(bytes) => match log.delete_oldest(bytes) {
                 Ok(_) => volume.disk.watched(|| volume.disk.free_space.settle()),
@@ -138,8 +138,8 @@ impl DiskWriter {
 
     /// Writes the small bodies of `key` that only memory has.
     fn admit(&self, key: &Key, log: &mut Log) -> Option<()> {
-        let Records { tiers, volume, index } = &self.records;
-        let known = volume.disk.watched(|| index.records(key)).ok()?;
+        let Records { tiers, volume } = &self.records;
+        let known = volume.disk.watched(|| volume.index.records(key)).ok()?;
         let is_missing = |id: u64| {
             known.iter().all(|(known, _)| *known != id)
                 && tiers.volumes.of(id).is_some_and(|own| Arc::ptr_eq(&own, volume))

@@ -16,7 +16,6 @@ use std::path::Path;
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 use serde::{Deserialize, Serialize};
-use starling_base::metrics::Counter;
 use starling_rocksdb::synced::{SyncedWrites, is_manifest_cut};
 
 use super::{
@@ -96,7 +95,7 @@ impl Index {
         Ok(Self {
             handle: Handle::open(path, tuning)?,
             checkpoint: Mutex::default(),
-            damaged: Counter::default(),
+            damaged: Default::default(),
             cursor: Mutex::default(),
         })
     }

@@ -14,7 +14,7 @@ const LEN: u64 = SLICE as u64;
 
 fn records(store: &Store) -> Records {
     let volume = store.0.tiers.volumes.first().expect("has a disk");
-    Records { volume, tiers: store.0.tiers.clone(), index: store.0.tiers.index.clone() }
+    Records { volume, tiers: store.0.tiers.clone() }
 }
 
 fn slice(number: u64, segment: u32) -> SliceRecord {
@@ -45,11 +45,11 @@ fn film(store: &Store, head: StoredHead, total: u64) -> Object {
 }
 
 fn stored_slices(records: &Records) -> Option<Vec<SliceRecord>> {
-    Some(records.index.variants(&Key::of("film")).expect("reads").pop()?.1.slices)
+    Some(records.volume.index.variants(&Key::of("film")).expect("reads").pop()?.1.slices)
 }
 
 fn evict(records: &Records, segment: u32, moved: &[SliceRecord]) {
-    for (key, id) in records.index.in_segment(segment).expect("reads") {
+    for (key, id) in records.volume.index.in_segment(segment).expect("reads") {
         if let Some(resident) = records.resident(segment, &key, id).expect("reads") {
             records.evict(resident, moved).expect("writes");
         }
@@ -67,7 +67,7 @@ async fn adding_or_moving_a_slice_writes_a_few_hundred_bytes_in_a_body_of_any_le
         let (added, moved) = (slice(50, 10_000), slice(3, 10_001));
         film.body.place(added.start, added.place);
         // A flush of the first write would begin a new log on this thread.
-        records.index.flush().expect("flushes");
+        records.volume.index.flush().expect("flushes");
         let adding = written_by(|| records.write(&film, None, 0, None).expect("writes"));
         let moving = written_by(|| evict(&records, 0, &[moved]));
         assert!([adding, moving].iter().all(|bytes| (1..500).contains(bytes)), "{adding}, {moving}");
@@ -85,11 +85,11 @@ async fn rows_go_with_their_segments_whatever_became_of_their_record() {
         let (records, film) = (records(&store), film(&store, head, 100));
         records.write(&film, None, 0, None).expect("writes");
         if is_removed {
-            records.index.delete(&film.key, film.body.id()).expect("deletes");
+            records.volume.index.delete(&film.key, film.body.id()).expect("deletes");
         }
         for (segment, left) in (0..10).zip((0..10).rev()) {
             evict(&records, segment, &[]);
-            let rows = records.index.rows(&film.key, film.body.id(), 0..=u32::MAX, usize::MAX);
+            let rows = records.volume.index.rows(&film.key, film.body.id(), 0..=u32::MAX, usize::MAX);
             assert_eq!(rows.expect("reads").len(), left);
             let expected = (has_ranges && !is_removed && left > 0).then_some(10 * left);
             assert_eq!(stored_slices(&records).map(|slices| slices.len()), expected);
@@ -103,12 +103,12 @@ async fn a_long_record_of_an_earlier_release_turns_into_rows_at_its_first_change
     let store = open(dir.path()).await;
     let records = records(&store);
     let small = put(&store, "film", &content(1, 10)).await;
-    let (id, mut record) = records.index.records(&small.key).expect("reads").remove(0);
+    let (id, mut record) = records.volume.index.records(&small.key).expect("reads").remove(0);
     record.total = Some(2_000 * LEN);
     record.slices = (0..1_000).map(|number| slice(number, number as u32 / 10)).collect();
     let mut change = RecordChange::of(&small.key, id);
     change.list(&record.slices);
-    records.index.change(&change, Some(&record)).expect("writes");
+    records.volume.index.change(&change, Some(&record)).expect("writes");
     evict(&records, 0, &[]);
     assert!(written_by(|| evict(&records, 1, &[])) < 500);
     assert_eq!(stored_slices(&records).expect("is stored"), record.slices[20..]);
@@ -126,7 +126,7 @@ fn of_overlapping_slices_the_later_one_counts() {
 async fn a_sweep_reads_a_fixed_number_of_records_and_the_next_goes_on() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
-    let (index, first) = (records(&store).index, put(&store, "a", &Bytes::new()).await);
+    let (index, first) = (records(&store).volume.index.clone(), put(&store, "a", &Bytes::new()).await);
     // Only this test sweeps from here on.
     store.0.stop.cancel();
     // A record that cannot be decoded is counted when it is read.

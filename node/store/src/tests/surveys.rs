@@ -7,7 +7,7 @@ use crate::inspect::Matcher;
 
 const OBJECTS: u64 = 1_200;
 
-async fn survey(store: &Store, objects_max: usize, selector: Selector, keys: &[&str]) -> Survey {
+pub(super) async fn survey(store: &Store, objects_max: usize, selector: Selector, keys: &[&str]) -> Survey {
     let keys: HashSet<_> = keys.iter().map(|text| Key::of(text)).collect();
     store.survey_up_to(objects_max, Matcher::new("default", &[selector]), keys).await.expect("surveys")
 }

@@ -213,3 +213,30 @@ async fn a_key_that_was_absent_with_its_disk_returns_with_it() {
     machine.set(&store, &["a"]).await;
     assert!(on_disk(&store, "kept").await.is_some());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preview_leaves_out_a_disk_that_begins_to_hang() {
+    let machine = Machine::new();
+    let store = machine.open("data", 0, &["a", "b"]).await;
+    let (hung, mut elsewhere) = (store.0.tiers.volumes.open().remove(0), 0.0);
+    for text in (0..40).map(|number| number.to_string()) {
+        let id = put(&store, &text, &content(1, 100)).await.body.id();
+        elsewhere += f64::from(!Arc::ptr_eq(&store.0.tiers.volumes.of(id).expect("is open"), &hung));
+        store.0.tiers.memory.remove_head(&Key::of(&text));
+    }
+    let hang = Hang::begin(&hung.health.reads);
+    let counted = super::surveys::survey(&store, 100, Selector::Tag("news".to_owned()), &[]).await;
+    hang.end();
+    assert_eq!(counted.objects, elsewhere);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_count_of_damaged_records_outlasts_their_disk() {
+    let machine = Machine::new();
+    let store = machine.open("data", 0, &["a"]).await;
+    let id = put(&store, "a", &content(1, 100)).await.body.id();
+    store.0.tiers.volumes.open()[0].index.put_raw(&Key::of("a"), id, b"\xff");
+    assert!(on_disk(&store, "a").await.is_none());
+    machine.set(&store, &[]).await;
+    assert_eq!(store.stats().records_damaged, 1);
+}

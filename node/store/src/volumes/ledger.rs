@@ -73,7 +73,13 @@ impl Ledger {
         (has_its_purges || member.is_verified.load(SeqCst)) && !member.outdated.is_all()
     }
 
-    pub(super) async fn run(self: Arc<Self>, tiers: Arc<Tiers>, stop: CancellationToken) {
+    pub(super) async fn run(
+        self: Arc<Self>,
+        tiers: Arc<Tiers>,
+        has_several: CancellationToken,
+        stop: CancellationToken,
+    ) {
+        stop.run_until_cancelled(has_several.cancelled()).await;
         let mut ticks = clock::ticks(UPDATE_EVERY);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.update(&tiers).await;

@@ -22,6 +22,7 @@ use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use starling_base::tasks::Tasks;
 use starling_proto::{Key, UnixMs};
 use tokio::time::{Instant, timeout_at};
@@ -75,10 +76,10 @@ impl Volumes {
     }
 
     /// The open volumes that may have `key`, the likeliest first.
-    pub fn holders(&self, key: &Key) -> Vec<Arc<Volume>> {
+    pub fn holders(&self, key: &Key) -> SmallVec<[Arc<Volume>; 2]> {
         let members = self.members.load();
         let holders = members.iter().filter(|member| member.may_hold(key));
-        let mut holders: Vec<_> = holders.filter_map(|member| member.volume.load_full()).collect();
+        let mut holders: SmallVec<[_; 2]> = holders.filter_map(|member| member.volume.load_full()).collect();
         holders.sort_by_key(|volume| volume.distance(key));
         holders
     }
@@ -88,7 +89,8 @@ impl Volumes {
         let rank = |volume: &Arc<Volume>| {
             (!volume.is_writable(), beside.map(number_of) != Some(volume.member.number), volume.distance(key))
         };
-        match self.open().into_iter().min_by_key(rank).map_or(NOWHERE, |volume| volume.member.number) {
+        let best = self.members.load().iter().filter_map(|member| member.volume.load_full()).min_by_key(rank);
+        match best.map_or(NOWHERE, |volume| volume.member.number) {
             FIRST => unique,
             number => (u64::from(number) << 56) | (unique & (u64::MAX >> 8)),
         }
@@ -190,7 +192,8 @@ impl Disks {
             let _ = timeout_at(deadline, slot.tried.cancelled()).await;
         }
         self.ledger.update(&self.tiers).await;
-        tasks.keep("volume ledger", stop, self.ledger.clone().run(self.tiers.clone(), stop.clone()));
+        let run = self.ledger.clone().run(self.tiers.clone(), self.has_several.clone(), stop.clone());
+        tasks.keep("volume ledger", stop, run);
     }
 
     /// Begins to open and close disks, so that these are in use.

@@ -198,11 +198,12 @@ impl Slot {
         }
         let claim = claim(disks, &settings.dir)?;
         let restored = Index::restore(&settings.dir.join("index"), Tuning::of(&settings), |_, _| Ok(()));
-        let (index, startup, ()) = restored.map_err(|error| match error {
+        let (mut index, startup, ()) = restored.map_err(|error| match error {
             OpenError::Full { detail, .. } => Closed::new(State::Full, detail),
             OpenError::Damaged { detail, .. } => Closed::new(State::Failed, detail),
             _ => Closed::new(State::Failed, error),
         })?;
+        index.count_damage_with(&disks.tiers.index);
         Ok((claim, Files::open(settings, Arc::new(index), &startup)?))
     }
 
