@@ -3,6 +3,7 @@
 use std::{borrow::Cow, net::IpAddr};
 
 use memchr::{memchr, memrchr};
+use percent_encoding::percent_decode;
 use starling_base::handler::{Request, Scheme};
 use starling_proto::{
     Authority, FieldList, UnixMs,
@@ -32,13 +33,14 @@ pub enum Fact {
     Uri,
     FullUri,
     RawPath,
+    RawExtension,
     RawQuery,
     RawUri,
     RawFullUri,
     Method,
     Version,
     BodyBytes,
-    /// The first line of a request header, or empty text.
+    /// A request header, or empty text. Only `X-Forwarded-For` has more than its first line.
     Header(&'static str),
     Pairs(Pairs, Side),
     Languages,
@@ -92,11 +94,12 @@ pub const FACTS: &[(&str, Fact, Shape)] = &[
     ("http.request.scheme", Fact::Scheme, TEXT),
     ("http.request.uri.path", Fact::Path, TEXT),
     ("http.request.uri.path.decoded", Fact::DecodedPath, TEXT),
-    ("http.request.uri.path.extension raw.http.request.uri.path.extension", Fact::Extension, TEXT),
+    ("http.request.uri.path.extension", Fact::Extension, TEXT),
     ("http.request.uri.query", Fact::Query, TEXT),
     ("http.request.uri", Fact::Uri, TEXT),
     ("http.request.full_uri", Fact::FullUri, TEXT),
     ("raw.http.request.uri.path", Fact::RawPath, TEXT),
+    ("raw.http.request.uri.path.extension", Fact::RawExtension, TEXT),
     ("raw.http.request.uri.query", Fact::RawQuery, TEXT),
     ("raw.http.request.uri", Fact::RawUri, TEXT),
     ("raw.http.request.full_uri", Fact::RawFullUri, TEXT),
@@ -140,6 +143,11 @@ pub const PAIRS: [(&str, Pairs); 5] = [
     ("raw.http.request.uri.args", Pairs::RawArguments),
     ("http.response.headers", Pairs::ResponseHeaders),
 ];
+
+/// The beginnings of the names of Cloudflare's other fields.
+const LACKING: &str = "cf. http.request.body. http.request.jwt. http.request.timestamp.msec raw.http.request.headers \
+                       raw.http.response. ip.src.lat ip.src.lon ip.src.metro_code ip.src.postal_code ip.src.region \
+                       ip.src.subdivision_2 ip.geoip.subdivision_2 ip.src.timezone";
 
 /// One request, in one reading of its path.
 #[derive(Clone, Copy)]
@@ -195,7 +203,16 @@ impl Fact {
     pub fn is_of_target(self) -> bool {
         self.is_of_path()
             || self.has_query()
-            || matches!(self, Self::RawPath | Self::Pairs(Pairs::Arguments | Pairs::RawArguments, _))
+            || matches!(
+                self,
+                Self::RawPath | Self::RawExtension | Self::Pairs(Pairs::Arguments | Pairs::RawArguments, _)
+            )
+    }
+
+    /// Whether it comes from the files of `[geo]`.
+    pub fn is_of_place(self) -> bool {
+        use Fact::*;
+        matches!(self, Country | Continent | IsInEu | Subdivision | City | Asn)
     }
 
     /// Whether two requests with the same method and URL may differ in it.
@@ -226,10 +243,27 @@ impl Field for Fact {
         self == other
     }
 
+    fn holds_keys(self) -> bool {
+        matches!(self, Self::Pairs(_, Side::Names))
+    }
+
     fn key(self, key: Vec<u8>) -> Vec<u8> {
         match self {
             Self::Pairs(Pairs::Headers | Pairs::ResponseHeaders, _) => key.to_ascii_lowercase(),
+            Self::Pairs(pairs, _) => pairs.decode(&key).into_owned(),
             _ => key,
+        }
+    }
+}
+
+impl Pairs {
+    /// An origin may decode a name, so a rule does too.
+    #[inline]
+    fn decode(self, name: &[u8]) -> Cow<'_, [u8]> {
+        match self {
+            Self::Arguments | Self::RawArguments => url_decode(name),
+            Self::Cookies => percent_decode(name).into(),
+            Self::Headers | Self::ResponseHeaders => name.into(),
         }
     }
 }
@@ -239,6 +273,9 @@ fn unknown(name: &str) -> String {
         return format!(
             "`{name}` is a reputation score of Cloudflare, which Starling does not have: use a list or a limit"
         );
+    }
+    if LACKING.split(' ').any(|start| name.starts_with(start)) {
+        return format!("`{name}` is among the fields of Cloudflare that Starling does not have");
     }
     let known = FACTS.iter().flat_map(|(names, ..)| names.split(' ')).chain(PAIRS.map(|(map, _)| map));
     let shared = |known: &&str| {
@@ -259,6 +296,7 @@ impl Subject<Fact> for Facts<'_> {
             Fact::Path => self.path.as_bytes(),
             Fact::Query => self.query.unwrap_or_default().as_bytes(),
             Fact::Method => self.request.method.as_str().as_bytes(),
+            Fact::Header("x-forwarded-for") => return None,
             Fact::Header(name) => fields.get(name).unwrap_or_default(),
             Fact::Country => fields.get(geo::COUNTRY).unwrap_or(b"XX"),
             _ => return None,
@@ -273,6 +311,9 @@ impl Subject<Fact> for Facts<'_> {
         };
         let country = || self.text(Fact::Country).unwrap_or_default();
         match fact {
+            Fact::Header(name @ "x-forwarded-for") => {
+                Value::owned(request.fields.all(name).collect::<Vec<_>>().join(&b", "[..]))
+            }
             Fact::Host | Fact::Path | Fact::Query | Fact::Method | Fact::Header(_) | Fact::Country => {
                 Value::of(self.text(fact).unwrap_or_default())
             }
@@ -281,7 +322,11 @@ impl Subject<Fact> for Facts<'_> {
                 let zones = self.hosts.iter().map(|host| host.trim_start_matches("*."));
                 Value::of(
                     zones
-                        .filter(|zone| self.host.ends_with(zone))
+                        .filter(|zone| {
+                            self.host
+                                .strip_suffix(zone)
+                                .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+                        })
                         .min_by_key(|zone| zone.len())
                         .unwrap_or(self.host),
                 )
@@ -301,6 +346,7 @@ impl Subject<Fact> for Facts<'_> {
             Fact::Uri => Value::owned(uri()),
             Fact::FullUri => Value::owned(origin() + &uri()),
             Fact::RawPath => Value::of(split_query(&request.target).0),
+            Fact::RawExtension => Value::Text(extension(split_query(&request.target).0.as_bytes())),
             Fact::RawQuery => Value::of(split_query(&request.target).1.unwrap_or_default()),
             Fact::RawUri => Value::of(&request.target),
             Fact::RawFullUri => Value::owned(origin() + &request.target),
@@ -340,29 +386,22 @@ impl Subject<Fact> for Facts<'_> {
     fn any<'s>(&'s self, fact: Fact, key: Option<&[u8]>, visit: &mut dyn FnMut(Value<'s>) -> bool) -> bool {
         let fields = &self.request.fields;
         let Fact::Pairs(pairs, side) = fact else {
-            let languages = fields.all("accept-language").flat_map(|line| line.split(|byte| *byte == b','));
-            return languages.map(|language| Value::of(before_parameters(language))).any(visit);
+            return languages(fields).map(Value::of).any(visit);
         };
-        let is_encoded = matches!(pairs, Pairs::Arguments | Pairs::RawArguments);
-        // An origin decodes the names of arguments, so a rule must too.
-        let decode = |text| if is_encoded { url_decode(text) } else { Cow::Borrowed(text) };
         let mut visit = |(name, value): (&'s [u8], &'s [u8])| {
-            key.is_none_or(|key| *decode(name) == *key)
-                && visit(if side == Side::Names { Value::Text(decode(name)) } else { Value::of(value) })
+            key.is_none_or(|key| *pairs.decode(name) == *key)
+                && visit(if side == Side::Names { Value::Text(pairs.decode(name)) } else { Value::of(value) })
         };
         match pairs {
-            Pairs::Headers => match key {
-                Some(b"host") => visit((b"host", self.request.authority.as_bytes())),
+            Pairs::Headers => {
                 // These are the only hop-by-hop fields that an origin may get.
-                Some(b"upgrade") if let Some(protocol) = &self.request.options.upgrade => {
-                    visit((b"upgrade", protocol.as_bytes()))
-                }
-                Some(b"connection") if self.request.options.upgrade.is_some() => {
-                    visit((b"connection", b"Upgrade"))
-                }
-                Some(key) if !fields.has(key) => false,
-                _ => fields.iter().any(visit),
-            },
+                let upgrade = self.request.options.upgrade.as_ref();
+                visit((b"host", self.request.authority.as_bytes()))
+                    || upgrade.is_some_and(|protocol| {
+                        visit((b"upgrade", protocol.as_bytes())) || visit((b"connection", b"Upgrade"))
+                    })
+                    || (key.is_none_or(|key| fields.has(key)) && fields.iter().any(visit))
+            }
             Pairs::ResponseHeaders => self.response.is_some_and(|(_, fields)| fields.iter().any(visit)),
             Pairs::Cookies => cookies(fields).any(visit),
             Pairs::Arguments => arguments(self.query).any(visit),
@@ -441,6 +480,19 @@ fn pairs(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
 fn pair(text: &[u8]) -> (&[u8], &[u8]) {
     let end = text.iter().position(|byte| *byte == b'=').unwrap_or(text.len());
     (text[..end].trim_ascii(), text.get(end + 1..).unwrap_or_default().trim_ascii())
+}
+
+/// The tags of `Accept-Language` without `*`, the heaviest first (RFC 9110 section 12.5.4).
+fn languages(fields: &FieldList) -> impl Iterator<Item = &[u8]> {
+    let weight = |member: &[u8]| {
+        let (_, weight) = pairs(member, b';').skip(1).find(|(name, _)| name.eq_ignore_ascii_case(b"q"))?;
+        str::from_utf8(weight).ok()?.parse::<f32>().ok()
+    };
+    let members = fields.all("accept-language").flat_map(|line| line.split(|byte| *byte == b','));
+    let mut tags: Vec<_> =
+        members.map(|member| (before_parameters(member), weight(member).unwrap_or(1.0))).collect();
+    tags.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    tags.into_iter().map(|(tag, _)| tag).filter(|tag| !matches!(tag, [] | [b'*']))
 }
 
 fn before_parameters(text: &[u8]) -> &[u8] {

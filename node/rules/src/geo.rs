@@ -31,7 +31,9 @@ const RECENT_MAX: usize = 1 << 10;
 const COUNTRY_PATHS: [&[PathElement<'static>]; 3] =
     [&[Key("country"), Key("iso_code")], &[Key("country_code")], &[Key("country")]];
 
-const EU: &str = "AT BE BG CY CZ DE DK EE ES FI FR GR HR HU IE IT LT LU LV MT NL PL PT RO SE SI SK";
+/// The member states, and those of their regions that have a code of their own.
+const EU: &str =
+    "AT BE BG CY CZ DE DK EE ES FI FR GR HR HU IE IT LT LU LV MT NL PL PT RO SE SI SK AX GF GP MF MQ RE YT";
 const CONTINENTS: [(&str, &str); 7] = [
     (
         "AF",

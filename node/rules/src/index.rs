@@ -109,7 +109,8 @@ impl Candidates {
 
 /// Whether the condition may choose paths by their ending, which a visitor can add to the path of any page.
 pub fn reads_ending(condition: &Condition) -> bool {
-    let is_of_path = condition.uses().fields.iter().any(|fact| fact.is_of_path());
+    let is_of_path =
+        condition.uses().fields.iter().any(|fact| fact.is_of_path() || *fact == Fact::RawExtension);
     let marks = ["ends_with", ".extension", "*.", "$\"", "contains \"."];
     is_of_path && marks.iter().any(|mark| condition.text().contains(mark))
 }

@@ -55,6 +55,7 @@ pub(super) fn check(file: &Path) -> u8 {
                 }
                 _ => "it is a part of a configuration, and has nothing to serve by itself".to_owned(),
             };
+            config.notes.extend(config.missing_places());
             let loops = redirect_loops(&mut config);
             let of_machine =
                 findings.iter().map(|finding| format!("{}: {}", finding.problem, finding.remedy));

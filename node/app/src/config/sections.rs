@@ -171,6 +171,22 @@ impl Config {
         }
     }
 
+    /// Says so if rules read the client's place, and this file names no source of it.
+    #[doc(hidden)]
+    pub fn missing_places(&self) -> Option<String> {
+        let mut rules =
+            self.rules.iter().chain(self.services.iter().flat_map(|service| service.rules.iter()));
+        let rule =
+            rules.find(|rule| rule.uses().flat_map(|uses| &uses.fields).any(|fact| fact.is_of_place()))?;
+        (self.lists.geo.files.is_empty() && self.outline.added.geo.urls.is_empty()).then(|| {
+            format!(
+                "{} reads the client's country or network, and [geo] names no GeoIP file: unless the mesh has one, every \
+                 client is from the country XX",
+                rule.name()
+            )
+        })
+    }
+
     fn note_mistakes(&mut self) {
         self.notes.extend(self.services.iter().flat_map(|service| service.warnings(&self.rules)));
         let tokens = &self.admin.tokens;

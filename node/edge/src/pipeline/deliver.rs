@@ -168,7 +168,9 @@ impl Exit<'_> {
         {
             shared.monitor.add_server_timing(&mut fields, result.outcome_in_mesh().as_str(), entry.elapsed());
         }
-        fields.add("via", shared.via.member(request.version));
+        if !decision.has_edited_via {
+            fields.add("via", shared.via.member(request.version));
+        }
         if is_debugged(service, request) {
             fields.set(STARLING_DEBUG, debug_ids(fields.get(STARLING_DEBUG), requester));
         }

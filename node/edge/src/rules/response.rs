@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use http::header::VIA;
 use starling_proto::FieldList;
 use starling_rules::facts::Facts;
 
@@ -12,7 +13,7 @@ use super::{
     limiter::Action,
     readings::{Paths, Scene},
 };
-use crate::{Outcome, RoutedRequest, Service, Shared, pipeline::Delivery};
+use crate::{HeaderEdit, Outcome, RoutedRequest, Service, Shared, pipeline::Delivery};
 
 #[derive(Clone, Copy)]
 pub struct ResponseRules<'a> {
@@ -99,6 +100,8 @@ impl ResponseRules<'_> {
                     })
                 });
                 edit.apply(&mut delivery.fields, computed.as_deref());
+                decision.has_edited_via |=
+                    matches!(&edit.edit, HeaderEdit::Set(name, _) | HeaderEdit::Remove(name) if name == VIA);
             }
         }
         if delivery.result.detail == Some(CHALLENGE) {

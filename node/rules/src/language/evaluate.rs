@@ -164,13 +164,24 @@ impl<F: Field> Term<F> {
                 });
                 found
             }
-            Self::Count(array) => {
+            Self::Count(array, is_optional) => {
                 let mut count = 0.0;
                 array.any(subject, |_| {
                     count += 1.0;
                     false
                 });
-                Value::Number(count)
+                if *is_optional && count == 0.0 { Value::Missing } else { Value::Number(count) }
+            }
+            Self::Join(array, separator) => {
+                let mut elements = Vec::new();
+                array.any(subject, |element| {
+                    elements.push(element.into_text());
+                    false
+                });
+                match elements.is_empty() && array.key.is_some() {
+                    true => Value::Missing,
+                    false => Value::owned(elements.join(&separator[..])),
+                }
             }
             Self::Call(function, arguments) => {
                 function.apply(arguments.iter().map(|argument| argument.value(subject, element)))

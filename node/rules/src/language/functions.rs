@@ -4,7 +4,10 @@ use std::{borrow::Cow, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
-use starling_proto::cache::key::NO_URI;
+use starling_proto::cache::{
+    key::{NO_URI, split_query},
+    path,
+};
 
 use super::{Pattern, Type, Value, wildcard::Wildcard};
 use crate::rate::network_of;
@@ -14,13 +17,34 @@ const NO_COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remo
 /// `url_decode` with the option `r` decodes this often.
 const DECODINGS_MAX: usize = 8;
 
+/// The names of all functions that compute a value, with their arguments.
+pub(super) const FUNCTIONS: [(&str, &str); 12] = [
+    ("len lower upper url_decode url_encode path_encode decode_base64 normalize_uri", "TEXT"),
+    ("to_string", "VALUE"),
+    ("concat", "VALUE, VALUE"),
+    ("if", "CONDITION, VALUE, VALUE"),
+    ("join", "ARRAY, \"SEPARATOR\""),
+    ("cidr", "ADDRESS, 24, 64"),
+    ("cidr6", "ADDRESS, 64"),
+    ("substring", "TEXT, START, END"),
+    ("remove_bytes", "TEXT, \"BYTES\""),
+    ("remove_query_args", "QUERY, \"NAME\", \"NAME\""),
+    ("regex_group", "TEXT, \"PATTERN\", 1"),
+    ("regex_replace wildcard_replace", "TEXT, \"PATTERN\", \"REPLACEMENT\""),
+];
+const LACKING: &str = "bit_slice encode_base64 is_jwt_present is_jwt_valid is_timed_hmac_valid_v0 lookup_json_integer \
+                       lookup_json_string sha256 split uuidv4";
+
 pub(crate) enum Function {
     Concat,
     Lower,
     Upper,
     Len,
     Substring(i64, Option<i64>),
-    UrlDecode(usize),
+    /// How often, and whether `%u2601` is an escape.
+    UrlDecode(usize, bool),
+    NormalizeUri,
+    RemoveArguments(Vec<Vec<u8>>),
     Encode(&'static AsciiSet),
     DecodeBase64,
     RemoveBytes(Vec<u8>),
@@ -48,10 +72,15 @@ impl Function {
             ("upper", Text, []) => Self::Upper,
             ("substring", Text, [N(start)]) => Self::Substring(*start as i64, None),
             ("substring", Text, [N(start), N(end)]) => Self::Substring(*start as i64, Some(*end as i64)),
-            ("url_decode", Text, []) => Self::UrlDecode(1),
-            ("url_decode", Text, [T(options)]) => {
-                Self::UrlDecode(if options.contains(&b'r') { DECODINGS_MAX } else { 1 })
-            }
+            ("url_decode", Text, []) => Self::UrlDecode(1, false),
+            ("url_decode", Text, [T(options)]) => Self::UrlDecode(
+                if options.contains(&b'r') { DECODINGS_MAX } else { 1 },
+                options.contains(&b'u'),
+            ),
+            ("normalize_uri", Text, []) => Self::NormalizeUri,
+            ("remove_query_args", Text, [T(_), ..]) => Self::RemoveArguments(
+                constants.iter().map(|name| name.clone().into_text().into_owned()).collect(),
+            ),
             ("url_encode", Text, []) => Self::Encode(NO_COMPONENT),
             ("path_encode", Text, []) => Self::Encode(NO_PATH),
             ("decode_base64", Text, []) => Self::DecodeBase64,
@@ -65,12 +94,7 @@ impl Function {
             ("wildcard_replace", Text, [T(pattern), T(with), flags @ ..]) if flags.len() < 2 => {
                 Self::WildcardReplace(Wildcard::new(pattern, flags == [Value::of("s")]), with.to_vec())
             }
-            _ => {
-                return Err(match usage(name) {
-                    Some(arguments) => format!("write `{name}({arguments})`"),
-                    None => format!("there is no function `{name}`"),
-                });
-            }
+            _ => return Err(usage(name)?),
         };
         Ok((function, Text))
     }
@@ -100,8 +124,21 @@ impl Function {
                     |index: i64| (if index < 0 { index + length } else { index }).clamp(0, length) as usize;
                 Value::owned(text.get(at(*start)..at(end.unwrap_or(length))).unwrap_or_default())
             }
-            Self::UrlDecode(times) => {
-                Value::Text((0..*times).fold(text, |text, _| url_decode(&text).into_owned().into()))
+            Self::UrlDecode(times, has_unicode) => Value::Text((0..*times).fold(text, |text, _| {
+                if *has_unicode { unicode_decode(&text) } else { url_decode(&text).into_owned() }.into()
+            })),
+            Self::NormalizeUri => match str::from_utf8(&text) {
+                Ok(uri) if uri.starts_with('/') => {
+                    Value::owned(path::normalised(uri) + &uri[split_query(uri).0.len()..])
+                }
+                _ => Value::Text(text),
+            },
+            Self::RemoveArguments(names) => {
+                let is_kept = |argument: &&[u8]| {
+                    let name = argument.split(|byte| *byte == b'=').next().unwrap_or_default();
+                    names.iter().all(|known| url_decode(known) != url_decode(name))
+                };
+                Value::owned(text.split(|byte| *byte == b'&').filter(is_kept).collect::<Vec<_>>().join(&b'&'))
             }
             Self::Encode(set) => Value::owned(percent_encode(&text, set).to_string()),
             Self::DecodeBase64 => BASE64_STANDARD.decode(&text).map_or(Value::Missing, Value::owned),
@@ -133,6 +170,23 @@ pub(crate) fn url_decode(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(percent_decode(&spaced).collect())
 }
 
+/// The same with escapes like `%u2601`, which are units of UTF-16.
+fn unicode_decode(mut text: &[u8]) -> Vec<u8> {
+    let unit = |text: &[u8]| {
+        let [b'%', b'u' | b'U', digits @ ..] = text.get(..6)? else { return None };
+        Some(u16::from_be_bytes(hex::decode(digits).ok()?.try_into().ok()?))
+    };
+    let mut decoded = Vec::new();
+    while !text.is_empty() {
+        let start = (0..text.len()).find(|at| unit(&text[*at..]).is_some()).unwrap_or(text.len());
+        let units: Vec<u16> = text[start..].chunks(6).map_while(unit).collect();
+        decoded.extend_from_slice(&url_decode(&text[..start]));
+        decoded.extend(String::from_utf16_lossy(&units).bytes());
+        text = &text[start + 6 * units.len()..];
+    }
+    decoded
+}
+
 /// Fills in `${1}` to `${9}`. `$$` is a dollar sign.
 pub(crate) fn expand<'a>(mut with: &[u8], group: impl Fn(usize) -> Option<&'a [u8]>) -> Vec<u8> {
     let mut text = Vec::new();
@@ -151,16 +205,13 @@ pub(crate) fn expand<'a>(mut with: &[u8], group: impl Fn(usize) -> Option<&'a [u
     }
 }
 
-fn usage(name: &str) -> Option<&'static str> {
-    Some(match name {
-        "len" | "lower" | "upper" | "url_decode" | "url_encode" | "path_encode" | "decode_base64" => "TEXT",
-        "to_string" => "VALUE",
-        "cidr" => "ADDRESS, 24, 64",
-        "cidr6" => "ADDRESS, 64",
-        "substring" => "TEXT, START, END",
-        "remove_bytes" => "TEXT, \"BYTES\"",
-        "regex_group" => "TEXT, \"PATTERN\", 1",
-        "regex_replace" | "wildcard_replace" => "TEXT, \"PATTERN\", \"REPLACEMENT\"",
-        _ => return None,
-    })
+/// How to call a function. The error says that there is none of this name.
+pub(super) fn usage(name: &str) -> Result<String, String> {
+    match FUNCTIONS.iter().find(|(names, _)| names.split(' ').any(|known| known == name)) {
+        Some((_, arguments)) => Ok(format!("write `{name}({arguments})`")),
+        None if LACKING.split(' ').any(|known| known == name) => {
+            Err(format!("`{name}` is a function of Cloudflare that Starling does not have"))
+        }
+        None => Err(format!("there is no function `{name}`")),
+    }
 }

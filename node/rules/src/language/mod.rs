@@ -2,6 +2,8 @@
 //!
 //! A [`Field`] names what can be read, and a [`Subject`] supplies the values. `docs/expressions.md` describes the syntax.
 
+#[cfg(test)]
+mod cases;
 mod evaluate;
 pub(crate) mod functions;
 mod parser;
@@ -33,7 +35,12 @@ pub trait Field: Copy + fmt::Debug {
         false
     }
 
-    /// The form in which the subject gets a key of this map.
+    /// Whether the elements of this array are the keys of a map.
+    fn holds_keys(self) -> bool {
+        false
+    }
+
+    /// The form in which the subject has a key of this map.
     fn key(self, key: Vec<u8>) -> Vec<u8> {
         key
     }
@@ -166,7 +173,9 @@ pub(crate) enum Term<F> {
     /// The current element of the enclosing `any` or `all`.
     Element,
     Nth(Array<F>, usize),
-    Count(Array<F>),
+    /// With `true`, the length of an empty array is missing, because the map lacks its key.
+    Count(Array<F>, bool),
+    Join(Array<F>, Vec<u8>),
     Call(Function, Vec<Self>),
     If(Box<(Node<F>, Self, Self)>),
 }

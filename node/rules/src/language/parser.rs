@@ -6,7 +6,7 @@ use starling_base::memory::patterns::one_set;
 
 use super::{
     Array, Check, Field, Node, Parsed, Pattern, Shape, Term, Test, Type, Uses, Value,
-    functions::Function,
+    functions::{self, Function},
     scanner::{Escapes, Scanner},
     wildcard::Wildcard,
 };
@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const DEPTH_MAX: usize = 64;
 
 #[derive(Clone, Copy)]
-enum Operator {
+pub(super) enum Operator {
     Equal,
     Order(fn(Ordering) -> bool),
     Contains,
@@ -27,7 +27,7 @@ enum Operator {
 }
 
 /// The spellings of each operator, and whether they negate it. Longer symbols come before their prefixes.
-const OPERATORS: [(&str, &[&str], Operator, bool); 12] = [
+pub(super) const OPERATORS: [(&str, &[&str], Operator, bool); 12] = [
     ("ge", &[">="], Operator::Order(Ordering::is_ge), false),
     ("le", &["<="], Operator::Order(Ordering::is_le), false),
     ("gt", &[">"], Operator::Order(Ordering::is_gt), false),
@@ -41,6 +41,10 @@ const OPERATORS: [(&str, &[&str], Operator, bool); 12] = [
     ("strict", &[], Operator::Strict, false),
     ("in", &[], Operator::In, false),
 ];
+
+/// The functions whose result is true or false.
+pub(super) const PREDICATES: [&str; 8] =
+    ["any", "all", "starts_with", "ends_with", "has_key", "has_value", "path_is", "path_starts_with"];
 
 pub(super) struct Parser<'a, F> {
     rest: Scanner<'a>,
@@ -139,9 +143,7 @@ impl<F: Field> Parser<'_, F> {
     }
 
     fn check(&mut self) -> Result<Check<F>, String> {
-        let names =
-            ["any", "all", "starts_with", "ends_with", "has_key", "has_value", "path_is", "path_starts_with"];
-        let Some(name) = self.call(&names) else { return self.comparison() };
+        let Some(name) = self.call(&PREDICATES) else { return self.comparison() };
         let check = self.enclosed(|parser| parser.predicate(name))?;
         self.rest.symbol("[*]");
         let mut rest = self.rest;
@@ -174,9 +176,12 @@ impl<F: Field> Parser<'_, F> {
                     return Err("write `has_key(MAP, \"KEY\")` or `has_value(ARRAY, \"VALUE\")`".to_owned());
                 }
                 self.rest.require(",")?;
-                let (text, mut node) = (self.text(Self::ESCAPES)?, Node::Constant(true));
+                let (mut text, mut node) = (self.text(Self::ESCAPES)?, Node::Constant(true));
+                if shape == Shape::Map || array.field.holds_keys() {
+                    text = array.field.key(text);
+                }
                 match shape {
-                    Shape::Map => array.key = Some(array.field.key(text)),
+                    Shape::Map => array.key = Some(text),
                     _ => node = Node::Leaf(Check::Compare(Term::Element, Test::Equals(text)), "".into()),
                 }
                 Check::Each { array, is_all: false, node: Box::new(node) }
@@ -185,10 +190,9 @@ impl<F: Field> Parser<'_, F> {
                 let (term, Type::Text) = self.term()? else { return Err(format!("`{name}` needs text")) };
                 self.rest.require(",")?;
                 let text = self.text(Self::ESCAPES)?;
-                Check::Compare(
-                    term,
-                    if name == "starts_with" { Test::StartsWith(text) } else { Test::EndsWith(text) },
-                )
+                let test = if name == "starts_with" { Test::StartsWith(text) } else { Test::EndsWith(text) };
+                let test = self.fitted(test, &term)?;
+                Check::Compare(term, test)
             }
         })
     }
@@ -213,7 +217,39 @@ impl<F: Field> Parser<'_, F> {
             (term, kind) = (Term::Call(Function::Concat, vec![term]), Type::Text);
         }
         let test = self.test(operator, kind).map_err(|why| format!("`{name}` is {kind}: {why}"))?;
+        let test = self.fitted(test, &term)?;
+        // `ne` holds for what is missing, so `ne 0` would hold for an absent key.
+        if let Term::Count(_, is_optional) = &mut term {
+            *is_optional &= !is_negated;
+        }
         Ok(Check::Compare(term, if is_negated { Test::Not(Box::new(test)) } else { test }))
+    }
+
+    /// Where a term is a key of a map, gives the texts of its test the form in which the subject has keys.
+    fn fitted(&self, mut test: Test, term: &Term<F>) -> Result<Test, String> {
+        let field = match (term, &self.each) {
+            (Term::Nth(array, _), _) | (Term::Element, Some(Some(array))) if array.field.holds_keys() => {
+                array.field
+            }
+            _ => return Ok(test),
+        };
+        let fit = |text: &mut Vec<u8>| *text = field.key(std::mem::take(text));
+        let ignores_case = field.key(b"A".to_vec()) != b"A";
+        match &mut test {
+            Test::Equals(text) | Test::Contains(text) | Test::StartsWith(text) | Test::EndsWith(text) => {
+                fit(text)
+            }
+            Test::Texts(texts) => {
+                texts.iter_mut().for_each(fit);
+                texts.sort_unstable_by(|one, other| super::evaluate::order(one, other));
+            }
+            Test::Wildcard(pattern) => pattern.pieces.iter_mut().for_each(fit),
+            Test::Matches(pattern) if ignores_case => {
+                *pattern = Pattern::new(format!("(?i){}", pattern.as_str()).as_bytes())?;
+            }
+            _ => {}
+        }
+        Ok(test)
     }
 
     fn test(&mut self, operator: Operator, kind: Type) -> Result<Test, String> {
@@ -361,6 +397,12 @@ impl<F: Field> Parser<'_, F> {
     }
 
     fn function(&mut self, name: &str) -> Result<(Term<F>, Type), String> {
+        let usage = functions::usage(name)?;
+        if name == "join" {
+            let (array, Shape::Array) = self.field()? else { return Err(usage) };
+            self.rest.require(",")?;
+            return Ok((Term::Join(array, self.text(Self::ESCAPES)?), Type::Text));
+        }
         if name == "if" {
             let condition = self.condition()?;
             let mut branch = || self.rest.require(",").and_then(|()| self.term());
@@ -374,7 +416,8 @@ impl<F: Field> Parser<'_, F> {
             let start = self.rest;
             match self.field() {
                 Ok((array, Shape::Array)) if self.rest.0.starts_with(')') => {
-                    return Ok((Term::Count(array), Type::Number));
+                    let is_optional = array.key.is_some();
+                    return Ok((Term::Count(array, is_optional), Type::Number));
                 }
                 _ => self.rest = start,
             }
@@ -385,8 +428,12 @@ impl<F: Field> Parser<'_, F> {
             if name == "concat" {
                 arguments.push(self.term()?.0);
             } else {
-                let is_pattern = name.starts_with("regex_") && constants.is_empty();
-                let constant = self.constant(if is_pattern { Self::PATTERN } else { Self::ESCAPES })?;
+                let escapes = match name {
+                    "regex_replace" if constants.is_empty() && self.is_at_escaped_pattern() => Self::ESCAPES,
+                    "regex_replace" | "regex_group" if constants.is_empty() => Self::PATTERN,
+                    _ => Self::ESCAPES,
+                };
+                let constant = self.constant(escapes)?;
                 constants.push(constant.ok_or_else(|| self.rest.expected("a number or text in quotes"))?.0);
             }
         }
@@ -396,6 +443,13 @@ impl<F: Field> Parser<'_, F> {
             Function::bind(name, kind, &constants)?
         };
         Ok((Term::Call(function, arguments), kind))
+    }
+
+    /// Whether Cloudflare takes the next string as the pattern of a function, where it has the ordinary escapes. One that it
+    /// refuses, such as `"\d+"`, is read as after `matches`.
+    fn is_at_escaped_pattern(&self) -> bool {
+        let mut rest = self.rest;
+        rest.string(Escapes::Strict).is_ok_and(|text| text.is_some_and(|text| Pattern::is_valid(&text)))
     }
 }
 

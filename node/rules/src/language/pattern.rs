@@ -42,13 +42,17 @@ impl Pattern {
         }
         let regex = Regex::builder()
             .configure(Regex::config().utf8_empty(false).nfa_size_limit(Some(AUTOMATON_BYTES_MAX)))
-            .syntax(syntax::Config::new().unicode(false).utf8(false))
+            .syntax(of_bytes())
             .build(&text)
             .map_err(|error| format!("`{text}` is not a regular expression: {}", reason(&error)))?;
         let lease = patterns::admit((regex.memory_usage() + OVERHEAD_BYTES) as u64)?;
         let pattern = Arc::new(Self { text, regex, scratches: Pool::new(Scratch::default), lease });
         COMPILED.lock().insert(pattern.text.clone(), Arc::downgrade(&pattern));
         Ok(pattern)
+    }
+
+    pub(super) fn is_valid(text: &[u8]) -> bool {
+        str::from_utf8(text).is_ok_and(|text| syntax::parse_with(text, &of_bytes()).is_ok())
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -85,6 +89,10 @@ impl Drop for Pattern {
             compiled.remove(&self.text);
         }
     }
+}
+
+fn of_bytes() -> syntax::Config {
+    syntax::Config::new().unicode(false).utf8(false)
 }
 
 fn reason(error: &BuildError) -> String {

@@ -1,6 +1,6 @@
 //! What a parsed expression depends on.
 
-use super::{Array, Check, Condition, Expression, Field, Node, Term};
+use super::{Array, Check, Condition, Expression, Field, Node, Term, Test, Value};
 
 /// A field that is read, with the key if it is one entry of a map.
 pub type Read<'a, F> = (F, Option<&'a [u8]>);
@@ -10,6 +10,11 @@ impl<F: Field> Condition<F> {
         let mut reads = Vec::new();
         self.root().visit(&mut |read| reads.push(read));
         reads
+    }
+
+    /// A comparison that is meant to find an absent key by its length, and never holds.
+    pub fn futile_comparison(&self) -> Option<&str> {
+        self.root().futile_comparison()
     }
 
     /// A condition without the `is_unknown` fields, which holds wherever some values of them could make this one hold.
@@ -48,6 +53,23 @@ impl<F: Field> Node<F> {
         }
     }
 
+    fn futile_comparison(&self) -> Option<&str> {
+        match self {
+            Self::Not(node) => node.futile_comparison(),
+            Self::All(nodes) | Self::Any(nodes) | Self::Odd(nodes) => {
+                nodes.iter().find_map(Self::futile_comparison)
+            }
+            Self::Leaf(
+                Check::Compare(Term::Count(_, true), Test::Orders(is_wanted, Value::Number(limit))),
+                text,
+            ) => {
+                let holds = |length: f64| is_wanted(length.total_cmp(limit));
+                (holds(0.0) && !holds(1.0)).then_some(text)
+            }
+            _ => None,
+        }
+    }
+
     /// What must hold for the node to have the `wanted` result; `None` if it can always have it.
     fn relaxed(&self, is_unknown: fn(F) -> bool, wanted: bool) -> Option<String> {
         match self {
@@ -76,7 +98,7 @@ impl<F: Field> Term<F> {
         match self {
             Self::Literal(_) | Self::Element => {}
             Self::Field(field) => visit((*field, None)),
-            Self::Nth(array, _) | Self::Count(array) => visit(array.read()),
+            Self::Nth(array, _) | Self::Count(array, _) | Self::Join(array, _) => visit(array.read()),
             Self::Call(_, terms) => terms.iter().for_each(|term| term.visit(visit)),
             Self::If(parts) => {
                 parts.0.visit(visit);

@@ -7,9 +7,11 @@ pub(super) struct Scanner<'a>(pub &'a str);
 /// How a string in double quotes treats a backslash.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Escapes {
-    /// `\"`, `\\` and `\x20` are decoded.
+    /// `\"`, `\\`, `\x20` and `\040` are decoded, and any other backslash stays.
     All,
-    /// Only `\"` is, since a pattern has escapes of its own.
+    /// The same, but any other backslash is an error, as at Cloudflare.
+    Strict,
+    /// Only `\"` is, since a pattern has escapes of its own. A quote between brackets needs none.
     Quotes,
     None,
 }
@@ -77,23 +79,39 @@ impl<'a> Scanner<'a> {
     }
 
     fn escaped(&mut self, escapes: Escapes) -> Result<Vec<u8>, String> {
-        let (mut text, mut rest) = (Vec::new(), &self.0.as_bytes()[1..]);
+        let (mut text, mut rest, mut is_in_class) = (Vec::new(), &self.0.as_bytes()[1..], false);
         loop {
             rest = match rest {
                 [] => return Err("a quote is not closed".to_owned()),
-                [b'"', rest @ ..] => {
+                [b'"', rest @ ..] if !is_in_class => {
                     self.take(self.0.len() - rest.len());
                     return Ok(text);
                 }
-                [b'\\', b'\\', rest @ ..] if escapes == Escapes::Quotes => {
-                    text.extend(b"\\\\");
+                [b'\\', byte @ (b'\\' | b'[' | b']'), rest @ ..] if escapes == Escapes::Quotes => {
+                    text.extend([b'\\', *byte]);
                     rest
                 }
-                [b'\\', b'x', high, low, rest @ ..] if escapes == Escapes::All => {
+                [byte @ (b'[' | b']'), rest @ ..] if escapes == Escapes::Quotes => {
+                    is_in_class = *byte == b'[';
+                    text.push(*byte);
+                    rest
+                }
+                [b'\\', high @ b'0'..=b'3', middle @ b'0'..=b'7', low @ b'0'..=b'7', rest @ ..]
+                    if escapes != Escapes::Quotes =>
+                {
+                    text.push(
+                        [high, middle, low].into_iter().fold(0, |byte, digit| byte * 8 + (digit - b'0')),
+                    );
+                    rest
+                }
+                [b'\\', b'x', high, low, rest @ ..] if escapes != Escapes::Quotes => {
                     text.extend(
                         hex::decode([*high, *low]).map_err(|_| "`\\x` needs two hexadecimal digits")?,
                     );
                     rest
+                }
+                [b'\\', byte, ..] if escapes == Escapes::Strict && !b"\"\\".contains(byte) => {
+                    return Err("a backslash begins no escape".to_owned());
                 }
                 [b'\\', byte @ (b'"' | b'\\'), rest @ ..] | [byte, rest @ ..] => {
                     text.push(*byte);

@@ -53,6 +53,8 @@ pub struct Decision {
     /// Those of them that have checked it.
     pub(crate) verified: SmallVec<[u32; 2]>,
     pub has_pass: bool,
+    /// A rule has set or removed `Via`, so the node adds no member of its own.
+    pub has_edited_via: bool,
     pub dependence: Dependence,
     /// If it is set, it gets each rule with its result.
     pub trace: Option<Vec<RuleTrace>>,

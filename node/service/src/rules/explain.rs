@@ -143,10 +143,7 @@ impl Services {
                 let reads_crawlers =
                     uses.fields.iter().any(|fact| matches!(fact, IsCrawler | CrawlerCategory));
                 lists.extend((reads_crawlers || rule.challenge.is_some()).then(|| CRAWLERS.to_owned()));
-                reads_place |= uses
-                    .fields
-                    .iter()
-                    .any(|fact| matches!(fact, Country | Continent | IsInEu | Subdivision | City | Asn));
+                reads_place |= uses.fields.iter().any(|fact| fact.is_of_place());
             }
         }
         (lists, reads_place)

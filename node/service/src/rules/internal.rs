@@ -1,4 +1,4 @@
-//! Warns of rewrites by which a visitor can choose among internal paths.
+//! Warns of rules that do not do what they seem to, such as rewrites by which a visitor can choose among internal paths.
 
 use std::sync::Arc;
 
@@ -37,7 +37,21 @@ impl ServiceSettings {
                 rewrite.name()
             ))
         };
-        rules().enumerate().filter(|(_, rule)| is_chosen(rule)).take(RULES_MAX).filter_map(warn).collect()
+        let futile = shared.iter().chain(&*self.rules).filter_map(|rule| {
+            Some(format!(
+                "in the service {}, `{}` of {} never holds, because an absent key has no length: use `not has_key(…)`",
+                self.name,
+                rule.when.futile_comparison()?,
+                rule.name()
+            ))
+        });
+        rules()
+            .enumerate()
+            .filter(|(_, rule)| is_chosen(rule))
+            .take(RULES_MAX)
+            .filter_map(warn)
+            .chain(futile)
+            .collect()
     }
 
     /// Tries the paths that begin as the rewrite's condition says, and end as the refusal's does.

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use starling_proto::{cache::key::split_query, field_list::is_value};
 use starling_rules::{
     challenge,
-    facts::Facts,
+    facts::{Facts, cookies},
     index::Candidates,
     language::Value,
     rate::{mix, mix_address, network_of},
@@ -452,6 +452,14 @@ impl<'a> Pass<'a> {
             return;
         }
         self.keyed.push(position);
+        // Rules decode the name of a cookie, and an origin that does not must fill no other visitor's object.
+        if compiled.input.reads("cookie") {
+            let escaped = cookies(&facts.request.fields).filter(|(name, _)| name.contains(&b'%'));
+            let keyed = escaped.filter(|(name, _)| {
+                compiled.keys_by_cookie(&Vec::from_iter(percent_encoding::percent_decode(name)))
+            });
+            notes.named_parts.extend(keyed.map(|(name, value)| [b"escaped.", name, b"=", value].concat()));
+        }
         for (index, expression) in compiled.rule.key.iter().enumerate() {
             let value = field_value(expression.value(facts));
             // Under its bare value, 0.3.0 may have stored the response to a request whose `Connection` removed the header.
