@@ -4,13 +4,21 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
-use super::{Cli, ClusterCommand, Command, client::IF_MATCH, dns, invites, records, restore, settings};
+use super::{
+    Cli, ClusterCommand, Command, client::IF_MATCH, dns, import::cloudflare, invites, records, restore,
+    settings,
+};
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = arguments();
     if let Some(("dns", options)) = matches.subcommand() {
         return super::finish(dns::run(parsed(options)));
+    }
+    if let Some(options) =
+        matches.subcommand_matches("import").and_then(|import| import.subcommand_matches("cloudflare"))
+    {
+        return super::finish(async { Ok(cloudflare::run(&parsed(options))) });
     }
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
@@ -40,6 +48,7 @@ pub(super) fn command() -> clap::Command {
         .subcommand(dns::DnsOptions::command())
         .subcommand(records::RecordsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
+        .mut_subcommand("import", |import| import.subcommand(cloudflare::CloudflareOptions::command()))
         .mut_subcommand("services", records::with_if_match)
         .mut_subcommand("rules", records::with_if_match)
         .mut_subcommand("restore", restore::Selection::augment_args)

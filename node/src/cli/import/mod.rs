@@ -10,6 +10,7 @@
 //! | `report` | what became of each directive |
 
 mod access;
+pub(super) mod cloudflare;
 mod content;
 mod report;
 mod script;

@@ -2,6 +2,7 @@
 
 mod actions;
 mod bandwidth;
+mod cloudflare;
 mod commands;
 mod import;
 mod mirrors;
