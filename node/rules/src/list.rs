@@ -1,5 +1,10 @@
 //! Named lists of networks and words, and the texts that they are read from.
 
+mod json;
+mod lines;
+mod reading;
+mod words;
+
 use std::{
     collections::{BTreeMap, HashSet},
     net::IpAddr,
@@ -8,6 +13,7 @@ use std::{
 
 use ipnet::IpNet;
 
+pub use self::reading::{Listed, read};
 use crate::language::Value;
 
 const ENTRY_BYTES_MAX: usize = 253;
@@ -76,33 +82,6 @@ pub fn entry(text: &str) -> Result<String, String> {
         "{:?} is no address, network, AS number, country or host",
         &text[..text.floor_char_boundary(60)]
     ))
-}
-
-/// The entries of a text: the first word of each line, or all networks in JSON. `#` and `;` begin comments.
-pub fn entries_in(text: &str) -> Result<Vec<String>, String> {
-    if text.trim_start().starts_with(['{', '[']) {
-        let mut entries = Vec::new();
-        for value in serde_json::Deserializer::from_str(text).into_iter() {
-            networks_in(&value.map_err(|error| format!("it is not JSON: {error}"))?, &mut entries);
-        }
-        return Ok(entries);
-    }
-    let lines = text.lines().flat_map(|line| line.split('\r')).zip(1..);
-    let words = lines.filter_map(|(line, number)| {
-        let word =
-            line.trim().split(|c: char| c.is_whitespace() || "#;,".contains(c)).next()?.trim_matches('"');
-        (!word.is_empty()).then(|| entry(word).map_err(|why| format!("line {number}: {why}")))
-    });
-    words.collect()
-}
-
-fn networks_in(value: &serde_json::Value, entries: &mut Vec<String>) {
-    match value {
-        serde_json::Value::String(text) if range_of(text).is_some() => entries.extend(entry(text)),
-        serde_json::Value::Array(values) => values.iter().for_each(|value| networks_in(value, entries)),
-        serde_json::Value::Object(members) => members.values().for_each(|value| networks_in(value, entries)),
-        _ => {}
-    }
 }
 
 fn number_of(address: IpAddr) -> u128 {
@@ -180,17 +159,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    #[test]
-    fn common_feeds_are_read() {
-        let lines = "; Spamhaus\r\n192.0.2.7/24 ; SBL1\r\n\r\n2001:DB8::1 # a host\nAS64500,name\n\"*.Example.org\"\n";
-        assert_eq!(entries_in(lines).unwrap(), ["192.0.2.0/24", "2001:db8::1", "64500", "*.example.org"]);
-        let json = r#"{"creationTime": "2026", "prefixes": [{"ipv4Prefix": "192.0.2.0/27"}]} {"cidr": "10.0.0.1/32"}"#;
-        assert_eq!(entries_in(json).unwrap(), ["192.0.2.0/27", "10.0.0.1"]);
-        for wrong in ["192.0.2", "10.0.0.0/33", "<html>", "192.0.2.256"] {
-            assert!(entries_in(&format!("# a list\n{wrong}")).unwrap_err().starts_with("line 2"), "{wrong}");
-        }
-    }
 
     #[test]
     fn a_list_holds_hosts_and_numbers_beside_networks() {

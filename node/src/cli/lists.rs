@@ -46,7 +46,7 @@ pub enum ListsCommand {
     Follow {
         #[command(flatten)]
         list: Named,
-        /// Each has one entry a line, or JSON with networks in it
+        /// Each has a list in lines or in JSON
         #[arg(value_name = "URL", required = true)]
         urls: Vec<String>,
         /// The interval
@@ -72,7 +72,7 @@ pub struct Entries {
     /// Addresses, networks, AS numbers, countries or hosts
     #[arg(value_name = "ENTRY", required_unless_present = "file")]
     pub entries: Vec<String>,
-    /// Read entries from this file, or from standard input for -
+    /// Read entries from this file (lines, CSV, JSON, or a server's `deny` rules), or from standard input for -
     #[arg(long)]
     pub file: Option<PathBuf>,
 }
@@ -105,8 +105,13 @@ async fn edit(
     duration: Option<Duration>,
 ) -> Result<u8, ClientError> {
     if let Some(file) = file {
-        match list::entries_in(&read_file(&file)?) {
-            Ok(more) => entries.extend(more),
+        match list::read(&read_file(&file)?) {
+            Ok(listed) => {
+                listed
+                    .note()
+                    .inspect(|note| complain(format_args!("starling: note: {}: {note}", file.display())));
+                entries.extend(listed.entries);
+            }
             Err(why) => {
                 complain(format_args!("starling: {}: {why}", file.display()));
                 return Ok(FAILED);

@@ -153,9 +153,17 @@ pub(super) async fn follow(
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(feed): JsonBody<Feed>,
-) -> Answer<Json<ListChange>> {
+) -> Answer<Json<Reviewed<ListChange>>> {
     feed.check().map_err(|why| ApiError::field("urls", why))?;
-    change(&api, name, condition, |lists, name| async move { lists.follow(&name, &feed).await }).await
+    let (sender, notes) = tokio::sync::oneshot::channel();
+    let Json(result) = change(&api, name, condition, |lists, name| async move {
+        let (id, notes) = lists.follow_with_notes(&name, &feed).await?;
+        // The caller may have left.
+        let _ = sender.send(notes);
+        Ok(Some(id))
+    })
+    .await?;
+    Ok(Json(Reviewed { result, warnings: notes.await.unwrap_or_default() }))
 }
 
 pub(super) async fn delete(

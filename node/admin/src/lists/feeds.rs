@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Lists,
-    segments::{Change, FOR_EVER, Origin, SOURCE},
+    segments::{self, Change, FOR_EVER, Origin, SOURCE},
 };
 
 pub(super) const REFRESH_MS_MIN: u64 = 1_000;
@@ -30,7 +30,7 @@ const RETRY_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Feed {
-    /// Each has one entry a line, or JSON with networks in it.
+    /// Each has a list in lines or in JSON.
     pub urls: Vec<String>,
     /// The interval between fetches, of at least a second.
     pub refresh_ms: u64,
@@ -79,9 +79,18 @@ impl Lists {
 
     /// Fetches the URLs, and has the mesh follow them if that works.
     pub async fn follow(&self, name: &str, feed: &Feed) -> Result<Option<EntryId>, CommitError> {
-        self.refresh(name, feed).await?;
+        self.follow_with_notes(name, feed).await.map(|(id, _)| Some(id))
+    }
+
+    /// The same, with a note for each URL of which something was skipped.
+    pub(crate) async fn follow_with_notes(
+        &self,
+        name: &str,
+        feed: &Feed,
+    ) -> Result<(EntryId, Vec<String>), CommitError> {
+        let notes = self.refresh(name, feed, false).await?;
         self.note(name, None);
-        self.0.records.set(SOURCE, name, serde_json::to_string(feed).ok(), None).await.map(Some)
+        Ok((self.0.records.set(SOURCE, name, serde_json::to_string(feed).ok(), None).await?, notes))
     }
 
     /// `rank` is the number of live nodes that come before this one.
@@ -101,7 +110,7 @@ impl Lists {
                 if unix_ms() < due {
                     self.note(&name, None);
                 } else if unix_ms() >= due.saturating_add(TURN_MS * rank().min(12) as u64).max(retry) {
-                    let error = self.refresh(&name, &feed).await.err();
+                    let error = self.refresh(&name, &feed, self.has_networks(&name, &feed)).await.err();
                     match &error {
                         Some(CommitError::Refused(_)) => tried.insert(name.clone(), unix_ms()),
                         _ => tried.remove(&name),
@@ -116,22 +125,41 @@ impl Lists {
         }
     }
 
-    async fn refresh(&self, name: &str, feed: &Feed) -> Result<Option<EntryId>, CommitError> {
-        let mut add = BTreeMap::new();
+    /// Whether the last fetch of these URLs gave addresses.
+    fn has_networks(&self, name: &str, feed: &Feed) -> bool {
+        let catalog = self.0.records.catalog();
+        self.fetched_at(name, feed).is_some()
+            && segments::entries(&catalog, Origin::Url, name, 0)
+                .any(|(entry, _)| list::range_of(entry).is_some())
+    }
+
+    /// Replaces the entries only if every URL makes sense. Returns what was skipped.
+    async fn refresh(
+        &self,
+        name: &str,
+        feed: &Feed,
+        needs_networks: bool,
+    ) -> Result<Vec<String>, CommitError> {
+        let (mut add, mut notes) = (BTreeMap::new(), Vec::new());
         for url in &feed.urls {
             let fetched = timeout(FETCH_TIMEOUT, entries_at(url))
                 .await
                 .unwrap_or_else(|_| Err("it does not answer in time".to_owned()));
-            let entries =
+            let listed =
                 fetched.map_err(|why| CommitError::Refused(format!("{}: {why}", without_query(url))))?;
-            add.extend(entries.into_iter().map(|entry| (entry, FOR_EVER)));
+            notes.extend(listed.note().map(|note| format!("{}: {note}", without_query(url))));
+            add.extend(listed.entries.into_iter().map(|entry| (entry, FOR_EVER)));
         }
-        self.commit(name, Change { origin: Origin::Url, add, remove: Default::default() }).await?;
-        self.0
-            .records
-            .set(Origin::Url.kind(), &format!("{name}/fetched"), Some(feed.mark()), None)
-            .await
-            .map(Some)
+        if needs_networks && !add.keys().any(|entry| list::range_of(entry).is_some()) {
+            let why = "its URLs had addresses and now have only names; `starling lists follow` accepts that";
+            return Err(CommitError::Refused(why.to_owned()));
+        }
+        let change = Change { origin: Origin::Url, add, remove: Default::default() };
+        if self.commit(name, change).await?.is_some() {
+            notes.iter().for_each(|note| tracing::info!("the list {name}: {note}"));
+        }
+        self.0.records.set(Origin::Url.kind(), &format!("{name}/fetched"), Some(feed.mark()), None).await?;
+        Ok(notes)
     }
 }
 
@@ -150,10 +178,16 @@ pub(super) fn check_url(url: &str) -> Result<(Uri, OriginSettings), String> {
         .ok_or_else(|| format!("{:?} is not an HTTP or HTTPS URL without a user name", without_query(url)))
 }
 
-async fn entries_at(url: &str) -> Result<Vec<String>, String> {
+async fn entries_at(url: &str) -> Result<list::Listed, String> {
     let body = fetch(url, BODY_BYTES_MAX).await?;
-    let parsed = spawn_blocking(move || list::entries_in(&text::lossy(body))).await;
-    parsed.map_err(|error| error.to_string())?
+    let parsed = spawn_blocking(move || list::read(&text::lossy(body))).await;
+    match parsed.map_err(|error| error.to_string())?? {
+        listed if listed.could_be_a_notice() => Err(match listed.entries.first() {
+            Some(word) => format!("its answer is no list: it has only the word {word:?}"),
+            None => "its answer has no entry".to_owned(),
+        }),
+        listed => Ok(listed),
+    }
 }
 
 /// The body at a URL, after redirects.

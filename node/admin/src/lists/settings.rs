@@ -49,6 +49,15 @@ starling_proto::settings! {
 pub struct Opened(pub Geo);
 
 impl Settings {
+    /// What the files of lists have beside entries. It reads them again, since a released table has no place for that.
+    #[doc(hidden)]
+    pub fn notes(&self) -> Vec<String> {
+        let note = |list: &ListSettings| {
+            Some(format!("the file of the list {}: {}", list.name, list.read_file()?.ok()?.note()?))
+        };
+        self.lists.iter().filter_map(note).collect()
+    }
+
     fn check(&mut self, root: &Section<'_>) {
         root.unique("lists", "name", self.lists.iter().map(|list| &list.name));
     }
@@ -56,11 +65,12 @@ impl Settings {
 
 impl ListSettings {
     fn check(&mut self, section: &Section<'_>) {
-        let read = self
-            .file
-            .as_ref()
-            .map(|file| text::read_configured(file).and_then(|text| list::entries_in(&text)));
-        self.entries.extend(read.and_then(|read| section.ok("file", read)).into_iter().flatten());
+        let listed = self.read_file().and_then(|read| section.ok("file", read));
+        self.entries.extend(listed.into_iter().flat_map(|listed| listed.entries));
+    }
+
+    fn read_file(&self) -> Option<Result<list::Listed, String>> {
+        self.file.as_ref().map(|file| text::read_configured(file).and_then(|text| list::read(&text)))
     }
 }
 

@@ -189,6 +189,7 @@ impl Config {
 
     fn note_mistakes(&mut self) {
         self.notes.extend(self.services.iter().flat_map(|service| service.warnings(&self.rules)));
+        self.notes.extend(self.lists.notes());
         let tokens = &self.admin.tokens;
         if !tokens.is_empty() && !tokens.iter().any(|token| token.scopes.contains(&Scope::Admin)) {
             let note = "with [[admin.tokens]] every command needs a token, also on loopback, and none of these can reload, \

@@ -52,7 +52,7 @@ pub(super) fn routes() -> Vec<Route> {
             .with(changes_a_list),
         route(Method::PUT, "/v1/lists/{name}/feed", Global(&[Admin]), lists::follow)
             .named("followUrls", "Fill a list from URLs, now and at an interval")
-            .status(422, "A URL cannot be fetched or read, and nothing has changed.")
+            .status(422, "A URL cannot be fetched or read, or has no entry, and nothing has changed.")
             .with(changes_a_list),
         route(Method::DELETE, "/v1/lists/{name}", Global(&[Admin]), lists::delete)
             .named("deleteList", "Delete the entries and URLs that a list got at run time")
