@@ -35,8 +35,8 @@ pub struct Calculator {
 pub enum PlanError {
     #[error("{name}: {why}")]
     Input { name: String, why: String },
-    #[error("the log has no request of a client: {0} lines are in no known format, or of another service")]
-    NoRequests(u64),
+    #[error("the log has no request of a client")]
+    NoRequests,
     #[error("the temporary file of the replay failed: {0}; TMPDIR chooses its directory")]
     Spool(#[from] io::Error),
 }
@@ -87,9 +87,20 @@ impl Calculator {
         let ((from, to), mut values) = (input.range, values.clone());
         let is_logarithmic = from > 0.0 && to / from >= 100.0;
         let (mut columns, mut rows) = (vec![(name, input.unit)], Vec::new());
-        for step in 0..=CURVE_STEPS {
-            let share = f64::from(step) / f64::from(CURVE_STEPS);
-            let x = if is_logarithmic { from * (to / from).powf(share) } else { from + (to - from) * share };
+        // Steps of a round size begin at a multiple of it.
+        let size = input.unit.round((to - from) / f64::from(CURVE_STEPS));
+        let mut points: Vec<_> = match is_logarithmic {
+            true => (0..=CURVE_STEPS)
+                .map(|step| {
+                    input.unit.round(from * (to / from).powf(f64::from(step) / f64::from(CURVE_STEPS)))
+                })
+                .collect(),
+            false => ((from / size).ceil() as u32..=(to / size) as u32)
+                .map(|step| f64::from(step) * size)
+                .collect(),
+        };
+        points.dedup();
+        for (step, x) in points.into_iter().enumerate() {
             values.0.insert(name, (x, String::new()));
             let plan = (self.compute)(&values, &Observed::default())?;
             let find = |name: &str| plan.figures.iter().find(|figure| figure.name == name).expect("a figure");

@@ -62,6 +62,8 @@ impl Input {
             (Unit::Bytes, _) => parse_bytes(text)? as f64,
             (Unit::Millis, _) => 1000.0 * seconds()?,
             (Unit::Seconds, _) => seconds()?,
+            (Unit::Count, _) => count(text)
+                .ok_or_else(|| format!("`{text}` is not a number such as `{}` or `2.5M`", self.default))?,
             (unit, _) => (text.strip_suffix(if unit == Unit::Percent { "%" } else { "km" }))
                 .filter(|_| matches!(unit, Unit::Percent | Unit::Kilometres))
                 .and_then(|number| number.trim().parse().ok())
@@ -81,6 +83,31 @@ impl Input {
 }
 
 impl Unit {
+    /// The nearest value that people would name, by its ratio to the given one.
+    pub(crate) fn round(self, value: f64) -> f64 {
+        const TIMES: [f64; 13] =
+            [1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1200.0, 1800.0, 3600.0];
+        let nearest = |steps: &[f64], scale: f64| {
+            let error = |step: &f64| (step / value).ln().abs();
+            steps
+                .iter()
+                .map(|step| step * scale)
+                .min_by(|a, b| error(a).total_cmp(&error(b)))
+                .unwrap_or(value)
+        };
+        let decimal = |unit: f64| {
+            nearest(&[1.0, 2.0, 3.0, 5.0, 7.0, 10.0], unit * 10_f64.powf((value / unit).log10().floor()))
+        };
+        match (self, value) {
+            (_, 0.0) => 0.0,
+            (Self::Bytes, _) => value.log2().round().exp2(),
+            (Self::Seconds, 1.0..3600.0) => nearest(&TIMES, 1.0),
+            (Self::Seconds, 3600.0..86_400.0) => nearest(&[1.0, 2.0, 3.0, 6.0, 12.0, 24.0], 3600.0),
+            (Self::Seconds, 86_400.0..) => decimal(86_400.0),
+            _ => decimal(1.0),
+        }
+    }
+
     /// A value for people.
     pub fn show(self, value: &Value) -> String {
         let Some(number) = value.as_f64() else { return value.as_str().map_or("-".into(), text::printable) };
@@ -90,6 +117,11 @@ impl Unit {
         };
         match self {
             Self::Count | Self::Text => digits(number),
+            // The nines of an availability matter.
+            Self::Percent if (99.9..100.0).contains(&number) => {
+                let decimals = (1.0 - (100.0 - number).log10().floor()).min(9.0) as usize;
+                format!("{} %", format!("{number:.decimals$}").trim_end_matches('0').trim_end_matches('.'))
+            }
             Self::Percent => format!("{} %", digits(number)),
             Self::Millis => format!("{} ms", digits(number)),
             Self::Seconds if number < 180.0 => format!("{} s", digits(number)),
@@ -103,6 +135,16 @@ impl Unit {
             Self::Kilometres => format!("{} km", digits(number)),
         }
     }
+}
+
+/// Reads `10k`, `1M`, `2.5B` or `1,000,000`.
+fn count(text: &str) -> Option<f64> {
+    let factors = [("k", 1e3), ("K", 1e3), ("M", 1e6), ("m", 1e6), ("B", 1e9), ("G", 1e9), ("", 1.0)];
+    let (number, factor) =
+        factors.iter().find_map(|(suffix, factor)| Some((text.strip_suffix(suffix)?.trim(), factor)))?;
+    // `1,5` may have a decimal comma.
+    let is_grouped = number.split(',').skip(1).all(|group| group.len() == 3);
+    number.replace(',', "").parse().ok().filter(|_| is_grouped).map(|number: f64| number * factor)
 }
 
 /// Two decimals at most, but two digits of a small number, and commas between thousands.

@@ -74,6 +74,11 @@ impl Observed {
         self
     }
 
+    pub fn with_notes(mut self, notes: Vec<String>) -> Self {
+        self.notes.extend(notes);
+        self
+    }
+
     /// A quotient without a value leaves the default.
     pub(crate) fn set(&mut self, name: &'static str, value: f64) {
         if value.is_finite() {

@@ -23,8 +23,8 @@ fn text<'a>(plan: &'a Plan, name: &str) -> &'a str {
 }
 
 fn read(lines: impl Iterator<Item = String>) -> Result<Observed, PlanError> {
-    let mut reader = LogReader::new(None).unwrap();
-    reader.push(&lines.collect::<Vec<_>>().join("\n")).unwrap();
+    let (mut reader, mut parser) = (LogReader::new().unwrap(), starling_logfile::Reader::new(None, true));
+    lines.filter_map(|line| parser.read(&line)?.ok()).for_each(|record| reader.add(&record).unwrap());
     reader.finish(|_| ())
 }
 
@@ -70,6 +70,8 @@ fn a_wrong_input_is_named() {
         ("latency", "rtt", "1", "the inputs are origin_rtt"),
         ("capacity", "pop_count", "0", "more than 0"),
         ("pops", "place", "Atlantis", "LATITUDE"),
+        ("pops", "place", "Frankfort", "did you mean Frankfurt?"),
+        ("capacity", "users", "1,5", "is not a number"),
         ("pops", "pops", "", "no known city"),
         ("pops", "visitors", "ZZ=3", "known place"),
     ] {
@@ -90,6 +92,28 @@ fn values_are_shown_with_their_units() {
         shown.map(|(unit, value)| unit.show(&value.into())),
         ["2,592,000 GB", "21.6 min", "0.036 ms", "-100"]
     );
+}
+
+#[test]
+fn places_and_counts_are_read_as_people_write_them() {
+    for (written, pop) in [("Munich", "muc"), ("São Paulo", "gru"), ("ZÜRICH", "zrh"), ("SF", "sfo")] {
+        let plan = plan("pops", &[("place", written), ("pops", "muc,gru,zrh,sfo")]);
+        assert_eq!((text(&plan, "nearest_pop"), plan.number("edge_rtt")), (pop, Some(5.0)));
+    }
+    let rate = |users| plan("capacity", &[("users", users)]).number("rate");
+    assert_eq!(["1M", "1,000,000", "1000 k"].map(rate), [rate("1e6"); 3]);
+}
+
+#[test]
+fn an_availability_keeps_its_nines_and_curves_have_round_steps() {
+    let several = plan("multi-cdn", &[("availability", "99.99"), ("check_interval", "5"), ("dns_ttl", "20")]);
+    assert_eq!(Unit::Percent.show(&several.number("availability_several").into()), "99.9986 %");
+    for curve in CALCULATORS.iter().flat_map(|calculator| plan(calculator.name, &[]).curves) {
+        let Table { title, columns, rows, .. } = curve.table;
+        let steps: Vec<_> = rows.iter().map(|row| columns[0].1.show(&row[0]).replace(".0 ", " ")).collect();
+        let is_round = |step: &String| !step.contains('.') || step.starts_with("0.") || step.contains(".5 ");
+        assert!(steps.len() > 8 && steps.iter().all(is_round), "{title}: {steps:?}");
+    }
 }
 
 #[test]
@@ -126,13 +150,12 @@ fn a_combined_log_expires_by_its_times_and_gives_other_plans_their_inputs() {
         let time = format!("03/Mar/2026:10:{:02}:{:02} +0000", at / 60, at % 60);
         format!("192.0.2.7 - - [{time}] \"GET /a HTTP/1.1\" 200 512 \"-\" \"curl\"")
     };
-    let log = read((0..600).map(line).chain(["noise".to_owned()])).unwrap();
+    let log = read((0..600).map(line)).unwrap();
     let plan = try_plan("hit-ratio", &[("lifetime", "10s")], &log).unwrap();
     assert_eq!(plan.number("hit_ratio"), Some(90.0));
-    assert!(plan.notes.iter().any(|note| note.starts_with("1 lines are skipped")));
     let capacity = try_plan("capacity", &[("rate", "2")], &log).unwrap();
     assert_eq!(capacity.number("mean_bandwidth"), Some(8.0 * 2.0 * 512.0));
-    assert!(matches!(read(["a b c".to_owned()].into_iter()), Err(PlanError::NoRequests(1))));
+    assert!(matches!(read(["a b c".to_owned()].into_iter()), Err(PlanError::NoRequests)));
 }
 
 #[test]

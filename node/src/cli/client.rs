@@ -268,7 +268,7 @@ pub(super) fn read_file(path: &Path) -> Result<String, ClientError> {
 }
 
 /// Trusts the system's root certificates and those in this file.
-fn tls(authorities: Option<&Path>) -> Result<ClientConfig, ClientError> {
+pub(super) fn tls(authorities: Option<&Path>) -> Result<ClientConfig, ClientError> {
     let roots = pem::roots(authorities).map_err(|error| {
         let path = authorities.map_or_else(String::new, |path| path.display().to_string());
         ClientError::Authority { path, why: error.to_string() }

@@ -5,13 +5,16 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
 use super::{
-    Cli, ClusterCommand, Command, client::IF_MATCH, dns, import::cloudflare, invites, records, restore,
-    settings,
+    Cli, ClusterCommand, Command, access_logs::Layout, client::IF_MATCH, compare, dns, import::cloudflare,
+    invites, records, restore, rules, settings,
 };
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = arguments();
+    if let Some(("compare", options)) = matches.subcommand() {
+        return super::finish(compare::run(parsed(options)));
+    }
     if let Some(("dns", options)) = matches.subcommand() {
         return super::finish(dns::run(parsed(options)));
     }
@@ -38,6 +41,10 @@ pub fn main() -> ExitCode {
         (Command::Cluster { command: ClusterCommand::Invite(options) }, Some((_, flags))) => super::finish(
             invites::invite(options, flags.subcommand().map(|(_, flags)| parsed(flags)).unwrap_or_default()),
         ),
+        (Command::Rules(options), Some((_, flags))) => super::finish(rules::run(
+            options,
+            flags.subcommand_matches("test").map(parsed).unwrap_or_default(),
+        )),
         (command, _) => super::run(command),
     }
 }
@@ -45,12 +52,14 @@ pub fn main() -> ExitCode {
 pub(super) fn command() -> clap::Command {
     Cli::command()
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
+        .subcommand(compare::CompareOptions::command())
         .subcommand(dns::DnsOptions::command())
         .subcommand(records::RecordsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("import", |import| import.subcommand(cloudflare::CloudflareOptions::command()))
         .mut_subcommand("services", records::with_if_match)
         .mut_subcommand("rules", records::with_if_match)
+        .mut_subcommand("rules", |rules| rules.mut_subcommand("test", Layout::augment_args))
         .mut_subcommand("restore", restore::Selection::augment_args)
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Exit codes are a contract: 0 done, 1 failed, 2 usage, 3 timed out.
 
+mod access_logs;
 mod analytics;
 mod apply;
 mod audit;
@@ -11,12 +12,14 @@ mod certificates;
 mod check;
 mod client;
 mod cluster;
+mod compare;
 mod dns;
 mod doctor;
 mod entry;
 mod events;
 mod functions;
 mod import;
+mod input;
 mod invites;
 mod join;
 mod lists;
@@ -403,7 +406,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Services(options) => services::run(options).await,
         Command::Apply(options) => apply::run(options).await,
         Command::Audit(options) => audit::run(options).await,
-        Command::Rules(options) => rules::run(options).await,
+        Command::Rules(options) => rules::run(options, Default::default()).await,
         Command::Lists(options) => lists::run(options).await,
         Command::Functions(options) => functions::run(options).await,
         Command::Waf(options) => waf::run(options).await,

@@ -10,16 +10,21 @@ use std::{
 
 use clap::{Arg, ArgMatches, Args, FromArgMatches, Subcommand, error::ErrorKind};
 use serde_json::json;
+use starling_logfile::Record;
 use starling_plan::{CALCULATORS, Calculator, Input, LogReader, Observed, Plan, Unit};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, rules::failed, show,
-    warm::input::for_each_line,
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT,
+    access_logs::{self, Layout, Stop, Tally},
+    escape,
+    rules::failed,
+    show,
 };
 use crate::output::complain;
 
-const PROGRESS_EVERY_LINES: u64 = 1_000_000;
-const BATCH_BYTES: usize = 2 << 20;
+/// The replay of so many requests shows its progress.
+const LONG_LOG_REQUESTS: u64 = 1_000_000;
+const BATCH_REQUESTS: usize = 1024;
 
 #[derive(Debug)]
 pub struct PlanCommand {
@@ -33,6 +38,8 @@ struct PlanOptions {
     /// Take the inputs that are not stated from these access logs, the oldest first; `-` is standard input
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "last", group = "observed")]
     log: Vec<PathBuf>,
+    #[command(flatten)]
+    layout: Layout,
     /// Take them from the mesh's analytics of this last span, such as 1h or 7d
     #[arg(long, value_name = "TIME", group = "observed")]
     last: Option<String>,
@@ -69,37 +76,41 @@ fn compute(PlanCommand { name, stated, options }: &PlanCommand) -> anyhow::Resul
     if options.log.is_empty() {
         return Ok(calculator.run(stated, &Observed::default())?);
     }
-    let mut reader = LogReader::new(options.service.clone())?;
-    let lines = thread::scope(|scope| {
-        let (sender, batches) = mpsc::sync_channel(1);
-        let reading = scope.spawn(move || read_batches(&options.log, &sender));
-        batches.into_iter().try_for_each(|batch| reader.push(&batch))?;
+    let (mut reader, tally, mut requests) = (LogReader::new()?, &Tally::default(), 0);
+    // Another thread parses the lines while this one counts.
+    thread::scope(|scope| {
+        let (sender, batches) = mpsc::sync_channel(4);
+        let reading = scope.spawn(move || read_batches(options, tally, &sender));
+        for record in batches.into_iter().flatten() {
+            reader.add(&record)?;
+            requests += 1;
+        }
         reading.join().expect("reading does not panic")
     })?;
     let is_long =
-        lines >= PROGRESS_EVERY_LINES || (lines >= PROGRESS_EVERY_LINES / 10 && io::stderr().is_terminal());
-    Ok(calculator.run(stated, &reader.finish(if is_long { |step| complain(step) } else { |_| () })?)?)
+        requests >= LONG_LOG_REQUESTS || (requests >= LONG_LOG_REQUESTS / 10 && io::stderr().is_terminal());
+    let observed = reader.finish(if is_long { |step| complain(step) } else { |_| () })?;
+    let notes = tally.skipped().iter().map(ToString::to_string).collect();
+    Ok(calculator.run(stated, &observed.with_notes(notes))?)
 }
 
-/// Returns the number of lines.
-fn read_batches(files: &[PathBuf], batches: &mpsc::SyncSender<String>) -> anyhow::Result<u64> {
-    let (mut batch, mut lines) = (String::new(), 0_u64);
-    for file in files {
-        for_each_line(file, |line| {
-            lines += 1;
-            if lines.is_multiple_of(PROGRESS_EVERY_LINES) {
-                complain(format_args!("{}: {lines} lines read", file.display()));
-            }
-            if batch.len() + line.len() >= BATCH_BYTES {
-                batches.send(std::mem::replace(&mut batch, String::with_capacity(BATCH_BYTES)))?;
-            }
-            batch.push_str(line);
-            batch.push('\n');
-            Ok(())
-        })?;
-    }
-    batches.send(batch)?;
-    Ok(lines)
+fn read_batches(
+    options: &PlanOptions,
+    tally: &Tally,
+    batches: &mpsc::SyncSender<Vec<Record>>,
+) -> anyhow::Result<()> {
+    let mut batch = Vec::new();
+    access_logs::read(&options.log, &options.layout.with_traces(), tally, |record| {
+        if options.service.as_ref().is_some_and(|name| !record.is_of_service(name)) {
+            return Err(access_logs::OTHER_SERVICE.into());
+        }
+        batch.push(record);
+        if batch.len() == BATCH_REQUESTS {
+            batches.send(std::mem::take(&mut batch)).map_err(|_| Stop::Enough)?;
+        }
+        Ok(())
+    })?;
+    Ok(batches.send(batch)?)
 }
 
 impl Subcommand for PlanCommand {

@@ -13,9 +13,11 @@ use serde_json::json;
 
 use super::{
     ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
+    access_logs::Layout,
     client::{Client, ClientError, escape},
-    get_and_print, services, show,
-    warm::input::Base,
+    get_and_print,
+    input::Base,
+    services, show,
     why::TrialOptions,
 };
 use crate::{
@@ -60,7 +62,7 @@ pub enum RulesCommand {
     Test {
         /// A node's file, the definition of one service, or only [[rules]]
         draft: PathBuf,
-        /// Logs of Starling or in the combined format, perhaps compressed with gzip
+        /// Access logs of Starling, another server or a CDN, plain or gzipped
         #[arg(value_name = "LOG", default_value = "-")]
         logs: Vec<PathBuf>,
         /// The scheme and host of lines that have none, such as https://example.org
@@ -86,7 +88,7 @@ pub enum RulesCommand {
     },
 }
 
-pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
+pub(super) async fn run(options: RulesOptions, layout: Layout) -> Result<u8, ClientError> {
     let Some(command) = options.command else {
         let query = options.service.map(|name| format!("?service={}", escape(&name))).unwrap_or_default();
         return get_and_print(&options.client, &format!("/v1/rules{query}"), show::rules).await;
@@ -107,9 +109,9 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
             Ok(DONE)
         }
         RulesCommand::Test { draft, logs, base, client } => {
-            let report = simulator(&draft, &client)
-                .await
-                .and_then(|(simulator, replaced)| replay::run(&simulator, replaced, &logs, base.as_ref()));
+            let report = simulator(&draft, &client).await.and_then(|(simulator, replaced)| {
+                replay::run(&simulator, replaced, &logs, &layout, base.as_ref())
+            });
             Ok(report.map_or_else(
                 |error| failed(&error),
                 |report| {

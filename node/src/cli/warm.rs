@@ -3,10 +3,10 @@
 //! The command holds the plan. The node only fetches single URLs (`POST /v1/warm`), by the path that a client's
 //! request takes, so owners and shields are asked before the origin.
 
-pub(super) mod access_log;
+mod access_log;
 mod bucket;
 mod fetch;
-pub(super) mod input;
+mod list;
 mod plan;
 mod report;
 mod sitemap;
@@ -19,13 +19,14 @@ use tokio::time::Instant;
 
 use self::{
     fetch::{Limits, Rate},
-    input::Base,
     plan::{Candidates, Demand, Plan},
     window::Window,
 };
 use super::{
     ClientOptions, DONE, FAILED,
+    access_logs::Layout,
     client::{Client, ClientError},
+    input::{self, Base},
 };
 use crate::{
     clock::Clock,
@@ -58,9 +59,11 @@ pub struct WarmOptions {
     /// The files in a service's bucket, or those below a prefix; --base says where visitors find them
     #[arg(long, value_name = "SERVICE[/PREFIX]", group = "source", requires = "base")]
     bucket: Vec<String>,
-    /// Access logs (Starling's, or the combined format; plain or gzipped): the most requested URLs come first
+    /// Access logs of Starling, another server or a CDN, plain or gzipped: the most requested URLs come first
     #[arg(long, value_name = "FILE", num_args = 1.., group = "source")]
     log: Vec<PathBuf>,
+    #[command(flatten)]
+    layout: Layout,
     /// Count only this service's requests in Starling's access logs
     #[arg(long, value_name = "NAME", requires = "log")]
     service: Option<String>,
@@ -125,7 +128,7 @@ async fn make_plan(options: &WarmOptions, client: &Client) -> anyhow::Result<Pla
         candidates.add(&input::absolute(url, base)?, Demand::Argument, None)?;
     }
     for file in &options.file {
-        input::read_list(file, base, &mut candidates)?;
+        list::read(file, base, &mut candidates)?;
     }
     for location in &options.sitemap {
         sitemap::read(location, base, client, &mut candidates).await?;
@@ -133,8 +136,8 @@ async fn make_plan(options: &WarmOptions, client: &Client) -> anyhow::Result<Pla
     for name in &options.bucket {
         bucket::read(name, base.expect("--bucket requires --base"), client, &mut candidates).await?;
     }
-    for file in &options.log {
-        access_log::read(file, base, options.service.as_deref(), &mut candidates)?;
+    if !options.log.is_empty() {
+        access_log::read(options, &mut candidates)?;
     }
     anyhow::ensure!(!candidates.is_empty(), "the sources name no URL that can be cached");
     Ok(candidates.into_plan(options.bytes, options.min_requests))

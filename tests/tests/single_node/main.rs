@@ -2,6 +2,7 @@
 
 mod admin_access;
 mod caching;
+mod compare;
 mod config_and_cli;
 mod doctor;
 mod functions;

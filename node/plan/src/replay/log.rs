@@ -1,23 +1,17 @@
 //! Reads a log into the spool, and counts what needs no replay.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::mpsc,
-    thread,
-};
+use std::collections::{BTreeMap, HashMap};
 
+use starling_logfile::{Field, Record};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Map,
-    line::{Line, text},
     section::{Section, Shape, Words},
     spool::{PARAMETERS_MAX, Request, Spool, Writer},
 };
 use crate::{Observed, PlanError, Source};
 
-/// The parser hands over so many lines at once.
-const PARSED_LINES: usize = 256;
 const SECTIONS_MAX: usize = 20_000;
 const NAMES_MAX: usize = 255;
 const COUNTRIES_MAX: usize = 512;
@@ -102,10 +96,8 @@ pub(super) struct Tables {
 }
 
 pub struct LogReader {
-    service: Option<String>,
     spool: Writer,
     tables: Tables,
-    skipped: u64,
     times_ms: Option<(u64, u64)>,
     late: u64,
     minutes: HashMap<u64, u64>,
@@ -120,8 +112,7 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// With a service, the lines of other services are skipped.
-    pub fn new(service: Option<String>) -> Result<Self, PlanError> {
+    pub fn new() -> Result<Self, PlanError> {
         let other = Reason { class: Class::Uncacheable, label: "other".into(), requests: 0 };
         let tables = Tables {
             requests: 0,
@@ -134,10 +125,8 @@ impl LogReader {
             sizeless: 0.0,
         };
         Ok(Self {
-            service,
             spool: Writer::new()?,
             tables,
-            skipped: 0,
             times_ms: None,
             late: 0,
             minutes: HashMap::new(),
@@ -149,33 +138,8 @@ impl LogReader {
         })
     }
 
-    /// Adds whole lines, best thousands at once: another thread parses them while this one counts.
-    pub fn push(&mut self, lines: &str) -> Result<(), PlanError> {
-        thread::scope(|scope| {
-            let ((sender, parsed), mut lines) = (mpsc::sync_channel(8), lines.lines().map(Line::parse));
-            scope.spawn(move || {
-                loop {
-                    let some: Vec<_> = lines.by_ref().take(PARSED_LINES).collect();
-                    if some.is_empty() || sender.send(some).is_err() {
-                        break;
-                    }
-                }
-            });
-            parsed.into_iter().flatten().try_for_each(|line| self.add(line))
-        })
-    }
-
-    fn add(&mut self, line: Option<Line<'_>>) -> Result<(), PlanError> {
-        let is_wanted = |line: &Line<'_>| {
-            let own = text(&line.service);
-            line.hop.is_none()
-                && self.service.as_ref().is_none_or(|wanted| line.cache.is_none() || wanted == own)
-        };
-        let Some(line) = line.filter(is_wanted) else {
-            self.skipped += 1;
-            return Ok(());
-        };
-        let (service, target) = (text(&line.service), text(&line.path));
+    pub fn add(&mut self, line: &Record) -> Result<(), PlanError> {
+        let (service, target) = (line.get(Field::Service), line.get(Field::Target));
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let Tables { sections, parameters: names, reasons, .. } = &mut self.tables;
         let (mut parameters, mut count) = ([[0; 5]; PARAMETERS_MAX], 0);
@@ -200,23 +164,32 @@ impl LogReader {
         let section = sections.number([service, if shape == Shape::Titles { "*" } else { start }], room, new);
         sections.items[section].personal.0 |= personal.0;
         let section = if personal.0 == 0 { section as u32 } else { 0 };
-        let (class, label) = classify(&line);
+        let (class, label) = classify(line);
         let new = || Reason { class, label: label.into(), requests: 0 };
-        let reason = reasons.number([text(&line.cache), label], NAMES_MAX, new);
+        let reason = reasons.number([line.get(Field::Cache), label], NAMES_MAX, new);
         reasons.items[reason].requests += 1;
-        let agent = text(&line.user_agent);
+        let agent = line.get(Field::UserAgent);
         let mut request = Request {
             key: 0,
-            path: hash([service, text(&line.scheme), text(&line.host), path, pairs.next().unwrap_or("")]),
-            time_ms: line.time_ms().unwrap_or(0),
+            path: hash([
+                service,
+                line.get(Field::Scheme),
+                line.get(Field::Host),
+                path,
+                pairs.next().unwrap_or(""),
+            ]),
+            time_ms: line.time_ms.unwrap_or(0),
             bytes: line.object_bytes().map(|bytes| bytes.try_into().unwrap_or(u32::MAX)),
             agent: (hash([agent]) as u32) << 2 | device_class(agent),
             section,
             reason: reason as u8,
             parameters: &parameters[..count],
         };
-        request.key = if line.key.is_some() { hash([text(&line.key)]) } else { request.url(|_| false) };
-        self.count(&line, &request, class);
+        request.key = match line.get(Field::Key) {
+            "" => request.url(|_| false),
+            key => hash([key]),
+        };
+        self.count(line, &request, class);
         Ok(self.spool.push(&request)?)
     }
 
@@ -224,7 +197,7 @@ impl LogReader {
         let (mut tables, mut observed) =
             (self.tables, Observed { source: Source::Log, ..Observed::default() });
         if tables.requests == 0 {
-            return Err(PlanError::NoRequests(self.skipped));
+            return Err(PlanError::NoRequests);
         }
         let (requests, scale) = (tables.requests as f64, 2_f64.powi(self.sample_bits as i32));
         let sizes = || self.sample.values().filter_map(|(_, bytes)| bytes.map(f64::from));
@@ -250,12 +223,6 @@ impl LogReader {
             observed.set("byte_hit_ratio", 100.0 * self.bytes.1 / self.bytes.0);
         }
         observed.set_visitors(self.countries.iter().map(|(code, count)| (&**code, *count)));
-        if self.skipped > 0 {
-            let skipped = self.skipped;
-            observed.notes.push(format!(
-                "{skipped} lines are skipped: they are no requests of clients, or of other services."
-            ));
-        }
         if self.late > tables.requests / 100 {
             observed.notes.push(
                 "The lines are not in the order of time, which flatters short lifetimes: sort them.".into(),
@@ -265,12 +232,12 @@ impl LogReader {
         Ok(observed)
     }
 
-    fn count(&mut self, line: &Line<'_>, request: &Request<'_>, class: Class) {
+    fn count(&mut self, line: &Record, request: &Request<'_>, class: Class) {
         self.tables.requests += 1;
         let sent = line.sent_bytes.unwrap_or(0) as f64;
         self.bytes = (self.bytes.0 + sent, self.bytes.1 + if class == Class::Hit { sent } else { 0.0 });
-        if let Some(ms) =
-            line.first_byte_ms.filter(|_| matches!(text(&line.cache), "miss" | "uncacheable" | "pass"))
+        if matches!(line.get(Field::Cache), "miss" | "uncacheable" | "pass")
+            && let Ok(ms) = line.get(Field::FirstByteMs).parse::<f64>()
         {
             self.fetches = (self.fetches.0 + 1.0, self.fetches.1 + ms);
         }
@@ -282,7 +249,7 @@ impl LogReader {
                 *self.minutes.entry(request.time_ms / 60_000).or_default() += 1;
             }
         }
-        let (country, has_room) = (text(&line.country), self.countries.len() < COUNTRIES_MAX);
+        let (country, has_room) = (line.get(Field::Country), self.countries.len() < COUNTRIES_MAX);
         match self.countries.get_mut(country) {
             Some(count) => *count += 1,
             None if has_room && country.len() == 2 => drop(self.countries.insert(country.into(), 1)),
@@ -338,10 +305,10 @@ impl<T> Numbered<T> {
     }
 }
 
-fn classify<'a>(line: &'a Line<'_>) -> (Class, &'a str) {
-    let reason = text(&line.reason);
-    match (text(&line.cache), reason) {
-        ("", _) if !matches!(text(&line.method), "GET" | "HEAD") => (Class::Uncacheable, "method"),
+fn classify(line: &Record) -> (Class, &str) {
+    let reason = line.get(Field::Reason);
+    match (line.get(Field::Cache), reason) {
+        ("", _) if !matches!(line.get(Field::Method), "GET" | "HEAD") => (Class::Uncacheable, "method"),
         ("", _) if !matches!(line.status, 200 | 203 | 206 | 300 | 301 | 304 | 308) => {
             (Class::Uncacheable, "status")
         }

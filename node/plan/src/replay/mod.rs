@@ -2,7 +2,6 @@
 
 mod causes;
 mod evidence;
-mod line;
 mod log;
 mod scenario;
 mod section;

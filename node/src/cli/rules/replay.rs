@@ -4,20 +4,20 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
+use starling_logfile::{Field, Record};
 use starling_rules::geo;
 
 use crate::{
     admin::TrialRequest,
-    cli::warm::{
-        access_log::Record,
-        input::{self, Base},
+    cli::{
+        access_logs::{self, Layout, Tally},
+        input::Base,
     },
     config::Form,
     edge::{Explanation, RuleReport, Simulator, types::Request},
     output::complain,
 };
 
-const PROGRESS_EVERY_LINES: u64 = 1_000_000;
 /// The reasons in a log of the answers that a replay can repeat.
 const REPEATED: [&str; 3] = ["rule", "redirect", "rate-limit"];
 
@@ -63,41 +63,39 @@ pub(super) fn run(
     simulator: &Simulator,
     replaced: Replaced,
     logs: &[PathBuf],
+    layout: &Layout,
     base: Option<&Base>,
 ) -> Result<Report> {
-    let (mut report, mut changes) = (Report::default(), BTreeMap::new());
-    for log in logs {
-        input::for_each_line(log, |line| {
-            if (report.requests + report.skipped + 1).is_multiple_of(PROGRESS_EVERY_LINES) {
-                complain(format_args!("{}: {} requests replayed", log.display(), report.requests));
-            }
-            let Some(record) = Record::parse(line).filter(|record| record.hop.is_none()) else {
-                report.skipped += 1;
-                return Ok(());
-            };
-            let (url, is_miss) =
-                (record.url(base)?, !matches!(record.cache.as_deref(), Some("hit" | "stale")));
-            let replay =
-                |request| simulator.replay(request, record.time_ms().unwrap_or(0), record.status, is_miss);
-            let Some(explanation) = request(&record, &url).and_then(replay) else {
-                report.skipped += 1;
-                return Ok(());
-            };
-            report.requests += 1;
-            if let Some((before, after)) = difference(&record, &explanation, replaced) {
-                let example = format!("{} {url}", record.method);
-                let change = Change { before: before.clone(), after: after.clone(), requests: 0, example };
-                changes.entry((before, after)).or_insert(change).requests += 1;
-                report.changed += 1;
-            }
-            Ok(())
-        })?;
+    let (mut report, mut changes, tally) = (Report::default(), BTreeMap::new(), Tally::default());
+    let (mut without_address, mut without_time) = (0, 0);
+    access_logs::read(logs, layout, &tally, |record| {
+        let url = access_logs::url(&record, base)?;
+        let is_miss = !matches!(record.get(Field::Cache), "hit" | "stale");
+        let request = request(&record, &url).ok_or(access_logs::NO_URL)?;
+        let explanation = simulator.replay(request, record.time_ms.unwrap_or(0), record.status, is_miss);
+        let explanation = explanation.ok_or("for a host that no service of the draft has")?;
+        report.requests += 1;
+        without_address += u64::from(record.client.is_none());
+        without_time += u64::from(record.time_ms.is_none());
+        if let Some((before, after)) = difference(&record, &explanation, replaced) {
+            let example = format!("{} {url}", record.get(Field::Method));
+            let change = Change { before: before.clone(), after: after.clone(), requests: 0, example };
+            changes.entry((before, after)).or_insert(change).requests += 1;
+            report.changed += 1;
+        }
+        Ok(())
+    })?;
+    ensure!(report.requests > 0, "the logs are empty");
+    tally.print();
+    for (count, lack) in [
+        (without_address, "client address, so they all count as one client"),
+        (without_time, "time, so limits take them as simultaneous"),
+    ] {
+        if count > 0 {
+            complain(format_args!("starling: note: {count} requests have no {lack}"));
+        }
     }
-    ensure!(
-        report.requests > 0,
-        "none of the {} lines is a request for a service of the draft",
-        report.skipped
-    );
+    report.skipped = tally.skipped().iter().map(|one| one.lines).sum();
     report.changes = changes.into_values().collect();
     report.changes.sort_by_key(|change| std::cmp::Reverse(change.requests));
     report.rules = simulator.services().rules().collect();
@@ -107,41 +105,38 @@ pub(super) fn run(
 fn request(record: &Record, url: &str) -> Option<Request> {
     let trial = TrialRequest {
         url: url.to_owned(),
-        method: Some(record.method.clone()),
+        method: Some(record.get(Field::Method).to_owned()),
         headers: Vec::new(),
-        ip: record.address(),
+        ip: record.client,
     };
     let mut request = trial.build().ok()?;
-    let asn = record.asn.map(|asn| asn.to_string());
-    for (name, value) in [
-        ("user-agent", &record.user_agent),
-        ("referer", &record.referer),
-        (geo::COUNTRY, &record.country),
-        (geo::ASN, &asn),
+    for (name, field) in [
+        ("user-agent", Field::UserAgent),
+        ("referer", Field::Referer),
+        (geo::COUNTRY, Field::Country),
+        (geo::ASN, Field::Asn),
     ] {
-        value.iter().for_each(|value| request.fields.add(name, value));
+        if !record.get(field).is_empty() {
+            request.fields.add(name, record.get(field));
+        }
     }
     Some(request)
 }
 
 /// What happened and what would happen, if they differ.
 fn difference(record: &Record, draft: &Explanation, replaced: Replaced) -> Option<(String, String)> {
-    let (reason, rule) =
-        (record.reason.as_deref().unwrap_or_default(), draft.rule.as_deref().unwrap_or_default());
-    let was_answered = REPEATED.contains(&reason) && record.rule.is_some();
+    let (rule, former) = (draft.rule.as_deref().unwrap_or_default(), record.get(Field::Rule));
+    let was_answered = REPEATED.contains(&record.get(Field::Reason)) && !former.is_empty();
     // The rules for all services run first.
-    let stays = match record.rule.as_deref().filter(|_| was_answered) {
-        Some(rule) if rule.starts_with("*/") => replaced == Replaced::OfService,
-        Some(_) => replaced == Replaced::Shared && draft.status.is_none(),
-        None => false,
+    let stays = match former.starts_with("*/") {
+        true => replaced == Replaced::OfService,
+        false => replaced == Replaced::Shared && draft.status.is_none(),
     };
-    if stays {
+    if was_answered && stays {
         return None;
     }
-    let before = match &record.rule {
-        Some(rule) if was_answered => format!("{} by {rule}", record.status),
-        _ => record.status.to_string(),
-    };
+    let before =
+        if was_answered { format!("{} by {former}", record.status) } else { record.status.to_string() };
     let credentials = draft
         .checks
         .iter()
@@ -150,7 +145,7 @@ fn difference(record: &Record, draft: &Explanation, replaced: Replaced) -> Optio
         Some(status) if status == record.status => return None,
         Some(status) => format!("{status} by {rule}"),
         None if was_answered => "served".to_owned(),
-        None if draft.bypass && !matches!(record.cache.as_deref(), None | Some("pass" | "answered")) => {
+        None if draft.bypass && !matches!(record.get(Field::Cache), "" | "pass" | "answered") => {
             "bypasses the cache".to_owned()
         }
         // A log has no credentials.

@@ -4,13 +4,10 @@ use anyhow::{Context, Result};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::{
-    input::Base,
-    plan::{Candidates, Demand},
-};
+use super::plan::{Candidates, Demand};
 use crate::{
     bucket::RULE_FILES,
-    cli::{NETWORK_TIMEOUT, client::Client},
+    cli::{NETWORK_TIMEOUT, client::Client, input::Base},
 };
 
 /// Characters of a file name that mean something else in a URL.

@@ -13,11 +13,15 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Limited};
 use serde::Deserialize;
 
-use super::{
-    input::{self, Base, DOCUMENT_BYTES_MAX},
-    plan::{Candidates, Demand},
+use super::plan::{Candidates, Demand};
+use crate::{
+    admin::target_url,
+    cli::{
+        client::Client,
+        input::{self, Base, DOCUMENT_BYTES_MAX},
+    },
+    output::complain,
 };
-use crate::{admin::target_url, cli::client::Client, output::complain};
 
 /// The protocol's limit for one index.
 const SITEMAPS_MAX: usize = 50_000;

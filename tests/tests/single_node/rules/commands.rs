@@ -73,6 +73,63 @@ async fn a_draft_is_tested_against_logs_of_both_formats() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_command_reads_every_format_that_a_node_ships() {
+    const TEMPLATE: &str =
+        r#"${time} ${client_ip} ${status} "${method} ${host}${path}" ${sent_bytes} ${user_agent}"#;
+    let formats = ["starling", "cloudflare", "common", "combined", "template"];
+    let collector = TestOrigin::start(|_| Reply::new(200)).await;
+    let sinks = formats.map(|format| {
+        let template = if format == "template" { format!("template = '{TEMPLATE}'") } else { String::new() };
+        let url = collector.url();
+        format!("[[logs]]\nname = '{format}'\nurl = '{url}/{format}'\nformat = '{format}'\nflush = '20ms'\ngzip = false\n{template}\n")
+    });
+    let (_origin, node) = site(&sinks.concat()).await;
+    get(&node, "/a%20b?c", &[("x-forwarded-for", "192.0.2.7"), ("user-agent", "A \"b\"")]).await;
+    let draft =
+        write(&node, "draft.toml", "[[rules]]\nname = 'r'\nwhen = 'ip.src eq 192.0.2.7'\nrespond = 403");
+    let (url, base) = (format!("http://{HOST}/a%20b?c"), format!("--base=http://{HOST}"));
+    for format in formats {
+        collector.asked(&format!("/{format}"), 1).await;
+        let log = write(
+            &node,
+            "log",
+            [&collector.last(&format!("/{format}")).unwrap().body[..], b"noise\n"].concat(),
+        );
+        let layout: &[&str] = if format == "template" { &["--log-format", TEMPLATE] } else { &[] };
+        for (arguments, result) in [
+            (&["rules", "test", &draft, &log, &base][..], format!("1 200 403 by */r GET {url}")),
+            (&["warm", "--dry-run", "--log", &log, &base], format!("{url} 1 8")),
+            (&["plan", "capacity", "--log", &log], "response_size log 8 B".to_owned()),
+        ] {
+            let Output { stdout, stderr, .. } = starling(&[arguments, layout].concat()).await;
+            assert_has(&(stdout + &stderr), &[&result, "skipped 1 line in no known layout", "log:2: noise"]);
+        }
+    }
+    let refused = starling(&["rules", "test", &draft, &draft]).await;
+    assert_has(&refused.stderr, &["the logs have no request", "--log-format"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_list_blocks_or_is_refused_and_so_is_a_first_fetch() {
+    let (_origin, node) = site("rules = [{ when = 'ip.src in $bad', respond = 403 }]").await;
+    let run = async |arguments: &[&str]| {
+        starling(&[&["lists"], arguments, &["--admin", &node.admin_url()]].concat()).await
+    };
+    let added =
+        run(&["add", "bad", "--file", &write(&node, "deny.conf", "deny 192.0.2.7;\nallow all;")]).await;
+    assert_has(&added.stderr, &["line 2 (\"allow all;\") is skipped"]);
+    get_from(&node, "/", "192.0.2.7").await.expect_status(403);
+    let feed = TestOrigin::start(|_| Reply::new(200)).await;
+    for body in ["", "OK", "[]", r#"{"notice":"moved"}"#, "Too many requests from 192.0.2.9"] {
+        feed.answer(move |_| Reply::new(200).body(body));
+        assert_eq!(run(&["follow", "bad", &feed.url()]).await.code, Some(1), "{body}");
+    }
+    feed.answer(|_| Reply::new(200).body("name,ip\nBad scraper,192.0.2.8"));
+    assert_has(&run(&["follow", "bad", &feed.url()]).await.stderr, &["line 1 (\"name,ip\") is skipped"]);
+    assert_has(&command(&node, &["lists"]).await, &["bad 2 "]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rules_that_cannot_be_loaded_leave_the_last_good_ones() {
     let (origin, mut node) =
         site("[[rules]]\nwhen = 'http.request.uri.path eq \"/file\"'\nrespond = 403").await;
@@ -128,14 +185,20 @@ async fn a_list_follows_commands_and_a_url_and_keeps_its_entries_when_that_fails
     );
     feed.answer(|_| Reply::new(200).body(r#"{"prefixes": [{"ipv4Prefix": "10.3.0.0/16"}]}"#));
     has_status("10.2.0.1", 200).await;
-    feed.answer(|_| Reply::new(200).body("<html>Try again later"));
-    let problems = async || {
-        Some(node.admin_json("/v1/status").await["problems"].to_string())
-            .filter(|text| text.contains("bad keeps"))
-            .ok_or_else(String::new)
-    };
-    assert_has(&until("the failure is reported", problems).await, &["line 1"]);
-    get_from(&node, "/", "10.3.0.1").await.expect_status(403);
+    for (body, why) in [
+        ("<html>Try again later", "line 1"),
+        (r#"{"notice":"moved"}"#, "its JSON has no entry"),
+        ("# down", "its answer has no entry"),
+        ("status.example.org", "only names"),
+    ] {
+        feed.answer(move |_| Reply::new(200).body(body));
+        let problems = async || {
+            let text = node.admin_json("/v1/status").await["problems"].to_string();
+            if text.contains("bad keeps") && text.contains(why) { Ok(()) } else { Err(text) }
+        };
+        until("the failure is reported", problems).await;
+        get_from(&node, "/", "10.3.0.1").await.expect_status(403);
+    }
     command(&node, &["lists", "delete", "bad"]).await;
     get_from(&node, "/", "10.3.0.1").await.expect_status(200);
 }

@@ -1,4 +1,4 @@
-//! Input files, line by line, and lists of URLs.
+//! Input files, line by line, and the base of bare paths in them.
 
 use std::{
     fs::File,
@@ -7,11 +7,10 @@ use std::{
     str::FromStr,
 };
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use flate2::bufread::MultiGzDecoder;
 
-use super::plan::{Candidates, Demand};
-use crate::{admin::target_url, config::parse_bytes, text};
+use crate::{admin::target_url, text};
 
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// The longest input that is read at once. The sitemap protocol allows 50 MiB.
@@ -60,46 +59,33 @@ pub(super) fn read_document(input: impl Read) -> Result<String> {
     text::decode(bytes).context("it is not UTF-8 or UTF-16 text")
 }
 
-/// Calls `visit` with each line that is neither empty nor a comment. Errors name the file and the line.
-pub(in crate::cli) fn for_each_line(file: &Path, mut visit: impl FnMut(&str) -> Result<()>) -> Result<()> {
-    let mut read = || {
+/// Calls `visit` with the number and the text of each line. A line of more than 1 MiB has no text.
+/// Errors name the file and the line.
+pub(super) fn for_each_line(
+    file: &Path,
+    mut visit: impl FnMut(u64, Option<&str>) -> Result<()>,
+) -> Result<()> {
+    let mut read = || -> Result<()> {
         let mut input = open(file)?;
         if matches!(input.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
             input = Box::new(Cursor::new(read_document(input)?));
         }
         let (mut bytes, mut number) = (Vec::new(), 0_u64);
+        let mut next = |line: Option<&str>| {
+            number += 1;
+            visit(number, line).with_context(|| format!("line {number}"))
+        };
         while input.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes)? > 0 {
-            ensure!(bytes.len() < LINE_BYTES_MAX, "line {} is longer than 1 MiB", number + 1);
-            for line in String::from_utf8_lossy(&bytes).trim_end().split('\r') {
-                number += 1;
-                let line = line.trim_start_matches('\u{feff}').trim();
-                if !line.is_empty() && !line.starts_with('#') {
-                    visit(line).with_context(|| format!("line {number}"))?;
-                }
+            if bytes.len() == LINE_BYTES_MAX && !bytes.ends_with(b"\n") {
+                next(None)?;
+                input.skip_until(b'\n')?;
+            } else {
+                let text = String::from_utf8_lossy(&bytes);
+                text.trim_end_matches(['\r', '\n']).split('\r').try_for_each(|line| next(Some(line)))?;
             }
             bytes.clear();
         }
         Ok(())
     };
     read().with_context(|| file.display().to_string())
-}
-
-/// Reads lines of `URL [EXPECTED_REQUESTS [SIZE]]`.
-pub(super) fn read_list(file: &Path, base: Option<&Base>, candidates: &mut Candidates) -> Result<()> {
-    for_each_line(file, |line| {
-        ensure!(!line.contains(char::REPLACEMENT_CHARACTER), "it is not UTF-8 or UTF-16 text");
-        let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
-        let url = absolute(words.next().unwrap_or_default().trim_matches('"'), base)?;
-        let demand = match words.next() {
-            None | Some("-") => Demand::Pinned,
-            Some(word) => Demand::Expected(word.parse().map_err(|_| {
-                anyhow!("{word:?} is not a whole number of requests (a space in a URL is written %20)")
-            })?),
-        };
-        let bytes = match words.collect::<Vec<_>>().join(" ").as_str() {
-            "" | "-" => None,
-            size => Some(parse_bytes(size).map_err(anyhow::Error::msg)?),
-        };
-        candidates.add(&url, demand, bytes)
-    })
 }
