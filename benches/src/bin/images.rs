@@ -148,7 +148,9 @@ impl Judged {
 }
 
 fn variant(photograph: &[u8], quality: u8) -> Result<Vec<u8>> {
-    let options = Options::from_list(&format!("width={WIDTH},format=webp,quality={quality}"))?;
+    let options =
+        Options::from_list(&format!("width={WIDTH},format=webp,quality={quality}"), Default::default())
+            .options;
     match transform(photograph, &options, Limits::new(u64::MAX, u64::MAX))? {
         Transformed::Made { bytes, .. } => Ok(bytes),
         Transformed::Unchanged => bail!("the photograph is no large JPEG"),

@@ -80,17 +80,13 @@ impl Forwarder {
     }
 
     pub fn problems(&self, has_service: impl Fn(&str) -> bool) -> Vec<String> {
-        let problem = |Running { target, .. }: &Running| match has_service(&target.service) {
-            true => Some(format!(
-                "purges do not reach {}, and are retried: {}",
-                target.name,
-                self.progress(target).error?
-            )),
+        let problems = |Running { target, .. }: &Running| match has_service(&target.service) {
+            true => self.progress(target).problems(&target.name, self.parts.clock.wall_ms()).collect(),
             false => {
-                Some(format!("[[purge_forward]] {}: there is no service {}", target.name, target.service))
+                vec![format!("[[purge_forward]] {}: there is no service {}", target.name, target.service)]
             }
         };
-        self.running.lock().iter().filter_map(problem).collect()
+        self.running.lock().iter().flat_map(problems).collect()
     }
 
     fn progress(&self, target: &Target) -> Progress {
@@ -173,12 +169,13 @@ impl Collector for Forwarder {
             let (progress, Requests { accepted, rejected, retried }) = (self.progress(target), &**requests);
             let results =
                 [("accepted", accepted.get()), ("rejected", rejected.get()), ("retried", retried.get())];
+            let is_failing = progress.problems(&target.name, self.parts.clock.wall_ms()).next().is_some();
             out.with_label("cdn", &target.name, |out| {
                 expose! { out;
                     /// This node's purge requests to another CDN that were `accepted`, `rejected` or are `retried`.
                     counter starling_purge_forward_requests_total = By("result", results);
-                    /// 1 while purges do not reach another CDN.
-                    gauge starling_purge_forward_failing = progress.error.is_some();
+                    /// 1 while purges do not reach another CDN, and for an hour after it has rejected one.
+                    gauge starling_purge_forward_failing = is_failing;
                     /// 1 at the node that sends the purges to another CDN.
                     gauge starling_purge_forward_sender = progress.sender == self.parts.me.to_string();
                 }

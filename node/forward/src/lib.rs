@@ -4,9 +4,11 @@
 mod apis;
 mod forwarder;
 mod progress;
+mod queue;
 mod sender;
 mod settings;
 mod signing;
+mod verdict;
 
 pub use self::{
     forwarder::{Forwarder, Parts},

@@ -2,21 +2,23 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::Uri;
+use http::{StatusCode, Uri};
 use starling_base::{metrics::Counter, text::printable};
 use starling_proto::{
     UnixMs,
     purge::{Change, EntryId, Mode, Record, Selector, Versions},
 };
 use starling_store::StoreError;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     Parts, Target,
-    apis::{Call, Selectors},
+    apis::Call,
     progress::{KIND, Progress},
+    queue::{Outcome, Queue, Source},
     settings::Secret,
     signing,
+    verdict::Verdict,
 };
 
 /// The interval at which a waiting node looks at the sender, and at which a failed commit is repeated.
@@ -29,8 +31,6 @@ const SELECTORS_MAX: usize = 1000;
 /// An idle cursor is committed when it is this far behind, long before the log drops anything.
 const BEHIND_ENTRIES_MAX: usize = 1000;
 const BEHIND_MS_MAX: u64 = 3_600_000;
-/// These errors have the status 400, but pass: CloudFront's throttling, a malformed token at Cloudflare, a wrong clock at Akamai.
-const PASSING: [&str; 4] = ["TooManyInvalidations", "Throttling", r#"code\":6003"#, "Invalid timestamp"];
 
 pub struct Sender {
     pub parts: Arc<Parts>,
@@ -49,12 +49,9 @@ pub struct Requests {
 /// What the logs hold after a cursor.
 #[derive(Default)]
 struct Batch {
-    purges: Vec<EntryId>,
-    hard: Selectors,
-    soft: Selectors,
+    /// The purges that are open, and the gaps, which have no selectors.
+    purges: Vec<(Source, Mode, Option<Vec<Selector>>)>,
     end: Versions,
-    /// The entries up to here were lost before they could be read.
-    lost: Versions,
     entries: usize,
     oldest_ms: Option<UnixMs>,
 }
@@ -96,7 +93,7 @@ impl Sender {
                     // The sender may have lost the table from its configuration.
                     if changed.1.elapsed() >= STALLED {
                         changed.1 = Instant::now();
-                        if self.has_work(other.done.clone()).await {
+                        if self.has_work(other).await {
                             return progress;
                         }
                     }
@@ -111,23 +108,25 @@ impl Sender {
         }
     }
 
-    async fn has_work(&self, mut cursor: Versions) -> bool {
-        while let Ok(batch) = self.read(&cursor, true).await {
-            if !batch.purges.is_empty() || !batch.lost.is_empty() || batch.entries == 0 {
-                return batch.entries > 0 || !batch.lost.is_empty();
+    async fn has_work(&self, progress: &Progress) -> bool {
+        let mut cursor = progress.done.clone();
+        while let Ok(batch) = self.read(&cursor, progress).await {
+            if !batch.purges.is_empty() || batch.entries == 0 {
+                return !batch.purges.is_empty();
             }
             cursor = batch.end;
         }
         false
     }
 
-    async fn send_all(&self, mut progress: Progress) -> Result<std::convert::Infallible, Replaced> {
-        let (mut stamps, mut singles) = (self.parts.store.stamps(), 0_usize);
+    async fn send_all(&self, found: Progress) -> Result<std::convert::Infallible, Replaced> {
+        let (mut stamps, mut queue) =
+            (self.parts.store.stamps(), Queue::new(Arc::clone(&self.target), found.clone()));
         let (mut behind, mut oldest_ms) = (0, None);
         loop {
             self.is_sender().then_some(()).ok_or(Replaced)?;
             stamps.mark_unchanged();
-            let batch = match self.read(&progress.done, singles > 0).await {
+            let batch = match self.read(&queue.cursor, &found).await {
                 Ok(batch) => batch,
                 Err(error) => {
                     tracing::debug!(%error, "the purge logs cannot be read");
@@ -135,152 +134,123 @@ impl Sender {
                     continue;
                 }
             };
-            let has_work = !batch.purges.is_empty() || !batch.lost.is_empty();
-            if has_work {
-                match (self.deliver(&batch, &mut progress).await?, &batch.purges[..]) {
-                    (Some(why), [id]) => {
-                        tracing::error!(cdn = self.target.name, %id, "another CDN has rejected a purge: {why}");
-                        progress.reject(id.clone(), why);
-                    }
-                    (Some(why), []) => {
-                        tracing::error!(cdn = self.target.name, "another CDN has missed purges: {why}")
-                    }
-                    // Sending them one by one finds the purge that it objects to.
-                    (Some(_), several) => {
-                        singles = several.len();
-                        continue;
-                    }
-                    (None, _) => {}
-                }
-                batch.lost.iter().for_each(|(region, version)| progress.forgotten.raise(region, version));
-                singles = singles.saturating_sub(1);
-                if progress.error.take().is_some() {
-                    tracing::info!(cdn = self.target.name, "purges reach another CDN again");
-                }
-            }
-            (progress.done, behind, oldest_ms) =
-                (batch.end, behind + batch.entries, oldest_ms.or(batch.oldest_ms));
+            (behind, oldest_ms) = (behind + batch.entries, oldest_ms.or(batch.oldest_ms));
+            queue.add(batch.purges, batch.end, self.parts.clock.wall_ms());
+            self.deliver(&mut queue).await?;
             let is_old = oldest_ms.is_some_and(|ms| ms + BEHIND_MS_MAX < self.parts.clock.wall_ms());
-            if has_work || behind >= BEHIND_ENTRIES_MAX || is_old {
-                self.save(&progress).await?;
+            if queue.take_news() || behind >= BEHIND_ENTRIES_MAX || is_old {
+                self.save(&queue.progress()).await?;
                 (behind, oldest_ms) = (0, None);
             } else if batch.entries == 0 {
-                let _ = timeout(STALLED, stamps.changed()).await;
+                let _ = timeout_at(queue.due().unwrap_or_else(|| Instant::now() + STALLED), stamps.changed())
+                    .await;
             }
         }
     }
 
-    /// Reads a bounded part of each log, or up to the first purge.
-    async fn read(&self, cursor: &Versions, is_single: bool) -> Result<Batch, StoreError> {
+    /// Reads a bounded part of each log, without the purges that `found` has settled.
+    async fn read(&self, cursor: &Versions, found: &Progress) -> Result<Batch, StoreError> {
         let mut batch = Batch { end: cursor.clone(), ..Batch::default() };
         for (region, _) in self.parts.store.stamp().iter() {
             let at = cursor.get(region);
             let Some(part) = self.parts.store.missing_of(region, at).await? else { continue };
             if part.base.is_some() || at.is_some_and(|at| at.epoch != part.after.epoch) {
                 tracing::warn!(cdn = self.target.name, %region, "a log has a gap, so another CDN purges everything");
-                batch.lost.set(region.clone(), part.after);
-                batch.hard.add(&Selector::Service);
+                let id = EntryId { region: region.clone(), version: part.after };
+                batch.purges.push((
+                    Source { id, before: at, at_ms: self.parts.clock.wall_ms() },
+                    Mode::Hard,
+                    None,
+                ));
             }
             batch.end.set(region.clone(), part.after);
             let mut count = 0;
             for entry in &part.entries {
-                if count >= SELECTORS_MAX || (is_single && !batch.purges.is_empty()) {
+                if count >= SELECTORS_MAX {
                     break;
                 }
+                let source = Source { id: entry.id(), before: batch.end.get(region), at_ms: entry.at_ms };
                 batch.end.set(region.clone(), entry.version);
                 batch.entries += 1;
                 batch.oldest_ms.get_or_insert(entry.at_ms);
-                let Some(purge) = entry.purge().filter(|purge| purge.service == self.target.service) else {
-                    continue;
-                };
+                let purge = entry.purge().filter(|purge| purge.service == self.target.service);
+                let Some(purge) = purge.filter(|_| found.is_open(&source.id)) else { continue };
                 // A release purges by tags that only this mesh knows.
                 let is_release =
                     matches!(&entry.change, Change::Record(record, _) if record.kind == Record::BUCKET);
                 let selectors = if is_release { &[Selector::Service] } else { &purge.selectors[..] };
-                let merged = if purge.mode == Mode::Hard { &mut batch.hard } else { &mut batch.soft };
-                selectors.iter().for_each(|selector| merged.add(selector));
                 count += selectors.len();
-                batch.purges.push(entry.id());
+                batch.purges.push((source, purge.mode, Some(selectors.to_vec())));
             }
         }
         Ok(batch)
     }
 
-    /// Repeats each call until the CDN accepts or rejects it. Returns the reason for a rejection.
-    async fn deliver(&self, batch: &Batch, progress: &mut Progress) -> Result<Option<String>, Replaced> {
-        let (mut rejection, mut saved) = (None, Instant::now());
-        for (selectors, mode) in [(&batch.hard, Mode::Hard), (&batch.soft, Mode::Soft)] {
-            let reference = format!("{:?}{:?}", batch.purges, batch.lost);
-            let calls = selectors.calls(&self.target, mode, &reference);
-            for call in calls.map_err(|why| rejection = Some(why)).unwrap_or_default() {
-                for failures in 0.. {
-                    let (error, pause) = self.attempt(&call, failures).await;
-                    let is_news = pause.is_some() && progress.error.is_none();
-                    if pause.is_some() {
-                        progress.error.clone_from(&error);
-                    }
-                    if is_news {
-                        tracing::warn!(
-                            cdn = self.target.name,
-                            error,
-                            "a purge has not reached another CDN, and is retried"
-                        );
-                    }
-                    // A sender that keeps failing stays silent, so that another node tries.
-                    if is_news || (pause.is_none() && saved.elapsed() >= SIGN_OF_LIFE) {
-                        self.save(progress).await?;
-                        saved = Instant::now();
-                    }
-                    let Some(pause) = pause else {
-                        rejection = rejection.or(error);
-                        break;
-                    };
-                    sleep(pause).await;
-                    self.is_sender().then_some(()).ok_or(Replaced)?;
-                }
+    /// Sends until only calls are left that wait for a retry. While the CDN is down, later purges stay in the logs.
+    async fn deliver(&self, queue: &mut Queue) -> Result<(), Replaced> {
+        let (cdn, mut saved, mut outages) = (&self.target.name, Instant::now(), 0);
+        // Retries that become due meanwhile wait for the next round, so that they cannot keep new purges unread.
+        let began = Instant::now();
+        while let Some(job) = queue.take(began) {
+            let (outcome, was_down) =
+                (self.attempt(&queue.call(&job), job.failures.max(outages)).await, queue.is_down());
+            if matches!(outcome.verdict, Verdict::Refused | Verdict::Denied) && job.failures == 1 {
+                tracing::warn!(cdn, error = outcome.why, "another CDN refuses a purge, which is retried");
+            }
+            queue.settle(job, &outcome, Instant::now(), self.parts.clock.wall_ms());
+            let is_down = queue.is_down();
+            match (was_down, is_down) {
+                (false, true) => tracing::warn!(
+                    cdn,
+                    error = outcome.why,
+                    "a purge has not reached another CDN, and is retried"
+                ),
+                (true, false) => tracing::info!(cdn, "purges reach another CDN again"),
+                _ => {}
+            }
+            if (is_down || saved.elapsed() >= SIGN_OF_LIFE) && queue.take_news() {
+                self.save(&queue.progress()).await?;
+                saved = Instant::now();
+            }
+            outages = if is_down { outages + 1 } else { 0 };
+            if is_down {
+                sleep(outcome.pause).await;
+                self.is_sender().then_some(()).ok_or(Replaced)?;
             }
         }
-        Ok(rejection)
+        Ok(())
     }
 
-    /// Returns the error, and the pause if another attempt may help.
-    async fn attempt(&self, call: &Call, failures: u32) -> (Option<String>, Option<Duration>) {
+    async fn attempt(&self, call: &Call, failures: u32) -> Outcome {
         let target = &*self.target;
         let base = target.url.as_ref().map(Uri::to_string).unwrap_or_default();
         let url = format!("{}{}", base.trim_end_matches('/'), call.path).parse::<Uri>();
         let (Ok(url), Some(endpoint)) = (url, &target.endpoint) else {
-            return (Some("the URL does not fit into a request".to_owned()), None);
+            let why = "the URL does not fit into a request".to_owned();
+            return Outcome { verdict: Verdict::Invalid, why, pause: Duration::ZERO };
         };
         let fields = signing::fields(target, call, &url, (self.parts.clock.wall_ms() / 1000) as i64);
         let fields: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let (error, pause) = match endpoint.post_to(&url, &fields, call.body.clone().into()).await {
-            Ok(body) => match serde_json::from_slice::<serde_json::Value>(&body) {
-                // Cloudflare reports some errors with the status 200.
-                Ok(answer) if answer["success"] == false => {
-                    (format!("{endpoint:?} answers {}", answer["errors"]), None)
-                }
-                _ => {
-                    self.requests.accepted.increment();
-                    return (None, None);
-                }
-            },
-            Err(error) => {
-                let text = error.to_string();
-                // A URL of a host that the account lacks must not hold up all later purges.
-                let is_foreign = call.is_by_host()
-                    && error.status().is_some_and(|status| matches!(status.as_u16(), 403 | 404 | 414));
-                let is_final =
-                    is_foreign || (error.is_rejection() && !PASSING.iter().any(|code| text.contains(code)));
-                (text, (!is_final).then(|| error.pause(failures)))
-            }
-        };
-        (if pause.is_some() { &self.requests.retried } else { &self.requests.rejected }).increment();
+        let posted = endpoint.post_to(&url, &fields, call.body.clone().into()).await;
+        // Even a success of HTTP needs the API's own acknowledgement.
+        let response = posted.map_or_else(|error| error, |body| endpoint.unacknowledged(body));
+        let judge = |status: StatusCode| Verdict::of(target.api, call, status.as_u16(), response.body());
+        let verdict = response.status().map_or(Verdict::Down, judge);
+        match verdict {
+            Verdict::Accepted => self.requests.accepted.increment(),
+            Verdict::Invalid => self.requests.rejected.increment(),
+            Verdict::Refused | Verdict::Denied | Verdict::Down => self.requests.retried.increment(),
+        }
         let secrets = [&target.token, &target.access_token].map(Secret::text);
-        let error = secrets
+        let why = secrets
             .iter()
             .filter(|secret| !secret.is_empty())
-            .fold(error, |text, secret| text.replace(secret, "*"));
-        (Some(printable(&error[..error.floor_char_boundary(300)])), pause)
+            .fold(response.to_string(), |text, secret| text.replace(secret, "*"));
+        Outcome {
+            verdict,
+            why: printable(&why[..why.floor_char_boundary(300)]),
+            pause: response.pause(failures),
+        }
     }
 
     async fn save(&self, progress: &Progress) -> Result<(), Replaced> {

@@ -9,6 +9,7 @@ use crate::{Format, ImageError};
 const JPEG_ORIENTATION: &[u8] =
     b"\xff\xe1\0\x22Exif\0\0MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x01\0\0\0\0\0\0";
 const JPEG_ORIENTATION_AT: usize = 29;
+pub(crate) const JPEG_END: &[u8] = b"\xff\xd9";
 
 /// The chunks that affect what a PNG shows.
 #[rustfmt::skip]
@@ -24,6 +25,8 @@ pub(crate) struct Container<'a> {
     pub format: Format,
     pub orientation: Orientation,
     pub is_animated: bool,
+    /// It is a JPEG that ends in its last scan, without the marker. Only decoding shows whether that scan is whole.
+    pub lacks_end: bool,
 }
 
 /// Gets each part of a file that is metadata, in order.
@@ -39,7 +42,8 @@ impl<'a> Container<'a> {
             _ if bytes.starts_with(b"RIFF") && bytes.get(8..12) == Some(b"WEBP") => Format::Webp,
             _ => return Ok(None),
         };
-        let mut container = Self { bytes, format, orientation: Orientation::UPRIGHT, is_animated: false };
+        let mut container =
+            Self { bytes, format, orientation: Orientation::UPRIGHT, is_animated: false, lacks_end: false };
         container.walk(&mut |_| {}).ok_or(ImageError::Truncated { format })?;
         Ok(Some(container))
     }
@@ -88,9 +92,16 @@ impl<'a> Container<'a> {
     /// ITU-T T.81, annex B.
     fn walk_jpeg(&mut self, metadata: Metadata) -> Option<usize> {
         let (bytes, mut at, mut has_details) = (self.bytes, 2, false);
+        // The coefficients of all components whose last bit no scan has brought yet.
+        let mut missing: Option<usize> = None;
         loop {
-            at += memchr::memchr(0xff, &bytes[at..])?;
-            let marker = *bytes.get(at + 1)?;
+            let Some(found) = memchr::memchr(0xff, &bytes[at..]).filter(|found| at + found + 1 < bytes.len())
+            else {
+                self.lacks_end = true;
+                return (missing == Some(0)).then_some(bytes.len());
+            };
+            at += found;
+            let marker = bytes[at + 1];
             match marker {
                 // A progressive file that was cut in its first scans and closed again would be partly grey.
                 0xd9 => return has_details.then_some(at + 2),
@@ -110,7 +121,17 @@ impl<'a> Container<'a> {
                     }
                     match (marker, body) {
                         (0xe1, [b'E', b'x', b'i', b'f', ..]) => self.read_exif(body),
-                        (0xda, [.., first, last, _]) => has_details |= (*first, *last) != (0, 0),
+                        (0xc0..=0xc2, [_, _, _, _, _, components, ..]) => {
+                            missing = Some(64 * usize::from(*components))
+                        }
+                        (0xda, &[components, .., first, last, bits]) => {
+                            has_details |= (first, last) != (0, 0);
+                            let count =
+                                usize::from(components) * (usize::from(last.saturating_sub(first)) + 1);
+                            if bits & 0xf == 0 {
+                                missing = missing.map(|missing| missing.saturating_sub(count));
+                            }
+                        }
                         _ => {}
                     }
                     at = end;

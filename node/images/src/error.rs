@@ -1,17 +1,8 @@
-//! Why options or an image were refused. The texts are written for the client.
+//! Why an image was refused. The texts are written for the client.
 
 use std::fmt::Display;
 
 use crate::Format;
-
-/// An option in a URL that cannot be honoured. What it quotes of the URL is short and escaped.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OptionError {
-    #[error("there is no image option {name:?}")]
-    Unknown { name: String },
-    #[error("the image option {name:?} takes {expected}, not {value:?}")]
-    Value { name: String, value: String, expected: &'static str },
-}
 
 /// Why no variant was made. The same original, options and limits always fail in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

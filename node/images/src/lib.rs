@@ -15,7 +15,7 @@ mod plan;
 mod tests;
 mod transform;
 
-pub use error::{ImageError, OptionError};
+pub use error::ImageError;
 pub use format::Format;
-pub use options::Options;
-pub use transform::{Limits, Transformed, memory_bytes, transform};
+pub use options::{Options, Reading, Screen, Skipped};
+pub use transform::{Limits, Transformed, memory_bytes, skip_unusable, transform};

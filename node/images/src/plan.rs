@@ -82,14 +82,22 @@ impl Rectangle {
     }
 }
 
-/// Applies `trim` and `crop`. A crop ends at the picture's edge.
+/// Applies `precrop`, `trim` and `crop`.
 fn cut(upright: Pair, options: &Options) -> Option<Rectangle> {
-    let mut window = Rectangle { at: [0.0; 2], size: upright };
+    let mut window = cropped(Rectangle { at: [0.0; 2], size: upright }, options.precrop)?;
     if let Some(trim) = options.trim {
-        let [before, after] = trim.pixels(upright);
-        window = Rectangle { at: before, size: from_fn(|axis| upright[axis] - before[axis] - after[axis]) };
+        let [before, after] = trim.pixels(window.size);
+        window = Rectangle {
+            at: from_fn(|axis| window.at[axis] + before[axis]),
+            size: from_fn(|axis| window.size[axis] - before[axis] - after[axis]),
+        };
     }
-    if let Some(crop) = options.crop.filter(|_| window.size.iter().all(|&side| side >= 1.0)) {
+    cropped(window, options.crop)
+}
+
+/// A crop ends at the window's edge. `None` if nothing is left.
+fn cropped(mut window: Rectangle, crop: Option<Region>) -> Option<Rectangle> {
+    if let Some(crop) = crop.filter(|_| window.size.iter().all(|&side| side >= 1.0)) {
         let size = region_size(crop, window.size, f64::min);
         let at = place(crop, window.size, from_fn(|axis| (window.size[axis] - size[axis]).max(0.0)));
         window = Rectangle {

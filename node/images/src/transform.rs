@@ -2,12 +2,14 @@
 
 use std::panic::{self, AssertUnwindSafe};
 
-use crate::container::Container;
+use crate::container::{Container, JPEG_END};
 use crate::decode::{self, Decoder};
 use crate::encode::{Encoding, encode};
+use crate::options::Fit;
+use crate::options::values::BLUR_MAX;
 use crate::picture::{Picture, area};
 use crate::plan::{Plan, Rectangle};
-use crate::{Format, ImageError, Options, effects};
+use crate::{Format, ImageError, Options, Skipped, effects};
 
 const ORIGINAL_SIDE_MAX: u32 = 65_535;
 /// The longest side that WebP can describe.
@@ -18,6 +20,23 @@ const MEMORY_BYTES_MAX: u64 = 512 << 20;
 /// For rows, tables and the profile.
 const BUFFER_BYTES: u64 = 2 << 20;
 const PLACEHOLDER_SIGMA: f64 = 1.2;
+
+/// Removes an option, and returns whether it was set.
+type Removal = fn(&mut Options) -> bool;
+
+/// The options that can leave nothing of a picture, or make it too large.
+const RISKY: [(&str, Removal); 6] = [
+    ("crop", |options| options.crop.take().is_some()),
+    ("trim", |options| options.trim.take().is_some()),
+    ("precrop", |options| options.precrop.take().is_some()),
+    ("canvas", |options| options.canvas.take().is_some()),
+    ("pad", |options| options.pad.take().is_some()),
+    ("fit", |options| {
+        let pads = options.fit == Fit::Pad;
+        options.fit = if pads { Fit::Inside } else { options.fit };
+        std::mem::take(&mut options.upscale) || pads
+    }),
+];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Transformed {
@@ -55,6 +74,8 @@ struct Job<'a> {
 /// Makes a variant on the calling thread, which can take seconds.
 pub fn transform(original: &[u8], options: &Options, limits: Limits) -> Result<Transformed, ImageError> {
     without_panic(|| match Container::read(original)? {
+        // The decoder needs the marker to tell a whole picture from a part of one.
+        Some(container) if container.lacks_end => transform(&[original, JPEG_END].concat(), options, limits),
         Some(container) => transform_image(container, options, limits),
         None => Ok(Transformed::Unchanged),
     })
@@ -64,8 +85,35 @@ pub fn transform(original: &[u8], options: &Options, limits: Limits) -> Result<T
 pub fn memory_bytes(original: &[u8], options: &Options, limits: Limits) -> Result<u64, ImageError> {
     without_panic(|| {
         let Some(container) = Container::read(original)? else { return Ok(0) };
-        Ok(prepare(&container, options, limits)?.map_or(original.len() as u64, |job| job.memory_bytes))
+        let (bytes, job) = (original.len() as u64, prepare(&container, options, limits)?);
+        Ok(job.map_or(bytes, |job| job.memory_bytes) + if container.lacks_end { bytes } else { 0 })
     })
+}
+
+/// Removes the fewest options without which this original gives a variant. Returns the names of those, and of all that have no
+/// effect on a file that passes through. It decodes no pixel.
+pub fn skip_unusable(original: &[u8], options: &mut Options, limits: Limits) -> Skipped {
+    let usable = without_panic(|| {
+        let Some(container) = Container::read(original)?.filter(|file| !stays_animated(file, options)) else {
+            let list = options.to_string();
+            let names = list.split(',').filter_map(|item| Some(item.split_once('=')?.0));
+            let is_implied = |name: &&str| matches!(*name, "quality" | "onerror" | "upscale" | "anim");
+            return Ok(Some((options.clone(), names.filter(|name| !is_implied(name)).collect())));
+        };
+        let without = |set: u32| {
+            let (mut left, mut skipped) = (options.clone(), Skipped::default());
+            for (_, (name, remove)) in RISKY.iter().enumerate().filter(|(at, _)| set >> at & 1 == 1) {
+                remove(&mut left).then(|| skipped.add(name))?;
+            }
+            prepare(&container, &left, limits).is_ok().then_some((left, skipped))
+        };
+        let mut sets = Vec::from_iter(0..1_u32 << RISKY.len());
+        sets.sort_by_key(|set| set.count_ones());
+        Ok(sets.into_iter().find_map(without))
+    });
+    let Ok(Some((left, skipped))) = usable else { return Skipped::default() };
+    *options = left;
+    skipped
 }
 
 pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, ImageError>) -> Result<T, ImageError> {
@@ -82,16 +130,14 @@ fn prepare<'a>(
     options: &Options,
     limits: Limits,
 ) -> Result<Option<Job<'a>>, ImageError> {
-    let format = options.format().unwrap_or(original.format);
-    // A client that names one of the old formats may read no other. One that reads WebP or AVIF also reads the original.
-    let needs_format = format != original.format && !matches!(format, Format::Webp | Format::Avif);
-    if original.is_animated && !options.still && !needs_format {
+    if stays_animated(original, options) {
         return Ok(None);
     }
+    let format = options.format().unwrap_or(original.format);
     let mut decoder = decode::open(original.format, original.bytes)?;
     check_original(decoder.size(), original.format, limits.pixels_max)?;
     let plan = Plan::new(decoder.size(), original.orientation, options)?;
-    let original_will_do = !needs_format
+    let original_will_do = !needs_format(original, options)
         && !original.is_animated
         && original.can_lose_metadata()
         && !options.changes_pixels()
@@ -106,6 +152,18 @@ fn prepare<'a>(
         Err(_) if original_will_do => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// A client that names one of the old formats may read no other. One that reads WebP or AVIF also reads the original.
+fn needs_format(original: &Container, options: &Options) -> bool {
+    options
+        .format()
+        .is_some_and(|format| format != original.format && !matches!(format, Format::Webp | Format::Avif))
+}
+
+/// A blur may be meant to hide something, so it is worth more than the motion.
+fn stays_animated(original: &Container, options: &Options) -> bool {
+    original.is_animated && !options.still && options.blur.is_none() && !needs_format(original, options)
 }
 
 fn transform_image(
@@ -188,8 +246,10 @@ fn render(
     let is_opaque = !may_have_alpha || picture.is_opaque();
     let sigma = match options.blur {
         _ if options.placeholder => PLACEHOLDER_SIGMA,
-        0 => 0.0,
-        radius => 0.5 + f64::from(radius) / 2.0,
+        None => 0.0,
+        Some(radius) => {
+            0.5 + radius.pixels(plan.scaled[0].max(plan.scaled[1]).into()).min(BLUR_MAX.into()) / 2.0
+        }
     };
     let mixes_pixels = plan.window.size != plan.scaled.map(f64::from) || sigma > 0.0 || options.sharpen > 0;
     let premultiplies = mixes_pixels && !is_opaque;

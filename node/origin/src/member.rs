@@ -17,7 +17,7 @@ use super::{
     relocate::Names,
     request::{Progress, TrackedBody, empty},
     response::{Open, Response, ResponseBody},
-    s3::S3Credentials,
+    s3::{self, S3Credentials},
     target::Outgoing,
 };
 use http::{StatusCode, header};
@@ -156,6 +156,9 @@ impl Member {
         let place = &self.connections.place;
         let mut outgoing = outgoing.below(&place.base)?;
         let Some(credentials) = &self.s3 else { return Ok(outgoing) };
+        if s3::names_version(&outgoing) {
+            return Err(FetchErrorKind::BadRequest);
+        }
         // A store may take the bucket from `Host`, which visitors must not choose.
         if !self.has_host_header {
             outgoing.to_mut().authority = place.authority.clone();

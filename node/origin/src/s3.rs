@@ -24,6 +24,8 @@ starling_proto::settings! {
         secret_access_key: String = text().secret().required(),
         /// The bucket is in this region.
         region: String = name().default("us-east-1"),
+        /// A `+` in a path stands for a space, as AWS reads it. Set `false` for a store that reads it as itself.
+        plus_is_space: bool = boolean().default(true),
     }
 }
 
@@ -33,12 +35,22 @@ impl fmt::Debug for S3Credentials {
     }
 }
 
+/// Whether a request names a version of an object. Visitors must not get what was replaced or deleted, nor the newest
+/// version in its place.
+pub(super) fn names_version(outgoing: &Outgoing) -> bool {
+    let names =
+        outgoing.target.query().unwrap_or_default().split('&').filter_map(|pair| pair.split('=').next());
+    names.map(percent_decode_str).any(|name| name.eq(*b"versionId"))
+}
+
 impl S3Credentials {
     /// Returns the signed request, if it reads an object. Its target already has the base path.
     pub(super) fn sign(&self, outgoing: &Outgoing, unix_s: i64) -> Option<Outgoing> {
-        let path: Vec<u8> = percent_decode_str(outgoing.target.path()).collect();
-        let is_object =
-            path.split(|byte| *byte == b'/').skip(1).all(|part| !matches!(part, b"" | b"." | b".."));
+        let written = outgoing.target.path().replace('+', if self.plus_is_space { " " } else { "+" });
+        let path: Vec<u8> = percent_decode_str(&written).collect();
+        // A store that merges slashes could take `/bucket//` for the bucket.
+        let is_object = !path.ends_with(b"/")
+            && path.split(|byte| *byte == b'/').all(|part| !matches!(part, b"." | b".."));
         if !is_object || !matches!(outgoing.method, Method::GET | Method::HEAD) {
             return None;
         }

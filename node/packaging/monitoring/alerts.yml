@@ -93,6 +93,15 @@ groups:
           runbook: >-
             The caller got an error and can retry, because a repeated purge is harmless. `starling status` shows whether the
             region has a leader.
+      - alert: StarlingPurgesNotForwarded
+        expr: max by (job, cdn) (starling_purge_forward_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Purges do not reach the CDN {{ $labels.cdn }}, or it has rejected one within the last hour.
+          runbook: >-
+            That CDN may serve old content. `starling status` shows its response. Purges that wait are sent once its
+            credentials and their scopes are right. A rejected purge must be repeated there in a form that it takes.
       - alert: StarlingNotFenced
         expr: starling_fence_remaining_seconds == 0 or starling_caught_up == 0
         for: 2m

@@ -54,6 +54,9 @@ tests:
       - {series: 'starling_proposals_total{job="starling", instance="c", outcome="failed"}', values: '0+1x20'}
       - {series: 'starling_fence_remaining_seconds{job="starling", instance="a"}', values: '2x20'}
       - {series: 'starling_fence_remaining_seconds{job="starling", instance="b"}', values: '0x20'}
+      - {series: 'starling_purge_forward_failing{job="starling", instance="a", cdn="site-fastly"}', values: '1x20'}
+      - {series: 'starling_purge_forward_failing{job="starling", instance="b", cdn="site-fastly"}', values: '1x20'}
+      - {series: 'starling_purge_forward_failing{job="starling", instance="a", cdn="site-akamai"}', values: '1 1 0x18'}
       - {series: 'starling_caught_up{job="starling", instance="a"}', values: '1x20'}
     promql_expr_test:
       - expr: count by (alertname, instance, region) (ALERTS{alertstate="firing"})
@@ -62,6 +65,7 @@ tests:
           - {labels: '{alertname="StarlingRegionWithoutLeader", region="us"}', value: 1}
           - {labels: '{alertname="StarlingPurgeIncomplete", instance="b", region="us"}', value: 1}
           - {labels: '{alertname="StarlingPurgesFailing", instance="c"}', value: 1}
+          - {labels: '{alertname="StarlingPurgesNotForwarded"}', value: 1}
           - {labels: '{alertname="StarlingNotFenced", instance="b"}', value: 1}
 
   - name: services that miss, and origins that fail

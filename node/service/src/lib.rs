@@ -14,7 +14,7 @@ mod devices;
 pub mod error_page;
 pub mod key;
 mod origin_request;
-mod purge;
+pub mod purge;
 mod released;
 pub mod request;
 pub mod route;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use starling_proto::{
-    cache::key::split_query,
+    cache::key::{self, KeyRules, split_query},
     purge::{Purge, Selector},
 };
 
@@ -17,6 +17,19 @@ use crate::{
 /// If a URL may be stored in more forms, or in more than its share of one purge, its path is purged as a prefix.
 const FORMS_MAX: usize = 64;
 
+/// Adds a purged URL as it was written, if its key has another form. Another CDN that gets the purge has its own keys.
+pub fn add_written(selectors: &mut Vec<Selector>, authority: &str, target: &str, rules: &KeyRules) {
+    let keyed = key::normalise_url(authority, target, rules);
+    let written = key::normalise_host(authority) + &key::encode(target);
+    // `complete_purge` needs the other half.
+    if written != keyed
+        && selectors.len() < Purge::SELECTORS_MAX / 2
+        && selectors.contains(&Selector::Url(keyed))
+    {
+        selectors.push(Selector::Url(written));
+    }
+}
+
 impl Service {
     /// Adds the URLs under which these are stored once rules have dropped parameters of them. The URL of an image's variant
     /// stands for the original, and so does one with a token in its path.
@@ -26,9 +39,10 @@ impl Service {
             let mut moved = target.to_owned();
             self.rules.move_tokens(&mut moved);
             let unsigned = self.rules.unsigned(target).filter(|_| moved != target);
-            let original =
-                recipe::original_target(&self.settings, host, unsigned.as_deref().unwrap_or(target));
-            Some([host, &original.or(unsigned)?].concat())
+            match recipe::original_url(&self.settings, host, unsigned.as_deref().unwrap_or(target)) {
+                Some((host, original)) => Some(key::normalise_host(host) + &original),
+                None => Some([host, &unsigned?].concat()),
+            }
         };
         let originals = selectors.iter().filter_map(|selector| match selector {
             Selector::Url(url) => original(url).map(Selector::Url),

@@ -16,7 +16,11 @@ use starling_proto::{
 };
 
 use crate::{
-    Service, content::recipe::RECIPE, rules::Protection, sharing::SHARED_AUTHORIZATION, types::Request,
+    Service,
+    content::recipe::{RECIPE, Remarks},
+    rules::Protection,
+    sharing::SHARED_AUTHORIZATION,
+    types::Request,
 };
 
 /// Tells the origin how deep a fragment lies in its page.
@@ -56,6 +60,8 @@ pub struct Notes {
     pub urls: Vec<String>,
     /// The derived object that is wanted instead of the original.
     pub recipe: Option<Arc<str>>,
+    /// They stay at the client's node.
+    pub remarks: Option<Arc<Remarks>>,
     /// Each hop revalidates a response that is about to expire.
     pub is_refresh: bool,
     /// The response keeps its tags, so that a copy which the function stores has them.
@@ -145,6 +151,7 @@ impl RoutedRequest {
         let is_derived = head.target.strip_prefix(DERIVED_PATH).is_some_and(|path| path.starts_with('/'));
         let notes = Notes {
             target: fields.get(TARGET).map(text),
+            remarks: None,
             fetched: noted(b"t").next().map(text),
             bare_parts: fields.all(KEY).map(Vec::from).collect(),
             named_parts: noted(b"k").map(Vec::from).collect(),

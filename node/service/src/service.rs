@@ -33,6 +33,8 @@ pub struct Service {
     pub(crate) only_answers: bool,
     /// The source may find a response under another name than it is asked for.
     pub(crate) has_aliases: bool,
+    /// An origin reads a `+` in a path as a space.
+    pub(crate) reads_plus: bool,
     #[doc(hidden)]
     pub probes: starling_rum::Probes,
     /// The route or rule that chose its origins; `None` if they are the service's own.
@@ -182,6 +184,10 @@ impl Service {
         counted: CounterSlot,
     ) -> Self {
         let follows = |pool: &PoolSettings| !pool.follow_redirects.is_empty();
+        let pools =
+            || rules.iter().filter_map(|(_, compiled)| compiled.rule.pool.as_ref()).chain([&settings.pool]);
+        let reads_plus = pools().any(|pool| pool.s3.as_ref().is_some_and(|s3| s3.plus_is_space));
+        let has_aliases = settings.bucket.is_some() || reads_plus || pools().any(follows);
         let mark =
             settings.staged.as_ref().map(|staged| format!("@{}", staged.change.id)).unwrap_or_default();
         Self {
@@ -193,9 +199,8 @@ impl Service {
             has_origin_prefix: settings.pool.origins.iter().any(|origin| {
                 origin.url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/').contains('/'))
             }),
-            has_aliases: settings.bucket.is_some()
-                || follows(&settings.pool)
-                || rules.iter().any(|(_, compiled)| compiled.rule.pool.as_ref().is_some_and(follows)),
+            has_aliases,
+            reads_plus,
             probes: settings.steering.as_ref().map(|steering| steering.probes()).unwrap_or_default(),
             settings,
             pool,

@@ -109,5 +109,5 @@ fn signatures(options: &SignOptions, simulator: Option<&Simulator>) -> Result<Si
     let (file, id) =
         options.key_file.as_ref().zip(options.key_id.clone()).context("give --key-file and --key-id")?;
     let key = format.decode_key(&read_file(file)?).map_err(Error::msg)?;
-    Ok(Signatures { format, parameter: None, keys: vec![SigningKey { id, key, key_file: None }] })
+    Ok(Signatures { format, parameter: None, keys: vec![SigningKey { id, key, key_file: None, salt: None }] })
 }

@@ -40,6 +40,7 @@ pub struct Endpoint {
 pub struct PostError {
     message: String,
     status: Option<StatusCode>,
+    body: Bytes,
     retry_after: Duration,
 }
 
@@ -93,6 +94,7 @@ impl Endpoint {
         let failed = |what| PostError {
             message: format!("{self:?} {what}"),
             status: None,
+            body: Bytes::new(),
             retry_after: Duration::ZERO,
         };
         let deadline = Instant::now() + self.timeout;
@@ -114,8 +116,15 @@ impl Endpoint {
         Err(PostError {
             status: Some(head.status),
             retry_after: Duration::from_secs(seconds.unwrap_or(0)).min(RETRY_AFTER_MAX),
+            body,
             ..failed(format!("answers {} {excerpt:?}", head.status))
         })
+    }
+
+    /// The error for a 2xx with this body, if the receiver had to confirm the request there.
+    pub fn unacknowledged(&self, body: Bytes) -> PostError {
+        let message = format!("{self:?} answers without an acknowledgement: {:?}", excerpt(&body, ""));
+        PostError { message, status: Some(StatusCode::OK), body, retry_after: Duration::ZERO }
     }
 }
 
@@ -136,6 +145,11 @@ impl fmt::Debug for Endpoint {
 impl PostError {
     pub fn status(&self) -> Option<StatusCode> {
         self.status
+    }
+
+    /// The body of the response, unless that is long or broken. It may repeat secrets.
+    pub fn body(&self) -> &[u8] {
+        &self.body
     }
 
     /// Whether the receiver objects to this body, so that sending it again cannot help.

@@ -78,7 +78,8 @@ async fn the_url_of_a_variant_is_explained_signed_and_counted_and_purges_all_var
     .await;
     assert!(run(far, &["stats"]).await.contains("SAVED"));
 
-    let (closed, wrong) = ("/cdn-cgi/image/width=20/closed.png", "/img/a.png?width=wide");
+    let (closed, wrong) =
+        ("/cdn-cgi/image/width=20/closed.png", "/cdn-cgi/image/width=20/https://elsewhere.test/a.png");
     for (target, reason) in
         [(BY_PATH, "cached"), (BY_QUERY, "not-requested"), (closed, "answered"), (wrong, "answered")]
     {

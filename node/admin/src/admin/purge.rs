@@ -18,6 +18,7 @@ use starling_proto::{
     cache::{purging, tags},
     purge::{Change, EntryId, Mode, Purge, Selector},
 };
+use starling_service::purge::add_written;
 
 use super::{
     Answer, Api, ApiError, PurgeBody, PurgeReceipt, PurgeRequest, PurgesReport, ServiceView, ServiceViews,
@@ -136,8 +137,15 @@ pub(super) fn request(
         );
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "too-large", message));
     }
-    let Purge { service, selectors, mode } = purge;
-    Ok(PurgeRequest { service, selectors, mode, wait: body.wait, timeout, key })
+    let Purge { service: name, mut selectors, mode } = purge;
+    // They count for no limit of the caller's, and may be much longer than their keys.
+    let mut room = PURGE_BYTES_MAX;
+    for (authority, path) in body.urls.iter().filter_map(|url| split(url).ok()) {
+        let Some(left) = room.checked_sub(authority.len() + path.len()) else { continue };
+        room = left;
+        add_written(&mut selectors, &authority, &path, &service.key);
+    }
+    Ok(PurgeRequest { service: name, selectors, mode, wait: body.wait, timeout, key })
 }
 
 fn timeout(ms: Option<u64>) -> Result<Duration, ApiError> {

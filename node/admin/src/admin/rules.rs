@@ -180,6 +180,10 @@ pub(super) async fn reset(State(api): State<Api>, condition: IfMatch) -> Answer<
 const OF_SECOND_LEVEL: &str = "bandwidth default_ttl_ms every_name grace_ms immutable keep_from_redirect query_allow \
     query_deny replace shared skip_protection store debian huggingface pypi registry tiles video";
 
+/// The same for keys of other tables, each after the name of its table.
+const NESTED_OF_SECOND_LEVEL: [(&str, &str); 3] =
+    [("cdns", "weight"), ("keys", "salt"), ("s3", "plus_is_space")];
+
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
     let table: toml::Table = definition.parse().unwrap_or_default();
@@ -196,9 +200,9 @@ pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> 
 
 /// The level of rules that a definition needs, and the key or preset that raises it above the first.
 fn level_of(definition: &toml::Table) -> (u8, &'static str) {
-    let cdns = definition.get("steering").and_then(|steering| steering.get("cdns")?.as_array());
-    if cdns.into_iter().flatten().any(|cdn| cdn.get("weight").is_some()) {
-        return (2, "weight");
+    if let Some(key) = NESTED_OF_SECOND_LEVEL.iter().find(|(parent, key)| has_nested(definition, parent, key))
+    {
+        return (2, key.1);
     }
     let preset = definition.get("preset").and_then(toml::Value::as_str);
     let rules = definition.get("rules").and_then(toml::Value::as_array);
@@ -207,6 +211,14 @@ fn level_of(definition: &toml::Table) -> (u8, &'static str) {
     };
     let has_rules = ["rules", "preset", "waf"].iter().any(|key| definition.contains_key(*key));
     OF_SECOND_LEVEL.split(' ').find(is_used).map_or((has_rules.into(), ""), |name| (2, name))
+}
+
+fn has_nested(table: &toml::Table, parent: &str, key: &str) -> bool {
+    table.iter().any(|(name, value)| {
+        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let mut tables = items.iter().filter_map(toml::Value::as_table);
+        tables.any(|inner| (name == parent && inner.contains_key(key)) || has_nested(inner, parent, key))
+    })
 }
 
 /// Rules and functions came with one release.
@@ -255,6 +267,7 @@ mod tests {
             ("preset = 'drupal'\nrules = [{ respond = 403 }]", (1, "")),
             ("preset = 'registry'", (2, "registry")),
             ("steering.cdns = [{ weight = 10 }]", (2, "weight")),
+            ("rules = [{ signed.keys = [{ salt = 'a' }] }]", (2, "salt")),
             ("rules = [{ last = true }, { bandwidth.parallel = 1 }]", (2, "bandwidth")),
         ] {
             assert_eq!(level_of(&definition.parse().unwrap()), level);

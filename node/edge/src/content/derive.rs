@@ -27,7 +27,7 @@ use super::{
     Chunks, Collected, Stream, decoded,
     dictionaries::{self, Dictionary},
     leased,
-    recipe::{DERIVED, Occasion, Recipe, SAVED},
+    recipe::{DERIVED, Occasion, Recipe, SAVED, SKIPPED},
     remove_fields_of_bytes, subrequest, work,
 };
 use crate::{
@@ -145,7 +145,7 @@ impl Derivation<'_> {
         &self,
         original: &mut Original,
         occasion: Occasion,
-        options: Options,
+        mut options: Options,
     ) -> Result<Made, FetchError> {
         let Some(images) = &self.service.settings.images else { return Ok(Made::Declined) };
         original.stop_varying_by_accept();
@@ -178,12 +178,18 @@ impl Derivation<'_> {
             _ => Made::Refused(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
         };
         let limits = Limits::new(images.pixels_max, budget().use_bytes_max());
-        let measure = move || (starling_images::memory_bytes(&source, &options, limits), source, options);
-        let (needed, source, options) = match work::look(0, measure).await {
-            Some((Ok(needed), source, options)) => (needed, source, options),
+        let measure = move || {
+            let skipped = starling_images::skip_unusable(&source, &mut options, limits);
+            (starling_images::memory_bytes(&source, &options, limits), skipped, source, options)
+        };
+        let (needed, skipped, source, options) = match work::look(0, measure).await {
+            Some((Ok(needed), skipped, source, options)) => (needed, skipped, source, options),
             Some((Err(error), ..)) => return Ok(refused(error)),
             None => return Ok(Made::Busy),
         };
+        if !is_converted && !skipped.is_empty() {
+            original.fields.set(SKIPPED, skipped.to_string());
+        }
         let job = move || match starling_images::transform(&source, &options, limits) {
             Ok(Transformed::Made { bytes, format }) => Made::Body {
                 saved_bytes: source.len().saturating_sub(bytes.len()) as u64,

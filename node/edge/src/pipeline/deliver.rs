@@ -163,6 +163,9 @@ impl Exit<'_> {
             fields.add("cache-status", upper);
         }
         result.hop(&shared.node, ttl_s).add_to(&mut fields);
+        if service.is_some_and(|service| service.settings.derives()) {
+            recipe::name_skipped(request, &mut fields);
+        }
         if service
             .is_some_and(|Service { settings, .. }| settings.server_timing.unwrap_or(settings.rum.is_some()))
         {

@@ -1,9 +1,10 @@
 //! `PURGE` and similar methods, and their authorisation.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use starling_proto::{cache::purging, purge::Purge};
+use starling_proto::{Authority, cache::purging, purge::Purge};
+use starling_service::purge::add_written;
 
 use crate::{ServiceSettings, Shared, synthetic::Synthetic, types::Request};
 
@@ -40,6 +41,10 @@ pub(super) async fn purge(shared: &Shared, settings: &ServiceSettings, request: 
             return Synthetic::new(StatusCode::BAD_REQUEST, "purge-not-understood", text);
         }
     };
+    // Purges may arrive on a different port than visitors use.
+    for authority in BTreeSet::from([&*request.authority, Authority::split(&request.authority).host()]) {
+        add_written(&mut selectors, authority, &request.target, &settings.key);
+    }
     shared.services.load().by_name(&settings.name).inspect(|service| service.complete_purge(&mut selectors));
     let order = Purge { service: settings.name.clone(), selectors, mode };
     let on_end = shared

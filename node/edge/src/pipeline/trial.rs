@@ -139,7 +139,7 @@ fn answered(rule: Option<String>, status: u16, reason: &str) -> Finding {
             Some("The service has `https = \"redirect\"`. Ask for the https:// URL.")
         }
         "maintenance" => Some("Set `maintenance = false` in the service."),
-        "image-options" => Some("Request the URL: the response names the option."),
+        "image-options" => Some("Request the URL: the response names the cause."),
         _ => None,
     };
     let summary = match rule {
@@ -147,7 +147,7 @@ fn answered(rule: Option<String>, status: u16, reason: &str) -> Finding {
             format!("The rule `{rule}` answers this request with {status}, before the cache is read.")
         }
         None if reason == "image-options" => {
-            format!("The node refuses the options of this image with {status}.")
+            format!("The node refuses the URL of this image with {status}.")
         }
         None => format!("The node answers this request with {status} ({reason}), before the cache is read."),
     };

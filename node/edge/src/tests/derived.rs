@@ -192,7 +192,6 @@ async fn an_impossible_variant_is_refused_with_its_reason_and_a_private_original
     for node in 0..NODES {
         for (target, status) in [
             ("/cut.png?width=8", 422),
-            ("/cdn-cgi/image/width=wide/own.png", 400),
             ("/cdn-cgi/image/width=8/https://elsewhere.test/own.png", 400),
             ("/cdn-cgi/image/width=8/https://shop.test.elsewhere.test/own.png", 400),
             ("/cdn-cgi/image/width=8/", 400),
@@ -212,6 +211,26 @@ async fn an_impossible_variant_is_refused_with_its_reason_and_a_private_original
         let again = mesh.ask(1, Method::GET, target, &[accept, ("if-none-match", first.field("etag"))]).await;
         assert_eq!((again.status, again.whole().len()), (StatusCode::NOT_MODIFIED, 0), "{target}");
     }
+    mesh.close().await;
+}
+
+#[tokio::test]
+async fn every_node_names_the_options_that_were_skipped_in_its_own_member() {
+    let mesh = mesh(with_images).await;
+    mesh.origin.put("/a.png", picture(8));
+    for node in (0..NODES).chain(0..NODES) {
+        for (target, skipped) in [
+            (VARIANT, None),
+            ("/cdn-cgi/image/width=8,fit=wide/a.png", Some("\"fit\"")),
+            ("/a.png?width=8&canvas=:&trim=40", Some("\"canvas trim\"")),
+        ] {
+            let fetched = mesh.get(node, target).await;
+            assert_eq!((size(&fetched), fetched.field("starling-skipped")), ((8, 1), ""));
+            let named = fetched.field("cache-status").split_once("; skipped=").map(|(_, names)| names);
+            assert_eq!(named, skipped, "{target}");
+        }
+    }
+    assert_eq!(made(&mesh), 2);
     mesh.close().await;
 }
 

@@ -1,5 +1,6 @@
 //! PNG of any depth. Rows of 16 bits are reduced to 8 as they are read.
 
+use std::array::from_fn;
 use std::io::Cursor;
 
 use png::{Limits, Transformations};
@@ -43,7 +44,23 @@ impl Decoder for Png<'_> {
         let frame = reader.next_frame(picture.bytes_mut()).map_err(refused)?;
         picture.widen(frame.color_type.samples());
         let profile = reader.info().icc_profile.as_deref().map(<[u8]>::to_vec);
+        if let Some(gamma) =
+            reader.info().gama_chunk.filter(|_| profile.is_none() && reader.info().srgb.is_none())
+        {
+            apply_gamma(&mut picture, gamma.into_value());
+        }
         Ok((picture, Colours { profile, are_inks: false }))
+    }
+}
+
+/// Gives the samples the gamma of a display. Most files have that already, and browsers ignore an absurd one.
+fn apply_gamma(picture: &mut Picture, gamma: f32) {
+    let exponent = 1.0 / (2.2 * gamma);
+    if (0.1..10.0).contains(&exponent) && (exponent - 1.0).abs() > 0.05 {
+        let curve: [u8; 256] = from_fn(|level| ((level as f32 / 255.0).powf(exponent) * 255.0).round() as u8);
+        for channel in picture.pixels.iter_mut().flat_map(|pixel| &mut pixel[..3]) {
+            *channel = curve[usize::from(*channel)];
+        }
     }
 }
 

@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use super::values::{self, Length, Parsed, Place, Region, Shape, Share, Sides};
-use super::{Auto, Fit, Options};
-use crate::OptionError;
+use super::values::{self, Length, Place, Region, Shape, Share, Sides};
+use super::{Auto, Fit, Options, Reading, Screen, Skipped};
 use crate::orientation::Orientation;
 
 /// The values of `fit`, and whether each enlarges a picture.
@@ -21,17 +20,11 @@ const FITS: [(&str, Fit, bool); 9] = [
     ("outside", Fit::Outside, false),
 ];
 
-/// Options without which the client still gets the picture that it expects.
-const IGNORED: [&str; 8] = [
-    "metadata",
-    "fit.upscale",
-    "compression",
-    "slow-connection-quality",
-    "scq",
-    "zoom",
-    "face-zoom",
-    "border",
-];
+/// The widths of `width=auto`: for a known viewport, and else for a mobile device and for any other.
+const BREAKPOINTS: [u32; 4] = [320, 768, 960, 1200];
+const DEVICE_WIDTHS: [u32; 2] = [768, 1200];
+/// The name of a group is copied for each of its settings.
+const GROUP_NAME_BYTES_MAX: usize = 40;
 
 /// The options so far, and those that take effect only at the end, so that the order does not matter.
 #[derive(Default)]
@@ -42,23 +35,26 @@ struct Reader {
     flip: Orientation,
     /// `trim.width` and `trim.height`.
     kept: [Option<Length>; 2],
+    is_by_screen: bool,
+    breakpoints: Option<Vec<u32>>,
+    device_widths: [Option<u32>; 2],
+    skipped: Skipped,
 }
 
 impl Options {
     /// Reads the segment that follows `/cdn-cgi/image/`, or what `Display` wrote. Of a repeated option the last counts.
-    pub fn from_list(list: &str) -> Result<Self, OptionError> {
+    pub fn from_list(list: &str, screen: Screen) -> Reading {
         let mut reader = Reader::default();
         for item in items(&with_plain_punctuation(list)) {
             // `gravity=(x=0,y=1)` stands for `gravity.x=0,gravity.y=1`.
             match item.strip_suffix(')').and_then(|item| item.split_once("=(")) {
-                Some((name, group)) => {
-                    let name = values::quoted(name);
-                    items(group).try_for_each(|setting| reader.read_item(&format!("{name}.{setting}")))?
+                Some((name, group)) if name.len() <= GROUP_NAME_BYTES_MAX => {
+                    items(group).for_each(|setting| reader.read_item(&format!("{name}.{setting}")))
                 }
-                None => reader.read_item(item)?,
+                _ => reader.read_item(item),
             }
         }
-        Ok(reader.finish())
+        reader.finish(screen)
     }
 }
 
@@ -90,59 +86,70 @@ fn items(mut rest: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Reader {
-    fn read_item(&mut self, item: &str) -> Result<(), OptionError> {
+    fn read_item(&mut self, item: &str) {
         let (name, value) = item.split_once('=').unwrap_or((item, "true"));
-        let (Some(name), Some(value)) = (values::decoded(name), values::decoded(value)) else {
-            return Ok(());
-        };
-        match self.read(&name, &value) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(OptionError::Unknown { name: values::quoted(&name) }),
-            Err(expected) => Err(values::refused(&name, &value, expected)),
+        if let (Some(name), Some(value)) = (values::decoded(name), values::decoded(value))
+            && self.read(&name, &value).is_none()
+        {
+            self.skipped.add(&name);
         }
     }
 
-    /// Returns whether the option exists.
-    fn read(&mut self, name: &str, value: &str) -> Parsed<bool> {
+    /// `None` if the option or its value is of no use. It then changes nothing.
+    fn read(&mut self, name: &str, value: &str) -> Option<()> {
         let options = &mut self.options;
+        let pixels = |text: &str| text.parse::<u16>().ok().filter(|&pixels| pixels > 0).map(u32::from);
         match name {
-            "width" | "w" => options.size[0] = Length::parse_side(value)?,
+            "width" | "w" => {
+                (options.size[0], self.is_by_screen) = (Length::parse_side(value)?, value == "auto")
+            }
+            _ if let Some(setting) =
+                ["width.", "w.", "w"].iter().find_map(|start| name.strip_prefix(start)) =>
+            {
+                match setting {
+                    "mode" | "m" if value == "auto" => self.is_by_screen = true,
+                    "breakpoints" | "bp" | "b" => {
+                        let widths = values::parts(value.trim_matches(['(', ')'])).map(pixels);
+                        self.breakpoints = Some(widths.collect::<Option<_>>()?);
+                    }
+                    "mobile" | "mb" => self.device_widths[0] = Some(pixels(value)?),
+                    "desktop" | "dt" => self.device_widths[1] = Some(pixels(value)?),
+                    _ => return None,
+                }
+            }
             "height" | "h" => options.size[1] = Length::parse_side(value)?,
             "dpr" => self.dpr = Some(values::dpr(value)?),
             "fit" | "fit.mode" => {
-                let expected =
-                    "scale-down, scale-up, contain, cover, crop, aspect-crop, pad, squeeze or outside";
-                (_, options.fit, options.upscale) =
-                    *FITS.iter().find(|fit| fit.0 == value).ok_or(expected)?;
+                (_, options.fit, options.upscale) = *FITS.iter().find(|fit| fit.0 == value)?
             }
-            "upscale" if matches!(value, "interpolate" | "generate") => {}
+            "upscale" | "fit.upscale" if value == "interpolate" => {}
             "upscale" => self.upscale = Some(values::boolean(value)?),
             "gravity" | "g" => options.gravity = Some(values::gravity(value)?),
             "gravity.x" | "gravity.y" | "g.x" | "g.y" => {
-                let point = options.gravity.get_or_insert([Share::HALF; 2]);
-                point[usize::from(name.ends_with(".y"))] = Share::parse(value)?;
+                let share = Share::parse(value)?;
+                options.gravity.get_or_insert([Share::HALF; 2])[usize::from(name.ends_with(".y"))] = share;
             }
             "trim" => options.trim = Some(Sides::parse(value)?),
             "trim.top" | "trim.right" | "trim.bottom" | "trim.left" => {
+                let length = Length::parse(value)?;
                 let sides = options.trim.get_or_insert(Sides([Length::ZERO; 4]));
                 let before =
                     ["top", "right", "bottom", "left"].iter().take_while(|side| !name.ends_with(**side));
-                sides.0[before.count()] = Length::parse(value)?;
+                sides.0[before.count()] = length;
             }
             "trim.width" => self.kept[0] = Length::parse_side(value)?,
             "trim.height" => self.kept[1] = Length::parse_side(value)?,
+            "precrop" => options.precrop = Some(Region::parse(value)?),
             "crop" => options.crop = Some(Region::parse(value)?),
             "pad" => options.pad = Some(Sides::parse(value)?),
             "canvas" => options.canvas = Some(Region::parse(value)?),
             "rotate" => {
                 let degrees = value.parse::<i16>().ok().filter(|degrees| degrees % 90 == 0);
-                options.orientation.turns = (degrees.ok_or("90, 180 or 270")? / 90).rem_euclid(4) as u8;
+                options.orientation.turns = (degrees? / 90).rem_euclid(4) as u8;
             }
-            "flip" => self.flip = flip(value).ok_or("h, v or hv")?,
+            "flip" => self.flip = flip(value)?,
             "background" => options.background = Some(values::colour(value)?),
-            "blur" => {
-                options.blur = values::number(value, 0.0..=250.0, "a radius from 0 to 250")?.ceil() as u16
-            }
+            "blur" => options.blur = values::blur(value)?,
             "sharpen" => options.sharpen = values::hundredths(value)?,
             // For these three, Cloudflare reads 0 as no change.
             "brightness" => {
@@ -159,14 +166,21 @@ impl Reader {
             "quality" | "q" => options.quality = Some(values::quality(value)?),
             "auto-quality" => options.auto_quality = Some(values::quality(value)?),
             "onerror" if value == "redirect" => options.falls_back = true,
-            "onerror" => return Err("redirect"),
-            _ => return Ok(IGNORED.contains(&name) || name.starts_with("border.")),
+            "metadata" if value == "none" => {}
+            _ => return None,
         }
-        Ok(true)
+        Some(())
     }
 
-    fn finish(self) -> Options {
+    fn finish(self, screen: Screen) -> Reading {
         let mut options = self.options;
+        if self.is_by_screen {
+            let (steps, device) =
+                (self.breakpoints.as_deref().unwrap_or(&BREAKPOINTS), usize::from(!screen.is_mobile));
+            let of_device = self.device_widths[device].unwrap_or(DEVICE_WIDTHS[device]);
+            let of_viewport = screen.viewport_width.and_then(|width| super::rounded_up(width, steps));
+            options.size[0] = Some(Length::Pixels(of_viewport.unwrap_or(of_device)));
+        }
         options.upscale = self.upscale.unwrap_or(options.upscale);
         options.orientation = self.flip.then(options.orientation);
         if self.kept != [None, None] {
@@ -174,7 +188,12 @@ impl Reader {
             options.crop = Some(Region { shape: Shape::Size(size), place: [Place::At(Length::ZERO); 2] });
         }
         options.scale(self.dpr.unwrap_or(1.0));
-        options.normalised()
+        Reading {
+            options: options.normalised(),
+            skipped: self.skipped,
+            rest: String::new(),
+            is_by_screen: self.is_by_screen,
+        }
     }
 }
 
@@ -199,6 +218,7 @@ impl fmt::Display for Options {
         list.add("fit", (fit != FITS[0].0).then_some(fit))?;
         list.add("upscale", (upscales != self.upscale).then_some(self.upscale))?;
         list.add("gravity", self.gravity.map(|[x, y]| format!("{}x{}", x.of(1.0), y.of(1.0))))?;
+        list.add("precrop", self.precrop)?;
         list.add("trim", self.trim)?;
         list.add("crop", self.crop)?;
         list.add("flip", self.orientation.mirrored.then_some("h"))?;
@@ -206,7 +226,7 @@ impl fmt::Display for Options {
         list.add("pad", self.pad)?;
         list.add("canvas", self.canvas)?;
         list.add("background", self.background.map(|colour| format!("{:08x}", u32::from_be_bytes(colour))))?;
-        list.add("blur", (self.blur > 0).then_some(self.blur))?;
+        list.add("blur", self.blur)?;
         list.add("sharpen", (self.sharpen > 0).then_some(factor(self.sharpen)))?;
         list.add("brightness", self.brightness.map(factor))?;
         list.add("contrast", self.contrast.map(factor))?;

@@ -2,10 +2,12 @@
 
 mod list;
 mod query;
+mod skipped;
 pub(crate) mod values;
 
 use crate::Format;
 use crate::orientation::Orientation;
+pub use skipped::Skipped;
 use values::{Length, Region, Share, Sides};
 
 /// The quality of options that have not been resolved.
@@ -15,6 +17,7 @@ const PLACEHOLDER_QUALITY: u8 = 40;
 /// How to make a variant of an image. The default changes nothing but the compression.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Options {
+    pub(crate) precrop: Option<Region>,
     pub(crate) trim: Option<Sides>,
     pub(crate) crop: Option<Region>,
     pub(crate) orientation: Orientation,
@@ -27,8 +30,8 @@ pub struct Options {
     pub(crate) pad: Option<Sides>,
     pub(crate) canvas: Option<Region>,
     pub(crate) background: Option<[u8; 4]>,
-    /// A radius in pixels.
-    pub(crate) blur: u16,
+    /// A radius. A share is one of the longer side.
+    pub(crate) blur: Option<Length>,
     /// In hundredths, as are the four factors below.
     pub(crate) sharpen: u16,
     pub(crate) brightness: Option<u16>,
@@ -45,6 +48,24 @@ pub struct Options {
     /// Replaces `quality` if `auto` chooses a format.
     auto_quality: Option<u8>,
     falls_back: bool,
+}
+
+/// What a URL says. Reading never fails, because a picture without one of its options is better than none.
+#[derive(Debug, Default, PartialEq)]
+pub struct Reading {
+    pub options: Options,
+    pub skipped: Skipped,
+    /// The parameters of a query that do not concern the image, as they were written.
+    pub rest: String,
+    /// The [`Screen`] has chosen the width.
+    pub is_by_screen: bool,
+}
+
+/// What a request tells about its device.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Screen {
+    pub viewport_width: Option<u32>,
+    pub is_mobile: bool,
 }
 
 /// How a picture meets a box of another shape.
@@ -94,8 +115,7 @@ impl Options {
         }
         self.quality.get_or_insert(quality.clamp(1, 100));
         if let Some(Length::Pixels(width)) = self.size[0] {
-            let next = widths.iter().filter(|&&step| step >= width).min().or(widths.iter().max());
-            self.scale(f64::from(*next.unwrap_or(&width)) / f64::from(width));
+            self.scale(f64::from(rounded_up(width, widths).unwrap_or(width)) / f64::from(width));
         }
         varies
     }
@@ -122,7 +142,7 @@ impl Options {
     /// Whether any option changes the picture other than by its geometry.
     pub(crate) fn changes_pixels(&self) -> bool {
         self.adjusts_colours()
-            || self.blur > 0
+            || self.blur.is_some()
             || self.sharpen > 0
             || self.placeholder
             || self.background.is_some()
@@ -138,6 +158,9 @@ impl Options {
     fn normalised(mut self) -> Self {
         if self.size.contains(&None) && self.fit != Fit::Enlarge {
             self.fit = Fit::Inside;
+        }
+        if self.trim.is_none() && self.crop.is_none() {
+            self.crop = self.precrop.take();
         }
         self.upscale &= self.size != [None, None];
         let cuts = matches!(self.fit, Fit::Crop | Fit::AspectCrop);
@@ -155,4 +178,9 @@ impl Options {
         self.auto_quality = self.auto_quality.filter(|_| self.auto != Auto::None);
         self
     }
+}
+
+/// The next of these steps, or the largest.
+fn rounded_up(width: u32, steps: &[u32]) -> Option<u32> {
+    steps.iter().filter(|&&step| step >= width).min().or(steps.iter().max()).copied()
 }

@@ -1,15 +1,15 @@
 //! Fastly's query parameters, such as `?width=400&auto=webp`.
 
-use super::values::{self, Length, Parsed, Region, Sides};
-use super::{Auto, Fit, Options, list};
+use super::values::{self, Length, Region, Sides};
+use super::{Auto, Fit, Options, Reading, Skipped, list};
+use crate::Format;
 use crate::orientation::Orientation;
-use crate::{Format, OptionError};
 
 /// The parameters that ask for a variant.
 #[rustfmt::skip]
-const NAMES: [&str; 22] = [
+const NAMES: [&str; 23] = [
     "auto", "bg-color", "blur", "brightness", "canvas", "contrast", "crop", "dpr", "fit", "format", "frame", "height",
-    "optimize", "orient", "pad", "placeholder", "precrop", "quality", "saturation", "sharpen", "trim", "width",
+    "optimize", "orient", "pad", "placeholder", "precrop", "quality", "saturation", "sharpen", "trim", "trim-color", "width",
 ];
 
 /// The parameters that belong to the image only beside one of the others.
@@ -23,26 +23,28 @@ struct Reader {
 }
 
 impl Options {
-    /// Reads a query without its `?`. Returns the options and the other parameters as they were written, or `None` if no
-    /// parameter concerns an image.
-    pub fn from_query(query: &str) -> Result<Option<(Self, String)>, OptionError> {
-        if !query.split('&').any(|parameter| NAMES.contains(&split(parameter).0)) {
-            return Ok(None);
-        }
+    /// Reads a query without its `?`. Returns `None` if no parameter concerns an image.
+    pub fn from_query(query: &str) -> Option<Reading> {
+        query.split('&').any(|parameter| asks_for_variant(split(parameter))).then_some(())?;
         // Without `fit`, Fastly gives a picture exactly the width and the height.
         let mut reader =
             Reader { options: Self { fit: Fit::Squeeze, ..Self::default() }, ..Reader::default() };
-        let mut rest = Vec::new();
+        let (mut rest, mut skipped) = (Vec::new(), Skipped::default());
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (name, value) = split(parameter);
-            if !NAMES.contains(&name) && !COMPANIONS.contains(&name) {
+            if !asks_for_variant((name, value)) && !COMPANIONS.contains(&name) {
                 rest.push(parameter);
-            } else if let Some(value) = values::decoded(value) {
-                reader.read(name, &value).map_err(|expected| values::refused(name, &value, expected))?;
+            } else if values::decoded(value).is_some_and(|value| reader.read(name, &value).is_none()) {
+                skipped.add(name);
             }
         }
-        Ok(Some((reader.finish(), rest.join("&"))))
+        Some(Reading { options: reader.finish(), skipped, rest: rest.join("&"), is_by_screen: false })
     }
+}
+
+/// With another value, `bw` belongs to the application.
+fn asks_for_variant((name, value): (&str, &str)) -> bool {
+    NAMES.contains(&name) || (name == "bw" && (value.starts_with("threshold") || value == "atkinson"))
 }
 
 fn split(parameter: &str) -> (&str, &str) {
@@ -50,7 +52,8 @@ fn split(parameter: &str) -> (&str, &str) {
 }
 
 impl Reader {
-    fn read(&mut self, name: &str, value: &str) -> Parsed<()> {
+    /// `None` if the parameter or its value is of no use. It then changes nothing.
+    fn read(&mut self, name: &str, value: &str) -> Option<()> {
         let options = &mut self.options;
         match name {
             "width" => options.size[0] = Length::parse_side(value)?,
@@ -61,47 +64,43 @@ impl Reader {
                     "bounds" => Fit::Inside,
                     "cover" => Fit::Outside,
                     "crop" => Fit::AspectCrop,
-                    _ => return Err("bounds, cover or crop"),
+                    _ => return None,
                 }
             }
             "enable" | "disable" if values::parts(value).any(|part| part == "upscale") => {
                 options.upscale = name == "enable"
             }
             "trim" => options.trim = Some(Sides::parse(value)?),
-            "crop" | "precrop" if options.crop.is_some() => return Err("one region in a URL"),
-            "crop" | "precrop" => options.crop = Some(Region::parse(value)?),
+            "precrop" => options.precrop = Some(Region::parse(value)?),
+            "crop" => options.crop = Some(Region::parse(value)?),
             "pad" => options.pad = Some(Sides::parse(value)?),
             "canvas" => options.canvas = Some(Region::parse(value)?),
-            "orient" => {
-                options.orientation = orientation(value).ok_or("r, l, h, v, hv or a number from 1 to 8")?
-            }
+            "orient" => options.orientation = orientation(value)?,
             "bg-color" => options.background = Some(values::colour(value)?),
-            "blur" => {
-                options.blur =
-                    values::number(value, 0.0..=1000.0, "a radius from 0 to 1000")?.ceil().min(250.0) as u16
-            }
+            "blur" => options.blur = values::blur(value)?,
             "sharpen" => {
                 let amount = values::parts(value).find_map(|part| part.strip_prefix('a'));
-                options.sharpen = values::hundredths(amount.ok_or("an amount, as in a5,r2,t0")?)?;
+                options.sharpen = values::hundredths(amount?)?;
             }
             "brightness" => options.brightness = Some(factor(value)?.max(1)),
             "contrast" => options.contrast = Some(factor(value)?.max(1)),
             "saturation" => options.saturation = Some(factor(value)?),
             "frame" if value == "1" => options.still = true,
-            "frame" => return Err("1"),
             "placeholder" => options.placeholder = values::boolean(value)?,
             "format" if value == "auto" => options.auto = Auto::Any,
             "format" if value == "webpll" => (options.format, self.lossless) = (Some(Format::Webp), true),
             "format" => options.format = Some(values::format(value)?),
             "auto" => options.auto = values::auto(value)?,
             "quality" => {
-                let (first, second) = value.split_once(',').map_or((value, None), |(a, b)| (a, Some(b)));
-                options.quality = Some(values::quality(first)?);
-                options.auto_quality = second.map(values::quality).transpose()?;
+                let qualities: Vec<_> =
+                    values::parts(value).take(2).map(values::quality).collect::<Option<_>>()?;
+                (options.quality, options.auto_quality) =
+                    (qualities.first().copied(), qualities.get(1).copied());
             }
-            _ => {}
+            "resize-filter" if matches!(value, "lanczos" | "lanczos3") => {}
+            _ => return None,
         }
-        Ok(())
+        Some(())
     }
 
     fn finish(self) -> Options {
@@ -123,6 +122,6 @@ fn orientation(text: &str) -> Option<Orientation> {
 }
 
 /// Reads a change in percent as a factor in hundredths.
-fn factor(text: &str) -> Parsed<u16> {
-    Ok((values::number(text, -100.0..=100.0, "a number from -100 to 100")? + 100.0).round() as u16)
+fn factor(text: &str) -> Option<u16> {
+    Some((values::number(text, -100.0..=100.0)? + 100.0).round() as u16)
 }

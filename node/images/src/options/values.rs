@@ -1,16 +1,14 @@
-//! The values of options, as both styles of URL write them. A parser's error says what it expects.
+//! The values of options, as both styles of URL write them. A parser returns `None` for what it cannot use.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::Auto;
-use crate::{Format, OptionError};
-
-pub(super) type Parsed<T> = Result<T, &'static str>;
+use crate::Format;
 
 const LENGTH_MAX: u32 = 65_535;
-const QUOTED_CHARS_MAX: usize = 40;
+pub(crate) const BLUR_MAX: u32 = 250;
 
 /// A part of a whole, in ten-thousandths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,8 +54,8 @@ impl Share {
         Self((fraction * 10_000.0).round() as u32)
     }
 
-    pub(super) fn parse(text: &str) -> Parsed<Self> {
-        Ok(Self::new(number(text, 0.0..=1.0, "a number from 0 to 1")?))
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        Some(Self::new(number(text, 0.0..=1.0)?))
     }
 
     pub fn of(self, whole: f64) -> f64 {
@@ -74,24 +72,23 @@ impl Length {
     pub(super) const WHOLE: Self = Self::Share(Share(10_000));
 
     /// Reads pixels, a fraction below 1, or a percentage such as `50p`.
-    pub(super) fn parse(text: &str) -> Parsed<Self> {
-        const EXPECTED: &str = "up to 65535 pixels, a fraction below 1 or a percentage such as 50p";
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let share = match text.strip_suffix('p') {
-            Some(percent) => Share::new(number(percent, 0.0..=1000.0, EXPECTED)? / 100.0),
-            None => match number(text.trim_end_matches("px"), 0.0..=f64::from(LENGTH_MAX), EXPECTED)? {
+            Some(percent) => Share::new(number(percent, 0.0..=1000.0)? / 100.0),
+            None => match number(text.trim_end_matches("px"), 0.0..=f64::from(LENGTH_MAX))? {
                 fraction @ ..1.0 => Share::new(fraction),
-                pixels => return Ok(Self::Pixels(pixels.round() as u32)),
+                pixels => return Some(Self::Pixels(pixels.round() as u32)),
             },
         };
-        Ok(if share.0 == 0 { Self::ZERO } else { Self::Share(share) })
+        Some(if share.0 == 0 { Self::ZERO } else { Self::Share(share) })
     }
 
     /// Reads a side of the box, which `0` and `auto` leave open.
-    pub(super) fn parse_side(text: &str) -> Parsed<Option<Self>> {
+    pub(super) fn parse_side(text: &str) -> Option<Option<Self>> {
         if text == "auto" {
-            return Ok(None);
+            return Some(None);
         }
-        Ok(Some(Self::parse(text)?).filter(|&length| length != Self::ZERO))
+        Some(Some(Self::parse(text)?).filter(|&length| length != Self::ZERO))
     }
 
     /// The whole pixels that this is in a picture with such a side.
@@ -114,14 +111,14 @@ impl Length {
 
 impl Sides {
     /// Reads one to four lengths, in the order of CSS.
-    pub(super) fn parse(text: &str) -> Parsed<Self> {
-        let lengths = parts(text).take(5).map(Length::parse).collect::<Parsed<Vec<_>>>()?;
-        Ok(Self(match lengths[..] {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let lengths = parts(text).take(5).map(Length::parse).collect::<Option<Vec<_>>>()?;
+        Some(Self(match lengths[..] {
             [all] => [all; 4],
             [top, right] => [top, right, top, right],
             [top, right, bottom] => [top, right, bottom, right],
             [top, right, bottom, left] => [top, right, bottom, left],
-            _ => return Err("one to four lengths"),
+            _ => return None,
         }))
     }
 
@@ -134,32 +131,30 @@ impl Sides {
 
 impl Region {
     /// Reads `640,480` or `4:3`, and then any of `x10`, `y10`, `offset-x25` and `offset-y25`.
-    pub(super) fn parse(text: &str) -> Parsed<Self> {
-        const EXPECTED: &str =
-            "a size such as 640,480 or a ratio such as 4:3, and then x, y, offset-x or offset-y";
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = parts(text);
-        let first = parts.next().ok_or(EXPECTED)?;
+        let first = parts.next()?;
         let shape = match first.split_once(':') {
             Some((width, height)) => {
-                let term = |text| number(text, 0.01..=f64::from(LENGTH_MAX), EXPECTED);
+                let term = |text| number(text, 0.01..=f64::from(LENGTH_MAX));
                 Shape::Ratio([term(width)?, term(height)?].map(|term| (term * 100.0).round() as u32))
             }
             None => {
-                let side = |text: Option<&str>| Length::parse_side(text?).ok()?;
-                Shape::Size([side(Some(first)).ok_or(EXPECTED)?, side(parts.next()).ok_or(EXPECTED)?])
+                let side = |text: Option<&str>| Length::parse_side(text?)?;
+                Shape::Size([side(Some(first))?, side(parts.next())?])
             }
         };
         let mut place = [Place::Offset(Share::HALF); 2];
         for part in parts.filter(|part| !matches!(*part, "smart" | "safe")) {
             let offset = part.strip_prefix("offset-");
-            let (axis, value) = offset.unwrap_or(part).split_at_checked(1).ok_or(EXPECTED)?;
-            let axis = ["x", "y"].iter().position(|&name| name == axis).ok_or(EXPECTED)?;
+            let (axis, value) = offset.unwrap_or(part).split_at_checked(1)?;
+            let axis = ["x", "y"].iter().position(|&name| name == axis)?;
             place[axis] = match offset {
-                Some(_) => Place::Offset(Share::new(number(value, 0.0..=100.0, EXPECTED)? / 100.0)),
+                Some(_) => Place::Offset(Share::new(number(value, 0.0..=100.0)? / 100.0)),
                 None => Place::At(Length::parse(value)?),
             };
         }
-        Ok(Self { shape, place })
+        Some(Self { shape, place })
     }
 
     /// Multiplies what is given in pixels. Shares follow the picture by themselves.
@@ -217,100 +212,91 @@ pub(super) fn decoded(value: &str) -> Option<Cow<'_, str>> {
     (!matches!(&*value, "" | "undefined" | "null" | "nan")).then_some(value)
 }
 
-pub(super) fn refused(name: &str, value: &str, expected: &'static str) -> OptionError {
-    OptionError::Value { name: quoted(name), value: quoted(value), expected }
-}
-
-pub(super) fn quoted(text: &str) -> String {
-    text.chars().take(QUOTED_CHARS_MAX).collect()
-}
-
 /// The parts of a value. A list separates them by semicolons, and a query by commas.
 pub(super) fn parts(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ';']).map(str::trim)
 }
 
-pub(super) fn number(text: &str, range: RangeInclusive<f64>, expected: &'static str) -> Parsed<f64> {
-    text.parse().ok().filter(|number| range.contains(number)).ok_or(expected)
+pub(super) fn number(text: &str, range: RangeInclusive<f64>) -> Option<f64> {
+    text.parse().ok().filter(|number| range.contains(number))
 }
 
-pub(super) fn hundredths(text: &str) -> Parsed<u16> {
-    Ok((number(text, 0.0..=10.0, "a number from 0 to 10")? * 100.0).round() as u16)
+pub(super) fn hundredths(text: &str) -> Option<u16> {
+    Some((number(text, 0.0..=10.0)? * 100.0).round() as u16)
 }
 
-pub(super) fn dpr(text: &str) -> Parsed<f64> {
-    number(text, 0.1..=10.0, "a number from 0.1 to 10")
+/// A radius beyond the limit is not skipped, because it may be meant to hide something.
+pub(super) fn blur(text: &str) -> Option<Option<Length>> {
+    let radius = match text.strip_suffix('p') {
+        Some(_) => Length::parse(text)?,
+        None => Length::Pixels((number(text, 0.0..=f64::MAX)?.ceil() as u32).min(BLUR_MAX)),
+    };
+    Some((radius != Length::ZERO).then_some(radius))
 }
 
-pub(super) fn boolean(text: &str) -> Parsed<bool> {
+pub(super) fn dpr(text: &str) -> Option<f64> {
+    number(text, 0.1..=10.0)
+}
+
+pub(super) fn boolean(text: &str) -> Option<bool> {
     match text {
-        "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        _ => Err("true or false"),
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
     }
 }
 
-pub(super) fn quality(text: &str) -> Parsed<u8> {
-    const EXPECTED: &str = "a number from 1 to 100, high, medium-high, medium-low or low";
-    Ok(match text {
+pub(super) fn quality(text: &str) -> Option<u8> {
+    Some(match text {
         "high" => 90,
         "medium-high" => 80,
         "medium-low" => 65,
         "low" => 50,
-        _ => number(text, 1.0..=100.0, EXPECTED)?.round() as u8,
+        _ => (number(text, 0.0..=100.0)?.round() as u8).max(1),
     })
 }
 
-pub(super) fn format(text: &str) -> Parsed<Format> {
+pub(super) fn format(text: &str) -> Option<Format> {
     match text {
-        "jpeg" | "jpg" | "baseline-jpeg" | "bjpg" | "pjpg" => Ok(Format::Jpeg),
-        "png" | "png8" => Ok(Format::Png),
-        "gif" => Ok(Format::Gif),
-        "webp" | "webply" => Ok(Format::Webp),
-        "avif" => Ok(Format::Avif),
-        _ => Err("auto, avif, webp, jpeg, png or gif"),
+        "jpeg" | "jpg" | "baseline-jpeg" | "bjpg" | "pjpg" => Some(Format::Jpeg),
+        "png" | "png8" => Some(Format::Png),
+        "gif" => Some(Format::Gif),
+        "webp" | "webply" => Some(Format::Webp),
+        "avif" => Some(Format::Avif),
+        _ => None,
     }
 }
 
-pub(super) fn auto(text: &str) -> Parsed<Auto> {
+pub(super) fn auto(text: &str) -> Option<Auto> {
     parts(text).try_fold(Auto::None, |auto, name| {
         let named = match name {
             "webp" => Auto::Only(Format::Webp),
             "avif" => Auto::Only(Format::Avif),
-            _ => return Err("webp, avif or both"),
+            _ => return None,
         };
-        Ok(if auto == Auto::None || auto == named { named } else { Auto::Any })
+        Some(if auto == Auto::None || auto == named { named } else { Auto::Any })
     })
 }
 
-/// Reads a side or a point such as `0.5x0.2`. Nothing looks for the subject of a picture, so `auto` is the centre.
-pub(super) fn gravity(text: &str) -> Parsed<[Share; 2]> {
-    const EXPECTED: &str = "auto, left, right, top, bottom or a point such as 0.5x0.2";
+/// Reads a side or a point such as `0.5x0.2`. Nothing looks for the subject of a picture, as `auto` and `face` ask.
+pub(super) fn gravity(text: &str) -> Option<[Share; 2]> {
     let point = match text {
-        "auto" | "face" | "side" | "center" | "centre" => [0.5, 0.5],
+        "center" | "centre" => [0.5, 0.5],
         "left" => [0.0, 0.5],
         "right" => [1.0, 0.5],
         "top" => [0.5, 0.0],
         "bottom" => [0.5, 1.0],
         _ => {
-            let (x, y) = text.split_once('x').ok_or(EXPECTED)?;
-            [number(x, 0.0..=1.0, EXPECTED)?, number(y, 0.0..=1.0, EXPECTED)?]
+            let (x, y) = text.split_once('x')?;
+            [number(x, 0.0..=1.0)?, number(y, 0.0..=1.0)?]
         }
     };
-    Ok(point.map(Share::new))
+    Some(point.map(Share::new))
 }
 
-/// Reads red, green, blue and alpha from hexadecimal digits, `rgb(…)`, `255,0,0,0.5` or a basic name of CSS.
-pub(super) fn colour(text: &str) -> Parsed<[u8; 4]> {
-    const EXPECTED: &str = "a colour such as ff8000, rgb(255 128 0) or white";
-    #[rustfmt::skip]
-    const NAMES: [(&str, &str); 19] = [
-        ("aqua", "0ff"), ("black", "000"), ("blue", "00f"), ("fuchsia", "f0f"), ("gray", "808080"), ("green", "008000"),
-        ("grey", "808080"), ("lime", "0f0"), ("maroon", "800000"), ("navy", "000080"), ("olive", "808000"),
-        ("orange", "ffa500"), ("purple", "800080"), ("red", "f00"), ("silver", "c0c0c0"), ("teal", "008080"),
-        ("transparent", "0000"), ("white", "fff"), ("yellow", "ff0"),
-    ];
-    let text = NAMES.iter().find(|(name, _)| *name == text).map_or(text, |(_, digits)| digits);
+/// Reads red, green, blue and alpha from hexadecimal digits, `rgb(…)`, `255,0,0,0.5` or a name of CSS.
+pub(super) fn colour(text: &str) -> Option<[u8; 4]> {
+    let text = COLOURS.split(' ').find_map(|pair| pair.strip_prefix(text)?.strip_prefix('=')).unwrap_or(text);
     let mut colour = [255; 4];
     let digits: Option<Vec<u32>> =
         text.trim_start_matches('#').chars().map(|digit| digit.to_digit(16)).collect();
@@ -318,21 +304,47 @@ pub(super) fn colour(text: &str) -> Parsed<[u8; 4]> {
         let width = match digits.len() {
             3 | 4 => 1,
             6 | 8 => 2,
-            _ => return Err(EXPECTED),
+            _ => return None,
         };
         for (channel, digits) in colour.iter_mut().zip(digits.chunks(width)) {
             *channel = (digits[0] * 16 + digits[width - 1]) as u8;
         }
-        return Ok(colour);
+        return Some(colour);
     }
     let inner = text.trim_start_matches("rgba(").trim_start_matches("rgb(").trim_end_matches(')');
     let terms: Vec<&str> = inner.split([',', ' ', '/']).filter(|term| !term.is_empty()).collect();
     if !matches!(terms.len(), 3 | 4) {
-        return Err(EXPECTED);
+        return None;
     }
     for ((channel, term), whole) in colour.iter_mut().zip(terms).zip([255.0, 255.0, 255.0, 1.0]) {
         let (term, whole) = term.strip_suffix('%').map_or((term, whole), |percent| (percent, 100.0));
-        *channel = (number(term, 0.0..=whole, EXPECTED)? / whole * 255.0).round() as u8;
+        *channel = (number(term, 0.0..=whole)? / whole * 255.0).round() as u8;
     }
-    Ok(colour)
+    Some(colour)
 }
+
+/// CSS Color Module Level 4, section 6.1.
+const COLOURS: &str = "\
+    aliceblue=f0f8ff antiquewhite=faebd7 aqua=00ffff aquamarine=7fffd4 azure=f0ffff beige=f5f5dc bisque=ffe4c4 black=000000 \
+    blanchedalmond=ffebcd blue=0000ff blueviolet=8a2be2 brown=a52a2a burlywood=deb887 cadetblue=5f9ea0 chartreuse=7fff00 \
+    chocolate=d2691e coral=ff7f50 cornflowerblue=6495ed cornsilk=fff8dc crimson=dc143c cyan=00ffff darkblue=00008b \
+    darkcyan=008b8b darkgoldenrod=b8860b darkgray=a9a9a9 darkgreen=006400 darkgrey=a9a9a9 darkkhaki=bdb76b \
+    darkmagenta=8b008b darkolivegreen=556b2f darkorange=ff8c00 darkorchid=9932cc darkred=8b0000 darksalmon=e9967a \
+    darkseagreen=8fbc8f darkslateblue=483d8b darkslategray=2f4f4f darkslategrey=2f4f4f darkturquoise=00ced1 \
+    darkviolet=9400d3 deeppink=ff1493 deepskyblue=00bfff dimgray=696969 dimgrey=696969 dodgerblue=1e90ff firebrick=b22222 \
+    floralwhite=fffaf0 forestgreen=228b22 fuchsia=ff00ff gainsboro=dcdcdc ghostwhite=f8f8ff gold=ffd700 goldenrod=daa520 \
+    gray=808080 green=008000 greenyellow=adff2f grey=808080 honeydew=f0fff0 hotpink=ff69b4 indianred=cd5c5c indigo=4b0082 \
+    ivory=fffff0 khaki=f0e68c lavender=e6e6fa lavenderblush=fff0f5 lawngreen=7cfc00 lemonchiffon=fffacd lightblue=add8e6 \
+    lightcoral=f08080 lightcyan=e0ffff lightgoldenrodyellow=fafad2 lightgray=d3d3d3 lightgreen=90ee90 lightgrey=d3d3d3 \
+    lightpink=ffb6c1 lightsalmon=ffa07a lightseagreen=20b2aa lightskyblue=87cefa lightslategray=778899 lightslategrey=778899 \
+    lightsteelblue=b0c4de lightyellow=ffffe0 lime=00ff00 limegreen=32cd32 linen=faf0e6 magenta=ff00ff maroon=800000 \
+    mediumaquamarine=66cdaa mediumblue=0000cd mediumorchid=ba55d3 mediumpurple=9370db mediumseagreen=3cb371 \
+    mediumslateblue=7b68ee mediumspringgreen=00fa9a mediumturquoise=48d1cc mediumvioletred=c71585 midnightblue=191970 \
+    mintcream=f5fffa mistyrose=ffe4e1 moccasin=ffe4b5 navajowhite=ffdead navy=000080 oldlace=fdf5e6 olive=808000 \
+    olivedrab=6b8e23 orange=ffa500 orangered=ff4500 orchid=da70d6 palegoldenrod=eee8aa palegreen=98fb98 paleturquoise=afeeee \
+    palevioletred=db7093 papayawhip=ffefd5 peachpuff=ffdab9 peru=cd853f pink=ffc0cb plum=dda0dd powderblue=b0e0e6 \
+    purple=800080 rebeccapurple=663399 red=ff0000 rosybrown=bc8f8f royalblue=4169e1 saddlebrown=8b4513 salmon=fa8072 \
+    sandybrown=f4a460 seagreen=2e8b57 seashell=fff5ee sienna=a0522d silver=c0c0c0 skyblue=87ceeb slateblue=6a5acd \
+    slategray=708090 slategrey=708090 snow=fffafa springgreen=00ff7f steelblue=4682b4 tan=d2b48c teal=008080 thistle=d8bfd8 \
+    tomato=ff6347 turquoise=40e0d0 violet=ee82ee wheat=f5deb3 white=ffffff whitesmoke=f5f5f5 yellow=ffff00 \
+    yellowgreen=9acd32 transparent=0000";

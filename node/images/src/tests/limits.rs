@@ -5,7 +5,7 @@ use proptest::sample::{Index, select};
 
 use super::options::any_options;
 use super::*;
-use crate::transform::without_panic;
+use crate::transform::{skip_unusable, without_panic};
 
 fn originals() -> Vec<Vec<u8>> {
     let picture = photograph([37, 23]);
@@ -21,17 +21,42 @@ fn claiming(side: u16) -> Vec<u8> {
 }
 
 #[test]
-fn a_file_that_is_cut_anywhere_is_refused() {
+fn a_file_that_is_cut_anywhere_is_refused_unless_its_picture_is_whole() {
     for original in originals() {
         let format = Container::read(&original).unwrap().unwrap().format;
-        // A GIF needs no trailer.
-        for length in 12..original.len() - usize::from(format == Format::Gif) {
-            assert_eq!(
-                attempt(&original[..length], "w=8"),
-                Err(ImageError::Truncated { format }),
-                "{length}"
-            );
-        }
+        let end_bytes = match format {
+            Format::Gif => 1,
+            Format::Jpeg => 2,
+            _ => 0,
+        };
+        let (whole, picture_bytes) = (attempt(&original, "w=8"), original.len() - end_bytes);
+        let is_wrong = |&length: &usize| match attempt(&original[..length], "w=8") {
+            result if length >= picture_bytes => result != whole,
+            // The decoder does not miss the last few coefficients of a JPEG.
+            Ok(_) => format != Format::Jpeg || length + 8 < picture_bytes,
+            Err(error) => error != ImageError::Truncated { format },
+        };
+        assert_eq!(
+            Vec::from_iter((12..original.len()).filter(is_wrong)),
+            [0; 0],
+            "{picture_bytes} of {format}"
+        );
+    }
+}
+
+#[test]
+fn an_option_that_this_original_cannot_take_is_skipped_alone() {
+    let png = file(quarters([80, 40]), Format::Png);
+    for (original, sent, left, names) in [
+        (&png[..], "w=8,trim=20,crop=1:1", "w=8,crop=1:1", "trim"),
+        (&png, "?crop=9,9,x80&trim=1&canvas=65535,65535", "trim=1", "crop canvas"),
+        (&png, "w=20000,fit=contain", "w=20000", "fit"),
+        (&png, "w=8,trim=1", "w=8,trim=1", ""),
+        (b"\0\0\0\x1cftypheic", "w=8,f=jpeg,q=9", "w=8,f=jpeg,q=9", "width format"),
+    ] {
+        let mut usable = options(sent);
+        let skipped = skip_unusable(original, &mut usable, limits(PIXELS_MAX));
+        assert_eq!((usable, &*skipped.to_string()), (options(left), names), "{sent}");
     }
 }
 
@@ -92,14 +117,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn any_options_give_a_readable_file_or_a_refusal(original in select(originals()), options in any_options()) {
+    fn any_options_give_a_readable_file(original in select(originals()), mut options in any_options()) {
+        skip_unusable(&original, &mut options, limits(PIXELS_MAX));
         match transform(&original, &options, limits(PIXELS_MAX)) {
             Ok(Transformed::Made { bytes, format }) => {
                 prop_assert_eq!(Container::read(&bytes).unwrap().unwrap().format, format);
                 prop_assert!(!pixels(&bytes).pixels.is_empty());
             }
-            Ok(Transformed::Unchanged) | Err(ImageError::Outside { .. }) => {}
-            Err(error) => prop_assert!(error.is_too_large(), "{}: {}", options, error),
+            other => prop_assert_eq!(other, Ok(Transformed::Unchanged), "{}", options),
         }
     }
 

@@ -8,7 +8,7 @@ mod pictures;
 use crate::container::Container;
 use crate::encode::{Encoding, encode};
 use crate::picture::{Picture, Pixel};
-use crate::{Format, ImageError, Options, Transformed, decode, transform};
+use crate::{Format, ImageError, Options, Reading, Screen, Transformed, decode, transform};
 
 const RED: Pixel = [255, 0, 0, 255];
 const GREEN: Pixel = [0, 255, 0, 255];
@@ -20,11 +20,15 @@ const SECRET: &[u8] = b"52.5200 N 13.4050 E";
 const READABLE: [Format; 4] = [Format::Jpeg, Format::Png, Format::Gif, Format::Webp];
 
 /// Reads a list, or a query after its `?`.
-fn options(text: &str) -> Options {
+fn read(text: &str) -> Reading {
     match text.strip_prefix('?') {
-        Some(query) => Options::from_query(query).unwrap().unwrap().0,
-        None => Options::from_list(text).unwrap(),
+        Some(query) => Options::from_query(query).unwrap_or_default(),
+        None => Options::from_list(text, Screen::default()),
     }
+}
+
+fn options(text: &str) -> Options {
+    read(text).options
 }
 
 fn draw(size: [u32; 2], pixel: impl Fn(u32, u32) -> Pixel) -> Picture {

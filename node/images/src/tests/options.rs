@@ -5,7 +5,6 @@ use proptest::sample::select;
 use proptest::strategy::Union;
 
 use super::*;
-use crate::OptionError;
 
 const CHROME: &str = "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8";
 
@@ -17,7 +16,7 @@ fn the_options_of_loaders_become_one_canonical_list() {
         ("width=384,quality=undefined,format=jpg", "width=384,format=jpeg"),
         ("width%3D400%2Cformat%3DWEBP", "width=400,format=webp"),
         ("dpr=1.5,width=412.4,%20height=0,", "width=618"),
-        ("width=auto,metadata=none,scq=50,compression=fast,onerror=redirect", "onerror=redirect"),
+        ("height=auto,metadata=none,scq=50,compression=fast,onerror=redirect", "onerror=redirect"),
         ("background=%23f80,quality=low", "background=ff8800ff,quality=50"),
         ("background=rgba(1,2,3,.5),anim=false", "background=01020380,anim=false"),
         ("background=rgb%28240%2040%20145%29", "background=f02891ff"),
@@ -48,30 +47,77 @@ fn the_options_of_loaders_become_one_canonical_list() {
 
 #[test]
 fn a_query_keeps_its_other_parameters_as_they_were() {
-    let rest = |query| Options::from_query(query).unwrap().map(|(_, rest)| rest);
+    let rest = |query| Options::from_query(query).map(|reading| reading.rest);
     assert_eq!(
         rest("v=a%2Fb+c&width=5&enable=upscale&X-Sig=Ab==&flag").unwrap(),
         "v=a%2Fb+c&X-Sig=Ab==&flag"
     );
     assert_eq!(rest("width=5").unwrap(), "");
-    assert_eq!([rest(""), rest("v=1&enable=x&linewidth=5")], [None, None]);
+    assert_eq!([rest(""), rest("v=1&enable=x&linewidth=5&bw=1")], [None, None]);
 }
 
 #[test]
-fn a_refusal_names_the_option_and_quotes_little() {
-    let refusal = |list: &str| Options::from_list(list).unwrap_err().to_string();
-    assert_eq!(refusal("widht=4"), r#"there is no image option "widht""#);
-    assert_eq!(refusal("rotate=45%0A1"), r#"the image option "rotate" takes 90, 180 or 270, not "45\n1""#);
-    assert!(refusal(&"x".repeat(5_000)).len() < 100);
-    for list in
-        ["w=-1", "w=1e9", "w=inf", "q=0", "dpr=0", "f=json", "blur=251", "trim=border", "background=%ff"]
-    {
-        assert!(matches!(Options::from_list(list), Err(OptionError::Value { .. })), "{list}");
+fn an_option_that_is_of_no_use_is_named_and_changes_nothing() {
+    #[rustfmt::skip]
+    let of_list = [
+        "widht=4", "w=-1", "w=1e9", "w=inf", "q=101", "dpr=0", "f=json", "blur=-1", "trim=border", "trim.border.keep=2",
+        "trim.left=x", "g=face", "g.x=2", "zoom=0.5", "background=%ff", "rotate=45", "segment=foreground", "metadata=keep",
+        "upscale=generate", "wbreakpoints=1;x", "border.width=2", "compression=fast", "scq=50", "onerror=x",
+    ];
+    #[rustfmt::skip]
+    let of_query = [
+        "fit=pad", "crop=0:1", "crop=5", "crop=1,1,é", "orient=9", "pad=1,2,3,4,5", "canvas=:", "quality=50,x", "frame=2",
+        "format=jxl", "format=mp4", "bw=atkinson", "trim-color=fff,t0.5", "optimize=medium", "resize-filter=nearest",
+    ];
+    for (start, items) in [("w=5,h=5,fit=crop,", &of_list[..]), ("?width=5&quality=9&", &of_query)] {
+        for item in items {
+            let Reading { options: left, skipped, rest, .. } = read(&format!("{start}{item}"));
+            let name = item.split('=').next().unwrap();
+            assert_eq!((left, &*skipped.to_string(), &*rest), (options(start), name, ""), "{item}");
+        }
     }
-    for query in
-        ["fit=pad", "crop=0:1", "crop=5", "crop=1,1,é", "orient=9", "crop=1:1&precrop=1:2", "pad=1,2,3,4,5"]
-    {
-        assert!(Options::from_query(query).is_err(), "{query}");
+    let many: String = (0..500).map(|at| format!("a%22%0d%0a{at}{}=1,", "é".repeat(99))).collect();
+    let named = read(&many).skipped.to_string();
+    assert!(named.starts_with("a___0__") && named.len() < 200, "{named}");
+}
+
+#[test]
+fn the_values_that_the_vendors_document_have_their_effect() {
+    for (sent, canonical) in [
+        ("?fit=bounds&height=&width=&blur=50p", "blur=50p"),
+        ("?blur=0.5p", "blur=0.5p"),
+        ("?blur=0.5&quality=0", "blur=1,quality=1"),
+        ("?blur=1000", "blur=250"),
+        ("?crop=1:1&precrop=9,9,safe", "precrop=9;9,crop=1:1"),
+        ("?precrop=1:1", "crop=1:1"),
+        ("background=RebeccaPurple,metadata=none", "background=663399ff"),
+        ("width=auto,w=300", "width=300"),
+    ] {
+        let reading = read(sent);
+        assert_eq!((&*reading.options.to_string(), reading.skipped.is_empty()), (canonical, true), "{sent}");
+    }
+}
+
+#[test]
+fn an_automatic_width_follows_the_viewport_or_else_the_device() {
+    let screens = [
+        (Some(280), false),
+        (Some(500), false),
+        (Some(960), true),
+        (Some(1500), true),
+        (None, true),
+        (None, false),
+    ];
+    for (list, widths) in [
+        ("width=auto", [320, 768, 960, 1200, 768, 1200]),
+        ("width=auto,wbreakpoints=320;768,wmobile=480,wdesktop=1280", [320, 768, 768, 768, 480, 1280]),
+        ("width=(mode=auto,mobile=600,desktop=1400,breakpoints=(400,800))", [400, 800, 800, 800, 600, 1400]),
+        ("w=(m=auto,mb=600,dt=1400,bp=(400,800)),dpr=2", [800, 1600, 1600, 1600, 1200, 2800]),
+    ] {
+        for ((viewport_width, is_mobile), width) in screens.into_iter().zip(widths) {
+            let reading = Options::from_list(list, Screen { viewport_width, is_mobile });
+            assert_eq!(reading, Reading { is_by_screen: true, ..read(&format!("w={width}")) }, "{list}");
+        }
     }
 }
 
@@ -112,8 +158,8 @@ fn a_width_is_rounded_up_and_its_box_keeps_its_shape() {
 /// Options that either style accepts, with lengths that suit a small picture.
 pub(super) fn any_options() -> impl Strategy<Value = Options> {
     #[rustfmt::skip]
-    const NAMES: [&str; 31] = [
-        "width", "width", "height", "height", "dpr", "fit", "fit", "gravity", "upscale", "enable", "trim", "trim.width",
+    const NAMES: [&str; 32] = [
+        "precrop", "width", "width", "height", "height", "dpr", "fit", "fit", "gravity", "upscale", "enable", "trim", "trim.width",
         "crop", "pad", "canvas", "rotate", "flip", "orient", "background", "bg-color", "blur", "sharpen", "brightness",
         "gamma", "saturation", "anim", "placeholder", "format", "auto", "quality", "onerror",
     ];
@@ -124,14 +170,15 @@ pub(super) fn any_options() -> impl Strategy<Value = Options> {
         "1;2;3", "h", "v", "r", "fa08", "a2", "jpeg", "png", "gif", "webp", "webp;avif", "80%2C60", "redirect",
     ];
     let read = |text: &str, is_query| match is_query {
-        true => Some(Options::from_query(text).ok()??.0),
-        false => Options::from_list(text).ok(),
+        true => Options::from_query(text),
+        false => Some(read(text)),
     };
     Union::new([false, true].map(|is_query| {
         let items = NAMES.iter().flat_map(|name| VALUES.map(|value| format!("{name}={value}")));
-        let valid: Vec<_> = items.filter(|item| read(item, is_query).is_some()).collect();
+        let valid: Vec<_> =
+            items.filter(|item| read(item, is_query).is_some_and(|one| one.skipped.is_empty())).collect();
         prop::collection::vec(select(valid), 0..8).prop_map(move |items| {
-            read(&items.join(if is_query { "&" } else { "," }), is_query).unwrap_or_default()
+            read(&items.join(if is_query { "&" } else { "," }), is_query).unwrap_or_default().options
         })
     }))
 }
@@ -142,7 +189,7 @@ proptest! {
         for _ in 0..2 {
             let list = options.to_string();
             prop_assert!(list.bytes().all(|byte| byte.is_ascii_graphic() && !b"/%?#".contains(&byte)), "{}", list);
-            prop_assert_eq!(&Options::from_list(&list).unwrap(), &options, "{}", list);
+            prop_assert_eq!(read(&list), Reading { options: options.clone(), ..Reading::default() }, "{}", list);
             options.resolve(CHROME.as_bytes(), &[Format::Webp, Format::Avif], 85, &[width]);
         }
     }

@@ -74,6 +74,7 @@ fn each_option_of_geometry_gives_its_size_and_its_part() {
         ("?width=20&height=20&fit=cover", "40x20 rgbk"),
         ("?crop=1:1,offset-x100&width=20", "20x20 ggkk"),
         ("?crop=100,100,x50,y25", "30x15 kkkk"),
+        ("?precrop=40,40,x40&crop=100p,50p,y0", "40x20 gggg"),
         ("?orient=v", "80x40 bkrg"),
         ("?pad=0,0,0,10&bg-color=0,0,0,0", "90x40 -g-k"),
         ("?canvas=1:1,offset-y0", "80x80 rgww"),
@@ -136,6 +137,17 @@ fn inks_without_a_profile_are_shown_as_browsers_show_them() {
 }
 
 #[test]
+fn the_gamma_of_a_png_is_applied() {
+    for (gamma, level) in [(1.0, 186), (0.45455, 128)] {
+        let mut original = Vec::new();
+        let mut encoder = png::Encoder::new(&mut original, 16, 16);
+        encoder.set_source_gamma(png::ScaledFloat::new(gamma));
+        encoder.write_header().unwrap().write_image_data(&[128; 256]).unwrap();
+        assert_eq!(shown(&original, "w=8").pixels[0], [level, level, level, 255], "{gamma}");
+    }
+}
+
+#[test]
 fn effects_change_tone_and_edges() {
     let grey = |level| [level, level, level, 255];
     let edge = file(draw([40, 4], |x, _| grey(if x < 20 { 100 } else { 200 })), Format::Png);
@@ -145,6 +157,7 @@ fn effects_change_tone_and_edges() {
         ("gamma=2", [39, 39, 157]),
         ("sharpen=3", [100, 51, 200]),
         ("blur=4", [100, 142, 200]),
+        ("?blur=10p", [100, 142, 200]),
         ("blur=250", [150, 150, 150]),
     ] {
         let row = shown(&edge, options).pixels;
@@ -209,6 +222,7 @@ fn an_animation_passes_unless_a_still_is_asked_for() {
     for format in [Format::Gif, Format::Png, Format::Webp] {
         let original = animation(format);
         assert_eq!(attempt(&original, "w=8,f=webp"), Ok(Transformed::Unchanged), "{format}");
+        assert_eq!(pixels(&made(&original, "w=8,blur=200").0).size, [8, 8], "{format}");
         for options in ["anim=false", "?frame=1", "f=jpeg,q=100"] {
             let (bytes, _) = made(&original, options);
             assert!(!Container::read(&bytes).unwrap().unwrap().is_animated);

@@ -44,6 +44,8 @@ starling_proto::settings! {
         key: Vec<u8> = text().secret().map(String::into_bytes).computed("none", Vec::new),
         /// The key is read from this file instead, at each start and reload.
         key_file: Option<PathBuf> = file().optional(),
+        /// This is the salt of Akamai's tokens.
+        salt: Option<String> = text().secret().optional(),
     }
 }
 
@@ -169,6 +171,11 @@ impl Signatures {
                 Some(file) => text::read_configured(file),
                 None => Ok(String::from_utf8_lossy(&key.key).into_owned()),
             };
+            section.ensure(
+                key.salt.is_none() || self.format == Format::Akamai,
+                "salt",
+                "only Akamai's format has a salt",
+            );
             let name = if section.is_set("key_file") { "key_file" } else { "key" };
             key.key =
                 section.ok(name, text.and_then(|text| self.format.decode_key(&text))).unwrap_or_default();
@@ -231,16 +238,33 @@ impl Signed<'_> {
         self.request.peer.ip().to_canonical()
     }
 
-    /// Whether a scope covers the path as it is written, and wherever an origin may find it.
+    /// Whether a scope covers the path as it is written, and wherever an origin may find it. What the signer has written
+    /// matches itself, however origins read it.
     fn is_within(&self, pattern: &str) -> bool {
+        let (written, target) = (key::origin_target(pattern), key::origin_target(self.target));
+        let path = split_query(&target).0;
+        if !glob(written.as_bytes(), path.as_bytes()) {
+            return false;
+        }
         let decode = |text: &str| percent_decode(text.as_bytes()).collect::<Vec<_>>();
         let (readings, decoded) = (Readings::of(self.target), decode(pattern));
-        glob(
-            key::origin_target(pattern).as_bytes(),
-            split_query(&key::origin_target(self.target)).0.as_bytes(),
-        ) && readings.is_complete()
-            && readings.iter().all(|reading| glob(&decoded, &decode(reading.path())))
+        let climbs = readings
+            .iter()
+            .any(|reading| reading.path().split(['/', '?', '#', '\0', '\n']).any(|segment| segment == ".."));
+        // Without `..`, no text can change what stands before it. Before other text, it must be the same for all origins.
+        let is_prefix = !written.trim_end_matches('*').contains(['*', '?']);
+        let adds_nothing = !climbs && (is_prefix || ambiguities(path) == ambiguities(&written));
+        !written.contains(['*', '?'])
+            || readings.is_complete()
+                && (adds_nothing || readings.iter().all(|reading| glob(&decoded, &decode(reading.path()))))
     }
+}
+
+/// How often a path in normal form has something that only some origins take for a delimiter.
+fn ambiguities(path: &str) -> usize {
+    let marks = [";", "//", "/./", "%2F", "%5C", "%3B", "%3F", "%23", "%25", "%2E", "%00", "%0A"];
+    let path = path.to_ascii_uppercase();
+    marks.iter().map(|mark| path.matches(mark).count()).sum()
 }
 
 fn value_of<'a>(mut pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>, name: &str) -> Option<String> {

@@ -11,6 +11,7 @@ fn signatures(format: Format, keys: &[(&str, &str)]) -> Signatures {
         id: (*id).to_owned(),
         key: format.decode_key(text).unwrap(),
         key_file: None,
+        salt: None,
     };
     Signatures { format, parameter: None, keys: keys.iter().map(key).collect() }
 }
@@ -89,4 +90,71 @@ fn the_token_of_the_manuals_script_is_valid() {
     let url = "a.example/v/1?q=1&starling_token=a.2000000000..rBCri1eySXtHgOCFAfVdEP6ZUeGdOtaa9X0d5xBm0uc";
     let taken = take(&signatures(Format::Starling, &[("a", SECRET)]), url, "", NOW_S);
     assert_eq!(taken, Ok(("/v/1?q=1".to_owned(), false)));
+}
+
+/// The tokens are those of Akamai's generator for Python. The last has an ACL as its older versions escape it.
+#[test]
+fn akamais_other_hashes_its_salt_and_its_escapes_are_understood() {
+    for (salt, token) in [
+        (None, "exp=2000000000~acl=/v/*~hmac=8f0a6b6bba4b0640a2b79c928c474ba0"),
+        (None, "exp=2000000000~acl=/v/*~hmac=8b2271b814ce74cabc8698ae6e2d88403ab268f0"),
+        (
+            Some("pepper"),
+            "exp=2000000000~acl=/v/*~hmac=5ffa80510bb901ba4542eecf903cafc1e05fe51f63714d1b9866e41e0d82d796",
+        ),
+        (
+            None,
+            "exp=2000000000~acl=/v/~ann/*~id=s~hmac=e938d5adb973cff6bd46ea464d8d20f633792dde5997df92facd6558b4eb923e",
+        ),
+        (
+            None,
+            "exp=2000000000~acl=%2fa%2f%2a%21%2fv%2f%2a~hmac=e9b899f60599cd2798f3e9e27866fb0b35c1f2b046f56fa0ab34ce247df2e9f2",
+        ),
+    ] {
+        let mut signatures = signatures(Format::Akamai, &[("a", SECRET)]);
+        signatures.keys[0].salt = salt.map(str::to_owned);
+        let check = |path: &str, token: &str| {
+            take(&signatures, &format!("a.example{path}?__token__={token}"), "", NOW_S).map(drop)
+        };
+        assert_eq!(check("/v/~ann/1", token), Ok(()), "{token}");
+        assert_eq!(check("/w/~ann/1", token), Err(Invalid::Scope), "{token}");
+        assert_eq!(check("/v/~ann/1", &token.replace("exp=2", "exp=3")), Err(Invalid::Wrong), "{token}");
+        assert_eq!(check("/v/~ann/1", &token[..token.len() - 2]), Err(Invalid::Wrong), "{token}");
+    }
+}
+
+fn is_within(pattern: &str, target: &str) -> bool {
+    let peer = ([192, 0, 2, 1], 9).into();
+    let request = Request::get(Scheme::Https, "a.example".into(), target.into(), Default::default(), peer);
+    Signed { request: &request, target, now_s: NOW_S }.is_within(pattern)
+}
+
+#[test]
+fn what_the_signer_wrote_matches_itself_and_a_wildcard_leads_nowhere_else() {
+    for mark in
+        ["%23", "%3F", "%2520", "%25", "%2F", "%2f", "%5C", ";", "%3B", "//", "%20", "+", "~", "%C3%A9"]
+    {
+        let name = format!("/v/a{mark}b");
+        for (pattern, target) in [
+            (format!("{name}.zip"), format!("{name}.zip")),
+            (format!("{name}*"), format!("{name}.zip")),
+            (format!("{name}/*"), format!("{name}/c{mark}d.zip")),
+            (format!("/*/a{mark}b.???"), format!("{name}.zip")),
+        ] {
+            assert!(is_within(&pattern, &target), "{pattern} {target}");
+        }
+        for up in ["..", "%2e%2e", ".%2E", "%252e%252e", "..;x", "x%2F..%2F..", "..%5Cx", "..%23", "../a"] {
+            assert!(!is_within(&format!("{name}/*"), &format!("{name}/{up}/secret")), "{name} {up}");
+        }
+    }
+    for (pattern, target) in [
+        ("/v/*.zip", "/v/secret%23.zip"),
+        ("/v/*.zip", "/v/secret;.zip"),
+        ("/v%23/*.zip", "/v%23/secret%3F.zip"),
+        ("/v/*/free/*", "/v//free/a"),
+        ("/v/%25*", "/v/%252e./secret"),
+        ("/v/.*", "/v/../secret"),
+    ] {
+        assert!(!is_within(pattern, target), "{pattern} {target}");
+    }
 }

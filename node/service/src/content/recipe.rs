@@ -10,11 +10,11 @@ use std::{
 
 use http::{HeaderValue, Method, StatusCode, header};
 use quick_cache::sync::Cache;
-use starling_images::{Format, OptionError, Options};
+use starling_images::{Format, Options, Reading, Screen, Skipped};
 use starling_markup::esi::vary_by;
 use starling_outcomes::savings::Feature;
 use starling_proto::{
-    FieldList,
+    Authority, FieldList,
     cache::{fields, key::split_query},
 };
 
@@ -30,6 +30,10 @@ pub const RECIPE: &str = "starling-derive";
 pub const DERIVED: &str = "starling-derived";
 /// How many bytes shorter the body is than what the client would have got otherwise.
 pub const SAVED: &str = "starling-saved";
+/// The options that were of no use for this original.
+pub const SKIPPED: &str = "starling-skipped";
+/// The client hint for `width=auto`.
+const VIEWPORT: &str = "Sec-CH-Viewport-Width";
 /// Cloudflare's URLs continue with the options, a slash and the original.
 pub(crate) const IMAGE_PATH: &str = "/cdn-cgi/image/";
 /// Fastly's parameters apply to these files. Elsewhere, `width` and `format` belong to the application.
@@ -71,7 +75,11 @@ impl Recipe {
         let (kind, rest) = request.notes.recipe.as_ref()?.split_once(' ')?;
         let occasions = [Occasion::Named, Occasion::Negotiated, Occasion::Converted];
         match occasions.into_iter().find(|occasion| occasion.as_str() == kind) {
-            Some(occasion) => Some(Self::Image(occasion, Options::from_list(rest).ok()?)),
+            // A later release may know more options.
+            Some(occasion) => {
+                let Reading { options, skipped, .. } = Options::from_list(rest, Screen::default());
+                skipped.is_empty().then_some(Self::Image(occasion, options))
+            }
             None => Dictionary::parse(rest).map(Self::Delta),
         }
     }
@@ -86,14 +94,11 @@ impl fmt::Display for Recipe {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-enum UrlError {
-    #[error(transparent)]
-    Option(#[from] OptionError),
-    #[error("the options must be followed by a slash and the path of an image")]
-    NoOriginal,
-    #[error("the original must be on this host")]
-    OtherHost,
+/// What the response tells about the options in the client's URL.
+#[derive(Debug)]
+pub struct Remarks {
+    skipped: Skipped,
+    is_by_screen: bool,
 }
 
 /// Whether the request is for a derived object.
@@ -113,11 +118,8 @@ pub(crate) fn apply(
     if !matches!(request.method, Method::GET | Method::HEAD) {
         return Ok(None);
     }
-    let image =
-        settings.images.as_ref().map(|images| for_image(&service.recipes, images, request)).transpose();
-    let refusal =
-        |error: UrlError| Synthetic::new(StatusCode::BAD_REQUEST, "image-options", error.to_string());
-    let replaced = image.map_err(refusal)?.flatten();
+    let image = settings.images.as_ref().map(|images| for_image(service, images, request));
+    let replaced = image.transpose()?.flatten();
     if !is_derived(request)
         && let Some(dictionary) = Dictionary::offered(settings, request)
     {
@@ -132,6 +134,10 @@ pub(crate) fn apply_to_rewritten(
     request: &mut RoutedRequest,
     target: &mut String,
 ) -> Result<(), Box<Synthetic>> {
+    // Earlier rules have judged the request under its host.
+    if split(target).ok().flatten().is_some_and(|parts| parts.is_elsewhere(&request.authority)) {
+        return Err(refusal("the original of a rewritten URL must be on its host"));
+    }
     let recipe = request.notes.recipe.take();
     std::mem::swap(&mut request.target, target);
     let applied = apply(service, request);
@@ -159,6 +165,16 @@ struct Meaning {
     recipe: Option<Arc<str>>,
     /// The other parameters, if there are options.
     query: Option<String>,
+    remarks: Option<Arc<Remarks>>,
+}
+
+/// A target that may have options.
+struct Parts<'a> {
+    written: Written<'a>,
+    /// That of the original, if the target has its whole URL.
+    authority: Option<&'a str>,
+    /// How the original's target begins.
+    start: &'a str,
 }
 
 /// The part of a target that may have options.
@@ -170,11 +186,14 @@ enum Written<'a> {
 
 /// The image's part of [`apply`].
 fn for_image(
-    known: &Recipes,
+    service: &Service,
     images: &ImageSettings,
     request: &mut RoutedRequest,
-) -> Result<Option<String>, UrlError> {
-    let Some((written, start)) = split(&request.authority, &request.target)? else { return Ok(None) };
+) -> Result<Option<String>, Box<Synthetic>> {
+    let Some(parts) = split(&request.target)? else { return Ok(None) };
+    let elsewhere = parts.authority.filter(|_| parts.is_elsewhere(&request.authority));
+    let authority = elsewhere.map(|other| of_service(&service.settings, other, request)).transpose()?;
+    let Parts { written, start, .. } = parts;
     let converts = is_converted(images, request);
     let (kind, text) = match written {
         Written::List(list) => (b'l', list),
@@ -183,12 +202,13 @@ fn for_image(
     };
     let accept = fields::joined(&request.fields, &header::ACCEPT).unwrap_or_default();
     let key = [&[kind, converts.into()], text.as_bytes(), b"\n", &accept].concat();
-    let known = known.0.get_or_init(|| Box::new(Cache::new(KNOWN_MAX)));
+    let known = service.recipes.0.get_or_init(|| Box::new(Cache::new(KNOWN_MAX)));
     let meaning = match known.get(&key) {
         Some(meaning) => meaning,
         None => {
-            let meaning = Arc::new(Meaning::of(written, converts, &accept, images)?);
-            if key.len() <= KNOWN_BYTES_MAX {
+            let meaning = Arc::new(Meaning::of(written.read(screen(request)), converts, &accept, images));
+            let is_by_screen = meaning.remarks.as_ref().is_some_and(|remarks| remarks.is_by_screen);
+            if key.len() <= KNOWN_BYTES_MAX && !is_by_screen {
                 known.insert(key, Arc::clone(&meaning));
             }
             meaning
@@ -196,17 +216,56 @@ fn for_image(
     };
     let original = meaning.query.as_ref().map(|query| joined(start, query));
     request.notes.recipe.clone_from(&meaning.recipe);
-    Ok(original.map(|original| std::mem::replace(&mut request.target, original)))
+    let Some(original) = original else { return Ok(None) };
+    request.notes.remarks.clone_from(&meaning.remarks);
+    // Rules, the key and the origin see the original's host, as they see its path.
+    if let Some(authority) = authority {
+        request.authority = authority;
+    }
+    Ok(Some(std::mem::replace(&mut request.target, original)))
+}
+
+/// The authority of an original on another host, if that surely belongs to this service. Another service may have a host that a
+/// wildcard covers, so the client asks there itself.
+fn of_service(settings: &ServiceSettings, other: &str, request: &Request) -> Result<String, Box<Synthetic>> {
+    let other = other.to_ascii_lowercase();
+    let is_plain = other.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte))
+        && other.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
+    let host = Authority::split(&other).name();
+    let covers =
+        |own: &String| own.strip_prefix('*').is_some_and(|end| !end.is_empty() && host.ends_with(end));
+    if is_plain && settings.hosts.iter().any(|own| own == host) {
+        Ok(other)
+    } else if is_plain && settings.hosts.iter().any(covers) {
+        let location = format!("{}://{other}{}", request.scheme.as_str(), request.target);
+        Err(Box::new(Synthetic::redirect(StatusCode::TEMPORARY_REDIRECT, &location)))
+    } else {
+        Err(refusal("the original must be on a host of this service"))
+    }
+}
+
+fn screen(request: &Request) -> Screen {
+    let text = |name: &str| str::from_utf8(request.fields.get(name)?).ok();
+    Screen {
+        viewport_width: text("sec-ch-viewport-width").and_then(|width| width.parse().ok()),
+        is_mobile: text("user-agent")
+            .is_some_and(|agent| agent.contains("iPhone") || agent.contains("Android")),
+    }
+}
+
+fn refusal(why: &str) -> Box<Synthetic> {
+    Box::new(Synthetic::new(StatusCode::BAD_REQUEST, "image-options", why))
 }
 
 impl Meaning {
-    fn of(
-        written: Written<'_>,
-        converts: bool,
-        accept: &[u8],
-        images: &ImageSettings,
-    ) -> Result<Self, OptionError> {
-        let (named, query) = written.read()?.unzip();
+    fn of(reading: Option<Reading>, converts: bool, accept: &[u8], images: &ImageSettings) -> Self {
+        let (named, query, remarks) = match reading {
+            Some(Reading { options, skipped, rest, is_by_screen }) => {
+                let has_remarks = is_by_screen || !skipped.is_empty();
+                (Some(options), Some(rest), has_remarks.then(|| Arc::new(Remarks { skipped, is_by_screen })))
+            }
+            None => (None, None, None),
+        };
         let recipe = named.or_else(|| converts.then(Options::automatic)).and_then(|mut options| {
             let varies = options.resolve(accept, &images.formats, images.quality, &images.widths);
             let occasion = match (&query, options.format()) {
@@ -217,35 +276,40 @@ impl Meaning {
             };
             Some(Recipe::Image(occasion, options).to_string().into())
         });
-        Ok(Self { recipe, query })
+        Self { recipe, query, remarks }
     }
 }
 
 impl Written<'_> {
-    /// The options and the other parameters.
-    fn read(self) -> Result<Option<(Options, String)>, OptionError> {
+    fn read(self, screen: Screen) -> Option<Reading> {
         match self {
-            Self::List(list) => Ok(Some((Options::from_list(list)?, String::new()))),
+            Self::List(list) => Some(Options::from_list(list, screen)),
             Self::Query(query) => Options::from_query(query),
         }
     }
 }
 
-/// Where a target may have options, and how the original's target begins.
-fn split<'a>(authority: &str, target: &'a str) -> Result<Option<(Written<'a>, &'a str)>, UrlError> {
+impl Parts<'_> {
+    fn is_elsewhere(&self, authority: &str) -> bool {
+        self.authority.is_some_and(|other| !other.eq_ignore_ascii_case(authority))
+    }
+}
+
+fn split(target: &str) -> Result<Option<Parts<'_>>, Box<Synthetic>> {
     let (path, query) = split_query(target);
     let Some(rest) = path.strip_prefix(IMAGE_PATH) else {
-        return Ok(has_extension(path, &RESIZED).then_some((Written::Query(query.unwrap_or_default()), path)));
+        let written = Written::Query(query.unwrap_or_default());
+        return Ok(has_extension(path, &RESIZED).then_some(Parts { written, authority: None, start: path }));
     };
-    let (list, _) = rest.split_once('/').filter(|(_, path)| !path.is_empty()).ok_or(UrlError::NoOriginal)?;
+    let no_original = || refusal("the options must be followed by a slash and the path of an image");
+    let (list, _) = rest.split_once('/').filter(|(_, path)| !path.is_empty()).ok_or_else(no_original)?;
     let source = &target[IMAGE_PATH.len() + list.len() + 1..];
-    let start = match source.strip_prefix("https://").or_else(|| source.strip_prefix("http://")) {
-        Some(url) => {
-            url.strip_prefix(authority).filter(|path| path.starts_with('/')).ok_or(UrlError::OtherHost)?
-        }
-        None => source,
+    let (authority, start) = match source.strip_prefix("https://").or_else(|| source.strip_prefix("http://"))
+    {
+        Some(url) => url.find('/').map(|at| (Some(&url[..at]), &url[at..])).ok_or_else(no_original)?,
+        None => (None, source),
     };
-    Ok(Some((Written::List(list), start)))
+    Ok(Some(Parts { written: Written::List(list), authority, start }))
 }
 
 fn joined(start: &str, query: &str) -> String {
@@ -254,9 +318,23 @@ fn joined(start: &str, query: &str) -> String {
 
 /// The target of the original, if `target` at this authority names a variant.
 pub fn original_target(settings: &ServiceSettings, authority: &str, target: &str) -> Option<String> {
+    original_url(settings, authority, target)
+        .filter(|(host, _)| host.eq_ignore_ascii_case(authority))
+        .map(|(_, target)| target)
+}
+
+/// The same with the authority of the original, which may be another.
+pub(crate) fn original_url<'a>(
+    settings: &ServiceSettings,
+    authority: &'a str,
+    target: &'a str,
+) -> Option<(&'a str, String)> {
     settings.images.as_ref()?;
-    let (written, start) = split(authority, target).ok()??;
-    written.read().ok()?.map(|(_, query)| joined(start, &query))
+    let parts = split(target).ok()??;
+    Some((
+        parts.authority.unwrap_or(authority),
+        joined(parts.start, &parts.written.read(Screen::default())?.rest),
+    ))
 }
 
 /// Whether this is the name of a file that objects are derived from.
@@ -299,11 +377,30 @@ pub fn finish(service: &Service, request: &RoutedRequest, status: StatusCode, fi
     if !(status.is_success() || status == StatusCode::NOT_MODIFIED) {
         return;
     }
+    if request.notes.remarks.as_ref().is_some_and(|remarks| remarks.is_by_screen) {
+        [VIEWPORT, "User-Agent"].iter().for_each(|name| vary_by(fields, name));
+    }
     let converts = || service.settings.images.as_ref().is_some_and(|images| is_converted(images, request));
     if is_for(Occasion::Negotiated) || (!is_image && converts()) {
         vary_by(fields, "Accept");
     } else if !is_image {
         dictionaries::announce(&service.settings, request, fields);
+    }
+}
+
+/// Names the options that had no effect in the last member of `Cache-Status`, which is this node's.
+pub fn name_skipped(request: &RoutedRequest, fields: &mut FieldList) {
+    if request.notes.remarks.is_none() && !fields.has(SKIPPED) {
+        return;
+    }
+    let mut skipped =
+        request.notes.remarks.as_ref().map(|remarks| remarks.skipped.clone()).unwrap_or_default();
+    String::from_utf8_lossy(fields.get(SKIPPED).unwrap_or_default())
+        .split(' ')
+        .for_each(|name| skipped.add(name));
+    fields.remove(SKIPPED);
+    if let Some(members) = fields.get("cache-status").filter(|_| !skipped.is_empty()) {
+        fields.set("cache-status", [members, format!("; skipped=\"{skipped}\"").as_bytes()].concat());
     }
 }
 

@@ -135,6 +135,14 @@ impl Decision {
                 .chain([target])
                 .for_each(|target| in_bucket(target, &bucket.index, &mut paths));
         }
+        if service.reads_plus {
+            let path = split_query(target).0;
+            paths.extend(
+                [path.replace('+', "%20"), path.replace("%20", "+")]
+                    .into_iter()
+                    .filter(|other| other != path),
+            );
+        }
         let query = &target[split_query(target).0.len()..];
         self.names.extend(paths.into_iter().map(|path| Name {
             target: path + query,

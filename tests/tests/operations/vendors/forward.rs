@@ -7,7 +7,7 @@ use super::*;
 
 const SECRET: &str = "the-token-at-the-other-cdn";
 
-fn table(api: &str, url: &str, more: &str) -> String {
+pub fn table(api: &str, url: &str, more: &str) -> String {
     format!(
         "[[purge_forward]]\napi = {api:?}\nservice = \"shop\"\nid = \"7\"\nurl = {url:?}\ntoken = {SECRET:?}\n{more}\n"
     )
@@ -126,7 +126,18 @@ async fn retries_survive_a_crash_and_a_rejected_purge_holds_up_no_other() {
     assert!(!sent.contains("purge_everything"), "{sent}");
     let output = run(&node, &["receipts", bad["id"].as_str().expect("an id"), "--wait", "applied"]).await;
     assert!(output.code == Some(1) && output.stderr.contains("shop-cloudflare"), "{output:?}");
-    assert_eq!(node.admin_json("/v1/status").await["problems"], json!([]));
+    let problems = node.admin_json("/v1/status").await["problems"].to_string();
+    assert!(problems.contains("has rejected the purge") && !problems.contains("retried"), "{problems}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_method_purge_sends_a_url_as_it_was_written_too() {
+    let cdn = TestOrigin::start(|_| accepted()).await;
+    let toml = services().replace("purge_from", "key.query_deny = [\"v\"]\npurge_from");
+    let node = Node::builder().toml(toml + &table("cloudflare", &cdn.url(), "")).start().await;
+    node.send(Request::new("PURGE", "/app.js?v=7").host(HOST)).await.expect_status(200);
+    let sent = until("it is sent", async || bodies(&cdn).pop().ok_or_else(String::new)).await;
+    assert!(["/app.js\"", "/app.js?v=7\""].iter().all(|end| sent.contains(end)), "{sent}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,9 @@
 
 mod clients;
 mod forward;
+mod mocks;
 mod plugins;
+mod refusals;
 
 use starling_tests::{Mesh, Node, Reply, Request, TestOrigin, send, until};
 

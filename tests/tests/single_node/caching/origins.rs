@@ -21,18 +21,63 @@ async fn a_private_bucket_gives_visitors_its_objects_and_nothing_else() {
     let keys = format!("origin.s3 = {{ access_key_id = \"deploy\", secret_access_key = \"{SECRET}\" }}");
     let node = service(&format!("origins = [\"{}/files\"]\n{keys}", store.admin_url())).await;
     assert_eq!(
-        get_with(&node, "/a%20b+c.txt?acl", &[("x-amz-x", "1")]).await.expect_status(200).text(),
+        get_with(&node, "/a+b%2Bc.txt?acl", &[("x-amz-x", "1")]).await.expect_status(200).text(),
         "file"
     );
     for request in [
         Request::get("/?list-type=2"),
-        Request::get("/x/../a%20b+c.txt"),
-        Request::new("DELETE", "/a%20b+c.txt"),
+        Request::get("/x/../a+b%2Bc.txt"),
+        Request::new("DELETE", "/a+b%2Bc.txt"),
     ] {
         let line = request.line();
         assert!(node.send(request).await.status >= 400, "{line}");
     }
-    get(&node, "/a%20b+c.txt").await.expect_status(200);
+    get(&node, "/a+b%2Bc.txt").await.expect_status(200);
+}
+
+#[tokio::test]
+async fn a_private_bucket_is_asked_for_the_object_that_aws_reads_in_a_url() {
+    let store = TestOrigin::start(|request| match request.header("authorization") {
+        Some(_) => Reply::new(200).body(request.target.clone()),
+        None => Reply::new(403),
+    })
+    .await;
+    let start = async |more: &str| {
+        service(&format!(
+            r#"origins = ["{}/files"]
+            origin.s3 = {{ access_key_id = "id", secret_access_key = "secret"{more} }}
+            rules = [
+                {{ when = 'http.request.uri.path wildcard "/my%20secrets/*"', respond = 451 }},
+                {{ when = 'http.request.uri.path wildcard "/paid/*"', signed.keys = [{{ id = "a", key = "sixteen characters" }}] }},
+            ]"#,
+            store.url()
+        ))
+        .await
+    };
+    let (aws, other) = tokio::join!(start(""), start(", plus_is_space = false"));
+    for (node, target, key) in [
+        (&aws, "/my+file.pdf", "/my%20file.pdf"),
+        (&aws, "/c%2b%2B.pdf", "/c%2B%2B.pdf"),
+        (&aws, "/a//b.txt?v=1", "/a//b.txt"),
+        (&aws, "//b.txt", "//b.txt"),
+        (&other, "/my+secrets/a", "/my%2Bsecrets/a"),
+    ] {
+        assert_eq!(get(node, target).await.expect_status(200).text(), format!("/files{key}"));
+    }
+    for (target, status) in [
+        ("/a?versionId=old", 400),
+        ("/a?x&%76ersionId=old", 400),
+        ("//", 403),
+        ("/a//", 403),
+        ("/my+secrets/a", 451),
+    ] {
+        assert_eq!(get(&aws, target).await.status, status, "{target}");
+    }
+    let config = aws.dir().join("starling.toml").display().to_string();
+    let signed =
+        starling_tests::starling(&["sign", "http://a.test/paid/my+file.pdf", "--config", &config]).await;
+    let request = Request::get(&signed.stdout.trim().replace("http://a.test", "")).host("a.test");
+    assert_eq!(aws.send(request).await.expect_status(200).text(), "/files/paid/my%20file.pdf");
 }
 
 #[tokio::test]

@@ -51,3 +51,58 @@ async fn a_variant_is_refused_signed_rewritten_and_bypassed_as_its_original_is()
     }
     assert_eq!(["/paid/a.png", "/new.png", "/live.png"].map(|path| origin.count(path)), [1, 1, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_original_on_another_host_of_the_service_has_that_hosts_rules_and_purges() {
+    let origin = TestOrigin::start(|_| Reply::cacheable(picture()).header("content-type", "image/png")).await;
+    let toml = format!(
+        r#"[[services]]
+        name = "site"
+        hosts = [{HOST:?}, "img.test", "closed.test", "*.wild.test"]
+        origins = [{:?}]
+        images = {{}}
+        rules = [
+            {{ when = 'http.host eq "closed.test"', respond = 403 }},
+            {{ when = 'http.request.uri.path eq "/thumb"', rewrite = "/cdn-cgi/image/w=8/https://closed.test/a.png" }},
+        ]"#,
+        origin.url()
+    );
+    let node = Node::builder().toml(toml).start().await;
+    let variant = |host: &str| format!("/cdn-cgi/image/w=8/https://{host}/a.png");
+    for (round, purged) in (1..).zip(["img.test/a.png".to_owned(), format!("{HOST}{}", variant("img.test"))])
+    {
+        for _ in 0..2 {
+            assert_eq!(width(get(&node, &variant("IMG.test"), &[]).await), 8);
+        }
+        assert_eq!(origin.count("/a.png"), round);
+        node.purge(serde_json::json!({ "urls": [purged] })).await;
+    }
+    assert_eq!(width(get(&node, &variant("img.test"), &[]).await), 8);
+    for (host, status) in [("closed.test", 403), ("other.test", 400), ("img.test:x@a.wild.test", 400)] {
+        get(&node, &variant(host), &[]).await.expect_status(status);
+    }
+    get(&node, "/thumb", &[]).await.expect_status(400);
+    let location = get(&node, &variant("a.wild.test"), &[]).await.expect_status(307).joined("location");
+    assert_eq!(location, format!("http://a.wild.test{}", variant("a.wild.test")));
+    let hosts: Vec<_> = origin.requests().iter().map(|request| request.joined("host")).collect();
+    assert_eq!(hosts, ["img.test"; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_urls_of_shops_give_pictures_and_an_automatic_width_follows_the_client() {
+    let origin = TestOrigin::start(|_| Reply::cacheable(picture()).header("content-type", "image/png")).await;
+    let node = Node::builder().toml(file(&origin, "images = {}")).start().await;
+    let magento = get(&node, "/a.png?optimize=medium&fit=bounds&height=&width=&canvas=:", &[]).await;
+    assert!(magento.joined("cache-status").ends_with("; skipped=\"optimize canvas\""));
+    assert_eq!((width(magento), width(get(&node, "/a.png?blur=50p", &[]).await)), (64, 64));
+    let automatic = "/cdn-cgi/image/width=auto,wbreakpoints=8;16,wmobile=24,wdesktop=32/a.png";
+    for (field, pixels) in [
+        (("sec-ch-viewport-width", "9"), 16),
+        (("user-agent", "Mozilla/5.0 (iPhone)"), 24),
+        (("user-agent", "Mozilla/5.0 (X11)"), 32),
+    ] {
+        let response = get(&node, automatic, &[field]).await;
+        assert_eq!(response.joined("vary"), "Sec-CH-Viewport-Width, User-Agent");
+        assert_eq!(width(response), pixels);
+    }
+}
