@@ -49,7 +49,8 @@ impl Advice {
             ),
             Cookie => (
                 "The request had a cookie or an unknown header, and the response has no lifetime, so it may be personal.",
-                "Have the origin send `public` and a lifetime, or remove the cookies with `drop_cookies` in a rule.",
+                "If it is the same for all visitors, have the origin send `public` and a lifetime, or remove the cookies with \
+                 `drop_cookies` in a rule.",
             ),
             SetCookie => (
                 "The response sets a cookie, so it may be personal.",
@@ -136,7 +137,8 @@ impl Advice {
             }
             "bypass" => (
                 "A rule, route or preset keeps the request from the cache.",
-                "Narrow or remove its `bypass`. `starling rules explain URL` shows why it matches.",
+                "That is correct for sessions and personal pages. If the response is the same for all visitors, narrow the \
+                 `bypass`; `starling rules explain URL` shows why it matches.",
             ),
             "request" => {
                 ("The request has a body or asks for an upgrade.", "No setting caches such a request.")

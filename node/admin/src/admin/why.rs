@@ -11,6 +11,10 @@ use super::{
 };
 use crate::analytics::Missing;
 
+const BROWSERS_CODINGS: &str = "Accept-Encoding: gzip, deflate, br, zstd";
+/// The results that another coding does not improve.
+const FINAL_REASONS: [&str; 6] = ["cached", "answered", "bypass", "method", "request", "checked"];
+
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Why")]
 pub struct WhyReport {
@@ -32,8 +36,26 @@ pub struct WhyReport {
 pub(super) async fn why(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
-    JsonBody(trial): JsonBody<TrialRequest>,
+    JsonBody(mut trial): JsonBody<TrialRequest>,
 ) -> Answer<Json<WhyReport>> {
+    let report = ask(&api, &permit, trial.clone()).await?;
+    let is_coded = |copy: &CachedCopy| copy.variant.iter().any(|field| field.starts_with("accept-encoding:"));
+    if !report.copies.iter().any(is_coded)
+        || FINAL_REASONS.contains(&&*report.finding.reason)
+        || trial.build()?.fields.has("accept-encoding")
+    {
+        return Ok(Json(report));
+    }
+    trial.headers.push(BROWSERS_CODINGS.to_owned());
+    let mut for_browsers = ask(&api, &permit, trial).await?;
+    if !for_browsers.copies.iter().any(|copy| copy.selected) {
+        return Ok(Json(report));
+    }
+    for_browsers.finding.summary += " This holds for browsers, which send `Accept-Encoding`.";
+    Ok(Json(for_browsers))
+}
+
+async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyReport> {
     let request = trial.build()?;
     let url = format!("{}://{}{}", request.scheme.as_str(), request.authority, request.target);
     let services = api.state.lists()?.edge().services();
@@ -58,7 +80,7 @@ pub(super) async fn why(
         missing: Vec::new(),
     };
     if report.service.is_none() {
-        return Ok(Json(report));
+        return Ok(report);
     }
     let (answers, mut missing) = api.state.ask_all::<Option<Inspection>>(Relayed::Inspect(trial)).await;
     let mut nodes = Vec::new();
@@ -83,7 +105,7 @@ pub(super) async fn why(
     report.cached = report.finding.reason == "cached";
     report.copies = nodes.into_iter().flat_map(|(_, inspection)| inspection.copies).collect();
     report.copies.sort_by(|one, other| one.node.cmp(&other.node));
-    Ok(Json(WhyReport { missing, ..report }))
+    Ok(WhyReport { missing, ..report })
 }
 
 impl AdminState {
@@ -140,7 +162,7 @@ fn conclude(nodes: &[(String, Inspection)]) -> Finding {
         return Finding::new(
             "vary-miss",
             "It is cached only for requests with other headers, which the origin names in `Vary`.",
-            Some("Ask with the headers of a variant. A browser sends `Accept-Encoding: gzip`."),
+            Some("Ask with the headers of a variant."),
         );
     }
     last_fetch.unwrap_or_else(|| {

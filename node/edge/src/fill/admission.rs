@@ -14,6 +14,7 @@ use crate::{
     RoutedRequest, Service, Shared, blocks,
     collapse::{Part, Unstored},
     forward,
+    pipeline::may_repeat_unkeyed,
     upstream::{Asked, Reply, Upstream},
 };
 
@@ -133,7 +134,11 @@ impl Shared {
         head: &StoredHead,
         reply: &Reply,
     ) -> Result<(), NoStoreReason> {
+        let location = reply.headers.get(header::LOCATION);
         match () {
+            () if location.is_some_and(|to| may_repeat_unkeyed(request, to.as_bytes())) => {
+                Err(NoStoreReason::Private)
+            }
             () if service.forbids_sharing(request, reply.status.as_u16(), &reply.headers) => {
                 Err(NoStoreReason::Private)
             }

@@ -3,13 +3,7 @@
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
-use starling_proto::{
-    FieldList,
-    cache::key::{PrimaryKey, split_query},
-    field_list::is_value,
-    purge::Versions,
-    ring::Hop,
-};
+use starling_proto::{FieldList, cache::key::PrimaryKey, field_list::is_value, purge::Versions, ring::Hop};
 use starling_store::Object;
 
 use super::{
@@ -97,8 +91,7 @@ impl Exit<'_> {
             decision.waf_rule = inspected.close(delivery.status).or(decision.waf_rule.take());
         }
         if delivery.status.is_redirection() && delivery.result.outcome != Outcome::Answered {
-            let is_relocated = relocate(request, decision, &mut delivery.fields).is_some();
-            self.restore_tokens(decision, &mut delivery.fields, is_relocated);
+            self.restore_location(decision, &mut delivery, sender.caller);
         }
         // The edits apply once, to the function's own response.
         if let Some(service) = service.filter(|_| sender.caller.is_function()) {
@@ -126,20 +119,6 @@ impl Exit<'_> {
             Recipient::Client(entry) => self.send(delivery, decision, entry),
             Recipient::Parent(parent) => parent.receive(delivery, decision, is_own || is_replaced),
         }
-    }
-
-    /// A redirect within the site keeps the tokens of the client's path, unless the source has signed it.
-    #[inline(never)]
-    fn restore_tokens(&self, decision: &Decision, fields: &mut FieldList, is_relocated: bool) -> Option<()> {
-        let tokens = decision.path_tokens().filter(|_| !decision.signed.is_empty())?;
-        let location = str::from_utf8(fields.get("location")?).ok()?;
-        let site = format!("{}://{}", self.request.scheme.as_str(), self.request.authority);
-        let (site, to) = location.strip_prefix(&site).map_or(("", location), |to| (&*site, to));
-        to.strip_prefix('/').filter(|rest| !rest.starts_with(['/', '\\']))?;
-        let unsigned = self.service?.rules.unsigned(to);
-        (is_relocated || unsigned.is_none()).then_some(())?;
-        fields.set("location", [site, tokens, unsigned.as_deref().unwrap_or(to)].concat());
-        Some(())
     }
 
     /// Adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.
@@ -206,34 +185,6 @@ fn may_have_lifetime(Delivery { status, result, .. }: &Delivery, decision: &Deci
         _ => status.is_success() && result.has_own_body,
     };
     is_content && decision.dependence.is_none()
-}
-
-/// A source that adds or removes the last slash of a path knows only the target that rules have left. The client goes on
-/// with its own path and query, which may hold its signature.
-#[inline(never)]
-fn relocate(request: &RoutedRequest, decision: &Decision, fields: &mut FieldList) -> Option<()> {
-    let location = str::from_utf8(fields.get("location")?).ok()?;
-    let asked = decision.asked_target(request);
-    let [to, sent, path] = [location, request.origin_target(), asked].map(|target| split_query(target).0);
-    // Browsers would take the path for a host.
-    if (request.notes.target.is_none() && decision.signed.is_empty())
-        || path.starts_with("//")
-        || path.contains('\\')
-    {
-        return None;
-    }
-    let site = format!("{}://{}", request.scheme.as_str(), request.authority);
-    let (site, to) = to.strip_prefix(&site).map_or(("", to), |to| (&*site, to));
-    let new = match path.strip_suffix('/') {
-        None if to.strip_suffix('/') == Some(sent) => [path, "/"].concat(),
-        Some(bare) if !bare.is_empty() && sent.strip_suffix('/') == Some(to) => bare.to_owned(),
-        _ => return None,
-    };
-    let own_query =
-        split_query(location).1.filter(|query| Some(*query) != split_query(request.origin_target()).1);
-    let query = own_query.map_or_else(|| asked[path.len()..].to_owned(), |query| format!("?{query}"));
-    fields.set("location", [site, &new, &query].concat());
-    Some(())
 }
 
 /// Whether the client asks for `Starling-Debug`, and may.

@@ -19,6 +19,7 @@ mod function_cache;
 mod loops;
 mod purge;
 pub mod receive;
+mod redirect;
 pub mod select;
 pub mod source;
 pub mod subrequest;
@@ -29,5 +30,6 @@ pub use self::{
     deliver::Delivery,
     loops::{allow_second_pass, is_loop},
     purge::{PurgeGuard, PurgeObserver},
+    redirect::may_repeat_unkeyed,
     select::Exchange,
 };

@@ -6,7 +6,7 @@ use starling_proto::cache::key::PrimaryKey;
 use starling_service::{Action, Caller, Context, Routed, RoutedRequest, route};
 
 use crate::{
-    Advice, Edge, Explanation, Finding, Shared,
+    Advice, Edge, Explanation, Finding, Shared, Source,
     rules::{self, Decision, checks::Checks},
     types::Request,
 };
@@ -113,12 +113,18 @@ impl Trial {
             Action::Pass(label) => {
                 let (meaning, remedy) =
                     Advice::of_label(label).map(|advice| (advice.meaning, advice.remedy)).unzip();
-                match (*label, self.decision.bypassed_by.map(name)) {
-                    ("bypass", Some(rule)) => Finding::new(
-                        label,
-                        format!("The rule `{rule}` keeps this request from the cache."),
-                        remedy,
-                    ),
+                match (*label, self.decision.bypassed_by) {
+                    ("bypass", Some(position)) => {
+                        let compiled = self.routed.service.rules.get(position);
+                        let summary =
+                            format!("The rule `{}` keeps this request from the cache.", name(position));
+                        if compiled.reads_visitor || compiled.rule.source == Source::Preset {
+                            let summary = summary + " That is correct, since the response may be personal.";
+                            Finding::new(label, summary, None)
+                        } else {
+                            Finding::new(label, summary, remedy)
+                        }
+                    }
                     ("bypass", None) => {
                         Finding::new(label, "The path may be an ACME challenge, which is never cached.", None)
                     }

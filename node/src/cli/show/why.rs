@@ -18,9 +18,13 @@ use crate::{
 pub(in crate::cli) fn why(answer: &Value) -> String {
     read(answer, |report: WhyReport| {
         let service = report.service.map(|name| format!(" (service {name})")).unwrap_or_default();
-        let result = if report.cached { "a hit" } else { "not a hit" };
-        let mut text =
-            format!("{}{service} is {result}.\n{}\n", report.url, printable(&report.finding.summary));
+        let result = match &*report.finding.reason {
+            "cached" => "is a hit",
+            "bypass" => "bypasses the cache",
+            "vary-miss" => "is cached, but not for this request",
+            _ => "is not a hit",
+        };
+        let mut text = format!("{}{service} {result}.\n{}\n", report.url, printable(&report.finding.summary));
         text.extend(report.finding.remedy.map(|remedy| format!("Remedy: {remedy}\n")));
         text.extend(report.missing.iter().map(|one| format!("{} was not asked: {}\n", one.node, one.reason)));
         if !report.copies.is_empty() {
