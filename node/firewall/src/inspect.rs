@@ -44,6 +44,8 @@ pub(crate) struct Shared {
 pub struct Outgoing {
     pub service: Arc<str>,
     pub settings: Arc<Settings>,
+    /// The service's preset.
+    pub application: Option<&'static str>,
     /// The service's mode, or the lower one of a rule.
     pub mode: Mode,
     pub request: Arc<Request>,
@@ -168,7 +170,7 @@ struct Job {
 
 impl Job {
     fn run(self, is_late: &dyn Fn() -> bool) -> (Option<Event>, Option<Limit>) {
-        let Outgoing { service, settings, request, target, .. } = &self.outgoing;
+        let Outgoing { service, settings, application, request, target, .. } = &self.outgoing;
         let added = self.stored.exclusions.get(&**service).into_iter().flatten();
         let exclusions: Vec<_> =
             settings.exclusions.iter().chain(added).flat_map(Exclusion::for_engine).collect();
@@ -177,6 +179,7 @@ impl Job {
             threshold: settings.threshold,
             arguments_max: settings.parameters_max,
             exclusions: &exclusions,
+            application: *application,
         };
         // The front has taken these two fields, and the rules expect them.
         let mut fields = vec![(&b"host"[..], request.authority.as_bytes())];

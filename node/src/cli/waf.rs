@@ -43,9 +43,9 @@ enum WafCommand {
     },
     /// Propose exclusions for the matches that look like ordinary use
     Suggest {
-        /// Require so many ordinary clients for a suggestion
-        #[arg(long, default_value_t = 3)]
-        clients: usize,
+        /// Require so many ordinary clients for a suggestion [default: 3, or three writes of a site's only author]
+        #[arg(long)]
+        clients: Option<usize>,
         /// Add the exclusions on all nodes
         #[arg(long)]
         apply: bool,
@@ -143,12 +143,12 @@ pub(super) async fn run(options: WafOptions) -> Result<u8, ClientError> {
     match options.command {
         None => get_and_print(&options.client, "/v1/waf", show::waf::services).await,
         Some(WafCommand::Matches { limit, selection }) => {
-            let answer = selection.get(&format!("matches?limit={limit}")).await?;
+            let answer = selection.get("matches", ("limit", Some(limit))).await?;
             show::print(&answer, selection.client.json, show::waf::matches);
             Ok(DONE)
         }
         Some(WafCommand::Suggest { clients, apply, selection }) => {
-            let answer = selection.get(&format!("suggestions?clients={clients}")).await?;
+            let answer = selection.get("suggestions", ("clients", clients)).await?;
             show::print(&answer, selection.client.json, show::waf::suggestions);
             if apply { apply_all(&selection.client, answer).await } else { Ok(DONE) }
         }
@@ -186,10 +186,11 @@ pub(super) async fn run(options: WafOptions) -> Result<u8, ClientError> {
 }
 
 impl Selection {
-    async fn get(&self, target: &str) -> Result<Value, ClientError> {
-        let service =
-            self.service.as_ref().map(|name| format!("&service={}", escape(name))).unwrap_or_default();
-        Client::new(&self.client)?.get(&format!("/v1/waf/{target}{service}"), TIMEOUT).await
+    async fn get(&self, path: &str, (name, number): (&str, Option<usize>)) -> Result<Value, ClientError> {
+        let service = self.service.as_ref().map(|name| format!("service={}", escape(name)));
+        let query =
+            Vec::from_iter(number.map(|number| format!("{name}={number}")).into_iter().chain(service));
+        Client::new(&self.client)?.get(&format!("/v1/waf/{path}?{}", query.join("&")), TIMEOUT).await
     }
 }
 

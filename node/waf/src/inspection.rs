@@ -29,11 +29,13 @@ pub struct Options<'a> {
     /// How many parameters are read from the query and the body together. Each value in JSON is one.
     pub arguments_max: usize,
     pub exclusions: &'a [Exclusion],
+    /// Such as `wordpress`. It turns on the exclusions that the set has for this application, if there are any.
+    pub application: Option<&'a str>,
 }
 
 impl Default for Options<'_> {
     fn default() -> Self {
-        Self { paranoia: 1, threshold: 5, arguments_max: 1000, exclusions: &[] }
+        Self { paranoia: 1, threshold: 5, arguments_max: 1000, exclusions: &[], application: None }
     }
 }
 

@@ -20,6 +20,7 @@ impl RequestContext {
         Some(Outgoing {
             service: Arc::clone(&self.service.name),
             settings: Arc::clone(settings),
+            application: self.service.settings.preset,
             mode: settings.mode.min(self.decision.waf),
             request: Arc::new(self.request.head.clone()),
             target: self.request.origin_target().to_owned(),

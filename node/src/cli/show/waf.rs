@@ -95,13 +95,16 @@ pub(in crate::cli) fn suggestions(answer: &Value) -> String {
         )];
         lines.extend(found.left.iter().map(|(reason, count)| format!("# {count} left: {reason}")));
         lines.extend(absent(&missing).map(|line| format!("# {line}")));
-        for Suggestion { service, exclusion, clients, requests, frees, messages, example } in
+        for Suggestion { service, exclusion, clients, author, requests, frees, messages, example } in
             &found.suggestions
         {
             lines.push(String::new());
             lines.push(format!(
                 "# service {service}: {requests} requests, {clients} ordinary clients; this exclusion alone frees {frees}"
             ));
+            lines.extend(author.map(|address| {
+                format!("#   only {address} has these matches: make sure that this is your author")
+            }));
             lines.extend(
                 exclusion.rules.iter().zip(messages).map(|(rule, message)| format!("#   {rule} {message}")),
             );

@@ -18,6 +18,7 @@ use crate::{
 };
 
 const RECOMMENDED: File = ("(built in)", include_bytes!("../recommended.conf"));
+const APPLICATIONS: File = ("(built in)", include_bytes!("../applications.conf"));
 /// Some rules of the Core Rule Set need what the engine lacks, for features that are off unless the setup turns them
 /// on. Those rules never match. Any other rule with such a need is refused.
 const CORE_IDS: RangeInclusive<u32> = 900_000..=999_999;
@@ -40,7 +41,7 @@ pub fn compile(files: &[File]) -> Result<RuleSet, CompileError> {
         knows_http3: false,
     };
     let mut last = (RECOMMENDED.0, 1);
-    for (path, bytes) in [RECOMMENDED].into_iter().chain(files::in_order(files)) {
+    for (path, bytes) in [RECOMMENDED, APPLICATIONS].into_iter().chain(files::in_order(files)) {
         let mut directives = directives(bytes).into_iter();
         while let Some((line, directive)) = directives.next() {
             last = (path, line);

@@ -65,6 +65,10 @@ pub fn inspect(
     (Names::GROUPS..Names::THRESHOLD).for_each(|slot| transaction.fix(slot, options.paranoia.into()));
     transaction.fix(Names::THRESHOLD, options.threshold);
     transaction.fix(Names::SAMPLING, 100);
+    let switch = options.application.map(|name| format!("crs_exclusions_{name}"));
+    if let Some(slot) = switch.and_then(|name| set.names.slots.get(name.as_bytes())) {
+        transaction.fix(*slot, 1);
+    }
     let outcome = transaction.run(request, options);
     let score = transaction.score();
     let is_denied = outcome.map_or(score >= options.threshold, |outcome| outcome == Outcome::Deny);

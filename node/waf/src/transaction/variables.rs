@@ -22,7 +22,7 @@ impl<'a> Transaction<'a> {
         scores.fold(0, i64::saturating_add).clamp(0, u32::MAX.into()) as u32
     }
 
-    /// Sets a variable that rules cannot change.
+    /// Sets a variable before the rules run.
     pub(super) fn fix(&mut self, slot: Slot, number: u32) {
         let (place, text) = (self.place_of(slot), self.values.texts.add_number(number));
         self.slots[slot] = Some(Value::new(place, text));

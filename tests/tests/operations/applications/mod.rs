@@ -43,6 +43,12 @@ mod long {
     }
 
     #[tokio::test]
+    async fn wordpress_publishes_behind_its_preset_and_a_blocking_firewall() {
+        [waf::NEED, "chromium", "dashboard_packages"].into_iter().for_each(require);
+        run("wordpress", "wordpress_waf.py", "").await;
+    }
+
+    #[tokio::test]
     async fn a_next_js_application_answers_as_it_does_without_the_mesh() {
         run("nextjs", "nextjs.py", "").await;
     }

@@ -2,6 +2,7 @@
 
 mod mesh;
 mod node;
+mod presets;
 
 use std::{path::Path, process::Command};
 

@@ -44,7 +44,7 @@ pub(in crate::admin) struct MatchesQuery {
 #[serde(deny_unknown_fields)]
 pub(in crate::admin) struct SuggestionsQuery {
     service: Option<String>,
-    /// A suggestion needs this many ordinary clients. The default is 3.
+    /// A suggestion needs this many ordinary clients. Without it, that is 3, or three writes of a site's only author.
     #[schemars(range(min = 1))]
     clients: Option<usize>,
 }
@@ -69,8 +69,7 @@ pub(in crate::admin) async fn suggest(
     Extension(permit): Extension<Permit>,
     Params(query): Params<SuggestionsQuery>,
 ) -> Answer<Json<WafSuggestions>> {
-    let clients_min = query.clients.unwrap_or(3);
-    if clients_min == 0 {
+    if query.clients == Some(0) {
         return Err(ApiError::field("clients", "a suggestion needs at least one client"));
     }
     let (observed, missing) = gather(&api.state, &permit, query.service, EVENTS_MAX).await?;
@@ -80,7 +79,7 @@ pub(in crate::admin) async fn suggest(
         let own = settings.into_iter().flat_map(|settings| &settings.exclusions);
         own.chain(added.get(name).into_iter().flatten()).cloned().collect()
     };
-    let found = spawn_blocking(move || starling_firewall::suggest(&observed, present, clients_min));
+    let found = spawn_blocking(move || starling_firewall::suggest(&observed, present, query.clients));
     let found = found.await.map_err(|error| ApiError::unavailable(error.to_string()))?;
     Ok(Json(WafSuggestions { found, missing }))
 }
