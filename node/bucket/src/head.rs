@@ -52,6 +52,9 @@ pub(super) struct Release {
     pub tree: Tree,
     pub created_ms: u64,
     pub message: String,
+    /// The older release that visitors had before this one, to which a rollback returns; 0 if that is unknown.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub replaced: u64,
     /// It is set in a release that a merge has made of the writes that lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflict: Option<Conflict>,
@@ -162,7 +165,7 @@ impl Head {
         }
         self.latest += 1;
         let (message, conflict) = ("writes that lost a conflict".to_owned(), Some(conflict));
-        self.releases.push(Release { number: self.latest, tree, created_ms, message, conflict });
+        self.releases.push(Release { number: self.latest, tree, created_ms, message, replaced: 0, conflict });
     }
 
     /// Notes that a key was written, which settles its conflicts.
@@ -188,6 +191,9 @@ impl Head {
     }
 
     pub fn switch_to(&mut self, number: u64) {
+        if let Some(newer) = self.releases.iter_mut().find(|r| r.number == number && number > self.current) {
+            newer.replaced = self.current;
+        }
         if number != self.current {
             self.previous = std::mem::replace(&mut self.current, number);
         }
@@ -207,8 +213,9 @@ impl Head {
         let previous = self.current;
         if tree != self.tree(Space::Live) {
             self.latest += 1;
-            self.switch_to(self.latest);
-            self.releases.push(Release { number: self.latest, tree, created_ms, message, conflict: None });
+            let number = self.latest;
+            self.releases.push(Release { number, tree, created_ms, message, replaced: 0, conflict: None });
+            self.switch_to(number);
         }
         // The release that was served until now goes last: after a rollback it is the one that is known to work.
         self.releases.sort_by_key(|r| (r.number == self.current, r.number == previous, r.number));
@@ -216,16 +223,19 @@ impl Head {
         self.releases.sort_by_key(|release| release.number);
     }
 
-    /// The release with this number, or else the one before the current one.
+    /// The release with this number, or else the one that the current one replaced.
     pub fn rollback_target(&self, number: Option<u64>) -> Result<&Release, BucketError> {
-        let found = match number {
+        let replaced = self.release(self.current).map(|release| release.replaced).filter(|n| !is_zero(n));
+        let found = match number.or(replaced) {
             Some(number) => self.release(number),
             None => self.releases.iter().rfind(|r| r.number < self.current && r.conflict.is_none()),
         };
         found.ok_or_else(|| {
             let kept: Vec<u64> = self.releases.iter().map(|release| release.number).collect();
-            let wanted =
-                number.map_or_else(|| "earlier release".to_owned(), |number| format!("release {number}"));
+            let wanted = match number {
+                Some(number) => format!("release {number}"),
+                None => "earlier release that was served before this one".to_owned(),
+            };
             BucketError::NotFound(format!("the bucket has no {wanted}; it keeps {kept:?}"))
         })
     }
@@ -237,4 +247,8 @@ impl Head {
     pub fn release(&self, number: u64) -> Option<&Release> {
         self.releases.iter().find(|release| release.number == number)
     }
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }

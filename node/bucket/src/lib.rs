@@ -87,7 +87,9 @@ pub use self::{
     handle::{Bucket, Holder, Progress, Receipt},
     handover::HAND_OVER_TIMEOUT,
     placement::Member,
-    releases::{Changes, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary},
+    releases::{
+        Changes, MESSAGE_BYTES_MAX, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary,
+    },
     repair::Copies,
     rules::{FILES as RULE_FILES, check_rules},
     settings::{BucketSettings, Settings},

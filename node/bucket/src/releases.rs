@@ -17,7 +17,8 @@ use super::{
 
 /// The number of files in one manifest.
 pub const RELEASE_FILES_MAX: usize = 250_000;
-const MESSAGE_BYTES_MAX: usize = 200;
+/// The length of a release's message, which is one line.
+pub const MESSAGE_BYTES_MAX: usize = 200;
 
 /// All files of a release.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -168,7 +169,7 @@ impl Bucket {
         Ok(Released { changes, receipt: Some(self.write(operation, data, &index).await?) })
     }
 
-    /// Serves a kept release again: the one with this number, or else the one before the current one. It must be whole.
+    /// Serves a kept release again: the one with this number, or else the one that the current one replaced. It must be whole.
     pub async fn rollback(&self, number: Option<u64>) -> Result<Receipt, BucketError> {
         let mut head = self.current_head().await?.unwrap_or_default();
         let number = head.rollback_target(number)?.number;

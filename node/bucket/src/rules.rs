@@ -1,5 +1,7 @@
 //! The files `_redirects` and `_headers` of a site, in the format that static hosts share.
 
+use std::collections::HashSet;
+
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use starling_base::text;
@@ -43,7 +45,7 @@ struct Redirect {
     is_forced: bool,
 }
 
-/// A decoded path. `:name` stands for one segment, and one `*` for any text.
+/// A decoded path. `:name` stands for one segment, `:name.ext` for one with that ending, and one `*` for any text.
 struct Pattern {
     /// The scheme and host, if the pattern is a URL.
     site: Option<String>,
@@ -86,7 +88,10 @@ impl Rules {
                 let added = if key == REDIRECTS { rules.add_redirect(line) } else { rules.add_header(line) };
                 let located = |why: &str| format!("{key}, line {}: {why}", at + 1);
                 added.map_err(|why| BucketError::Invalid(located(&why)))?;
-                rules.mistake = rules.mistake.or_else(|| mistake_in(key, line).map(located));
+                rules.mistake = rules.mistake.take().or_else(|| {
+                    let unfilled = rules.redirects.last().and_then(Redirect::unfilled);
+                    mistake_in(key, line).or(unfilled.as_deref()).map(located)
+                });
             }
         }
         Ok(rules)
@@ -98,20 +103,28 @@ impl Rules {
     }
 
     /// The status and the target, as a URL, of the first rule for a path. `site` is the request's scheme and host.
+    /// No rule redirects a path to itself.
     pub fn redirect(&self, site: &str, path: &str, has_file: bool) -> Option<(StatusCode, String)> {
         self.redirects.iter().filter(|rule| rule.is_forced || !has_file).find_map(|rule| {
             let captures = rule.from.captures(site, path)?;
             let mut pieces = rule.to.split(':');
             let mut target = pieces.next()?.to_owned();
             for piece in pieces {
-                let end = piece.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(piece.len());
-                match captures.iter().find(|(name, _)| *name == &piece[..end]) {
-                    Some((_, value)) => target.extend([&encode_path(value), &piece[end..]]),
+                let (wanted, rest) = split_name(piece);
+                match captures.iter().find(|(name, _)| *name == wanted) {
+                    Some((_, value)) => target.extend([&encode_path(value), rest]),
                     None => target.extend([":", piece]),
                 }
             }
-            Some((rule.status, target))
+            (!(rule.status.is_redirection() && leads_to(site, &target, path)))
+                .then_some((rule.status, target))
         })
+    }
+
+    /// Whether a rule redirects one path to another.
+    pub fn redirects(&self, site: &str, from: &str, to: &str) -> bool {
+        self.redirect(site, from, true)
+            .is_some_and(|(status, target)| status.is_redirection() && leads_to(site, &target, to))
     }
 
     /// Applies all rules for a path. They replace the file's own fields, and add to each other's.
@@ -181,6 +194,47 @@ impl Rules {
     }
 }
 
+impl Redirect {
+    /// Names a placeholder of the target that stands in the pattern, but gets no value there.
+    fn unfilled(&self) -> Option<String> {
+        let Pattern { before, after, .. } = &self.from;
+        let filled: HashSet<_> = before.split('/').filter_map(placeholder).map(|(name, _)| name).collect();
+        let written: HashSet<_> = (after.iter().chain([before]))
+            .flat_map(|text| text.split(':').skip(1))
+            .map(|piece| split_name(piece).0)
+            .collect();
+        // After a letter or a digit it is text, as in `/wiki/Special:Search`.
+        let name = (self.to.match_indices(':'))
+            .filter(|(at, _)| !self.to[..*at].ends_with(char::is_alphanumeric))
+            .map(|(at, _)| split_name(&self.to[at + 1..]).0)
+            .find(|name| !name.is_empty() && written.contains(name) && !filled.contains(name))?;
+        Some(format!(
+            "`:{name}` gets no value: a placeholder is a segment before any `*`, as `:{name}` or `:{name}.html`"
+        ))
+    }
+}
+
+/// The name and the ending of a placeholder.
+fn placeholder(segment: &str) -> Option<(&str, &str)> {
+    let whole = segment.strip_prefix(':')?;
+    let (name, ending) = split_name(whole);
+    Some(if ending.len() > 1 && ending.starts_with('.') && !ending.contains(':') {
+        (name, ending)
+    } else {
+        (whole, "")
+    })
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
+}
+
+/// Whether a target has this decoded path. Patterns ignore the query.
+fn leads_to(site: &str, target: &str, path: &str) -> bool {
+    let to = target.strip_prefix(site).unwrap_or(target).split(['?', '#']).next().unwrap_or_default();
+    percent_decode_str(if to.is_empty() { "/" } else { to }).decode_utf8_lossy() == path
+}
+
 /// Why a line that can be read would not do what it does at other hosts.
 fn mistake_in(key: &str, line: &str) -> Option<&'static str> {
     let pattern = line.split_whitespace().next().filter(|word| {
@@ -235,10 +289,10 @@ impl Pattern {
                 continue;
             }
             rest = rest.strip_prefix('/')?;
-            rest = match segment.strip_prefix(':') {
-                Some(name) => {
+            rest = match placeholder(segment) {
+                Some((name, ending)) => {
                     let (value, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                    captures.push((name, Some(value).filter(|value| !value.is_empty())?));
+                    captures.push((name, value.strip_suffix(ending).filter(|value| !value.is_empty())?));
                     rest
                 }
                 None => rest.strip_prefix(segment)?,

@@ -261,8 +261,14 @@ impl Site<'_> {
     ) -> Result<Resolved, BucketError> {
         let page = self.page(path).await?;
         let directory = format!("{path}/");
-        let is_directory = page.is_none() && !path.ends_with('/') && self.page(&directory).await?.is_some();
+        let index = if page.is_none() && !path.ends_with('/') { self.page(&directory).await? } else { None };
+        let is_directory = index.is_some();
         let rules = self.rules(rules::REDIRECTS).await?;
+        // A rule that leads back has chosen this spelling for the page.
+        let under = |other: &str, page| match rules.redirects(address, other, path) {
+            true => Resolved::File(StatusCode::OK, page),
+            false => Resolved::Redirect(StatusCode::MOVED_PERMANENTLY, rules::encode_path(other)),
+        };
         let rule = rules.redirect(address, path, page.is_some() || is_directory);
         // An old asset goes before a fallback page, and after any other rule.
         let is_fallback = |(status, _): &(StatusCode, String)| {
@@ -288,18 +294,16 @@ impl Site<'_> {
                 }
             }
             (None, Some(page)) => return Ok(Resolved::File(StatusCode::OK, page)),
-            (None, None) if is_directory => {
-                return Ok(Resolved::Redirect(StatusCode::MOVED_PERMANENTLY, rules::encode_path(&directory)));
-            }
+            (None, None) if let Some(index) = index => return Ok(under(&directory, index)),
             (None, None) => {}
         }
         if has_origin {
             return Ok(Resolved::Origin);
         }
         if let Some(bare) = path.strip_suffix('/').filter(|bare| !bare.is_empty() && !bare.ends_with('/'))
-            && self.file(format!("{}.html", bare.strip_prefix('/').unwrap_or(bare))).await?.is_some()
+            && let Some(page) = self.file(format!("{}.html", bare.strip_prefix('/').unwrap_or(bare))).await?
         {
-            return Ok(Resolved::Redirect(StatusCode::MOVED_PERMANENTLY, rules::encode_path(bare)));
+            return Ok(under(bare, page));
         }
         let not_found = &self.bucket.settings.not_found;
         let section =

@@ -227,6 +227,33 @@ fn the_release_that_a_rollback_chose_outlives_newer_ones() {
     assert_eq!(head.rollback_target(None).unwrap().number, 1);
 }
 
+/// The model is a stack: a push adds to it, and a rollback takes from it.
+#[test]
+fn a_rollback_returns_to_what_visitors_had_before_or_is_refused() {
+    for (steps, kept) in (0..1_u32 << 9).flat_map(|steps| [(steps, 3), (steps, 50)]) {
+        let (mut head, mut served) = (Head::new("eu", false, 0), Vec::new());
+        for step in 0..9 {
+            if steps >> step & 1 == 0 {
+                head.add_release(
+                    tree::Tree { files: step + 1, ..Default::default() },
+                    String::new(),
+                    0,
+                    kept,
+                );
+                served.push(head.current);
+                continue;
+            }
+            head = Head::parse(&head.to_json()).unwrap();
+            let wanted = served.iter().rev().nth(1).copied().filter(|number| head.release(*number).is_some());
+            assert_eq!(head.rollback_target(None).ok().map(|release| release.number), wanted, "{steps:09b}");
+            if let Some(number) = wanted {
+                head.switch_to(number);
+                served.pop();
+            }
+        }
+    }
+}
+
 /// The fixture was written by the first version of the format. It must never be regenerated.
 #[tokio::test]
 async fn version_1_of_the_format_is_read() {

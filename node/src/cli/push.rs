@@ -23,7 +23,7 @@ use super::{
     show,
 };
 use crate::{
-    bucket::{BlockId, BucketError, Manifest},
+    bucket::{BlockId, BucketError, MESSAGE_BYTES_MAX, Manifest},
     config::is_name,
     output::complain,
 };
@@ -49,7 +49,7 @@ pub struct PushOptions {
     /// Show what would be uploaded and changed, and change nothing
     #[arg(long, conflicts_with_all = ["list", "rollback", "check"])]
     pub dry_run: bool,
-    /// A note for the list of releases, such as a commit id
+    /// A note for the list of releases, such as a commit's message; its first line is kept, up to 200 bytes
     #[arg(long, short, value_name = "TEXT", conflicts_with_all = ["list", "rollback", "check"])]
     pub message: Option<String>,
     /// Include names that begin with a dot; `.well-known` is always included
@@ -61,7 +61,7 @@ pub struct PushOptions {
     /// List the releases that are kept
     #[arg(long, group = "action")]
     pub list: bool,
-    /// Serve a kept release again [default: the one before the current one]
+    /// Serve a kept release again [default: the one that visitors had before the current one]
     #[arg(long, value_name = "RELEASE", group = "action")]
     pub rollback: Option<Option<u64>>,
     /// Count the copies of all blocks, and fail if any has too few
@@ -125,7 +125,7 @@ impl Remote {
     async fn release(&self, dir: &Path, options: &PushOptions) -> Result<Value, ClientError> {
         let (files, blocks) = scan::scan(dir, options.hidden)?;
         let count = files.len();
-        let message = options.message.clone().unwrap_or_default();
+        let message = subject(options.message.as_deref().unwrap_or_default());
         let manifest = json!(Manifest { files, message, dry_run: options.dry_run });
         let (mut uploaded_bytes, mut may_be_released) = (0, false);
         // Each step is idempotent, and an attempt sends only what the ones before it did not.
@@ -223,6 +223,13 @@ pub(super) async fn retrying<T>(
             outcome => return outcome,
         }
     }
+}
+
+/// What a release keeps of a message.
+fn subject(message: &str) -> String {
+    let mut line = message.trim().lines().next().unwrap_or_default().replace(char::is_control, " ");
+    line.truncate(line.floor_char_boundary(MESSAGE_BYTES_MAX));
+    line
 }
 
 /// An error after which the change may be committed all the same.

@@ -33,6 +33,31 @@ fn the_first_redirect_that_matches_applies() {
 }
 
 #[test]
+fn a_placeholder_may_have_an_ending_and_no_rule_leads_to_its_own_path() {
+    for (rule, path, wanted) in [
+        ("/posts/:slug.html /blog/:slug", "/posts/hello.html", Some("/blog/hello")),
+        ("/posts/:slug.html /blog/:slug", "/posts/a.b.html", Some("/blog/a.b")),
+        ("/posts/:slug.html /blog/:slug", "/posts/hello.css", None),
+        ("/posts/:slug.html /blog/:slug", "/posts/.html", None),
+        ("/:post-id/comments /comments", "/7/comments", Some("/comments")),
+        ("/wiki/Special:Search /w/Special:Search", "/wiki/Special:Search", Some("/w/Special:Search")),
+        ("/shop /shop/", "/shop", Some("/shop/")),
+        ("/shop /shop/", "/shop/", None),
+        ("/shop /shop/\n/* /next", "/shop/", Some("/next")),
+        ("/:page /:page/#top", "/é/", None),
+        ("/* https://a.example/:splat", "/a", None),
+        ("/ https://a.example", "/", None),
+        ("/* https://a.example.org/:splat", "/a", Some("https://a.example.org/a")),
+        ("/* /index.html 200", "/index.html", Some("/index.html")),
+    ] {
+        let rules = Rules::parse(REDIRECTS, rule.into()).unwrap();
+        let found = rules.redirect("https://a.example", path, false).map(|(_, to)| to);
+        assert_eq!(found.as_deref(), wanted, "{rule} for {path}");
+        rules.check().expect(rule);
+    }
+}
+
+#[test]
 fn all_header_rules_that_match_apply() {
     let text = "/*\n  Link: <a>\n  X-Frame-Options: DENY\n/*.svg\n  Link: <b>\n  ! X-Frame-Options\n";
     let mut headers = HeaderMap::from_iter([(http::header::LINK, "<own>".parse().unwrap())]);
@@ -48,6 +73,10 @@ fn a_wrong_rule_is_refused_with_its_line() {
         (REDIRECTS, "/a https://b.example/ 200"),
         (REDIRECTS, "/a /b 302 Country=de"),
         (REDIRECTS, "/*/* /b"),
+        (REDIRECTS, "/post-:id /posts/:id"),
+        (REDIRECTS, "/:year-:month /:year/:month"),
+        (REDIRECTS, "/:name.:type /:type/:name"),
+        (REDIRECTS, "/*/:name /:name"),
         (REDIRECTS, "/old?id=1 /new 301"),
         (REDIRECTS, "https://*.example/* /b"),
         (HEADERS, "/*.{js,css}"),

@@ -162,6 +162,39 @@ async fn an_exported_site_has_its_pages_with_a_slash_and_a_404_for_each_section(
 }
 
 #[tokio::test]
+async fn a_rule_chooses_the_last_slash_of_a_page_without_a_loop() {
+    let node = lone_node("").await;
+    let rules = "/a /a/ 301!\n/b /b/ 301!\n/c/ /c 301!\n/d/ /d 301!\n/shop /shop/ 301";
+    let pages = [("a.html", "a"), ("b/index.html", "b"), ("c.html", "c"), ("d/index.html", "d")];
+    push(&node, &[path(&directory(pages.into_iter().chain([("_redirects", rules)])))]).await;
+    for (from, to, body) in [
+        ("/a", "/a/", "a"),
+        ("/b", "/b/", "b"),
+        ("/c/", "/c", "c"),
+        ("/d/", "/d", "d"),
+        ("/shop", "/shop/", "Not Found\n"),
+    ] {
+        assert_eq!(visit(&node, from).await.header("location"), Some(to));
+        assert_eq!(visit(&node, to).await.text(), body, "{to}");
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_passes_over_a_release_that_was_rolled_back() {
+    let node = lone_node("").await;
+    let long = "é".repeat(150);
+    for (text, message) in [("good", "Add a page\r\n\r\nIt was missing.\n"), ("bad", &long), ("third", "")] {
+        push(&node, &[path(&directory([("index.html", text)])), "-m", message]).await;
+        if text != "good" {
+            push(&node, &["--rollback"]).await;
+        }
+        assert_eq!(visit(&node, "/").await.text(), "good");
+    }
+    let releases = &push(&node, &["--list"]).await["releases"];
+    assert_eq!(json!([releases[2]["message"], releases[1]["message"]]), json!(["Add a page", &long[..200]]));
+}
+
+#[tokio::test]
 async fn a_push_that_cannot_fit_is_refused_before_the_work() {
     const BYTES: usize = 700_000;
     let node = Node::builder().toml(format!("buckets.disk_bytes_max = \"1MiB\"\n{SITE}")).start().await;
