@@ -18,6 +18,8 @@ const WAIT_S: u64 = 10;
 const LIFETIME_S: u64 = 24 * 3_600;
 /// The clocks of nodes may differ by this much.
 const SKEW_S: u64 = 300;
+/// The names of feeds at the end of a path, or as the value of `feed` or `format`.
+const FEEDS: [&str; 5] = ["feed", "rss", "rss2", "atom", "rdf"];
 
 /// Issues and checks passes. All nodes have the same key.
 #[derive(Clone, Copy, Default)]
@@ -25,10 +27,13 @@ pub struct Passes(pub [u8; 32]);
 
 /// Whether a browser loads the request as a page, and can therefore show a challenge.
 pub fn is_navigation(request: &Request) -> bool {
-    let path = starling_proto::cache::key::split_query(&request.target).0.trim_end_matches('/');
-    let is_for_programs = [".xml", ".rss", ".atom", ".json", ".txt", "/feed", "/rss", "/atom"]
-        .iter()
-        .any(|end| path.ends_with(end))
+    let (path, query) = starling_proto::cache::key::split_query(&request.target);
+    let path = path.strip_suffix(".gz").unwrap_or(path).trim_end_matches('/');
+    let is_feed = |word: &str| FEEDS.contains(&word.strip_prefix("comments-").unwrap_or(word));
+    let names_feed = |(name, value)| matches!(name, "feed" | "format") && is_feed(value);
+    let is_for_programs = [".xml", ".json", ".txt"].iter().any(|end| path.ends_with(end))
+        || path.rsplit(['/', '.']).next().is_some_and(is_feed)
+        || query.unwrap_or_default().split('&').filter_map(|pair| pair.split_once('=')).any(names_feed)
         || ["/api/", "/.well-known/"].iter().any(|start| path.starts_with(start));
     let accept = request.fields.get("accept").unwrap_or_default();
     let has = |word: &str| memmem::find(accept, word.as_bytes()).is_some();
@@ -118,9 +123,17 @@ mod tests {
     #[test]
     fn feeds_and_programs_are_no_navigations() {
         let page = ("accept", "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8");
-        assert!(is_navigation(&request("/a?feed.xml", &[page], 0)));
+        for target in ["/a?feed.xml", "/?feed=1", "/?q=rss", "/feeds", "/birdfeed", "/a.tar.gz"] {
+            assert!(is_navigation(&request(target, &[page], 0)), "{target}");
+        }
         for other in [
             request("/blog/feed/", &[page], 0),
+            request("/feed/rss2/", &[page], 0),
+            request("/news.atom", &[page], 0),
+            request("/?feed=rss2", &[page], 0),
+            request("/?p=1&feed=comments-rss2", &[page], 0),
+            request("/index.php?format=feed&type=rss", &[page], 0),
+            request("/sitemap.xml.gz", &[page], 0),
             request("/robots.txt", &[page], 0),
             request("/a", &[page, ("sec-fetch-mode", "cors")], 0),
             request("/a", &[("accept", "application/rss+xml, text/html")], 0),
