@@ -264,3 +264,14 @@ async fn magento_gets_its_menu_over_https_and_purges_it_by_tag() {
         .expect_status(200);
     assert_eq!((menu("a").await, origin.count("/")), ("<nav>X-Magento-Vary=a3</nav>".to_owned(), 2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_origin_keeps_the_error_of_a_fragment_out_of_its_page() {
+    let origin =
+        origin_with(vec![format!("a{}b", include("/cart"))], |_| Reply::new(500).body("trace")).await;
+    for (replaces, text) in [(false, "atraceb"), (true, "ab")] {
+        let keys = format!("esi = true\nerror_pages = [{{ html = 'Sorry', replace_origin = {replaces} }}]");
+        let node = shop(&origin, &keys).start().await;
+        assert_eq!(get(&node, "/page/0", &[]).await.expect_status(200).text(), text);
+    }
+}
