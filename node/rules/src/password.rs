@@ -2,12 +2,14 @@
 
 use std::fmt;
 
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use aws_lc_rs::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512, digest};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use md5::{Digest, Md5};
 
 /// Longer credentials are refused unread, since the time of a hash grows with them.
 const CREDENTIALS_BYTES_MAX: usize = 1 << 10;
+/// A hash of SHA-2 with more rounds would take minutes.
+const ROUNDS_MAX: usize = 1_000_000;
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
@@ -34,9 +36,9 @@ impl User {
         // nginx allows a comment after the hash.
         let hash = rest.split(':').next().unwrap_or_default();
         let is_known = ["$apr1$", "$1$", "{SHA}", "{PLAIN}"].iter().any(|start| hash.starts_with(start));
-        if !is_known && hash.parse::<bcrypt::HashParts>().is_err() {
+        if !is_known && ShaCrypt::of(hash).is_none() && hash.parse::<bcrypt::HashParts>().is_err() {
             return Err(format!(
-                "the hash of {name:?} is not bcrypt, MD5, {{SHA}} or {{PLAIN}}: use `htpasswd -B`"
+                "the hash of {name:?} is not bcrypt, MD5, SHA-2, {{SHA}} or {{PLAIN}}: use `htpasswd -B`"
             ));
         }
         Ok(Self { name: name.to_owned(), hash: hash.to_owned() })
@@ -56,6 +58,7 @@ impl User {
             ["", kind @ ("apr1" | "1"), salt, _] => {
                 md5_crypt(&format!("${kind}$"), salt, password).into_bytes()
             }
+            _ if let Some(scheme) = ShaCrypt::of(&self.hash) => scheme.hash(password).into_bytes(),
             ["", ..] => return bcrypt::verify(password, &self.hash).unwrap_or(false),
             _ if self.hash.starts_with("{SHA}") => {
                 format!("{{SHA}}{}", BASE64_STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password)))
@@ -76,24 +79,90 @@ impl fmt::Debug for User {
 
 /// The MD5 scheme of `crypt`, which is the default of `htpasswd`.
 fn md5_crypt(magic: &str, salt: &str, password: &[u8]) -> String {
-    const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let hash = |parts: &[&[u8]]| <[u8; 16]>::from(Md5::digest(parts.concat()));
+    let hash = |parts: &[&[u8]]| Md5::digest(parts.concat()).to_vec();
     let mut first = [password, magic.as_bytes(), salt.as_bytes()].concat();
-    first.extend(hash(&[password, salt.as_bytes(), password]).iter().cycle().take(password.len()));
-    let lengths = std::iter::successors(Some(password.len()), |length| Some(length >> 1))
-        .take_while(|length| *length > 0);
-    first.extend(lengths.map(|length| if length & 1 == 1 { 0 } else { password[0] }));
-    let sum = (0..1_000).fold(hash(&[&first]), |sum, round| {
+    first.extend(repeated(&hash(&[password, salt.as_bytes(), password]), password.len()));
+    first.extend(bits(password.len()).map(|is_set| if is_set { 0 } else { password[0] }));
+    let sum = stretch(hash, &first, 1_000, password, salt.as_bytes());
+    format!("{magic}{salt}${}", digits(&sum, [0, 6, 12, 1, 7, 13, 2, 8, 14, 3, 9, 15, 4, 10, 5, 11]))
+}
+
+/// The schemes `$5$` and `$6$` of `crypt`.
+struct ShaCrypt<'a> {
+    /// All before the digits.
+    head: &'a str,
+    algorithm: &'static Algorithm,
+    rounds: usize,
+    salt: &'a [u8],
+}
+
+impl<'a> ShaCrypt<'a> {
+    fn of(hash: &'a str) -> Option<Self> {
+        let (head, _) = hash.rsplit_once('$')?;
+        let (kind, rounds, salt) = match head.split('$').collect::<Vec<_>>()[..] {
+            ["", kind, salt] => (kind, 5_000, salt),
+            ["", kind, rounds, salt] => (kind, rounds.strip_prefix("rounds=")?.parse().ok()?, salt),
+            _ => return None,
+        };
+        let (_, algorithm) =
+            [("5", &SHA256), ("6", &SHA512)].into_iter().find(|(known, _)| *known == kind)?;
+        (rounds <= ROUNDS_MAX).then_some(Self { head, algorithm, rounds, salt: salt.as_bytes() })
+    }
+
+    fn hash(&self, password: &[u8]) -> String {
+        let hash = |parts: &[&[u8]]| digest(self.algorithm, &parts.concat()).as_ref().to_vec();
+        let (salt, other) = (self.salt, hash(&[password, self.salt, password]));
+        let mut first = [password, salt, &repeated(&other, password.len())].concat();
+        first.extend(bits(password.len()).flat_map(|is_set| if is_set { &other[..] } else { password }));
+        let derived = |text: &[u8], times| repeated(&hash(&[&text.repeat(times)]), text.len());
+        let salt = derived(salt, 16 + usize::from(hash(&[&first])[0]));
+        let sum = stretch(hash, &first, self.rounds, &derived(password, password.len()), &salt);
+        // Each group has a byte from each third of the sum, and the thirds take turns to come first.
+        let (third, turn, rest): (_, _, &[_]) =
+            if sum.len() == 32 { (10, 2, &[31, 30]) } else { (21, 1, &[63]) };
+        let order =
+            (0..third).flat_map(|group| (0..3).map(move |at| group + (at + group * turn) % 3 * third));
+        format!("{}${}", self.head, digits(&sum, order.chain(rest.iter().copied())))
+    }
+}
+
+/// The rounds that all schemes of `crypt` share.
+fn stretch(
+    hash: impl Fn(&[&[u8]]) -> Vec<u8>,
+    first: &[u8],
+    rounds: usize,
+    password: &[u8],
+    salt: &[u8],
+) -> Vec<u8> {
+    (0..rounds).fold(hash(&[first]), |sum, round| {
         let (start, end) = if round & 1 == 1 { (password, &sum[..]) } else { (&sum[..], password) };
-        let salt = if round % 3 == 0 { &[] } else { salt.as_bytes() };
-        hash(&[start, salt, if round % 7 == 0 { &[] } else { password }, end])
-    });
-    let groups: [&[usize]; 6] = [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
-    let digits = groups.into_iter().flat_map(|group| {
+        hash(&[
+            start,
+            if round % 3 == 0 { &[] } else { salt },
+            if round % 7 == 0 { &[] } else { password },
+            end,
+        ])
+    })
+}
+
+fn repeated(bytes: &[u8], length: usize) -> Vec<u8> {
+    bytes.iter().copied().cycle().take(length).collect()
+}
+
+/// The binary digits of a number, from the lowest.
+fn bits(number: usize) -> impl Iterator<Item = bool> {
+    (0..usize::BITS - number.leading_zeros()).map(move |at| number >> at & 1 == 1)
+}
+
+/// Writes the bytes of a sum in this order, three at a time.
+fn digits(sum: &[u8], order: impl IntoIterator<Item = usize>) -> String {
+    const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let order: Vec<_> = order.into_iter().collect();
+    let digits = order.chunks(3).flat_map(|group| {
         let bits = group.iter().fold(0, |bits, at| bits << 8 | usize::from(sum[*at]));
         (0..=group.len()).map(move |digit| char::from(DIGITS[bits >> (6 * digit) & 63]))
     });
-    format!("{magic}{salt}${}", digits.collect::<String>())
+    digits.collect()
 }
 
 #[cfg(test)]
@@ -106,6 +175,9 @@ mod tests {
         for hash in [
             "$apr1$abcdefgh$T64oOxnD8c28.dQa.2Lty1",
             "$1$abc$n6H250boi0sp0yw9RWhqY0",
+            "$5$abc$MiprnnGLGEpAfkAJ9RMpQdoAlj65fcZkQV70K7yKXa/",
+            "$6$abc$gDRynJ6bv/lKH0en4n.v8b9a0m6LmPOfa/D9Zlr338Pbs1KPSGcD0vvBeubjZOchtoFf6ZB7FJLWP45mvkXCh.",
+            "$6$rounds=1000$abc$T/VoLjX2QrHMGse5qGcGKXqZAM4/7BRMew5D44u0FfFVnTVZMxQu6mVPThREVK4UbnACKwrKl1LmLEfHrdaya/",
             "{SHA}W8r/fyL/UzygmbNAjq2HbA67qac=",
             "$2y$04$abcdefghijklmnopqrstuu/LVz6MZlItEy42I2juLihZ66HnQx/cy",
             "{PLAIN}open sesame",
