@@ -48,6 +48,7 @@ pub(super) struct Member {
     pub(super) keep_alive: Duration,
     pub(super) s3: Option<S3Credentials>,
     pub(super) has_host_header: bool,
+    pub(super) replace_location: Vec<(String, String)>,
 }
 
 /// A request's state across retries.
@@ -332,7 +333,7 @@ impl Member {
         if let Incoming::Http1(body) = &mut incoming {
             body.frame(framing);
         }
-        Names::of(&self.connections.place, outgoing).relocate(&mut head.headers);
+        Names::of(&self.connections.place, outgoing).relocate(&mut head.headers, &self.replace_location);
         outgoing.owner.restrict(&mut head.headers);
         let idle_max = match outgoing.owner.must_close(&head.headers) {
             true => Duration::ZERO,

@@ -22,10 +22,11 @@ impl<'a> Names<'a> {
         }
     }
 
-    pub(super) fn relocate(&self, headers: &mut HeaderMap) {
+    /// The operator's `pairs` go first.
+    pub(super) fn relocate(&self, headers: &mut HeaderMap, pairs: &[(String, String)]) {
         for name in [header::LOCATION, header::CONTENT_LOCATION] {
             if let Some(value) = headers.get_mut(name) {
-                replace(value, |location| self.public_location(location));
+                replace(value, |location| paired(location, pairs).or_else(|| self.public_location(location)));
             }
         }
         if headers.contains_key(header::SET_COOKIE)
@@ -95,6 +96,20 @@ impl<'a> Names<'a> {
     }
 }
 
+/// Reads an entry of `origin.replace_location`.
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    let is_url = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
+    let parts = text.split_once(' ').filter(|(from, to)| is_url(from) && is_url(to));
+    let (from, to) = parts.ok_or("write two beginnings of URLs, with one space between them")?;
+    Ok((from.to_owned(), to.to_owned()))
+}
+
+fn paired(location: &str, pairs: &[(String, String)]) -> Option<String> {
+    let (to, rest) = pairs.iter().find_map(|(from, to)| Some((to, location.strip_prefix(from)?)))?;
+    // A path must not turn into the name of a host.
+    (to != "/" || !rest.starts_with(['/', '\\'])).then(|| [to, rest].concat())
+}
+
 fn replace(value: &mut HeaderValue, map: impl FnOnce(&str) -> Option<String>) {
     if let Some(mapped) = value.to_str().ok().and_then(map).and_then(|text| text.parse().ok()) {
         *value = mapped;
@@ -112,7 +127,10 @@ mod tests {
         let place = OriginUrl::parse(origin).expect("it is valid");
         let mut headers = HeaderMap::from_iter([(name.clone(), value.parse().expect("it is valid"))]);
         Names { place: &place, sent: Authority::split(sent), public: Authority::split("www.example.org") }
-            .relocate(&mut headers);
+            .relocate(
+                &mut headers,
+                &["http://paired/v2/ /app/", "http://paired/ /"].map(|text| pair(text).unwrap()),
+            );
         headers[name].to_str().expect("it is text").to_owned()
     }
 
@@ -153,6 +171,19 @@ mod tests {
         ] {
             assert_eq!(seen("http://10.0.0.1:8080", sent, header::LOCATION, location), public);
         }
+    }
+
+    #[test]
+    fn the_first_pair_that_fits_replaces_the_start_of_a_location() {
+        for (location, public) in [
+            ("http://paired/v2/login?a", "/app/login?a"),
+            ("http://paired/login", "/login"),
+            ("http://paired//evil.example", "http://paired//evil.example"),
+            ("/v2/login", "/v2/login"),
+        ] {
+            assert_eq!(seen("http://10.0.0.1:8080", "paired", header::LOCATION, location), public);
+        }
+        assert!(["/a", "/a  /b", " /b"].iter().all(|text| pair(text).is_err()));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use http::Uri;
 use starling_proto::settings::{Format, Section, formats};
 
-use super::{redirects, s3::S3Credentials};
+use super::{redirects, relocate, s3::S3Credentials};
 
 const ORIGIN: &str =
     "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
@@ -68,6 +68,9 @@ starling_proto::settings! {
         /// The node follows the origin's redirects to these hosts, such as `"*.s3.amazonaws.com"` or
         /// `"storage.internal:9000"`, and [stores the result](origins.md#redirects-to-storage) under the first URL.
         follow_redirects as "origin.follow_redirects": Vec<String> = text().try_map(redirects::host_pattern).list(),
+        /// Each entry is two texts with a space between them, as in `"http://app.internal/ /app/"`. A `Location` that begins
+        /// with the first [gets the second instead](origins.md#the-origins-name).
+        replace_location as "origin.replace_location": Vec<(String, String)> = text().try_map(|pair| relocate::pair(&pair)).list(),
         s3 as "origin.s3": Option<S3Credentials> = optional_table(),
         health: Option<HealthSettings> = optional_table(),
     }

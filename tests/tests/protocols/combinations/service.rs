@@ -23,7 +23,7 @@ const LEFT_OUT: [&str; 4] = [
      origin.head_timeout origin.body_idle_timeout origin.keep_alive origin.connection_age_max \
      origin.warm_connections origin.concurrency_max origin.queue_max origin.queue_timeout origin.retry_percent \
      origin.breaker_failures origin.breaker_open origin.tls_verify origin.host_header origin.sni origin.head_bytes_max \
-     bucket.copies bucket.releases_kept bucket.previous_assets",
+     origin.replace_location bucket.copies bucket.releases_kept bucket.previous_assets",
     // They name files.
     "origin.ca_file origin.client_cert_file origin.client_key_file error_pages.file rules.basic_auth.file \
      rules.signed.keys.key_file",
