@@ -3,6 +3,9 @@
 //! Each file of `nginx/` is the inside of an `http` block. `LISTEN` and `ORIGIN` stand for addresses, and each comment of the
 //! form `#> METHOD TARGET [NAME=VALUE]...` is a request. `STARLING_NGINX_FILES` names another directory of such files.
 
+mod generated;
+mod generator;
+
 use std::{fs, net::SocketAddr, path::Path, process::Stdio};
 
 use starling_tests::{free_port, require, send, until, workspace};
@@ -137,34 +140,141 @@ async fn an_import_treats_requests_as_nginx_does() {
     );
 }
 
-#[tokio::test]
-async fn each_line_is_reported_and_an_untranslated_restriction_fails_the_import() {
-    let dir = tempfile::tempdir().expect("a directory can be made");
-    let import = async |lines: &str| {
-        let path = dir.path().join("site.conf");
-        let text = format!(
-            "server {{\ngzip on;\nsub_filter a b;\n{lines}\nlocation / {{ proxy_pass http://127.0.0.1:1; }} }}"
-        );
-        fs::write(&path, text).expect("the file can be written");
-        starling(&["import", "nginx", &path.display().to_string()]).await
-    };
-    let plain = import("").await;
-    assert_eq!(plain.code, Some(0));
+async fn import(text: &str, options: &[&str]) -> Output {
+    let file = tempfile::NamedTempFile::new().expect("a file can be made");
+    fs::write(&file, text).expect("the file can be written");
+    starling(&[&["import", "nginx", &file.path().display().to_string()], options].concat()).await
+}
+
+/// A node with the services of an import. It takes a client's address from `X-Forwarded-For`.
+async fn node_of(imported: &Output) -> Node {
+    Node::builder()
+        .toml(format!("[node]\ntrusted_proxies = [\"127.0.0.1\"]\n{}", imported.stdout))
+        .start()
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_untranslated_line_closes_its_location_or_goes_to_the_fallback() {
+    let (origin, old) =
+        tokio::join!(TestOrigin::start(echo), TestOrigin::start(|_: &Received| Reply::cacheable("old")));
+    // Those that may be about addresses stay closed.
+    let cases = [
+        ("ssl_verify_client on;", 200),
+        ("auth_basic x; auth_basic_user_file absent;", 200),
+        ("if ($ssl_client_s_dn != a) { return 403; }", 200),
+        ("secure_link $arg_s;", 200),
+        ("a_future_directive on;", 200),
+        ("try_files $uri /index.php;", 200),
+        ("include blocked.conf;", 503),
+        ("satisfy any; allow 127.0.0.1; deny all; auth_request /absent;", 503),
+        ("access_by_lua_block { if x then ngx.exit(403) end }", 503),
+        ("if ($remote_addr = $arg_a) { return 403; }", 503),
+        ("satisfy any; allow 127.0.0.1; deny all; auth_basic x; auth_basic_user_file absent;", 503),
+    ];
+    let location = |(at, (lines, _))| format!("location /{at}/ {{ {lines} proxy_pass {}; }}\n", origin.url());
+    let locations: String = cases.into_iter().enumerate().map(location).collect();
+    let text = format!("server {{\ngzip on;\nlocation / {{ proxy_pass {}; }}\n{locations} }}", origin.url());
+    let (alone, behind) = (import(&text, &[]).await, import(&text, &["--fallback", &old.url()]).await);
+    assert_eq!((alone.code, behind.code), (Some(1), Some(1)));
     assert_has(
-        &plain.stderr,
-        &[":2: unnecessary: gzip on", ":3: unsupported: sub_filter a b", ":5: translated: proxy_pass"],
+        &alone.stderr,
+        &[
+            ":2: unnecessary: gzip on",
+            ":3: translated: proxy_pass",
+            ":4: unsupported: ssl_verify_client",
+            "site default (*): partly closed",
+        ],
     );
-    for restriction in [
-        "ssl_verify_client on;",
-        "include blocked.conf;",
-        "auth_basic x; auth_basic_user_file absent;",
-        "location ~ ^/(?<!a)b { deny all; }",
-        "if ($ssl_client_s_dn != a) { return 403; }",
-        "location /a { secure_link $arg_s; }",
-        "access_by_lua_block { if x then ngx.exit(403) end }",
-    ] {
-        let failed = import(restriction).await;
-        assert_eq!((failed.code, &*failed.stdout), (Some(1), ""), "{restriction}");
-        assert_has(&failed.stderr, &[":4: unsupported, and it may restrict access"]);
+    let (alone, behind) = tokio::join!(node_of(&alone), node_of(&behind));
+    for (at, (lines, status)) in cases.into_iter().enumerate() {
+        for (node, status) in [(&alone, 503), (&behind, status), (&behind, status)] {
+            let response = get_from(node, &format!("/{at}/a"), "192.0.2.1").await;
+            assert_eq!(
+                (response.status, response.text() == "old", response.is_hit()),
+                (status, status == 200, false),
+                "{lines}"
+            );
+        }
     }
+    assert_eq!((get(&alone, "/a", &[]).await.text(), origin.total()), ("/a".to_owned(), 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_internal_site_becomes_public() {
+    let (public, inner) =
+        ("server { listen 80; return 200 public; }", "server { listen 127.0.0.1:80; return 200 inner; }");
+    let both = format!("{inner}\nserver {{ listen 8081; return 200 inner; }}\n{public}");
+    let imported = import(&both, &[]).await;
+    assert!(imported.code == Some(0) && !imported.stdout.contains("inner"), "{imported:?}");
+    assert_has(&imported.stderr, &[":1: left out", ":2: left out", "site default (*): works"]);
+    for url in ["http://127.0.0.1", "http://10.0.0.1:8081"] {
+        let refused = import(&both, &["--fallback", url]).await;
+        assert_eq!((refused.code, &*refused.stdout), (Some(1), ""));
+        assert_has(&refused.stderr, &["leads to the server at"]);
+    }
+    for (options, status) in [(&[][..], 403), (&["--listen", "127.0.0.1:80"], 200)] {
+        let node = node_of(&import(inner, options).await).await;
+        assert_eq!(
+            (get_from(&node, "/", "192.0.2.1").await.status, get(&node, "/", &[]).await.status),
+            (status, 200)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_tables_grow_linearly() {
+    let text = |count: usize| {
+        let lines = |line: &dyn Fn(usize) -> String| (0..count).map(line).collect::<String>();
+        let moved = lines(&|at| format!("/old{at} /new{at};\n"));
+        let denied = lines(&|at| format!("deny 10.{}.{}.0/24;\n", at / 250, at % 250));
+        let flags: String =
+            (0..count / 100).map(|at| format!("if ($http_x{at}) {{ set $f \"${{f}}a\"; }}\n")).collect();
+        format!(
+            "map $uri $new {{ {moved} }} server {{ if ($new) {{ return 301 $new; }} {flags} if ($f = aa) {{ return 410; }}
+             location / {{ {denied} add_header X-Long {}; proxy_pass http://127.0.0.1:1; }} }}",
+            "a".repeat(count)
+        )
+    };
+    let (short, long) = (import(&text(1_000), &[]).await, import(&text(3_000), &[]).await);
+    assert_eq!(
+        (short.code, long.code),
+        (Some(0), Some(0)),
+        "{}",
+        long.stderr.lines().rev().take(9).collect::<String>()
+    );
+    assert!(
+        long.stdout.len() < short.stdout.len() * 7 / 2,
+        "{} and {} bytes",
+        short.stdout.len(),
+        long.stdout.len()
+    );
+    let node = node_of(&long).await;
+    assert_eq!(get(&node, "/OLD2999", &[]).await.header("location"), Some("/new2999"));
+    assert_eq!(get(&node, "/", &[("x3", "1"), ("x29", "1")]).await.status, 410);
+    assert_eq!(get_from(&node, "/", "10.11.249.1").await.status, 403);
+    assert_eq!(get_from(&node, "/", "10.12.0.1").await.status, 502);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_caches_and_keeps_the_cookies_of_an_authenticating_server() {
+    let origin = TestOrigin::start(|request: &Received| match request.path() {
+        "/auth" => Reply::new(202).header("set-cookie", "session=new"),
+        _ => Reply::new(200).body("page"),
+    })
+    .await;
+    let text = "server {
+        location / { proxy_pass ORIGIN; proxy_cache z; proxy_cache_valid 200 10m; add_header X-Cache $upstream_cache_status; }
+        location /app { auth_request /auth; auth_request_set $c $upstream_http_set_cookie; add_header Set-Cookie $c; proxy_pass ORIGIN; }
+        location = /auth { internal; proxy_pass ORIGIN; proxy_set_header X-Original-URI $request_uri; }
+        location /files/ { alias /srv/; add_header Cache-Control immutable; try_files $uri /files/index.html; }
+    }";
+    let imported = import(&text.replace("ORIGIN", &origin.url()), &[]).await;
+    assert_has(&imported.stderr, &["works once `starling push`", "`/files/* /files/index.html 200`"]);
+    assert_has(&imported.stdout, &["{ set = \"cache-control\", value = \"immutable\""]);
+    let node = node_of(&imported).await;
+    for status in ["MISS", "HIT"] {
+        assert_eq!(get(&node, "/a", &[]).await.header("x-cache"), Some(status));
+    }
+    assert_eq!(get(&node, "/app", &[]).await.joined("set-cookie"), "session=new");
 }

@@ -1,6 +1,7 @@
 //! Reads nginx's directives, and replaces each `include` by those of its files.
 
 use std::{
+    collections::BTreeMap,
     fmt, fs,
     iter::Peekable,
     path::{Path, PathBuf},
@@ -20,6 +21,7 @@ const FILES_MAX: usize = 10_000;
 const PROXY_PARAMS: &str = "proxy_set_header Host $http_host; proxy_set_header X-Real-IP $remote_addr;
 proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; proxy_set_header X-Forwarded-Proto $scheme;";
 
+#[derive(Default)]
 pub(super) struct Directive {
     pub name: String,
     pub arguments: Vec<String>,
@@ -28,6 +30,8 @@ pub(super) struct Directive {
     pub line: usize,
     /// It is an `include` whose files were read. Their directives follow it.
     pub is_resolved: bool,
+    /// The positions in `block` for each name, so that no look-up walks through a long table.
+    index: BTreeMap<String, Vec<usize>>,
 }
 
 struct Reader<'a> {
@@ -44,13 +48,16 @@ enum Token {
     End(char),
 }
 
-pub(super) fn read(file: &Path) -> Result<Vec<Directive>> {
+/// Returns a block with all directives of the file, and nginx's directory.
+pub(super) fn read(file: &Path) -> Result<(Directive, PathBuf)> {
     let text = text::read_or_input(file).with_context(|| format!("{} cannot be read", file.display()))?;
     // A site's file lies one level below nginx's directory.
     let directory = file.parent().unwrap_or(Path::new("")).to_owned();
     let is_site = ["sites-enabled", "sites-available", "conf.d"].iter().any(|name| directory.ends_with(name));
     let roots: Vec<_> = is_site.then(|| directory.join("..")).into_iter().chain([directory]).collect();
-    parse(&text, &file.display().to_string(), &roots, &mut 0, 0)
+    let mut top = Directive::default();
+    top.fill(parse(&text, &file.display().to_string(), &roots, &mut 0, 0)?);
+    Ok((top, roots[0].clone()))
 }
 
 fn parse(
@@ -86,17 +93,11 @@ impl Reader<'_> {
                 None => bail!("a `;` or a `}}` is missing at the end"),
             };
             let (name, arguments) = (words.remove(0), std::mem::take(&mut words));
-            let mut directive = Directive {
-                name,
-                arguments,
-                block: Vec::new(),
-                file: Rc::clone(&self.file),
-                line,
-                is_resolved: false,
-            };
+            let mut directive =
+                Directive { name, arguments, file: Rc::clone(&self.file), line, ..Directive::default() };
             match end {
                 '{' if directive.name.ends_with("_by_lua_block") => self.skip_code(),
-                '{' => directive.block = self.block(depth + 1, true)?,
+                '{' => directive.fill(self.block(depth + 1, true)?),
                 _ => {}
             }
             let included =
@@ -109,7 +110,7 @@ impl Reader<'_> {
 
     /// `None` if the file, or the directory of a pattern, does not exist.
     fn include(&mut self, name: &str, depth: usize) -> Result<Option<Vec<Directive>>> {
-        if name.ends_with("mime.types") {
+        if name.ends_with("mime.types") || name.contains(['?', '[']) {
             return Ok(None);
         }
         let Some(mut paths) = self.roots.iter().find_map(|root| matching(&root.join(name))) else {
@@ -143,8 +144,7 @@ impl Reader<'_> {
     fn token(&mut self) -> Result<Option<Token>> {
         let mut word = String::new();
         loop {
-            let is_in_variable =
-                word.rfind("${").is_some_and(|start| !word[start..].contains('}')) || word.ends_with('$');
+            let is_in_variable = word.ends_with('$');
             let ends_word = |c: &char| c.is_whitespace() || *c == ';' || (*c == '{' && !is_in_variable);
             if !word.is_empty() && self.rest.peek().is_none_or(ends_word) {
                 return Ok(Some(Token::Word(word)));
@@ -178,21 +178,22 @@ impl Reader<'_> {
     }
 }
 
-/// The files that a path with `*` in its last part names.
+/// What a path names, in which any part may have a `*`.
 fn matching(path: &Path) -> Option<Vec<PathBuf>> {
-    let name = path.file_name()?.as_encoded_bytes();
-    if !name.contains(&b'*') {
-        return path.is_file().then(|| vec![path.to_owned()]);
+    if !path.as_os_str().as_encoded_bytes().contains(&b'*') {
+        return path.exists().then(|| vec![path.to_owned()]);
     }
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (pattern, entries) = (Wildcard::new(name, true), fs::read_dir(directory).ok()?.flatten());
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let pattern = Wildcard::new(path.file_name()?.as_encoded_bytes(), true);
     let is_named = |name: &[u8]| pattern.matches(name) && !name.starts_with(b".");
-    Some(
-        entries
-            .filter(|entry| is_named(entry.file_name().as_encoded_bytes()))
-            .map(|entry| entry.path())
-            .collect(),
-    )
+    let mut found = Vec::new();
+    for directory in matching(parent)?.iter().filter(|directory| directory.is_dir()) {
+        let entries = fs::read_dir(directory).ok()?.flatten();
+        found.extend(
+            entries.filter(|entry| is_named(entry.file_name().as_encoded_bytes())).map(|entry| entry.path()),
+        );
+    }
+    Some(found)
 }
 
 impl Directive {
@@ -214,16 +215,42 @@ impl Directive {
         self.arguments.iter().any(|argument| argument == word)
     }
 
-    pub fn children(&self) -> Vec<&Self> {
-        self.block.iter().collect()
+    /// The directives of this name in its block.
+    pub fn all<'a>(&'a self, name: &str) -> impl DoubleEndedIterator<Item = &'a Self> + use<'a> {
+        self.index.get(name).into_iter().flatten().map(|at| &self.block[*at])
+    }
+
+    pub fn one(&self, name: &str) -> Option<&Self> {
+        self.all(name).next_back()
+    }
+
+    /// The names in its block, each once.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.index.keys().map(String::as_str)
+    }
+
+    /// It and all within it.
+    pub fn descendants(&self) -> Vec<&Self> {
+        [self].into_iter().chain(self.block.iter().flat_map(Self::descendants)).collect()
+    }
+
+    pub fn place(&self) -> String {
+        format!("{}:{}", self.file.replace(char::is_control, " "), self.line)
+    }
+
+    fn fill(&mut self, block: Vec<Self>) {
+        for (at, directive) in block.iter().enumerate() {
+            self.index.entry(directive.name.clone()).or_default().push(at);
+        }
+        self.block = block;
     }
 }
 
 /// One short line.
 impl fmt::Display for Directive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text =
-            [&self.name].into_iter().chain(&self.arguments).map(String::as_str).collect::<Vec<_>>().join(" ");
+        let words = [&self.name].into_iter().chain(&self.arguments).take(80);
+        let text = words.map(|word| &word[..word.floor_char_boundary(90)]).collect::<Vec<_>>().join(" ");
         let end = text.floor_char_boundary(80);
         write!(
             f,

@@ -1,0 +1,130 @@
+//! `proxy_cache`. Starling may store less than nginx, but never more: what is not understood is not cached.
+
+use starling_proto::settings::units::show_millis;
+
+use super::{
+    Fault, Importer, State,
+    directives::is_among,
+    plan::{Keys, list, string},
+    proxy::millis,
+    report::Outcome,
+    syntax::Directive,
+    values::{Doubt, Test},
+    variables::{PATH, mentioned},
+};
+
+/// Every key of Starling has these.
+const KEYED: &str = "scheme request_method proxy_host http_host host server_name request_uri uri is_args args query_string slice_range";
+/// `any` stands for these.
+const STORABLE: [u16; 11] = [200, 203, 204, 300, 301, 302, 307, 308, 404, 405, 410];
+
+/// Rules that precede the last one of a location, in reverse order.
+type Earlier<'a> = Vec<(&'a Directive, Test, Keys)>;
+
+impl<'a> Importer<'a> {
+    /// Adds to the keys of the last rule.
+    pub(super) fn cache(&self, state: &mut State<'a>, keys: &mut Keys) -> Earlier<'a> {
+        state.setting("proxy_cache").inspect(|one| self.report.translated(one));
+        let earlier = state.is_cached().then(|| self.cached(state, keys)).and_then(|cached| {
+            cached
+                .map_err(|(line, doubt)| {
+                    self.report.note(
+                        line,
+                        Outcome::Unsupported,
+                        &format!("{}, so nothing is cached here", doubt.why),
+                    )
+                })
+                .ok()
+        });
+        keys.extend(earlier.is_none().then(|| ("bypass", "true".to_owned())));
+        earlier.unwrap_or_default()
+    }
+
+    fn cached(&self, state: &mut State<'a>, keys: &mut Keys) -> Result<Earlier<'a>, Fault<'a>> {
+        let (mut earlier, bypass) = (Vec::new(), || vec![("bypass", "true".to_owned())]);
+        let zone = state
+            .setting("proxy_cache")
+            .map(|line| (line, self.value(line.argument(0), state).equals("off")));
+        let mut conditions = Vec::from_iter(zone);
+        for line in [state.inherited("proxy_cache_bypass"), state.inherited("proxy_no_cache")].concat() {
+            conditions.extend(line.arguments.iter().map(|text| (line, self.value(text, state).is_set())));
+        }
+        for (line, test) in conditions {
+            match test {
+                Test::Unknown(doubt) => return Err((line, doubt)),
+                // Such a rule cannot be limited to a location.
+                Test::Expression(text) if text.contains("http.response.") => {
+                    if text.contains(PATH) || text.contains("cache_status") {
+                        return Err((line, "it reads more than the response".into()));
+                    }
+                    self.report.differs(line, "it holds for the whole site");
+                    self.unstored.borrow_mut().push(Test::of(text));
+                }
+                test => earlier.push((line, test, bypass())),
+            }
+            self.report.translated(line);
+        }
+
+        let ignored = state.inherited("proxy_ignore_headers");
+        let ignores = |name: &str| {
+            ignored
+                .iter()
+                .copied()
+                .find(|line| line.arguments.iter().any(|one| one.eq_ignore_ascii_case(name)))
+        };
+        let overrides = match (ignores("cache-control"), ignores("expires")) {
+            (Some(line), None) | (None, Some(line)) => {
+                return Err((line, "rules ignore Cache-Control and Expires only together".into()));
+            }
+            (line, _) => line,
+        };
+        ignored.iter().for_each(|line| {
+            self.report.differs(line, "Vary, Set-Cookie, `private` and `no-store` still count")
+        });
+        for line in state.inherited("proxy_cache_valid") {
+            let (time, statuses) = lifetime(line).map_err(|doubt| (line, doubt))?;
+            let mut keys = vec![
+                (if overrides.is_some() { "ttl" } else { "default_ttl" }, time),
+                ("ttl_statuses", statuses),
+            ];
+            keys.extend(overrides.map(|_| ("ignore_no_cache", "true".to_owned())));
+            self.report.translated(line);
+            earlier.push((line, Test::Is(true), keys));
+        }
+        earlier.extend(overrides.map(|line| (line, Test::Is(true), vec![("ttl", "0".to_owned())])));
+
+        if let Some(line) = state.setting("proxy_cache_key") {
+            let mut parts = Vec::new();
+            for name in mentioned(line).filter(|name| !is_among(name, KEYED)) {
+                let value =
+                    self.value(&format!("${{{name}}}"), state).known().map_err(|doubt| (line, doubt))?;
+                if value.expression().contains("http.response.") {
+                    return Err((line, "it reads the response".into()));
+                }
+                parts.extend(value.text().is_none().then(|| string(&value.expression())));
+            }
+            self.report.differs(line, "scheme, host, path and query are always part of the key");
+            keys.extend((!parts.is_empty()).then(|| ("key", list(parts))));
+        }
+        Ok(earlier)
+    }
+}
+
+impl State<'_> {
+    pub fn is_cached(&self) -> bool {
+        self.switch("proxy_cache").is_some() && self.location().one("grpc_pass").is_none()
+    }
+}
+
+fn lifetime(line: &Directive) -> Result<(String, String), Doubt> {
+    let (time, words) = line.arguments.split_last().ok_or("it has no time")?;
+    let statuses = match words {
+        [] => vec![200, 301, 302],
+        _ if line.has("any") => STORABLE.to_vec(),
+        _ => {
+            let status = |word: &String| word.parse().ok().filter(|status| (200..600).contains(status));
+            words.iter().map(status).collect::<Option<_>>().ok_or("this is no status")?
+        }
+    };
+    Ok((string(&show_millis(millis(time)?)), list(statuses)))
+}

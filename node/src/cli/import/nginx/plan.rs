@@ -1,0 +1,130 @@
+//! The rules for some of a server's requests.
+//!
+//! Every request that a plan is for meets one of its rules with `last`, so the plans after it need no negated conditions.
+//! All conditions read the request as it came: only such a last rule rewrites it.
+
+use super::{
+    syntax::Directive,
+    values::{BYTES_MAX, Doubt, Test},
+};
+
+/// Keys of TOML with their values.
+pub(super) type Keys = Vec<(&'static str, String)>;
+
+#[derive(Clone)]
+pub(super) struct Plan<'a> {
+    pub rules: Vec<Rule<'a>>,
+    /// The requests that must not reach the old nginx, because it would judge them by the node's address.
+    pub exposed: Test,
+    /// It only refuses or redirects.
+    pub is_refusal: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Rule<'a> {
+    pub source: &'a Directive,
+    /// All of these hold. The innermost comes first.
+    pub conditions: Vec<String>,
+    pub keys: Keys,
+    pub target: Target,
+}
+
+/// Where a rule sends its requests.
+#[derive(Clone)]
+pub(super) enum Target {
+    Nowhere,
+    Origins(Keys),
+    Bucket,
+    /// Its source is not translated. The old nginx may take the requests, except those that are `exposed`.
+    Gap {
+        doubt: Doubt,
+        exposed: Test,
+    },
+}
+
+impl<'a> Plan<'a> {
+    pub fn last(source: &'a Directive, mut keys: Keys, target: Target) -> Self {
+        keys.push(("last", "true".to_owned()));
+        Self { rules: vec![Rule { source, conditions: Vec::new(), keys, target }], ..Self::none() }
+    }
+
+    /// The plan for requests that nginx has dealt with on another way.
+    pub fn none() -> Self {
+        Self { rules: Vec::new(), exposed: Test::Is(false), is_refusal: false }
+    }
+
+    pub fn gap(source: &'a Directive, doubt: Doubt, exposed: Test) -> Self {
+        let exposed = at_most(exposed.or(Test::Is(doubt.reads_address)));
+        Self { exposed: exposed.clone(), ..Self::last(source, Vec::new(), Target::Gap { doubt, exposed }) }
+    }
+
+    /// The first case that holds counts, and the last one must always hold.
+    pub fn choice(cases: Vec<(Test, Self)>) -> Self {
+        let mut exposed = Test::Is(false);
+        for (test, plan) in cases.iter().rev() {
+            let exact = test.clone().select(plan.exposed.clone(), exposed.clone());
+            let is_short = exact.text().len() <= BYTES_MAX / 2;
+            exposed =
+                if is_short { exact } else { at_most(test.clone().and(plan.exposed.clone()).or(exposed)) };
+        }
+        let is_refusal = cases.iter().all(|(_, plan)| plan.is_refusal);
+        let mut rules = Vec::new();
+        for (test, plan) in cases {
+            for mut rule in plan.rules {
+                if let Test::Expression(text) = &test
+                    && !rule.conditions.contains(text)
+                {
+                    rule.conditions.push(text.clone());
+                }
+                rules.push(rule);
+            }
+        }
+        Self { rules, exposed, is_refusal }
+    }
+
+    /// Puts a rule before it that does not end the list.
+    pub fn after(mut self, source: &'a Directive, test: Test, keys: Keys) -> Self {
+        if test != Test::Is(false) {
+            let conditions = Vec::from_iter((test != Test::Is(true)).then(|| test.text().to_owned()));
+            self.rules.insert(0, Rule { source, conditions, keys, target: Target::Nowhere });
+        }
+        self
+    }
+
+    /// Keeps all of its requests from the old nginx.
+    pub fn sealed(mut self) -> Self {
+        for rule in &mut self.rules {
+            if let Target::Gap { exposed, .. } = &mut rule.target {
+                *exposed = Test::Is(true);
+            }
+        }
+        Self { exposed: Test::Is(true), ..self }
+    }
+
+    pub fn is_gap(&self) -> bool {
+        self.rules.iter().all(|rule| matches!(rule.target, Target::Gap { .. }))
+    }
+}
+
+/// A condition that holds wherever this one may.
+pub(super) fn at_most(test: Test) -> Test {
+    match test {
+        Test::Unknown(_) => Test::Is(true),
+        Test::Expression(text) if text.len() > BYTES_MAX => Test::Is(true),
+        test => test,
+    }
+}
+
+/// Text as a TOML string.
+pub(super) fn string(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}
+
+pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    format!("[{}]", items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
+}
+
+/// A list with one item in each line.
+pub(super) fn lines(items: &[String]) -> String {
+    format!("[\n{}]", items.iter().map(|item| format!("    {item},\n")).collect::<String>())
+}

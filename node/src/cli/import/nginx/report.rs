@@ -1,0 +1,112 @@
+//! What became of each directive.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashMap,
+};
+
+use super::{directives, syntax::Directive};
+
+/// What differs for every service.
+const DIFFERENCES: [&str; 6] = [
+    "origins get X-Forwarded-For, -Host and -Proto with the node's own view, and no such fields of the client; also Via, CDN-Loop, \
+     Starling-Request-Id, fields with `_` in their names, every upgrade to WebSocket, and HEAD where nginx would cache a GET",
+    "clients get Via, Age and Cache-Status, the origin's Server and Date, Starling's own error pages, and `private`, `no-store` or \
+     Vary where a rule has read the visitor",
+    "a redirect to a path, or to the origin's own name, has a relative Location; a rewritten target may have other escapes",
+    "doubled slashes are merged only within the prefixes that the server names, and then for the origin too; access rules hold \
+     for every reading of a path, and one with a backslash, a line feed or several `..` gets 400",
+    "a response with Set-Cookie, X-Accel-Expires or CDN-Cache-Control is not stored, and one with X-Accel-Redirect becomes 502",
+    "client_max_body_size, which is 1m by default, checks only a declared length",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Outcome {
+    Unnecessary,
+    /// No translated request meets it.
+    Skipped,
+    Translated,
+    Unsupported,
+}
+
+#[derive(Default)]
+pub(super) struct Report {
+    /// The results by the address of their directive.
+    results: RefCell<HashMap<*const Directive, (Outcome, String)>>,
+    is_muted: Cell<bool>,
+}
+
+impl Report {
+    /// A directive that several requests meet keeps its worst result.
+    pub fn note(&self, directive: &Directive, outcome: Outcome, remark: &str) {
+        if !self.is_muted.get() {
+            let (mut results, result) = (self.results.borrow_mut(), (outcome, remark.to_owned()));
+            let known = results.entry(directive).or_insert(result.clone());
+            *known = result.max(known.clone());
+        }
+    }
+
+    pub fn translated(&self, directive: &Directive) {
+        self.note(directive, Outcome::Translated, "");
+    }
+
+    pub fn differs(&self, directive: &Directive, how: &str) {
+        self.note(directive, Outcome::Translated, how);
+    }
+
+    /// Notes nothing while ways are followed that get no rules.
+    pub fn muted<T>(&self, work: impl FnOnce() -> T) -> T {
+        let former = self.is_muted.replace(true);
+        let result = work();
+        self.is_muted.set(former);
+        result
+    }
+
+    pub fn lines(&self, top: &Directive, http: &Directive) -> Vec<String> {
+        let (mut lines, mut counts) = (Vec::new(), [0; 4]);
+        for directive in &top.block {
+            let outer = match &*directive.name {
+                "stream" | "mail" => Some((Outcome::Unsupported, "Starling serves HTTP")),
+                _ => (http.is("http") && !directive.is("http")).then_some((Outcome::Unnecessary, "")),
+            };
+            self.describe(directive, outer, &mut |directive, outcome, remark| {
+                let word = ["unnecessary", "skipped", "translated", "unsupported"][outcome as usize];
+                let remark = if remark.is_empty() {
+                    String::new()
+                } else {
+                    format!(" ({})", remark.replace(char::is_control, " "))
+                };
+                lines.push(format!("{}: {word}: {directive}{remark}", directive.place()));
+                counts[outcome as usize] += 1;
+            });
+        }
+        lines.extend(DIFFERENCES.map(|difference| format!("differs: {difference}")));
+        let [unnecessary, skipped, translated, unsupported] = counts;
+        lines.push(format!(
+            "{translated} translated, {unnecessary} unnecessary, {unsupported} unsupported, {skipped} skipped"
+        ));
+        lines
+    }
+
+    /// `outer` is the result of an enclosing block that decides for all within it.
+    fn describe(
+        &self,
+        directive: &Directive,
+        outer: Option<(Outcome, &str)>,
+        emit: &mut dyn FnMut(&Directive, Outcome, &str),
+    ) {
+        let results = self.results.borrow();
+        let noted =
+            results.get(&std::ptr::from_ref(directive)).map(|(outcome, remark)| (*outcome, &**remark));
+        let (outcome, remark) = noted.or(outer).unwrap_or_else(|| match directives::harmless(directive) {
+            Some(why) => (Outcome::Unnecessary, why),
+            None if directive.is("http") || directive.is_resolved => (Outcome::Translated, ""),
+            None if directives::is_known(directive) => (Outcome::Skipped, ""),
+            None => (Outcome::Unsupported, directives::advice(directive)),
+        });
+        emit(directive, outcome, remark);
+        let has_directives = directives::is_among(&directive.name, "http server location if limit_except");
+        let inner = (outer.is_some() || !has_directives).then_some((outcome, ""));
+        directive.block.iter().for_each(|line| self.describe(line, inner, emit));
+    }
+}
