@@ -16,6 +16,8 @@ FILES = {
 const DB_NAME = 'site', DB_USER = 'site', DB_PASSWORD = '', DB_HOST = 'localhost:{SOCKET}';
 const WP_HOME = '{SITE}', WP_SITEURL = '{SITE}', WP_DEFAULT_THEME = 'twentytwentyone', DISABLE_WP_CRON = true;
 $table_prefix = 'wp_';
+// Otherwise two first logins race to make these, and one of them loses its session.
+foreach (['AUTH', 'LOGGED_IN', 'NONCE'] as $use) foreach (['_KEY', '_SALT'] as $kind) define($use . $kind, md5($use . $kind));
 // WordPress sends neither requests nor mail.
 $wp_filter['pre_http_request'][10][] = ['function' => fn() => new WP_Error('offline'), 'accepted_args' => 0];
 function wp_mail() {{}}
