@@ -269,10 +269,14 @@ fn listeners<'a>(servers: &[&'a Directive]) -> Result<Vec<Listener<'a>>> {
                 let hosts = name
                     .strip_prefix('.')
                     .map_or(vec![name.clone()], |domain| vec![domain.to_owned(), format!("*{name}")]);
+                // nginx ignores all of a name of which an earlier server has a part.
+                if hosts.iter().any(|host| listener.names.contains_key(host)) {
+                    continue;
+                }
                 for host in
                     hosts.into_iter().filter(|host| host != "_" && is_dns_name(host.trim_start_matches("*.")))
                 {
-                    listener.names.entry(host).or_insert(at);
+                    listener.names.insert(host, at);
                 }
             }
         }

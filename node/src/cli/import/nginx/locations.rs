@@ -230,9 +230,10 @@ impl<'a> Importer<'a> {
             };
             match found {
                 Found::Nothing => self.arrive(State { levels: levels.to_vec(), ..state.clone() }, false),
-                Found::Slash((one, around)) => {
-                    self.arrive(State { uri: Value::of(one.text), ..within(&around, one) }, true)
-                }
+                Found::Slash((one, around)) => self.arrive(
+                    State { uri: Value::of(&one.text[..one.text.len() - 1]), ..within(&around, one) },
+                    true,
+                ),
                 Found::Location((one, around), groups) => {
                     let mut inner = within(&around, one);
                     match one.kind {
@@ -274,7 +275,7 @@ impl<'a> Importer<'a> {
                 [(state.query.equals(""), Value::default())],
                 Value::of("?").then(&state.query),
             );
-            let target = state.uri.escaped().then(&query);
+            let target = state.uri.escaped().then(&Value::of("/")).then(&query);
             self.redirect(block, state, 301, target)
         })
     }

@@ -108,6 +108,10 @@ impl<'a> Importer<'a> {
         let plan = self.preface(plan, &servers);
         let (mut findings, mut rules) = (Findings::default(), Vec::new());
         plan.rules.into_iter().for_each(|rule| self.resolve(rule, &mut findings, &mut rules));
+        // A service without a source is valid only if some rule does more than forbid.
+        if rules.iter().all(|rule| matches!(rule.target, Target::Nowhere)) {
+            rules.extend(Plan::last(servers[0], vec![("respond", "404".to_owned())], Target::Nowhere).rules);
+        }
         let mut text = self.write(name, hosts, &rules, &servers);
         if let Err(error) = config::parse_draft("its rules", &text) {
             let error = error.to_string();

@@ -118,10 +118,7 @@ impl<'a> Importer<'a> {
         state.variables.insert("proxy_host".to_owned(), Value::of(&upstream.name));
         let (host, edits) = self.request_headers(&mut state, module, &upstream.name)?;
         let mut pool = self.pool(&upstream, host, module, &state)?;
-        // Without a path in the URL, nginx only removes the origin's name.
-        let default =
-            is_plain.then(|| replaced.map_or((format!("{start}/"), "/"), |prefix| (start.clone(), prefix)));
-        pool.extend(self.redirects(&mut state, default.filter(|_| module == "proxy"))?);
+        pool.extend(self.redirects(&mut state)?);
         keys.extend(edits);
         keys.extend(self.replacements(&mut state)?);
         let earlier = self.cache(&mut state, &mut keys);
@@ -223,9 +220,19 @@ impl<'a> Importer<'a> {
     }
 
     /// `proxy_redirect`. The node removes the origin's own name without being asked.
-    fn redirects(&self, state: &mut State<'a>, default: Option<(String, &str)>) -> Result<Keys, Fault<'a>> {
-        let (all, default) =
-            (state.inherited("proxy_redirect"), default.map(|(from, to)| format!("{from} {to}")));
+    fn redirects(&self, state: &mut State<'a>) -> Result<Keys, Fault<'a>> {
+        // Inner blocks inherit the default of the outermost `proxy_pass` without variables.
+        let default = state.levels.iter().find_map(|&block| {
+            let pass = block.one("proxy_pass").filter(|pass| !pass.argument(0).contains('$'))?;
+            let url = pass.argument(0);
+            let (_, path) = self.report.muted(|| self.upstream(pass, url)).ok()?;
+            Some(if path.is_empty() {
+                format!("{url}/ /")
+            } else {
+                format!("{url} {}", Location::of(block).text)
+            })
+        });
+        let all = state.inherited("proxy_redirect");
         let mut pairs = Vec::from_iter(
             default
                 .clone()

@@ -8,7 +8,7 @@ use std::{
 use super::{directives, syntax::Directive};
 
 /// What differs for every service.
-const DIFFERENCES: [&str; 6] = [
+const DIFFERENCES: [&str; 7] = [
     "origins get X-Forwarded-For, -Host and -Proto with the node's own view, and no such fields of the client; also Via, CDN-Loop, \
      Starling-Request-Id, fields with `_` in their names, every upgrade to WebSocket, and HEAD where nginx would cache a GET",
     "clients get Via, Age and Cache-Status, the origin's Server and Date, Starling's own error pages, and `private`, `no-store` or \
@@ -18,6 +18,7 @@ const DIFFERENCES: [&str; 6] = [
      for every reading of a path, and one with a backslash, a line feed or several `..` gets 400",
     "a response with Set-Cookie, X-Accel-Expires or CDN-Cache-Control is not stored, and one with X-Accel-Redirect becomes 502",
     "client_max_body_size, which is 1m by default, checks only a declared length",
+    "where the node refuses a request that it would not have served itself, the response lacks the fields of add_header",
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -385,6 +385,16 @@ fn judge(
         {
             "Last-Modified"
         }
+        401 if is_refusal && wanted.status == 401 && (says("  nginx serves") || says("  503 for")) => {
+            "without add_header"
+        }
+        _ if says("under its own name too")
+            && has_control
+            && wanted.status == found.status
+            && found.lines.iter().filter(|line| !line.starts_with("origin x-user")).eq(&wanted.lines) =>
+        {
+            "a copied field"
+        }
         403 if is_by_rule && says("not the error_page") => "without its error page",
         _ if is_cached(wanted) && (found.is_fetched || found.status == wanted.status) => "stored by nginx",
         _ if is_cached(found) && is_through_nginx && wanted.is_fetched => "stored by nginx",
@@ -417,7 +427,9 @@ fn judge(
         {
             "another refusal"
         }
-        _ if says("no file is tried") && wanted.lines.iter().any(|line| line.starts_with("etag")) => {
+        _ if says("no file is tried")
+            && (wanted.status == 405 || wanted.lines.iter().any(|line| line.starts_with("etag"))) =>
+        {
             "a file of the origin"
         }
         _ => return None,

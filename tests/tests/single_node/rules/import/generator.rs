@@ -20,7 +20,7 @@ const GRAMMAR: &[(&str, &str)] = &[
          $request_method | $request_uri | $host | $http_host | $scheme | $https | $remote_addr | $remote_user | $server_name | \
          $query_string | $document_uri | $is_args | $server_protocol | $v%N | $v%N | $w%N | $kind%N | $kind%N | $long%N | $area%N | <rare>",
     ),
-    ("rare", "$invalid_referer | $hosts%N | $request_length | $ssl_early_data | $chained%N | $http_accept"),
+    ("rare", "$invalid_referer | $hosts%N | $pid | $ssl_early_data | $chained%N | $http_accept"),
     ("text", r#"one | "two words" | $1 | $2$1 | <variable> | <variable> | "<variable>-<variable>" | """#),
     (
         "condition",
@@ -100,7 +100,7 @@ const GRAMMAR: &[(&str, &str)] = &[
     ("size", "10 | 1k | 0 | 2m"),
     (
         "referers",
-        r"none blocked server_names | *.example.org | none www.example.org/a ~\.test | blocked example.*",
+        r"none blocked server_names x.example | *.example.org | none www.example.org/a ~\.test | blocked example.*",
     ),
     (
         "response",
