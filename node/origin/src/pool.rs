@@ -107,7 +107,7 @@ impl Pool {
                 keep_alive: settings.keep_alive,
                 s3: settings.s3.clone(),
                 has_host_header: host_header.is_some(),
-                replace_location: settings.replace_location.clone(),
+                replace_location: settings.location_pairs(),
             }));
         }
         let budget = Mutex::new(Budget::new(settings.retry_percent));

@@ -52,8 +52,7 @@ pub(super) struct Redirects {
 
 impl Redirects {
     pub(super) fn of(settings: &PoolSettings) -> Option<Self> {
-        (!settings.follow_redirects.is_empty())
-            .then(|| Self { settings: settings.clone(), pools: Mutex::default() })
+        settings.follows_redirects().then(|| Self { settings: settings.clone(), pools: Mutex::default() })
     }
 
     pub(super) async fn follow(

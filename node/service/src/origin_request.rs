@@ -48,9 +48,7 @@ impl Service {
             Some(Sharing::Checked) if headers.contains_key(redirects::KEEP) => redirects::CHECK,
             _ => "",
         };
-        if !(self.settings.pool.follow_redirects.is_empty()
-            || (purpose.is_empty() && self.fetching.kept.is_empty()))
-        {
+        if self.settings.pool.follows_redirects() && !(purpose.is_empty() && self.fetching.kept.is_empty()) {
             let words = [&*self.fetching.kept, " ", purpose].concat();
             headers.insert(
                 redirects::KEEP,

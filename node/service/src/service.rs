@@ -183,11 +183,11 @@ impl Service {
         rules: Arc<Rules>,
         counted: CounterSlot,
     ) -> Self {
-        let follows = |pool: &PoolSettings| !pool.follow_redirects.is_empty();
         let pools =
             || rules.iter().filter_map(|(_, compiled)| compiled.rule.pool.as_ref()).chain([&settings.pool]);
-        let reads_plus = pools().any(|pool| pool.s3.as_ref().is_some_and(|s3| s3.plus_is_space));
-        let has_aliases = settings.bucket.is_some() || reads_plus || pools().any(follows);
+        let reads_plus = pools().any(|pool| pool.s3.as_ref().is_some_and(|s3| s3.plus_is_space()));
+        let has_aliases =
+            settings.bucket.is_some() || reads_plus || pools().any(PoolSettings::follows_redirects);
         let mark =
             settings.staged.as_ref().map(|staged| format!("@{}", staged.change.id)).unwrap_or_default();
         Self {

@@ -5,7 +5,11 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches};
 
 use super::{
-    Cli, ClusterCommand, Command, access_logs::Layout, client::IF_MATCH, compare, dns, import::cloudflare,
+    Cli, ClusterCommand, Command,
+    access_logs::Layout,
+    client::IF_MATCH,
+    compare, dns,
+    import::{self, cloudflare},
     invites, records, restore, rules, settings,
 };
 
@@ -41,6 +45,9 @@ pub fn main() -> ExitCode {
         (Command::Cluster { command: ClusterCommand::Invite(options) }, Some((_, flags))) => super::finish(
             invites::invite(options, flags.subcommand().map(|(_, flags)| parsed(flags)).unwrap_or_default()),
         ),
+        (Command::Import { command }, Some((_, flags))) => {
+            import::run(&command, &flags.subcommand_matches("nginx").map(parsed).unwrap_or_default()).into()
+        }
         (Command::Rules(options), Some((_, flags))) => super::finish(rules::run(
             options,
             flags.subcommand_matches("test").map(parsed).unwrap_or_default(),
@@ -57,6 +64,7 @@ pub(super) fn command() -> clap::Command {
         .subcommand(records::RecordsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("import", |import| import.subcommand(cloudflare::CloudflareOptions::command()))
+        .mut_subcommand("import", |import| import.mut_subcommand("nginx", import::NginxFlags::augment_args))
         .mut_subcommand("services", records::with_if_match)
         .mut_subcommand("rules", records::with_if_match)
         .mut_subcommand("rules", |rules| rules.mut_subcommand("test", Layout::augment_args))

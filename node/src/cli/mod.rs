@@ -298,9 +298,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Sign(options) => {
             Ok(sign::sign(&options).map(print_line).map_or_else(|error| rules::failed(&error), |()| DONE))
         }
-        Command::Import { command } => {
-            Ok(import::run(&command).map_or_else(|error| rules::failed(&error), |()| DONE))
-        }
+        Command::Import { command } => Ok(import::run(&command, &Default::default())),
         Command::Functions(FunctionsOptions { command: Some(FunctionsCommand::Worker { .. }), .. }) => {
             Ok(functions::run_worker())
         }

@@ -181,8 +181,8 @@ const OF_SECOND_LEVEL: &str = "bandwidth default_ttl_ms every_name grace_ms immu
     query_deny replace shared skip_protection store debian huggingface pypi registry tiles video";
 
 /// The same for keys of other tables, each after the name of its table.
-const NESTED_OF_SECOND_LEVEL: [(&str, &str); 3] =
-    [("cdns", "weight"), ("keys", "salt"), ("s3", "plus_is_space")];
+const NESTED_OF_SECOND_LEVEL: [(&str, &str); 4] =
+    [("cdns", "weight"), ("keys", "salt"), ("s3", "plus_is_space"), ("origin", "replace_location")];
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {

@@ -27,7 +27,7 @@ impl RequestContext {
                     {
                         break key;
                     }
-                    let may_redirect = !service.settings.pool.follow_redirects.is_empty()
+                    let may_redirect = service.settings.pool.follows_redirects()
                         && !reply.headers.contains_key(redirects::FOLLOWED);
                     matches!(reply.status.as_u16(), 400..=405 | 501) || (reply.status == 200 && may_redirect)
                 }

@@ -5,8 +5,9 @@ mod nginx;
 
 use std::path::PathBuf;
 
-use anyhow::Result;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+
+use super::{DONE, rules};
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
@@ -17,17 +18,20 @@ pub enum ImportCommand {
     Nginx {
         /// A whole configuration, or the servers of one site
         file: PathBuf,
-        /// The old nginx, which serves what is not translated: one http:// URL for HTTP, and one https:// URL for HTTPS
-        #[arg(long, value_name = "URL")]
-        fallback: Vec<String>,
-        /// Import the servers of this `listen` address, for all clients [default: the public ones, preferably at 80 and 443]
-        #[arg(long, value_name = "ADDRESS")]
-        listen: Vec<String>,
     },
 }
 
-pub(super) fn run(command: &ImportCommand) -> Result<()> {
-    match command {
-        ImportCommand::Nginx { file, fallback, listen } => nginx::run(file, fallback, listen),
-    }
+// Further flags of `import nginx`. A doc comment would replace the command's summary.
+#[derive(Debug, Default, Args)]
+pub(super) struct NginxFlags {
+    /// The old nginx, which serves what is not translated: one http:// URL for HTTP, and one https:// URL for HTTPS
+    #[arg(long, value_name = "URL")]
+    fallback: Vec<String>,
+    /// Import the servers of this `listen` address, for all clients [default: the public ones, preferably at 80 and 443]
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Vec<String>,
+}
+
+pub(super) fn run(ImportCommand::Nginx { file }: &ImportCommand, flags: &NginxFlags) -> u8 {
+    nginx::run(file, &flags.fallback, &flags.listen).map_or_else(|error| rules::failed(&error), |()| DONE)
 }
