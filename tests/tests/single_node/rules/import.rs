@@ -167,7 +167,7 @@ async fn an_untranslated_line_closes_its_location_or_goes_to_the_fallback() {
         ("a_future_directive on;", 200),
         ("try_files $uri /index.php;", 200),
         ("include blocked.conf;", 503),
-        ("satisfy any; allow 127.0.0.1; deny all; auth_request /absent;", 503),
+        ("satisfy any; allow 127.0.0.1; deny all; auth_request /0/check;", 503),
         ("access_by_lua_block { if x then ngx.exit(403) end }", 503),
         ("if ($remote_addr = $arg_a) { return 403; }", 503),
         ("satisfy any; allow 127.0.0.1; deny all; auth_basic x; auth_basic_user_file absent;", 503),
