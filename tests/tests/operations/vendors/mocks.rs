@@ -1,5 +1,7 @@
 //! The purge APIs of four CDNs, with the limits and refusals that their documents and their users' reports name.
 
+#![allow(clippy::result_large_err, reason = "a refusal is a reply, like a success")]
+
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::{Value, json};

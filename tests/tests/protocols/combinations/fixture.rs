@@ -1,6 +1,13 @@
 //! One node or three with many services, their origin, and connections that stay open.
 
-use std::{cell::RefCell, collections::HashMap, fs, net::SocketAddr, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::HashMap,
+    fs,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use async_compression::tokio::bufread::GzipDecoder;
 use serde_json::{Value, json};
@@ -20,8 +27,13 @@ pub struct Fixture {
     /// The service at position 7 has the name `s7`, and all hosts below `s7.test`.
     pub sites: Arc<Vec<Site>>,
     logs: TempDir,
-    idle: RefCell<HashMap<(&'static str, SocketAddr), Vec<RawConn>>>,
+    idle: RefCell<HashMap<(&'static str, SocketAddr), Vec<Idle>>>,
 }
+
+type Idle = (RawConn, Instant);
+
+/// The admin listener closes a connection after ten idle seconds, and a request sent at that moment would be reset.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 pub enum Nodes {
     One(Box<Node>),
@@ -151,12 +163,12 @@ impl Fixture {
     async fn exchange(&self, from: &'static str, to: SocketAddr, request: &Request) -> Response {
         let mut connection = loop {
             let idle = self.idle.borrow_mut().get_mut(&(from, to)).and_then(Vec::pop);
-            let Some(mut idle) = idle else {
+            let Some((mut idle, _)) = idle.filter(|(_, since)| since.elapsed() < IDLE_MAX) else {
                 let socket = TcpSocket::new_v4().unwrap();
                 socket.bind(SocketAddr::new(from.parse().unwrap(), 0)).unwrap();
                 break RawConn::over(socket.connect(to).await.unwrap(), &to.to_string());
             };
-            // The node closes connections that have been idle for long.
+            // The node may have closed it without notice.
             if futures_util::FutureExt::now_or_never(idle.read_head()).is_none() {
                 break idle;
             }
@@ -169,7 +181,7 @@ impl Fixture {
             trailers: Vec::new(),
         });
         if response.status != 0 && response.header("connection") != Some("close") {
-            self.idle.borrow_mut().entry((from, to)).or_default().push(connection);
+            self.idle.borrow_mut().entry((from, to)).or_default().push((connection, Instant::now()));
         }
         response
     }
