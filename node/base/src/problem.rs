@@ -1,6 +1,6 @@
 //! A state that needs an operator. The status, `doctor`, alerts and the dashboard all show the same [`Problem`].
 //!
-//! A module lists its present problems in a method `diagnosis`, and `docs/problems.md` has a row for each code.
+//! A module lists its present problems in a method `diagnosis`, and `docs/reference/problems.md` has a row for each code.
 
 use std::fmt;
 

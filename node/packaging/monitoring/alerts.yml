@@ -1,4 +1,4 @@
-# Prometheus alert rules for Starling: see docs/monitoring.md. They expect the job `starling`, scraped with
+# Prometheus alert rules for Starling: see docs/reference/monitoring.md. They expect the job `starling`, scraped with
 # `honor_labels: true`. Critical alerts should page. `promtool test rules alerts_test.yml` tests them.
 groups:
   - name: starling-recorded

@@ -1,7 +1,7 @@
 //! The declaration of configuration keys.
 //!
 //! A key is one field in a [`settings!`](crate::settings!) block, beside the code that uses it. The struct's `Default`, the
-//! key in the file, `--set`, the environment variable and the row in `docs/configuration.md` all follow from that field.
+//! key in the file, `--set`, the environment variable and the row in `docs/reference/configuration.md` all follow from that field.
 //!
 //! ```
 //! use std::time::Duration;

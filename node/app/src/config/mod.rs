@@ -16,7 +16,7 @@
 //! | `shown` | the services of the file as the API shows them |
 //! | `outline` | the keys that are set, without their secrets |
 //! | `problem` | error messages |
-//! | `tests/reference` | the generator of `docs/configuration.md` |
+//! | `tests/reference` | the generator of `docs/reference/configuration.md` |
 
 mod aliases;
 mod definition;

@@ -1,7 +1,7 @@
 //! The fields of the access log.
 //!
 //! A field is one row: `"NAME" MEMBER: TYPE, SOURCE => VALUE;`. The row declares the member of [`Record`], fills it,
-//! writes it to the line, and offers it to filters and templates. Its doc comment goes to `docs/logs.md` with
+//! writes it to the line, and offers it to filters and templates. Its doc comment goes to `docs/reference/logs.md` with
 //! `UPDATE_DOCS=1 cargo test --workspace --lib access_log`. A new field goes last, because the order is released.
 //!
 //! The source is `header("name")` for a request header, or an expression in `on_request`, `on_response` or `on_end`.

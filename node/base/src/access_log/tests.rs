@@ -35,7 +35,7 @@ fn a_line_has_the_released_fields_in_their_order() {
 
 #[test]
 fn the_manual_has_the_table_of_fields() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/logs.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/logs.md");
     let (page, head) = (fs::read_to_string(path).unwrap(), "## Fields\n\n");
     let (before, rest) = page.split_once(head).unwrap();
     let (rows, after) = (fields::TABLE_ROWS, rest.split_once("\n\n").unwrap().1);
@@ -43,7 +43,7 @@ fn the_manual_has_the_table_of_fields() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return fs::write(path, expected).unwrap();
     }
-    assert!(page == expected, "docs/logs.md is out of date; run this test with UPDATE_DOCS=1");
+    assert!(page == expected, "docs/reference/logs.md is out of date; run this test with UPDATE_DOCS=1");
 }
 
 #[test]

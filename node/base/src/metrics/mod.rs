@@ -2,7 +2,7 @@
 //!
 //! A metric is one row in its module, usually in `metrics.rs`: a doc comment, which is the help text, the type, and the
 //! full name. `counters!` declares values that the module updates as it works, and `expose!` values that are computed
-//! at each scrape. The module's handle implements [`Collector`]. The table in `docs/monitoring.md` is generated from a
+//! at each scrape. The module's handle implements [`Collector`]. The table in `docs/reference/monitoring.md` is generated from a
 //! scrape by `UPDATE_DOCS=1 cargo test --workspace --test operations monitoring`.
 
 mod aliases;

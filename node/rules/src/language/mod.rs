@@ -1,6 +1,6 @@
 //! Cloudflare's expression language, over any set of fields.
 //!
-//! A [`Field`] names what can be read, and a [`Subject`] supplies the values. `docs/expressions.md` describes the syntax.
+//! A [`Field`] names what can be read, and a [`Subject`] supplies the values. `docs/reference/expressions.md` describes the syntax.
 
 #[cfg(test)]
 mod cases;

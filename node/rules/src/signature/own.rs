@@ -1,4 +1,4 @@
-//! Starling's token: `ID.EXPIRES.PREFIX.MAC`. `docs/signed-urls.md` defines it.
+//! Starling's token: `ID.EXPIRES.PREFIX.MAC`. `docs/reference/signed-urls.md` defines it.
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};

@@ -1,4 +1,4 @@
-//! The commands of `docs/fleet.md`, on three hosts behind firewalls.
+//! The commands of `docs/start/three-machines.md`, on three hosts behind firewalls.
 
 mod identity;
 

@@ -1,4 +1,4 @@
-"""Follows docs/fleet.md, whose ports, DNS records and commands it reads from the page.
+"""Follows docs/start/three-machines.md, whose ports, DNS records and commands it reads from the page.
 
 Each host has its own network, name, /etc and /var/lib, with the package's configuration and a running node. Two scripts stand in
 for sudo and systemctl. The script's own network is the internet, with the origin, a resolver and a certificate authority.
@@ -20,7 +20,7 @@ import threading
 import time
 
 BINARY, DIR, CERT, KEY, LOGS = map(pathlib.Path, sys.argv[1:])
-PAGE = pathlib.Path("docs/fleet.md").read_text()
+PAGE = pathlib.Path("docs/start/three-machines.md").read_text()
 SITE = "www.example.org"
 INTERNET = "203.0.113.1"
 STEPS = re.findall(r"```sh\n# on (\S+)\n(.*?)```", PAGE, re.S)

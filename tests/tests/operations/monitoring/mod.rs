@@ -110,7 +110,7 @@ router_id = "10.0.0.2"
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_export_what_was_released_what_queries_use_and_what_the_manual_lists() {
-    let (usages, path) = (usages(), workspace().join("docs/monitoring.md"));
+    let (usages, path) = (usages(), workspace().join("docs/reference/monitoring.md"));
     let page = fs::read_to_string(&path).expect("the page is there");
     for alert in usages.iter().filter(|one| one.place.starts_with("Starling")) {
         assert!(page.contains(&format!("| `{}` |", alert.place)), "the manual lacks {}", alert.place);
@@ -134,7 +134,7 @@ async fn nodes_export_what_was_released_what_queries_use_and_what_the_manual_lis
     let first = page.lines().zip(expected.lines()).find(|(old, new)| old != new);
     assert!(
         page == expected,
-        "docs/monitoring.md is out of date; run this test with UPDATE_DOCS=1: {first:#?}"
+        "docs/reference/monitoring.md is out of date; run this test with UPDATE_DOCS=1: {first:#?}"
     );
 }
 

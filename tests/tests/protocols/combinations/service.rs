@@ -233,7 +233,7 @@ fn the_generator_knows_every_key_and_preset() {
     FEATURES.keys().for_each(|name| {
         collect("services", &toml::from_str(&alone(name).toml("site", "")).unwrap(), &mut known)
     });
-    let reference = fs::read_to_string(workspace().join("docs/configuration.md")).unwrap();
+    let reference = fs::read_to_string(workspace().join("docs/reference/configuration.md")).unwrap();
     let (mut table, mut keys) = ("", Vec::new());
     for line in reference.lines() {
         let name = line.split('`').nth(1).unwrap_or_default();

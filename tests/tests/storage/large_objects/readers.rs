@@ -1,7 +1,7 @@
 //! Generated readers of a large file: they seek, pause, leave, overlap or ask for the head, while it changes and is purged.
 //!
 //! Each response has the bytes of one version, and none from before a completed purge (P1). It breaks off only if the file
-//! has changed. The origin sends at most 1.1 times what was read, plus the read-ahead of `docs/large-files.md`.
+//! has changed. The origin sends at most 1.1 times what was read, plus the read-ahead of `docs/reference/large-files.md`.
 
 use std::{
     ops::Range,

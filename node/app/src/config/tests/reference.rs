@@ -1,10 +1,10 @@
-//! Generates `docs/configuration.md` from the declarations of the keys. The text above the marker is kept.
+//! Generates `docs/reference/configuration.md` from the declarations of the keys. The text above the marker is kept.
 
 use starling_proto::settings::{Key, Shape};
 
 use crate::config::{schema::SCHEMA, spelling};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 const COMMAND: &str = "UPDATE_DOCS=1 cargo test --workspace --lib config::tests::reference";
 
 #[test]
@@ -23,7 +23,7 @@ fn the_page_is_up_to_date() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return std::fs::write(PAGE, generated).unwrap();
     }
-    assert!(page == generated, "docs/configuration.md is out of date; run `{COMMAND}`");
+    assert!(page == generated, "docs/reference/configuration.md is out of date; run `{COMMAND}`");
 }
 
 /// `seen` holds the earlier tables with their rows, so that the page does not repeat them.
