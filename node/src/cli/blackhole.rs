@@ -16,7 +16,7 @@ const TIMEOUT: Duration = NETWORK_TIMEOUT.saturating_mul(4);
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  starling blackhole 192.0.2.7 --for 30m\n  starling blackhole 192.0.2.7 --end\n  starling blackhole\n\nExit codes: 0 done, 1 refused, or a node announces the prefix without the blackhole, 2 usage."
+    after_help = "Examples:\n  starling blackhole add 192.0.2.7 --for 30m\n  starling blackhole remove 192.0.2.7\n  starling blackhole\n\nExit codes: 0 done, 1 refused, or a node announces the prefix without the blackhole, 2 usage."
 )]
 pub struct BlackholeOptions {
     /// An address in one of `anycast.prefixes`; without it, the blackholes are listed

@@ -71,18 +71,11 @@ pub(super) fn command() -> clap::Command {
         .mut_subcommand("restore", restore::Selection::augment_args)
 }
 
-/// A command that lists things does so with and without the word `list`.
 fn arguments() -> ArgMatches {
-    let (command, mut words) = (command(), Vec::from_iter(std::env::args_os()));
-    if let Some(at) = words.iter().skip(1).position(|word| word == "list")
-        && let Some(noun) =
-            words[1..=at].iter().try_fold(&command, |parent, word| parent.find_subcommand(word))
-        && noun.find_subcommand("list").is_none()
-        && !noun.is_subcommand_required_set()
-        && (noun.has_subcommands()
-            || ["receipts", "routes", "blackhole", "audit", "steering"].contains(&noun.get_name()))
-    {
-        words.remove(at + 1);
+    let (mut command, mut words) = (command(), Vec::from_iter(std::env::args_os()));
+    match words.get(1).and_then(|word| command.find_subcommand(word)) {
+        Some(_) => super::verbs::translate(&command, &mut words),
+        None => command = super::groups::with_grouped_help(command),
     }
     command.get_matches_from(words)
 }

@@ -18,6 +18,7 @@ mod doctor;
 mod entry;
 mod events;
 mod functions;
+mod groups;
 mod import;
 mod input;
 mod invites;
@@ -43,6 +44,7 @@ mod staged;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod verbs;
 mod verdict;
 mod waf;
 mod warm;

@@ -44,10 +44,11 @@ async fn help(path: &[&str]) -> String {
     output.stdout
 }
 
-/// The names under `Commands:` in a help text.
+/// The names under `Commands:` in a help text, or under those of each subject.
 fn commands_in(help: &str) -> Vec<String> {
-    let section = help.split("Commands:\n").nth(1).unwrap_or_default();
-    let lines = section.lines().take_while(|line| !line.trim().is_empty());
+    let help = help.to_lowercase();
+    let sections = help.split("commands:\n").skip(1);
+    let lines = sections.flat_map(|section| section.lines().take_while(|line| !line.trim().is_empty()));
     let named = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     named
         .filter_map(|line| line.split_whitespace().next())
