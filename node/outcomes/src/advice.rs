@@ -67,7 +67,7 @@ impl Advice {
             ),
             StatusUnsaid => (
                 "A response with this status is stored only with a lifetime, and it has none.",
-                "Have the origin send `max-age`, or list the status in `statuses` of a `policy.ttl_override`.",
+                "Have the origin send `max-age`, or add a rule with `ttl` that lists the status in `ttl_statuses`.",
             ),
             FreshnessUnsaid => (
                 "The response has neither a lifetime nor a validator.",

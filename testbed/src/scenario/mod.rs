@@ -1,6 +1,6 @@
 //! Scenarios: text files with a topology, a workload, timed faults and expectations.
 //!
-//! The files are in `testbed/scenarios/`, and `docs/testbed.md` describes their syntax. Every scenario also expects
+//! The files are in `testbed/scenarios/`, and `testbed/USAGE.md` describes their syntax. Every scenario also expects
 //! that the [checker](crate::chaos::checker) finds no violation and that every scheduled fault was injected.
 
 mod check;

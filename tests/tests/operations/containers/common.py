@@ -36,7 +36,7 @@ def until(what: str, observe, expected=True) -> None:
 
 def example(first_line: str) -> str:
     """The block of the manual that begins with this line."""
-    page = (WORKSPACE / "docs/reference/containers.md").read_text()
+    page = (WORKSPACE / "docs/reference/containers.md").read_text() + (PACKAGING / "README.md").read_text()
     return page[page.index(f"\n{first_line}\n") + 1 :].split("```")[0]
 
 

@@ -262,12 +262,13 @@ fn reference(scrape: &str) -> String {
     let comments = |start: &'static str| {
         scrape.lines().filter_map(move |line| line.strip_prefix(start)?.split_once(' '))
     };
-    let mut table = "| metric | labels | type | description |\n| --- | --- | --- | --- |\n".to_owned();
+    let mut table = "| metric | type | description |\n| --- | --- | --- |\n".to_owned();
     for ((name, help), (_, kind)) in comments("# HELP ").zip(comments("# TYPE ")) {
         let series = if kind == "histogram" { format!("{name}_sum") } else { name.to_owned() };
-        let labels: Vec<_> = metrics.labels_of(&series)[0].keys().map(|label| format!("`{label}`")).collect();
+        let labels: Vec<_> = metrics.labels_of(&series)[0].keys().map(String::as_str).collect();
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
         if !help.starts_with("Deprecated") {
-            table += &format!("| `{name}` | {} | {kind} | {help} |\n", labels.join(", "));
+            table += &format!("| `{name}{labels}` | {kind} | {help} |\n");
         }
     }
     table

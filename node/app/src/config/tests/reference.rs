@@ -26,37 +26,61 @@ fn the_page_is_up_to_date() {
     assert!(page == generated, "docs/reference/configuration.md is out of date; run `{COMMAND}`");
 }
 
-/// `seen` holds the earlier tables with their rows, so that the page does not repeat them.
-fn section<'a>(table: &'a Key, blocks: &mut Vec<String>, seen: &mut Vec<(&'a Key, String)>) {
-    let (tables, keys): (Vec<&Key>, Vec<&Key>) =
-        SCHEMA.keys(&table.path).iter().partition(|key| matches!(key.shape, Shape::Table | Shape::Tables));
+/// `seen` holds the earlier tables. One with the same keys is only a row of the table around it.
+fn section<'a>(table: &'a Key, blocks: &mut Vec<String>, seen: &mut Vec<&'a Key>) {
     let level = if table.path.contains('.') { "###" } else { "##" };
     let (open, close) = if table.shape == Shape::Tables { ("[[", "]]") } else { ("[", "]") };
-    blocks.push(format!("{level} `{open}{}{close}`", table.path));
-    let rows: String = keys.iter().copied().map(row).collect();
-    if let Some((same, _)) = seen.iter().find(|(_, earlier)| *earlier == rows) {
-        blocks.extend((same.doc != table.doc).then(|| prose(table.doc)));
-        blocks.push(format!("The keys are those of {}.", link(&same.path)));
-    } else {
-        blocks.push(prose(table.doc));
-        blocks.push(format!("| key | default | value | description |\n| --- | --- | --- | --- |{rows}"));
-        blocks.extend(keys.iter().filter_map(|key| Some(prose(key.doc.split_once("\n\n")?.1))));
-        seen.push((table, rows));
+    blocks.extend([format!("{level} `{open}{}{close}`", table.path), prose(table.doc)]);
+    if twin(table, seen).is_some() {
+        return;
     }
-    for table in tables {
-        section(table, blocks, seen);
+    seen.push(table);
+    let (mut rows, mut inner_blocks) = (String::from_iter(values(table).map(row)), Vec::new());
+    for inner in SCHEMA.keys(&table.path).iter().filter(|key| is_table(key)) {
+        if let Some(same) = twin(inner, seen) {
+            let description = if same.doc == inner.doc { String::new() } else { inner.description() };
+            rows += &format!("\n| `{}` | like {} | {description} |", spelling::name(inner), link(&same.path));
+        } else {
+            section(inner, &mut inner_blocks, seen);
+        }
     }
+    blocks.push(format!("| key | **default**, values | description |\n| --- | --- | --- |{rows}"));
+    blocks.extend(values(table).filter_map(|key| Some(prose(key.doc.split_once("\n\n")?.1))));
+    blocks.extend(inner_blocks);
+}
+
+fn twin<'a>(table: &Key, seen: &[&'a Key]) -> Option<&'a Key> {
+    seen.iter().copied().find(|earlier| values(earlier).map(row).eq(values(table).map(row)))
+}
+
+fn is_table(key: &Key) -> bool {
+    matches!(key.shape, Shape::Table | Shape::Tables)
+}
+
+fn values(table: &Key) -> impl Iterator<Item = &Key> {
+    SCHEMA.keys(&table.path).iter().filter(|key| !is_table(key))
 }
 
 fn row(key: &Key) -> String {
-    let mut description = key.description().replace('|', "\\|");
+    let description = key.description().replace('|', "\\|");
     assert!(!description.is_empty(), "{} has no doc comment", key.path);
-    if let Some(flag) = key.flag {
-        let variable = flag.variable.map(|name| format!(" (`{name}`)")).unwrap_or_default();
-        description = format!("{description} The flag is `--{}`{variable}.", flag.name);
+    let flag = key.flag.map(|flag| format!(", `--{}`", flag.name)).unwrap_or_default();
+    let variable =
+        key.flag.and_then(|flag| flag.variable).map(|name| format!(", `{name}`")).unwrap_or_default();
+    let mut allowed = key.values.trim_start_matches("one of ");
+    if key.default.starts_with('`') {
+        // The default shows the type, so only bounds remain to be said.
+        for kind in ["true or false", "text", "a name", "a time", "a size", "a whole number", "of ", "from "]
+        {
+            allowed = allowed.trim_start_matches(kind).trim_start();
+        }
     }
-    let default = if key.default.is_empty() { "none" } else { &key.default };
-    format!("\n| `{}` | {default} | {} | {description} |", spelling::name(key), key.values)
+    let value = match (&*key.default, allowed) {
+        ("" | "none", _) => allowed.to_owned(),
+        (default, "") => format!("**{default}**"),
+        (default, _) => format!("**{default}**, {allowed}"),
+    };
+    format!("\n| `{}`{flag}{variable} | {value} | {description} |", spelling::name(key))
 }
 
 fn prose(doc: &str) -> String {
