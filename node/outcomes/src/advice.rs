@@ -71,12 +71,11 @@ impl Advice {
             ),
             FreshnessUnsaid => (
                 "The response has neither a lifetime nor a validator.",
-                "Have the origin send `Cache-Control: max-age=600`, or set `policy.default_ttl`, or `ttl` in a \
-                 route or rule.",
+                "Have the origin send `Cache-Control: max-age=600`, or set `default_ttl` or `ttl` in a rule.",
             ),
             NoUse => (
                 "The response is stale at once, and has no `ETag` or `Last-Modified` to revalidate it by.",
-                "Have the origin send a lifetime above 0, or set `ttl` and `ignore_no_cache` in a route or rule.",
+                "Have the origin send a lifetime above 0, or set `ttl` and `ignore_no_cache` in a rule.",
             ),
             TooLarge => ("The body is larger than the store accepts.", "Raise `store.object_bytes_max`."),
             Tags => (
@@ -110,12 +109,12 @@ impl Advice {
             ),
             "stale" | "stale-while-revalidate" => (
                 "The stored response has expired.",
-                "Raise its lifetime at the origin, or with `ttl` in a route or rule. With \
-                 `policy.stale_while_revalidate`, clients do not wait for the origin.",
+                "Raise its lifetime at the origin, or with `ttl` in a rule. With \
+                 `grace` there, clients do not wait for the origin.",
             ),
             "no-cache" => (
                 "The response has `no-cache`, so each request revalidates it.",
-                "Remove `no-cache` at the origin, or set `ttl` and `ignore_no_cache` in a route or rule.",
+                "Remove `no-cache` at the origin, or set `ttl` and `ignore_no_cache` in a rule.",
             ),
             "purged" | "soft-purged" => {
                 ("The stored response was purged.", "The next request fetches it again.")

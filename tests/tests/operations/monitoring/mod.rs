@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fs, path::Path, process::Stdio, sync::Arc};
 use serde_json::json;
 use starling_tests::{
     Cluster, Mesh, Metrics, Node, Reply, Request, Router, TestCa, TestOrigin, free_port, require, send,
-    until, workspace,
+    starling, until, workspace,
 };
 use tokio::{io::AsyncWriteExt, process::Command};
 
@@ -47,7 +47,11 @@ name = "shop"
 hosts = ["shop.test", "waits.test"]
 origins = ["{}"]
 esi = true
+rules = [{{ tags = ["all"] }}]
 steering = {{ cdns = [{{ name = "own" }}, {{ name = "other", cname = "other.test", url = "http://127.0.0.1:{authority}" }}] }}
+[[store.shares]]
+service = "shop"
+percent = 10
 [[logs]]
 url = "http://127.0.0.1:{authority}"
 [[purge_forward]]
@@ -89,6 +93,24 @@ router_id = "10.0.0.2"
             .args(&["--https", "127.0.0.1:0", "--cert", &cert, "--key", &key])
             .start()
             .await;
+        let script = dir.path().join("main.js").display().to_string();
+        fs::write(&script, "export default { fetch: () => new Response() }")
+            .expect("the directory is writable");
+        let (admin, when) = (mesh.node("lon-1").admin_url(), r#"http.request.uri.path eq "/function""#);
+        let set = starling(&[
+            "functions",
+            "set",
+            "main",
+            &script,
+            "--service",
+            "shop",
+            "--when",
+            when,
+            "--admin",
+            &admin,
+        ])
+        .await;
+        assert_eq!(set.code, Some(0), "{set:?}");
         let site = Self { mesh, _router: router, _origin: origin, _dir: dir };
         for target in ["/a", "/a", "/b", "/broken"] {
             site.node().get_with(target, &[("host", "shop.test")]).await;
