@@ -6,7 +6,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Site", "services apply rules lists waf certificates sign"),
     ("Content", "purge receipts warm push deploy functions"),
     ("Diagnostic", "status doctor why requests logs stats top rum ring ready"),
-    ("Access", "login logout team tokens audit"),
+    ("Access", "dashboard team login logout tokens audit"),
     ("Mesh", "node cluster join peers regions settings config reload records backup restore"),
     ("Network", "dns routes drain undrain blackhole steering"),
     ("Migration", "import compare plan"),
