@@ -8,17 +8,16 @@ import { feature } from 'topojson-client';
 process.chdir(fileURLToPath(new URL('.', import.meta.url)));
 const read = (path) => readFileSync(path, 'utf8');
 
-/** The land as an SVG path of horizontal lines, in degrees. The style sheet draws them dotted. */
-function land() {
-  const GRID = 2;
+/** The land as an SVG path of horizontal lines, `grid` degrees apart. The map draws them dotted. */
+function land(grid) {
   const atlas = JSON.parse(read('node_modules/world-atlas/land-110m.json'));
   const rings = feature(atlas, atlas.objects.land).features[0].geometry.coordinates.flat();
   let path = '';
-  for (let latitude = 78.01; latitude > -57; latitude -= GRID) {
+  for (let latitude = 78.01; latitude > -57; latitude -= grid) {
     const crossings = rings.flatMap((ring) => crossingsOf(ring, latitude)).sort((a, b) => a - b);
     for (let at = 0; at < crossings.length; at += 2) {
-      const [first, last] = [Math.ceil(crossings[at] / GRID), Math.floor(crossings[at + 1] / GRID)];
-      if (first <= last) path += `M${first * GRID} ${-Math.round(latitude)}h${(last - first) * GRID + 1}`;
+      const [first, last] = [Math.ceil(crossings[at] / grid), Math.floor(crossings[at + 1] / grid)];
+      if (first <= last) path += `M${first * grid} ${-Math.round(latitude)}h${(last - first) * grid + 0.5}`;
     }
   }
   return path;
@@ -42,10 +41,10 @@ const { outputFiles } = await build({
   jsx: 'automatic',
   jsxImportSource: 'preact',
   target: ['chrome111', 'firefox115', 'safari16.4'],
-  define: { LAND: JSON.stringify(land()) },
+  define: { LAND: JSON.stringify({ 1: land(1), 2: land(2) }) },
 });
-const bundled = Object.entries(JSON.parse(read('package.json')).dependencies);
-const licences = bundled.map(([name, version]) => `${name} ${version}\n\n${read(`node_modules/${name}/LICENSE`)}`);
+const bundled = Object.entries(JSON.parse(read('package-lock.json')).packages).filter(([dir, { dev }]) => dir && !dev);
+const licences = bundled.map(([dir, { version }]) => `${dir.split('/')[1]} ${version}\n\n${read(`${dir}/LICENSE`)}`);
 
 mkdirSync('dist', { recursive: true });
 for (const { path, text } of [...outputFiles, { path: 'dist/LICENSES', text: licences.join('\n\n') }]) {

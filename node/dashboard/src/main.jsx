@@ -6,6 +6,7 @@ import 'uplot/dist/uPlot.min.css';
 import './style/base.css';
 import './style/layout.css';
 import './style/parts.css';
+import './style/site.css';
 import { hasToken, refresh, request, setToken, usePoll, useWarnings } from './api.js';
 import { moment, plural } from './format.js';
 import { failingOrigins, popsOf, problemsOf } from './mesh.js';
@@ -38,7 +39,7 @@ const PAGES = [
   { id: 'visitors', title: 'Visitors', View: Visitors, hasRange: true },
   { id: 'cache', title: 'Cache', View: Cache, hasRange: true },
   { id: 'logs', title: 'Logs', View: Logs },
-  { id: 'services', title: 'Services', View: Services, hasRange: true },
+  { id: 'services', title: 'Sites', View: Services, hasRange: true },
   { id: 'rules', title: 'Rules', View: Rules },
   { id: 'waf', title: 'Firewall', View: Waf },
   { id: 'functions', title: 'Functions', View: Functions },
@@ -121,6 +122,7 @@ function Dashboard({ status }) {
   const { id, title, View, hasRange } = pages.find((page) => page.id === route.page) ?? pages[0];
   const problems = mesh.problems.filter(({ tone }) => tone !== 'info').length;
   const warnings = useWarnings(id);
+  const subject = id === 'services' && (route.name ?? (route.step && 'new'));
   const isGone = Boolean(health.error);
   useEffect(() => {
     document.title = `${problems ? `(${problems}) ` : ''}${title} · Starling`;
@@ -129,7 +131,7 @@ function Dashboard({ status }) {
     if (location.hash) heading.current.focus();
     document.querySelector('nav [aria-current]').scrollIntoView({ inline: 'center' });
     scrollTo(0, 0);
-  }, [id]);
+  }, [id, subject]);
   useEffect(() => (isGone ? refresh : undefined), [isGone]);
   return (
     <div class="frame">
@@ -170,9 +172,15 @@ function Dashboard({ status }) {
         )}
         <div class="bar">
           <h1 ref={heading} tabindex="-1">
-            {title}
+            {subject ? (
+              <>
+                <a href={link(id)}>{title}</a> / {subject}
+              </>
+            ) : (
+              title
+            )}
           </h1>
-          {hasRange && !route.name && <RangePicker route={route} />}
+          {hasRange && !subject && <RangePicker route={route} />}
         </div>
         <div class={isGone ? 'stack outdated' : 'stack'}>
           <Failure error={mesh.error} />

@@ -28,7 +28,7 @@ const CERTIFICATE_COLUMNS = [
     cell: (row) => row.name && <DialogButton label="Remove" subject={row.name} dialog={Remove} {...row} />,
   },
 ];
-const STATES = {
+export const STATES = {
   ordering: { tone: 'info', text: 'being ordered' },
   waiting_for_dns: { tone: 'info', text: 'waiting for DNS' },
   failed: { tone: 'bad', text: 'not issued' },
@@ -74,11 +74,7 @@ export function Certificates({ mesh }) {
           <Table columns={PENDING_COLUMNS} rows={data.pending} rowKey={({ host }) => host} />
         </Card>
       )}
-      <Card
-        title="TLS certificates"
-        note="as this node presents them"
-        actions={<DialogButton label="Upload" kind="primary" dialog={Upload} />}
-      >
+      <Card title="TLS certificates" note="as this node presents them" actions={<UploadButton kind="primary" />}>
         <Table
           columns={CERTIFICATE_COLUMNS}
           rows={byEnd(data?.certificates)}
@@ -102,22 +98,24 @@ export function TimeLeft({ ends_at }) {
   );
 }
 
-export const CertificateFields = ({ required }) => (
-  <>
-    <Field label="Certificate chain (PEM)" name="chain" type="file" required={required} />
-    <Field label="Private key (PEM)" name="key" type="file" hint="Leave it out if the first file contains the key." />
-  </>
-);
+export const UploadButton = (button) => <DialogButton label="Upload certificate" dialog={Upload} {...button} />;
 
-export async function upload({ name, chain, key }) {
+async function upload({ name, chain, key }) {
   const pem = `${await chain.text()}\n${await key.text()}`;
   await request('PUT', pathOf(name.trim()), pem, { type: 'application/x-pem-file' });
 }
 
-const Upload = ({ onClose }) => (
+const Upload = ({ name, onClose }) => (
   <Dialog title="Upload a certificate" action="Send to all nodes" onSubmit={upload} onClose={onClose}>
-    <Field label="Name" name="name" required hint="It replaces an uploaded certificate of the same name." />
-    <CertificateFields required />
+    <Field
+      label="Name"
+      name="name"
+      defaultValue={name}
+      required
+      hint="It replaces an uploaded certificate of the same name."
+    />
+    <Field label="Certificate chain (PEM)" name="chain" type="file" required />
+    <Field label="Private key (PEM)" name="key" type="file" hint="Leave it out if the first file contains the key." />
   </Dialog>
 );
 

@@ -41,7 +41,7 @@ export function Purges({ route, mesh }) {
     <>
       <div class="columns">
         <Card title="New purge">
-          <NewPurge {...mesh} />
+          <NewPurge services={mesh.services} chosen={route.service} />
         </Card>
         <Receipt key={id} pops={mesh.pops} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
       </div>
@@ -67,8 +67,9 @@ async function send(purge) {
   navigate({ id });
 }
 
-function NewPurge({ services = [] }) {
+function NewPurge({ services = [], chosen = '' }) {
   const [kind, setKind] = useState('urls');
+  const [service, setService] = useState(chosen);
   const [unconfirmed, setUnconfirmed] = useState();
   const { label, example, isBroad } = KINDS[kind];
   async function submit({ service, names, soft, preview }) {
@@ -85,12 +86,20 @@ function NewPurge({ services = [] }) {
             </button>
           ))}
         </div>
-        <Field label="Service" as="select" name="service" required={kind !== 'urls'}>
+        <Field
+          label="Service"
+          as="select"
+          name="service"
+          onChange={({ target }) => setService(target.value)}
+          required={kind !== 'urls'}
+        >
           {services.length !== 1 && (
             <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a service'}</option>
           )}
           {services.map(({ name }) => (
-            <option key={name}>{name}</option>
+            <option key={name} selected={name === service}>
+              {name}
+            </option>
           ))}
         </Field>
         {example && (

@@ -1,43 +1,30 @@
-import { useRef, useState } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import { request, usePoll } from '../api.js';
-import { count, plural, some, words } from '../format.js';
+import { count, plural, some } from '../format.js';
 import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
 import { Coverage, FIGURE_COLUMNS } from '../parts/figures.jsx';
-import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
+import { Dialog, DialogButton, useSearch } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link, navigate } from '../route.js';
-import { CertificateFields, upload } from './certificates.jsx';
-import { Check } from './check.jsx';
-import { Releases } from './releases.jsx';
-import { History, Staged, isStaged, pathOf } from './versions.jsx';
+import { isStaged, pathOf } from '../site/definition.js';
+import { Site } from '../site/page.jsx';
+import { schemaOf } from '../site/schema.js';
+import { NewSite } from '../site/setup.jsx';
 
 export function Services({ route, mesh }) {
   const staged = usePoll('v1/staged', 3000).data?.staged ?? [];
-  const { name } = route;
-  if (!name) return <List route={route} mesh={mesh} staged={staged.filter(isStaged)} />;
-  const service = mesh.services?.find((service) => service.name === name);
-  const change = staged.find((change) => change.name === name);
-  return (
-    <>
-      <div class="bar">
-        <h2>
-          <a href={link('services')}>All services</a> / {name}
-        </h2>
-        <span class="muted rest">{service && some(service.hosts)}</span>
-        <a href={link('traffic', { service: name })}>Traffic</a>
-        {service && !mesh.isLimited && <Actions service={service} mesh={mesh} />}
-      </div>
-      {change && <Staged staged={change} />}
-      {service && <Check name={name} version={`${service.etag} ${Boolean(change && isStaged(change))}`} />}
-      <History key={name} name={name} />
-      <Releases key={`bucket ${name}`} name={name} />
-    </>
-  );
+  const { data, error } = usePoll('v1/schema/service', 600_000);
+  const schema = useMemo(() => data && schemaOf(data), [data]);
+  const { name, step } = route;
+  if (!name && !step) return <List route={route} mesh={mesh} staged={staged.filter(isStaged)} />;
+  if (!schema) return <Failure error={error} />;
+  if (!name) return <NewSite mesh={mesh} schema={schema} />;
+  return <Site key={name} {...{ route, mesh, schema }} staged={staged.find((change) => change.name === name)} />;
 }
 
 function List({ route, mesh, staged }) {
   const traffic = useAnalytics(route);
-  const search = useSearch('Name, host or origin');
+  const search = useSearch('Name, domain or origin');
   const figures = new Map(traffic.data?.services.map((service) => [service.name, service]));
   const failing = new Map(mesh.origins.map((origin) => [`${origin.service} ${origin.url}`, origin]));
   const isTroubled = ({ name, origins, problem }) =>
@@ -48,7 +35,7 @@ function List({ route, mesh, staged }) {
     .sort((a, b) => isTroubled(b) - isTroubled(a) || a.name.localeCompare(b.name));
   const columns = [
     {
-      title: 'Service',
+      title: 'Site',
       cell: (service) => <Name {...service} staged={staged.find(({ name }) => name === service.name)} />,
     },
     {
@@ -60,24 +47,31 @@ function List({ route, mesh, staged }) {
     {
       title: 'Actions',
       kind: 'actions',
-      cell: (service) => !mesh.isLimited && <Actions service={service} mesh={mesh} />,
+      cell: (service) =>
+        !mesh.isLimited && (
+          <DialogButton label="Delete" subject={service.name} dialog={Delete} recent={mesh.recent} {...service} />
+        ),
     },
   ];
   const actions = (
     <>
       {search.field}
-      {!mesh.isLimited && <DialogButton label="Add service" kind="primary" dialog={Add} />}
+      {!mesh.isLimited && (
+        <button class="primary" onClick={() => navigate({ step: 'origin' })}>
+          Add site
+        </button>
+      )}
     </>
   );
   return (
     <>
       <Failure error={traffic.error} />
-      <Card title="All services" note={count(mesh.services?.length)} actions={actions}>
+      <Card title="All sites" note={count(mesh.services?.length)} actions={actions}>
         <Table
           columns={columns}
           rows={rows}
           rowKey={({ name }) => name}
-          empty={search.isSet ? 'No service matches.' : 'There is no service yet.'}
+          empty={search.isSet ? 'No site matches.' : 'There is no site yet.'}
         />
       </Card>
       {traffic.data && <Coverage {...traffic.data.coverage} />}
@@ -105,96 +99,6 @@ const Origin = ({ url, failure }) => (
     {failure && <small class="toned bad">{failure.cause}</small>}
   </div>
 );
-
-/** The API shows the definition only of a service that was set at run time, and only to a token that may change it. */
-const Actions = ({ service, mesh: { recent, pops } }) => (
-  <>
-    {service.definition && <DialogButton label="Edit" subject={service.name} dialog={Edit} pops={pops} {...service} />}
-    <DialogButton label="Delete" subject={service.name} dialog={Delete} recent={recent} {...service} />
-  </>
-);
-
-function Add({ onClose }) {
-  // If only the certificate is refused, the next attempt replaces the service that this dialog created.
-  const created = useRef();
-  async function add(fields) {
-    const name = fields.name.trim();
-    const service = { name, hosts: words(fields.hosts), origins: words(fields.origins) };
-    await (created.current === name ? request('PUT', pathOf(name), service) : request('POST', 'v1/services', service));
-    created.current = name;
-    if (!fields.chain.name && !fields.key.name) return;
-    await upload(fields).catch((error) => {
-      throw new Error(`The service is added, but not its certificate: ${error.message}`);
-    });
-  }
-  return (
-    <Dialog title="Add a service" action="Add to all nodes" onSubmit={add} onClose={onClose}>
-      <Field label="Name" name="name" required placeholder="shop" />
-      <Field label="Hosts" name="hosts" required placeholder="example.org, www.example.org" />
-      <Field label="Origins" name="origins" required placeholder="https://origin.example.org" />
-      <p class="muted">A certificate is optional. Nodes with an [acme] section order one by themselves.</p>
-      <CertificateFields />
-    </Dialog>
-  );
-}
-
-function Edit({ name, definition, etag: opened, pops, onClose }) {
-  const [pop, setPop] = useState('');
-  // The version that somebody else has saved meanwhile. Once it is shown, the next save may replace it.
-  const [newer, setNewer] = useState();
-  async function save({ definition }) {
-    const etag = newer?.etag ?? opened;
-    try {
-      if (!pop) return await request('PUT', pathOf(name), definition, { type: 'application/toml', etag });
-      await request('POST', `${pathOf(name)}/staged`, { definition, pop }, { etag });
-    } catch (error) {
-      if (error.status !== 412) throw error;
-      setNewer(await request('GET', pathOf(name)));
-      throw new Error(`Nothing was saved, because somebody else has changed ${name} meanwhile.`);
-    }
-    navigate({ name });
-  }
-  return (
-    <Dialog
-      title={`Edit ${name}`}
-      action={pop ? `Stage on ${pop}` : 'Save on all nodes'}
-      onSubmit={save}
-      onClose={onClose}
-    >
-      <Field
-        label="Definition"
-        as="textarea"
-        name="definition"
-        rows="14"
-        defaultValue={definition}
-        hint="This is one [[services]] table in TOML. A change of the cache key turns stored objects into misses."
-      />
-      {newer && (
-        <Field
-          label="Conflicting version"
-          as="textarea"
-          rows="8"
-          readOnly
-          value={newer.definition ?? newer.file_definition}
-          hint="This is in effect now. Copy what should stay into your text, because the next save replaces it."
-        />
-      )}
-      {pops.length > 1 && (
-        <Field
-          label="Where"
-          as="select"
-          onChange={(event) => setPop(event.target.value)}
-          hint="A staged change goes to all nodes later, unless the errors of its PoP rise."
-        >
-          <option value="">All nodes at once</option>
-          {pops.map(({ id }) => (
-            <option value={id}>First on {id}</option>
-          ))}
-        </Field>
-      )}
-    </Dialog>
-  );
-}
 
 function Delete({ name, hosts, source, etag, recent, onClose }) {
   const requests = recent?.services.find((service) => service.name === name)?.requests;

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import { request, usePoll } from '../api.js';
 import { count, moment, plural } from '../format.js';
 import { Badge, Card, Failure, Missing, Table } from '../parts/basics.jsx';
-import { Dialog, DialogButton, useSearch } from '../parts/forms.jsx';
+import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
 
 const PARTS = ['parameter', 'cookie', 'header'];
 
@@ -22,6 +22,12 @@ const EXCLUSION_COLUMNS = [
   { title: 'Rules', kind: 'long', cell: ({ exclusion }) => rulesOf(exclusion) },
 ];
 
+const SET_COLUMNS = [
+  { title: 'Set', cell: ({ name, problem }) => [<b>{name}</b>, problem && <small class="toned bad">{problem}</small>] },
+  { title: 'Version', cell: ({ version }) => version ?? '–' },
+  { title: 'Rules', kind: 'number', cell: ({ rules }) => count(rules) },
+];
+
 export function Waf({ mesh }) {
   const report = usePoll('v1/waf', 10_000);
   const isUsed = report.data?.services.length > 0;
@@ -30,7 +36,16 @@ export function Waf({ mesh }) {
   const [change, setChange] = useState();
   const search = useSearch('Service, path, rule or client');
   if (!report.data) return <Failure error={report.error} />;
-  if (!isUsed) return <p class="empty">No service has a firewall. Its definition turns one on with [waf].</p>;
+  const sets = (
+    <Card
+      title="Rule sets"
+      note="A site turns its firewall on under Security."
+      actions={!mesh.isLimited && <DialogButton label="Upload rule set" dialog={Upload} />}
+    >
+      <Table columns={SET_COLUMNS} rows={report.data.sets} empty="The mesh has no rule set yet." />
+    </Card>
+  );
+  if (!isUsed) return sets;
   const action = (label, dialog, isOffered) => ({
     title: 'Actions',
     kind: 'actions',
@@ -80,7 +95,28 @@ export function Waf({ mesh }) {
           empty="There is no exclusion yet."
         />
       </Card>
+      {sets}
     </>
+  );
+}
+
+function Upload({ onClose }) {
+  const upload = ({ name, archive }) =>
+    request('PUT', `v1/waf/rules/${encodeURIComponent(name.trim())}`, archive, {
+      type: 'application/gzip',
+      timeout: 90_000,
+    });
+  return (
+    <Dialog title="Upload a rule set" action="Send to all nodes" onSubmit={upload} onClose={onClose}>
+      <Field label="Name" name="name" required defaultValue="crs" hint="It replaces a set of the same name." />
+      <Field
+        label="Archive"
+        name="archive"
+        type="file"
+        required
+        hint="A release of the OWASP Core Rule Set, as .tar.gz."
+      />
+    </Dialog>
   );
 }
 

@@ -39,6 +39,19 @@ export const Author = ({ kind, name, user }) => (
   </>
 );
 
+const DIFF_TONES = { '+': 'toned good', '-': 'toned bad', '@': 'muted' };
+
+export const Diff = ({ text }) =>
+  text ? (
+    <pre class="diff" tabindex="0">
+      {text.split('\n').map((line) => (
+        <div class={DIFF_TONES[line[0]]}>{line}</div>
+      ))}
+    </pre>
+  ) : (
+    <p class="empty">Nothing differs.</p>
+  );
+
 export const Meter = ({ ratio, children }) => (
   <span class="meter">
     {children}
@@ -49,13 +62,13 @@ export const Meter = ({ ratio, children }) => (
 );
 
 /** A column has a `title`, a `cell` function and a `kind`, which is its class. `rows` is absent while it loads. */
-export function Table({ columns, rows, rowKey, empty, pageSize = 50 }) {
+export function Table({ columns, rows, rowKey, empty, pageSize = 50, isWide = columns.length > 4 }) {
   const [shown, setShown] = useState(pageSize);
   if (!rows?.length) return <p class="empty">{rows ? empty : 'Loading…'}</p>;
   return (
     <>
       <div class="scroll">
-        <table class={columns.length > 4 ? 'wide' : undefined}>
+        <table class={isWide ? 'wide' : undefined}>
           <thead>
             <tr>
               {columns.map(({ title, kind }) => (
@@ -77,7 +90,7 @@ export function Table({ columns, rows, rowKey, empty, pageSize = 50 }) {
         </table>
       </div>
       {rows.length > shown && (
-        <button class="plain more" onClick={() => setShown(shown + 50)}>
+        <button type="button" class="plain more" onClick={() => setShown(shown + 50)}>
           Show more ({count(rows.length - shown)} left)
         </button>
       )}

@@ -1,15 +1,16 @@
 // Forms and dialogs. A refusal of the node is shown in the form, which keeps what was typed.
 
+import { createPortal } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { refresh } from '../api.js';
 import { navigate } from '../route.js';
 import { Failure } from './basics.jsx';
 
-export function Form({ action, isDangerous, onSubmit, onCancel, children }) {
+export function Form({ action, isDangerous, onSubmit, onCancel, onBack, children }) {
   const [{ isBusy, error }, setState] = useState({});
   async function submit(event) {
     event.preventDefault();
-    if (isBusy) return;
+    if (isBusy || !action) return;
     setState({ isBusy: true });
     try {
       await onSubmit(Object.fromEntries(new FormData(event.currentTarget)));
@@ -24,13 +25,22 @@ export function Form({ action, isDangerous, onSubmit, onCancel, children }) {
       {children}
       <Failure error={error} />
       <footer>
+        {onBack && (
+          <button type="button" class="back" onClick={() => (setState({}), onBack())}>
+            Back
+          </button>
+        )}
         {onCancel && (
           <button type="button" onClick={onCancel} autofocus={isDangerous}>
             {action ? 'Cancel' : 'Close'}
           </button>
         )}
         {action && (
-          <button class={isDangerous ? 'danger' : 'primary'} aria-disabled={Boolean(isBusy)}>
+          <button
+            class={isDangerous ? 'danger' : 'primary'}
+            aria-disabled={Boolean(isBusy)}
+            onClick={ignoreDoubleClick}
+          >
             {isBusy ? 'Working…' : action}
           </button>
         )}
@@ -39,16 +49,27 @@ export function Form({ action, isDangerous, onSubmit, onCancel, children }) {
   );
 }
 
+/** Its second half would confirm the next step unseen. */
+const ignoreDoubleClick = (event) => event.detail > 1 && event.preventDefault();
+
+/** `onSubmit` returns this if its dialog has another step. */
+export const STAY_OPEN = Symbol();
+
 /** A modal form. The browser keeps the focus inside, closes it on Escape, and gives the focus back. */
-export function Dialog({ title, onSubmit, onClose, ...form }) {
+export function Dialog({ title, isWide, onSubmit, onClose, ...form }) {
   const dialog = useRef();
   useLayoutEffect(() => dialog.current.showModal(), []);
   const close = () => dialog.current?.close();
-  return (
-    <dialog ref={dialog} class="card" aria-label={title} onClose={() => onClose()}>
+  return createPortal(
+    <dialog ref={dialog} class={isWide ? 'card large' : 'card'} aria-label={title} onClose={() => onClose()}>
       <h2>{title}</h2>
-      <Form {...form} onSubmit={(fields) => onSubmit(fields).then(close)} onCancel={close} />
-    </dialog>
+      <Form
+        {...form}
+        onSubmit={(fields) => onSubmit(fields).then((result) => result === STAY_OPEN || close())}
+        onCancel={close}
+      />
+    </dialog>,
+    document.body,
   );
 }
 
@@ -59,7 +80,7 @@ export function DialogButton({ label, subject, kind, dialog: Content, ...propert
   const show = () => setOpen(<Content {...properties} onClose={() => setOpen()} />);
   return (
     <>
-      <button class={kind} aria-label={subject && `${label} ${subject}`} onClick={show}>
+      <button type="button" class={kind} aria-label={subject && `${label} ${subject}`} onClick={show}>
         {label}
       </button>
       {open}
@@ -70,7 +91,7 @@ export function DialogButton({ label, subject, kind, dialog: Content, ...propert
 export function Field({ label, hint, as: Control = 'input', ...attributes }) {
   const id = useId();
   return (
-    <div class="field">
+    <div class={attributes.type === 'checkbox' ? 'field switch' : 'field'}>
       <label for={id}>{label}</label>
       <Control
         id={id}

@@ -4,7 +4,7 @@ import { useEffect, useState } from 'preact/hooks';
 import { request } from '../api.js';
 import { plural, some } from '../format.js';
 import { Badge, Card, Failure, Missing, Prose, Table } from '../parts/basics.jsx';
-import { pathOf } from './versions.jsx';
+import { pathOf } from './definition.js';
 
 const TONES = { failed: 'bad', waiting: 'info', warning: 'warn', passed: 'good', unchecked: 'info' };
 
@@ -51,14 +51,7 @@ export function Check({ name, version }) {
       }
     >
       <Failure error={error} />
-      {!error && <Table columns={COLUMNS} rows={data?.results} empty="No host was requested." />}
-      {data?.pending
-        .filter(({ records }) => records.length > 0)
-        .map(({ host, records }) => (
-          <div class="notice info">
-            {host} is waiting for DNS. Add these records:<pre>{records.join('\n')}</pre>
-          </div>
-        ))}
+      {!error && <Table isWide columns={COLUMNS} rows={data?.results} empty="No host was requested." />}
       {data && <Missing nodes={data.missing} />}
     </Card>
   );

@@ -8,8 +8,6 @@ import { Dialog, DialogButton } from '../parts/forms.jsx';
 export function Releases({ name }) {
   const path = `v1/buckets/${encodeURIComponent(name)}`;
   const { data, error } = usePoll(path, 5000);
-  // The service has no bucket.
-  if (error?.status === 404 || !(data || error)) return null;
   const columns = [
     {
       title: 'Release',

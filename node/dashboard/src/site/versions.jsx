@@ -2,8 +2,9 @@
 
 import { query, request, usePoll } from '../api.js';
 import { count, moment, percent, some } from '../format.js';
-import { Author, Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Author, Badge, Card, Diff, Failure, Table } from '../parts/basics.jsx';
 import { Dialog, DialogButton } from '../parts/forms.jsx';
+import { isStaged, pathOf } from './definition.js';
 
 const TONES = { running: 'info', waiting: 'warn', promoted: 'good', undone: 'bad' };
 const share = (name) => (row) => percent(row[name] / row.requests);
@@ -14,10 +15,7 @@ const COUNT_COLUMNS = [
   { title: '4xx', kind: 'number', cell: share('client_errors') },
 ];
 
-export const pathOf = (name) => `v1/services/${encodeURIComponent(name)}`;
-export const isStaged = ({ state }) => state === 'running' || state === 'waiting';
-
-export function History({ name }) {
+export function History({ name, site }) {
   const { data, error } = usePoll(`${pathOf(name)}/history`, 5000);
   const versions = data?.versions;
   // Only a token that may change the service sees its definitions.
@@ -40,7 +38,7 @@ export function History({ name }) {
             label="Roll back"
             subject={`to version ${version}`}
             dialog={RollBack}
-            {...{ name, current, version }}
+            {...{ name, current: site?.version ?? current, etag: site?.etag, version }}
           />
         )}
       </>
@@ -70,13 +68,13 @@ export function History({ name }) {
   );
 }
 
-export function Staged({ staged }) {
+export function Staged({ staged, mayEnd }) {
   const { name, region, pop, state, reason, author, started_at, promote_at, baseline, observed, missing } = staged;
   const rows = [
     { period: 'Before the change', ...baseline },
     { period: 'With the change', ...observed },
   ];
-  const actions = isStaged(staged) && (
+  const actions = mayEnd && isStaged(staged) && (
     <>
       <DialogButton label="Abort" dialog={End} name={name} verb="abort" />
       <DialogButton label="Promote" kind="primary" dialog={End} name={name} verb="promote" />
@@ -102,36 +100,28 @@ export function Staged({ staged }) {
   );
 }
 
-function Diff({ name, from, to }) {
+function Between({ name, from, to }) {
   const range = query({ from: from?.toString(), to: `${to}` });
   const { data, error } = usePoll(`${pathOf(name)}/diff?${range}`, 60_000);
-  const tones = { '+': 'toned good', '-': 'toned bad', '@': 'muted' };
-  if (!data?.diff)
-    return error ? <Failure error={error} /> : <p class="empty">{data ? 'Nothing differs.' : 'Loading…'}</p>;
-  return (
-    <pre class="diff" tabindex="0">
-      {data.diff.split('\n').map((line) => (
-        <div class={tones[line[0]]}>{line}</div>
-      ))}
-    </pre>
-  );
+  if (data) return <Diff text={data.diff} />;
+  return error ? <Failure error={error} /> : <p class="empty">Loading…</p>;
 }
 
 const Changes = ({ onClose, ...range }) => (
   <Dialog title={`From version ${range.from} to ${range.to}`} onClose={onClose}>
-    <Diff {...range} />
+    <Between {...range} />
   </Dialog>
 );
 
-const RollBack = ({ name, current, version, onClose }) => (
+const RollBack = ({ name, current, etag, version, onClose }) => (
   <Dialog
     title={`Return ${name} to version ${version}?`}
     action="Roll back on all nodes"
     isDangerous
-    onSubmit={() => request('POST', `${pathOf(name)}/rollback`, { version })}
+    onSubmit={() => request('POST', `${pathOf(name)}/rollback`, { version }, { etag })}
     onClose={onClose}
   >
-    <Diff name={name} from={current} to={version} />
+    <Between name={name} from={current} to={version} />
   </Dialog>
 );
 
@@ -143,6 +133,6 @@ const End = ({ name, verb, onClose }) => (
     onSubmit={() => request('POST', `${pathOf(name)}/staged/${verb}`, {})}
     onClose={onClose}
   >
-    <Diff name={name} to="staged" />
+    <Between name={name} to="staged" />
   </Dialog>
 );

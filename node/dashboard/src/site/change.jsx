@@ -1,0 +1,129 @@
+// The one dialog through which a site changes: a form, then the difference, then the commit.
+
+import { useEffect, useState } from 'preact/hooks';
+import { request } from '../api.js';
+import { Diff, Failure, Prose } from '../parts/basics.jsx';
+import { Dialog, DialogButton, Field, STAY_OPEN } from '../parts/forms.jsx';
+import { isStaged, load, preview, save } from './definition.js';
+import { parse, patch } from './toml.js';
+import { merge } from './values.js';
+
+export const ChangeButton = (properties) => <DialogButton dialog={Change} {...properties} />;
+
+/**
+ * `form(draft, setDraft)` edits a draft that begins as `initial`, and `edit(config, draft)` returns the new values, or
+ * the new text. A `site` that is only a name is read at each review, for edits that suit any version.
+ */
+export function Change({ site, title, initial, form, edit, note, onSaved, onClose }) {
+  const [draft, setDraft] = useState(initial);
+  const [review, setReview] = useState();
+  const [pop, setPop] = useState('');
+  const [error, setError] = useState();
+  async function prepare(isRepeated) {
+    const next = await reviewOf(site, (config) => edit(config, draft));
+    setReview({ ...next, isMerged: isRepeated || next.isMerged });
+    if (next.unstageable) setPop('');
+    return STAY_OPEN;
+  }
+  async function commit() {
+    try {
+      if (!review.staged && (await stagedOf(review.base))) return await prepare();
+      await save(review.base, review.text, pop);
+      onSaved?.();
+    } catch (error) {
+      if (error.status !== 412) throw error;
+      return prepare(true);
+    }
+  }
+  useEffect(() => void (form || prepare().catch(setError)), []);
+  const step = review
+    ? {
+        action: review.diff && (pop ? `Stage on ${pop}` : 'Save on all nodes'),
+        onSubmit: commit,
+        onBack: form && (() => setReview()),
+      }
+    : { action: form && 'Review', onSubmit: () => prepare() };
+  return (
+    <Dialog title={title} isWide onClose={onClose} {...step}>
+      {note && <p class="muted">{note}</p>}
+      {review ? <Review {...review} pop={pop} setPop={setPop} /> : form?.(draft, setDraft)}
+      {!form && !review && (error ? <Failure error={error} /> : <p class="empty">Checking the change…</p>)}
+    </Dialog>
+  );
+}
+
+/** Applies the edit to the version that the form showed, and merges that with the current one. */
+async function reviewOf(site, edit) {
+  const opened = site.name ? site : await load(site);
+  const base = site.etag ? await load(site.name) : opened;
+  const [before, isMerged] = [parse(opened.text), base.etag !== opened.etag];
+  const edited = edit(before);
+  let text = typeof edited === 'string' ? edited : patch(opened.text, edited);
+  if (isMerged) text = patch(base.text, merge(before, parse(text), parse(base.text)));
+  const [result, staged] = await Promise.all([preview(base, text), stagedOf(base)]);
+  return { ...result, base, text, isMerged, staged };
+}
+
+const stagedOf = async ({ name }) =>
+  (await request('GET', 'v1/staged')).staged.find((change) => change.name === name && isStaged(change));
+
+function Review({ base, diff, warnings = [], pops, unstageable, isMerged, staged, pop, setPop }) {
+  const notices = [
+    isMerged && 'Somebody else has changed this site meanwhile. Their change stays, and yours is not saved yet.',
+    base.source === 'file' && 'From this change on, the nodes ignore what their files say about this site.',
+    ...warnings,
+  ];
+  const reason = unstageable?.replace(/^service \S+ (.)(.*)/, (_, first, rest) => `${first.toUpperCase()}${rest}.`);
+  return (
+    <>
+      {notices.filter(Boolean).map((text) => (
+        <p class="notice warn" role="alert">
+          <Prose text={text} />
+        </p>
+      ))}
+      <Diff text={diff} />
+      {diff && staged && !pop && (
+        <Field
+          type="checkbox"
+          required
+          label={`Discard the change that is staged on ${staged.pop}`}
+          hint="To keep it, wait for its promotion, or promote it first."
+        />
+      )}
+      {diff && base.etag && pops.length > 1 && (
+        <Field
+          label="Where"
+          as="select"
+          value={pop}
+          disabled={Boolean(unstageable)}
+          onChange={({ target }) => setPop(target.value)}
+          hint={
+            <Prose
+              text={
+                reason ?? 'A staged change goes to all nodes after five minutes, unless the errors of its PoP rise.'
+              }
+            />
+          }
+        >
+          <option value="">All nodes at once</option>
+          {pops.map((id) => (
+            <option value={id}>First on {id}</option>
+          ))}
+        </Field>
+      )}
+    </>
+  );
+}
+
+export const TomlButton = ({ site }) => (
+  <ChangeButton
+    label="Edit TOML"
+    title={`The definition of ${site.name}`}
+    site={site}
+    initial={site.text}
+    edit={(_, text) => text}
+    form={(text, setText) => (
+      <Field label="Definition" as="textarea" rows="22" value={text} onInput={({ target }) => setText(target.value)} />
+    )}
+  />
+);

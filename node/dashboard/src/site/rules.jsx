@@ -1,0 +1,123 @@
+// The rules of a site, and forms for the usual ones.
+
+import { query, usePoll } from '../api.js';
+import { count } from '../format.js';
+import { Card, Table } from '../parts/basics.jsx';
+import { ChangeButton } from './change.jsx';
+import { Condition, ConditionFields, expressionOf, rowsOf } from './conditions.jsx';
+import { Fields } from './fields.jsx';
+import { describe, keysOf, read } from './schema.js';
+import { listOf } from './values.js';
+
+const PREFIX = 'Path starts with';
+
+/** How each form begins: with this test, these values, and the fields in `names`, of which the first is required. */
+const KINDS = {
+  cache: { label: 'Cache a path', test: PREFIX, names: ['ttl', 'browser_ttl'] },
+  bypass: { label: 'Never cache a path', test: PREFIX, rule: { bypass: true } },
+  redirect: {
+    label: 'Add redirect',
+    test: 'Path is',
+    names: ['redirect', 'redirect_status'],
+    note: 'The target is a path or a URL. In https://www.example.org{uri}, {uri} stands for the requested path and query.',
+  },
+  header: { label: 'Set a header', rule: { response_headers: [{}] } },
+  rewrite: { label: 'Rewrite a path', test: 'Path is', names: ['rewrite'] },
+  limit: { label: 'Limit the rate', test: PREFIX, names: ['limit'], rule: { limit: { requests: 60, per: '1m' } } },
+  refuse: { label: 'Refuse requests', test: PREFIX, rule: { respond: 403 } },
+  challenge: { label: 'Challenge bots', test: PREFIX, rule: { challenge: 'misses' } },
+  other: { label: 'Other rule', test: PREFIX },
+};
+
+export function withRules(config, edit) {
+  const rules = edit(listOf(config.rules));
+  return { ...config, rules: rules.length ? rules : undefined };
+}
+
+/** With `having`, it lists only the rules with one of these keys. */
+export function SiteRules({ site, title, note, kinds, having, except, empty }) {
+  const report = usePoll(`v1/rules?${query({ service: site.name })}`, 5000).data;
+  const all = listOf(site.config.rules).map((rule, at) => ({
+    rule,
+    at,
+    name: rule.name ?? `rules[${at}]`,
+    keys: keysOf(site.schema.rules, rule).filter(({ name }) => name !== 'when' && name !== 'name'),
+  }));
+  const rows = all.filter(
+    ({ rule, keys }) => !except?.(rule) && (!having || keys.some(({ name }) => having.includes(name))),
+  );
+  const matches = (name) => report?.rules.find((rule) => rule.service === site.name && rule.name === name)?.matches;
+  const columns = [
+    { title: 'Rule', cell: ({ rule, at }) => <b>{rule.name ?? `Rule ${at + 1}`}</b> },
+    { title: 'When', kind: 'long', cell: ({ rule }) => <Condition when={rule.when} /> },
+    {
+      title: 'Then',
+      kind: 'long',
+      cell: ({ rule, keys }) => keys.map((key) => <Action of={key} value={read(rule, key)} />),
+    },
+    { title: 'Matches', kind: 'number', cell: ({ name }) => count(matches(name)) },
+    { title: 'Actions', kind: 'actions', cell: (row) => <Actions site={site} canMove={!having} {...row} /> },
+  ];
+  const actions = kinds.map((kind, at) => (
+    <RuleButton
+      site={site}
+      at={all.length}
+      title={KINDS[kind].label}
+      kind={at ? undefined : 'primary'}
+      {...KINDS[kind]}
+    />
+  ));
+  return (
+    <Card title={title} note={note} actions={actions}>
+      <Table columns={columns} rows={rows} empty={empty} />
+    </Card>
+  );
+}
+
+const Action = ({ of: key, value }) => (
+  <div class="brief">
+    {key.label} {value !== true && <code>{describe(key, value)}</code>}
+  </div>
+);
+
+function Actions({ site, rule, at, canMove }) {
+  const subject = `rule ${rule.name ?? at + 1}`;
+  const button = (label, title, edit) => (
+    <ChangeButton {...{ site, label, subject, title }} edit={(config) => withRules(config, edit)} />
+  );
+  return (
+    <>
+      {canMove &&
+        at > 0 &&
+        button('Move up', `Run ${subject} earlier?`, (all) => all.toSpliced(at - 1, 2, all[at], all[at - 1]))}
+      <RuleButton label="Edit" title={`Edit ${subject}`} {...{ site, subject, rule, at }} />
+      {button('Remove', `Remove ${subject}?`, (all) => all.toSpliced(at, 1))}
+    </>
+  );
+}
+
+function RuleButton({ site, at, test, names = [], rule: { when, ...rule } = {}, ...button }) {
+  const table = { keys: site.schema.rules.keys.filter(({ name }) => name !== 'when') };
+  return (
+    <ChangeButton
+      {...button}
+      site={site}
+      initial={{ rule, rows: test ? [{ test, value: '' }] : rowsOf(when) }}
+      edit={(config, { rule, rows }) =>
+        withRules(config, (all) => all.toSpliced(at, 1, { name: rule.name, when: expressionOf(rows), ...rule }))
+      }
+      form={({ rule, rows }, setDraft) => (
+        <>
+          <ConditionFields rows={rows} onChange={(rows) => setDraft({ rule, rows })} />
+          <Fields
+            table={table}
+            value={rule}
+            names={names}
+            needed={names.slice(0, 1)}
+            onChange={(rule) => setDraft({ rule, rows })}
+          />
+        </>
+      )}
+    />
+  );
+}

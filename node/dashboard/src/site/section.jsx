@@ -1,0 +1,53 @@
+// A card with the keys of one table of a definition, and the buttons that change them.
+
+import { Badge, Card, Prose } from '../parts/basics.jsx';
+import { ChangeButton } from './change.jsx';
+import { Fields } from './fields.jsx';
+import { describe, keysOf, read, write } from './schema.js';
+
+/** Without a `path`, `names` are keys of the site itself. `choices` limits text keys to what the mesh has. */
+export function Section({ site, title, path = '', names, about, choices = {}, children }) {
+  const key = site.schema[path];
+  const own = key.keys.filter(({ name }) => path || names.includes(name));
+  const table = { keys: own.map((one) => ({ ...one, choices: choices[one.name] ?? one.choices })) };
+  const value = path ? read(site.config, key) : site.config;
+  const isOptional = key.fallback === 'off';
+  const isOff = isOptional && !value;
+  const button = { site, subject: title, edit: (config, draft) => (path ? write(config, key, draft) : draft) };
+  const actions = (
+    <>
+      {isOptional && value && <ChangeButton {...button} label="Turn off" title={`${title}: turn off?`} />}
+      <ChangeButton
+        {...button}
+        label={isOff ? 'Turn on' : 'Edit'}
+        title={title}
+        initial={isOff ? {} : value}
+        form={(draft, setDraft) => <Fields table={table} value={draft} names={names} onChange={setDraft} />}
+      />
+    </>
+  );
+  return (
+    <Card
+      title={title}
+      note={isOptional && <Badge tone={isOff ? 'idle' : 'good'} text={isOff ? 'off' : 'on'} />}
+      actions={actions}
+    >
+      <div class="stack">
+        <p class="muted">
+          <Prose text={about ?? key.description} />
+        </p>
+        {!isOff && (
+          <dl class="facts">
+            {keysOf(table, value, names).map((one) => (
+              <div>
+                <dt>{one.label}</dt>
+                <dd class={read(value, one) === undefined ? 'muted' : 'set'}>{describe(one, read(value, one))}</dd>
+              </div>
+            ))}
+          </dl>
+        )}
+        {children}
+      </div>
+    </Card>
+  );
+}
