@@ -49,3 +49,25 @@ export async function visit(page, name) {
   await page.getByRole('navigation').getByRole('link', { name }).click();
   await page.getByRole('heading', { name, level: 1 }).waitFor();
 }
+
+export async function openTab(page, name) {
+  await page.locator('.tabs').getByRole('link', { name }).click();
+  await page.locator('.tabs [aria-current]', { hasText: name }).waitFor();
+}
+
+/** Confirms a change whose difference has this text. */
+export async function save(page, text, action = 'Save on all nodes') {
+  const diff = page.locator('dialog .diff');
+  await diff.getByText(text).first().waitFor();
+  await button(page, action).click();
+  await diff.waitFor({ state: 'detached' });
+}
+
+export async function screenshot(page, name, height) {
+  const dir = process.env.STARLING_SCREENSHOTS;
+  if (!dir) return;
+  const before = page.viewportSize();
+  await page.setViewportSize({ ...before, height });
+  await page.screenshot({ path: `${dir}/dashboard-${name}.png`, animations: 'disabled' });
+  await page.setViewportSize(before);
+}

@@ -3,8 +3,8 @@
 import { button, card, visit, withPage } from './browser.js';
 
 await withPage(async (page) => {
-  await visit(page, 'Services');
-  await card(page, 'All services').getByRole('link', { name: 'shop' }).click();
+  await visit(page, 'Sites');
+  await card(page, 'All sites').getByRole('link', { name: 'shop' }).click();
   const row = (name) => card(page, 'Check').getByRole('row', { name }).waitFor();
   await row(/failed.*shop\.test.*the origin answers 500/);
   await button(page, 'Check again').click();

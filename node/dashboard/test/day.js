@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { get } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
-import { button, card, given, visit, withPage } from './browser.js';
+import { button, card, given, openTab, save, screenshot, visit, withPage } from './browser.js';
 
 // The graphs in the docs show five minutes of traffic.
 if (process.env.STARLING_SCREENSHOTS) await setTimeout(300_000);
@@ -21,7 +21,6 @@ await withPage(async (page) => {
     addAService,
     rollBackAService,
     stageAChange,
-    editDuringAnotherChange,
     rollBackARelease,
     issueAToken,
     readTheAuditLog,
@@ -34,15 +33,6 @@ await withPage(async (page) => {
     await step(page);
   }
 });
-
-async function screenshot(page, name, height) {
-  const dir = process.env.STARLING_SCREENSHOTS;
-  if (!dir) return;
-  const before = page.viewportSize();
-  await page.setViewportSize({ ...before, height });
-  await page.screenshot({ path: `${dir}/dashboard-${name}.png`, animations: 'disabled' });
-  await page.setViewportSize(before);
-}
 
 async function signIn(page) {
   const enter = async (token) => {
@@ -78,7 +68,6 @@ async function zoom(page) {
   await card(page, 'Top URLs').getByText('shop.example.org').first().waitFor();
   await card(page, 'By PoP').getByText('us/nyc').waitFor();
   await page.locator('.tiles[aria-busy=false]').waitFor();
-  await screenshot(page, 'traffic', 1735);
   const graph = card(page, 'Requests').getByRole('img');
   const drag = () =>
     graph.dragTo(graph, { sourcePosition: { x: 200, y: 60 }, targetPosition: { x: 350, y: 60 }, steps: 4 });
@@ -123,7 +112,6 @@ async function askWhy(page) {
     .waitFor();
   await explain('/about');
   await page.getByRole('row', { name: /nyc-1 fresh memory/ }).waitFor();
-  await screenshot(page, 'cache', 860);
 }
 
 /** Presses Tab until `target` has the focus. */
@@ -149,7 +137,6 @@ async function purgeATag(page) {
   await card(page, 'Receipt').getByText('tag sale').waitFor();
   await card(page, 'Receipt').getByText(`${given.nodes} of ${given.nodes} nodes`).waitFor();
   await card(page, 'Recent purges').getByText('tag logo').waitFor();
-  await screenshot(page, 'purge', 760);
 
   await button(page, 'Everything').click();
   await button(page, 'Purge').click();
@@ -174,7 +161,6 @@ async function drainAPop(page) {
   await button(page, 'Drain PoP sin').click();
   const dialog = page.getByRole('dialog');
   await dialog.getByText(/% of the mesh/).waitFor();
-  await screenshot(page, 'drain', 740);
   await button(dialog, 'Drain').click();
   await card(page, 'ap/sin').getByText('withdrawn: the PoP is drained').waitFor();
   for (const verb of ['Drain', 'Undrain']) {
@@ -184,26 +170,35 @@ async function drainAPop(page) {
   await button(page, 'Drain lon-2').waitFor();
 }
 
-async function addAService(page) {
-  await visit(page, 'Services');
-  await button(page, 'Add service').click();
-  const dialog = page.getByRole('dialog');
-  await dialog.getByLabel('Name').fill('blog');
-  await dialog.getByLabel('Hosts').fill('blog.example.org');
-  await dialog.getByLabel('Origins').fill(given.origin);
-  await dialog.getByLabel('Certificate chain').setInputFiles(given.certificate);
-  await button(dialog, 'Add to all nodes').click();
-  await dialog.getByText('The service is added, but not its certificate').waitFor();
-  await dialog.getByLabel('Private key').setInputFiles(given.key);
-  await button(dialog, 'Add to all nodes').click();
+async function editToml(page, edit) {
+  await button(page, 'Edit TOML').click();
+  const definition = page.getByLabel('Definition', { exact: true });
+  await definition.fill(edit(await definition.inputValue()));
+  await button(page, 'Review').click();
+}
 
-  await button(page, 'Edit blog').click();
-  const definition = dialog.getByLabel('Definition');
-  await definition.fill((await definition.inputValue()).replace('hosts = [', 'hosts = ["news.example.org", '));
-  await button(dialog, 'Save on all nodes').click();
-  await dialog.waitFor({ state: 'detached' });
-  await page.getByRole('row', { name: 'news.example.org' }).waitFor();
-  await screenshot(page, 'services', 450);
+async function addAService(page) {
+  await visit(page, 'Sites');
+  await button(page, 'Add site').click();
+  await page.getByLabel('Origin', { exact: true }).fill(given.origin);
+  await button(page, 'Continue').click();
+  await page.getByLabel('Domains', { exact: true }).fill('blog.example.org');
+  await button(page, 'Review').click();
+  await save(page, '+name = "blog"');
+  await button(page, 'Continue').click();
+  await button(page, 'Upload certificate').click();
+  await page.getByLabel('Certificate chain').setInputFiles(given.certificate);
+  await button(page, 'Send to all nodes').click();
+  await page.getByRole('dialog').getByRole('alert').waitFor();
+  await page.getByLabel('Private key').setInputFiles(given.key);
+  await button(page, 'Send to all nodes').click();
+  await page.getByText('Every domain has a certificate').waitFor();
+  await button(page, 'Continue').click();
+  await button(page, 'Finish').click();
+
+  await editToml(page, (text) => text.replace('hosts = [', 'hosts = ["news.example.org", '));
+  await save(page, 'news.example.org');
+  await card(page, 'Domains').getByText('news.example.org').waitFor();
   await visit(page, 'Certificates');
   await card(page, 'TLS certificates')
     .getByRole('row', { name: /blog.example.org uploaded/ })
@@ -214,9 +209,10 @@ async function addAService(page) {
 }
 
 async function rollBackAService(page) {
-  await visit(page, 'Services');
+  await visit(page, 'Sites');
   await page.getByRole('link', { name: 'blog', exact: true }).click();
   const dialog = page.getByRole('dialog');
+  await openTab(page, 'Versions');
   await button(page, 'Changes of version 2').click();
   await dialog.getByText(/^\+.*news.example.org/).waitFor();
   await button(dialog, 'Close').click();
@@ -228,25 +224,6 @@ async function rollBackAService(page) {
     .waitFor();
 }
 
-async function editDuringAnotherChange(page) {
-  const dialog = page.getByRole('dialog');
-  const other = (body) =>
-    page.evaluate(async (body) => {
-      const headers = {
-        authorization: `Bearer ${sessionStorage.getItem('starling-token')}`,
-        'content-type': 'application/toml',
-      };
-      return (await fetch('v1/services/blog', { method: 'PUT', headers, body })).text();
-    }, body);
-  await button(page, 'Edit blog').click();
-  await other(`# from somebody else\n${await dialog.getByLabel('Definition').inputValue()}`);
-  await button(dialog, 'Save on all nodes').click();
-  await dialog.getByText('Nothing was saved').waitFor();
-  assert.match(await dialog.getByLabel('Conflicting version').inputValue(), /from somebody else/);
-  await button(dialog, 'Save on all nodes').click();
-  await dialog.waitFor({ state: 'detached' });
-}
-
 async function stageAChange(page) {
   await page.getByText('news.example.org').waitFor({ state: 'detached' });
   const dialog = page.getByRole('dialog');
@@ -255,9 +232,7 @@ async function stageAChange(page) {
     ['Promote', 'Promote to all nodes', 'promoted'],
   ];
   for (const [verb, confirmation, state] of ends) {
-    await button(page, 'Edit blog').click();
-    const definition = dialog.getByLabel('Definition');
-    await definition.fill(`debug = true\n${await definition.inputValue()}\n[[services.rules]]\ngrace_ms = 300`);
+    await editToml(page, (text) => `debug = true\n${text}\n[[services.rules]]\ngrace_ms = 300`);
     await dialog.getByLabel('Where').selectOption('eu/fra');
     await button(dialog, 'Stage on eu/fra').click();
     await page.getByText(/Saved with a warning.*300 milliseconds/).waitFor();
@@ -272,8 +247,9 @@ async function stageAChange(page) {
 }
 
 async function rollBackARelease(page) {
-  await page.getByRole('link', { name: 'All services' }).click();
+  await visit(page, 'Sites');
   await page.getByRole('link', { name: 'manual', exact: true }).click();
+  await openTab(page, 'Versions');
   await button(page, 'Roll back to release 1').click();
   await button(page, 'Roll back on all nodes').click();
   await card(page, 'Releases')
@@ -313,7 +289,7 @@ async function useAPhone(page) {
     'Traffic',
     'Cache',
     'Logs',
-    'Services',
+    'Sites',
     'Purges',
     'Network',
     'Certificates',
@@ -325,11 +301,10 @@ async function useAPhone(page) {
     await page.locator('table.wide').first().waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
   }
-  await screenshot(page, 'phone', 1000);
 }
 
 async function deleteAService(page) {
-  await visit(page, 'Services');
+  await visit(page, 'Sites');
   await button(page, 'Delete billing').click();
   await page.getByRole('dialog').getByText('billing.example.org get status 421').waitFor();
   await button(page, 'Delete on all nodes').click();

@@ -1,7 +1,7 @@
 // Passes the challenge of a site, and finds its rule in the dashboard.
 
 import assert from 'node:assert/strict';
-import { button, card, given, visit, withPage } from './browser.js';
+import { button, card, given, save, visit, withPage } from './browser.js';
 
 await withPage(async (page) => {
   const visitor = await page.context().browser().newPage();
@@ -19,9 +19,17 @@ await withPage(async (page) => {
     .waitFor();
   await button(page, 'Add to a list').click();
   await page.getByLabel('List', { exact: true }).fill('blocked');
-  await page.getByLabel('Entries').fill('192.0.2.0/24, 2001:db8::1');
+  await page.getByLabel('Entries').fill('127.0.0.0/24, 2001:db8::1');
   await button(page, 'Add on all nodes').click();
   await card(page, 'Lists')
-    .getByRole('row', { name: /blocked.*2/ })
+    .getByRole('row', { name: /blocked.*2.*blocks nobody/ })
     .waitFor();
+  const status = async () => (await visitor.goto(`${given.site}/third`)).status();
+  await button(page, 'Block on all sites by blocked').click();
+  await save(page, 'ip.src in $blocked');
+  assert.equal(await status(), 403);
+  await button(page, 'Entries of blocked').click();
+  await button(page, 'Remove 127.0.0.0/24').click();
+  await page.getByText('127.0.0.0/24').waitFor({ state: 'detached' });
+  assert.equal(await status(), 200);
 });

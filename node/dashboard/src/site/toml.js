@@ -26,12 +26,12 @@ function update(text, path, before, after) {
     // A table of dotted keys vanishes with its last one.
     return below(updated, path).length ? updated : add(updated, path, {});
   }
-  if (Array.isArray(before) && Array.isArray(after) && after.length > 0) {
+  const value = find(text, path)?.value;
+  if (Array.isArray(before) && (value ? Array.isArray(after) : areTables(after))) {
     const splice = spliceOf(before, after);
     const isOneItem = before.length === after.length && splice.added.length === 1;
     return isOneItem ? updateAll([splice.start]) : updateList(text, path, before, splice);
   }
-  const value = find(text, path)?.value;
   return value ? replace(text, value.range, inline(after)) : add(remove(text, path), path, after);
 }
 
@@ -54,8 +54,7 @@ function updateList(original, path, before, { start, end, added }) {
 }
 
 function add(text, path, value) {
-  if (path.length === 1 && Array.isArray(value) && value.length > 0 && value.every(isTable))
-    return [text, ...value.map((item) => section(path, item))].join('\n');
+  if (path.length === 1 && areTables(value)) return [text, ...value.map((item) => section(path, item))].join('\n');
   const parents = partsOf(text).filter((part) => startsWith(path, part.path));
   const parent = parents.sort((a, b) => a.path.length - b.path.length).at(-1);
   const line = pair(path.slice(parent.path.length), value);
@@ -106,6 +105,7 @@ function partsOf(text) {
   return visit(treeOf(text).body[0], []);
 }
 
+const areTables = (value) => Array.isArray(value) && value.length > 0 && value.every(isTable);
 const startsWith = (path, prefix) => prefix.every((step, at) => path[at] === step);
 const find = (text, path) => partsOf(text).find((part) => isSame(part.path, path));
 

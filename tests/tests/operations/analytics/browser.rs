@@ -38,6 +38,12 @@ async fn the_committed_files_are_built_from_the_formatted_sources() {
     run(Command::new("npm").args(["--no-update-notifier", "run", "check"])).await;
 }
 
+#[tokio::test]
+async fn forms_change_only_their_own_part_of_a_definition() {
+    require("dashboard_packages");
+    run(Command::new("node").arg("test/toml.js")).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_passes_the_challenge_and_the_dashboard_shows_its_rule() {
     let (browser, origin) = (
@@ -97,7 +103,7 @@ async fn a_browser_shows_images_and_runs_a_delta_and_the_dashboard_shows_the_sav
 const COLOURS: [[u8; 3]; 4] = [[200, 30, 30], [30, 160, 60], [40, 60, 210], [230, 220, 180]];
 
 /// A PNG with a colour in each quarter, and noise that makes it large.
-fn four_colours() -> Vec<u8> {
+pub(super) fn four_colours() -> Vec<u8> {
     let (width, height) = (240, 160);
     let quarters = (0..height).flat_map(|y| (0..width).map(move |x| 2 * (2 * y / height) + 2 * x / width));
     let noise = content(2, 3 * width * height);
