@@ -5,6 +5,7 @@ use std::{
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use starling_tests::{
@@ -18,6 +19,9 @@ use crate::rules::places::database;
 
 /// The languages of fences beside `toml`. They may hold configuration only in a form that [`embedded`] knows.
 const LANGUAGES: [&str; 9] = ["bash", "console", "diff", "ini", "json", "python", "sh", "text", "yaml"];
+
+/// `operations::fleet` runs the examples in these folders.
+const GUIDES: [&str; 5] = ["start", "site", "features", "operate", "network"];
 
 const MESH_SETTINGS: [&str; 7] = ["acme", "alerts", "dns", "geo", "logs", "purge_forward", "tracing"];
 
@@ -33,7 +37,9 @@ async fn every_command_reads_every_configuration_block() {
         .start()
         .await;
     let (mut findings, mut checked) = (Vec::new(), 0);
-    for page in files(&workspace().join("docs"), "md").into_iter().chain([workspace().join("README.md")]) {
+    let guides = guides();
+    let others = files(&workspace().join("docs"), "md").into_iter().filter(|page| !guides.contains(page));
+    for page in others.chain([workspace().join("README.md")]) {
         for fence in parse(&read(&page)).fences {
             let place = format!("{}:{}", page.display(), fence.line);
             match configurations(&fence) {
@@ -81,8 +87,21 @@ async fn a_mistake_is_found_in_every_form_of_block() {
 
 #[test]
 fn every_link_leads_to_a_file_and_its_heading() {
+    assert_links_work(workspace());
+}
+
+#[test]
+fn the_packaged_manual_is_whole_and_its_links_work() {
+    let dir = tempfile::tempdir().expect("a directory can be made");
+    let copied = Command::new(workspace().join("node/packaging/manual")).arg(dir.path()).status();
+    assert!(copied.expect("the script runs").success());
+    assert_eq!(files(&dir.path().join("docs"), "md").len(), files(&workspace().join("docs"), "md").len());
+    assert_links_work(dir.path());
+}
+
+fn assert_links_work(root: &Path) {
     let (mut findings, mut checked) = (Vec::new(), 0);
-    for page in files(workspace(), "md") {
+    for page in files(root, "md") {
         for link in parse(&read(&page)).links.iter().filter(|link| !link.contains("://")) {
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if path.is_empty() { page.clone() } else { page.with_file_name(path) };
@@ -97,12 +116,23 @@ fn every_link_leads_to_a_file_and_its_heading() {
 }
 
 #[test]
-fn the_readme_links_to_every_page() {
-    let links = parse(&read(&workspace().join("README.md"))).links;
-    let linked: HashSet<PathBuf> = links.iter().map(|link| workspace().join(link)).collect();
+fn the_index_links_to_every_page() {
+    let index = workspace().join("docs/README.md");
+    let links = parse(&read(&index)).links;
+    let linked: HashSet<PathBuf> = links.iter().map(|link| index.with_file_name(link)).collect();
     let mut missing = files(&workspace().join("docs"), "md");
-    missing.retain(|page| !linked.contains(page));
-    assert!(missing.is_empty(), "README.md lacks {missing:#?}");
+    missing.retain(|page| *page != index && !linked.contains(page));
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:#?}");
+}
+
+#[test]
+fn the_guides_take_at_most_20_000_words() {
+    let words: usize = guides().iter().map(|page| read(page).split_whitespace().count()).sum();
+    assert!(words <= 20_000, "the guides have {words} words");
+}
+
+fn guides() -> Vec<PathBuf> {
+    GUIDES.iter().flat_map(|folder| files(&workspace().join("docs").join(folder), "md")).collect()
 }
 
 #[derive(Default)]

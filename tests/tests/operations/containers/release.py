@@ -42,6 +42,9 @@ def check(work: pathlib.Path) -> None:
     assert len({digest(work / path) for path in ["starling", "package/usr/bin/starling", "image/usr/bin/starling"]}) == 1
     assert run("unshare", "--map-root-user", f"--root={work}/image", "/usr/bin/starling", "version") == run(BINARY, "version")
 
+    for page in ["docs/README.md", "docs/site/wordpress.md", "CHANGELOG.md"]:
+        assert digest(work / page) == digest(work / "package/usr/share/doc/starling/manual" / page)
+
     licences = (work / "licences").read_text()
     assert "\ntokio " in licences and "Permission is hereby granted" in licences
     assert licences == (work / "image/usr/share/doc/starling/licences").read_text()

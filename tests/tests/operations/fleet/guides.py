@@ -1,0 +1,178 @@
+"""Runs each guide from top to bottom in namespaces of its own, and compares the output that it shows.
+
+Unless a table below says otherwise, a guide begins with a mesh of the node lon-1, a certificate, and the service of `SITE_FILE`.
+A fence runs there, or where its first line says, as in `# on ams-1`. STARLING_GUIDES selects pages by a regular expression.
+"""
+
+import concurrent.futures
+import functools
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+
+import machines
+import transcript
+from machines import ADDRESSES, BINARY, CERT, DIR, HOME, INTERNET, KEY, LOGS, SITE, Host, shell, until
+from origin import FILES, Origin
+
+# page.py follows three-machines.md.
+GUIDES = {
+    f"{folder}/{page.stem}": page.read_text()
+    for folder in ["start", "site", "features", "operate", "network"]
+    for page in sorted(pathlib.Path("docs", folder).glob("*.md"))
+    if page.stem != "three-machines"
+}
+
+# The beginnings of the commands that cannot run here. Each must occur in its guide.
+NOT_RUN = {
+    # These need a release's files, a package mirror or systemd.
+    "start/install": ["sudo apt install ", "tar --extract ", "sudo install "],
+    "features/protection": ["sudo apt install "],
+    # These need Docker or Kubernetes. `operations::containers` tests the Compose file and the chart.
+    "operate/containers": ["STARLING_ORIGIN=", "docker compose ", "helm install ", "kubectl exec "],
+}
+
+# The guide tells its reader to wait for what these commands show. All others get one attempt.
+AWAITED = {
+    "start/one-machine": ["starling certificates"],
+    "features/domains": ["starling certificates"],
+    "network/anycast": ["starling routes", "curl "],
+    "network/several-cdns": ["starling certificates", "starling steering"],
+}
+
+SITE_FILE = f'hosts = ["{SITE}"]\norigins = ["https://origin.example.org"]\n'
+CREATE = "sudo starling cluster create --region eu --pop lon"
+USUAL = [CREATE, "starling certificates set own fullchain.pem privkey.pem", "starling services set site site.toml"]
+BEGINNINGS = {
+    "start/install": ["sudo systemctl restart starling"],
+    "start/one-machine": ["sudo systemctl restart starling"],
+    "site/moving": [CREATE],
+    "features/domains": [f"{CREATE} --acme-email ops@example.org"],
+    "features/protection": [*USUAL, f"sudo cp -r {DIR}/modsecurity /etc"],
+    "operate/recovery": [*USUAL, "sudo cp /var/lib/starling/mesh/cluster.{key,secret} ."],
+    "network/several-cdns": [f"{CREATE} --acme-email ops@example.org"],
+    "network/planning": [],
+}
+# In these guides, the site's name still leads to another server.
+NOT_MOVED = ["site/moving", "network/several-cdns"]
+
+ROUTER = f"""router id {INTERNET};
+protocol device {{ }}
+protocol kernel {{ ipv4 {{ export all; }}; }}
+protocol bgp {{ local as 64500; neighbor {ADDRESSES["lon-1"]} as 64512; passive; ipv4 {{ import all; export none; }}; }}
+"""
+
+
+def start_nginx(lines):
+    temporary = "".join(f"{use}_temp_path {DIR}/{use};" for use in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
+    server = f"listen 443 ssl; ssl_certificate {CERT}; ssl_certificate_key {KEY}; location / {{ return 200; }} {lines}"
+    (DIR / "nginx.conf").write_text(f"daemon off; pid {DIR}/nginx.pid; events {{}} http {{ access_log off; {temporary} server {{ {server} }} }}")
+    machines.start("nginx", "-e", "stderr", "-c", DIR / "nginx.conf")
+    machines.await_port(443)
+
+
+def start_servers(name):
+    page, node = GUIDES[name], ADDRESSES["lon-1"]
+    machines.start_internet()
+    if lines := dict(transcript.fences(page)).get("nginx"):
+        start_nginx(lines)
+    else:
+        machines.start_origin(Origin)
+    names = {"": node, "*.": node, "www.": INTERNET if name in NOT_MOVED else node} | dict.fromkeys(["hooks.", "logs.", "old."], INTERNET)
+    published = [record for record in machines.records_in(page) if not record.startswith(SITE)]
+    machines.start_resolver([f"{label}example.org. 60 IN A {address}" for label, address in names.items()] + published)
+    if "starling certificates" in AWAITED.get(name, []):
+        machines.start_authority(f"{INTERNET}:53")
+    if name == "features/protection":
+        shutil.copytree("/etc/modsecurity", DIR / "modsecurity")
+    if name == "network/anycast":
+        shell("echo 1 >/proc/sys/net/ipv4/ip_forward")
+        (DIR / "bird.conf").write_text(ROUTER)
+        machines.start("bird", "-f", "-c", DIR / "bird.conf", "-s", DIR / "bird.sock")
+
+
+@functools.cache
+def host(place):
+    made = Host(place.split()[-1], (ADDRESSES | {"your laptop": "203.0.113.99", "the origin": "203.0.113.98"})[place])
+    if place == "the origin":
+        # Its commands come from the origin's own address.
+        made.enter.remove("--net")
+    return made
+
+
+def check_mentions(page):
+    """A command in the prose does not run, but its subcommands and flags must exist."""
+    for words in set(re.findall(r"`(?:sudo )?starling ([^`|<>]+)`", page)):
+        done = subprocess.run([BINARY, *words.split(), "--help"], capture_output=True, text=True)
+        assert not re.search("unexpected argument|unrecognized subcommand", done.stderr), f"starling {words}: {done.stderr}"
+
+
+def run(place, command, shown, is_awaited, values):
+    """Returns whether the command does what the guide shows. It may fail only with an error that is shown."""
+    for short, real in values.items():
+        command = command.replace(short, real)
+
+    def agrees():
+        code, output = host(place).attempt(command)
+        found = transcript.compare(shown, output)
+        values.update(found or {})
+        return found is not None and (code == 0 or re.search("^(starling: |FAILURE)", shown, re.M))
+
+    return until(f"`{command}` prints:\n{shown}", agrees) if is_awaited else agrees()
+
+
+def follow(name):
+    check_mentions(GUIDES[name])
+    steps = [
+        ((re.findall(r"\A# on (.+)", body) or ["lon-1"])[0], command, shown)
+        for language, body in transcript.fences(GUIDES[name])
+        if language != "nginx"
+        for command, shown in transcript.commands(language, body)
+    ]
+    for beginning in NOT_RUN.get(name, []):
+        rest = [step for step in steps if not step[1].startswith(beginning)]
+        assert rest != steps, f"NOT_RUN lists `{beginning}`, which the guide lacks"
+        steps = rest
+    if not steps:
+        return
+    start_servers(name)
+    first, values = host("lon-1"), {}
+    for file, text in (FILES | {"site.toml": SITE_FILE}).items():
+        (HOME / file).write_text(text)
+        shutil.chown(HOME / file, 1000)
+    for command in BEGINNINGS.get(name, USUAL):
+        first.run(command)
+    awaited = tuple(AWAITED.get(name, []))
+    wrong = [f"$ {command}\n{shown}" for place, command, shown in steps if not run(place, command, shown, command.startswith(awaited), values)]
+    assert not wrong, "these commands fail, or do not print this:\n" + "\n".join(wrong)
+
+
+def passes_in_namespaces(name):
+    for root in [DIR, LOGS]:
+        (root / name).mkdir(parents=True, exist_ok=True)
+    for file in ["ca.pem", "city.mmdb"]:
+        shutil.copy(DIR / file, DIR / name)
+    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    log = LOGS / name / "transcript.log"
+    with open(log, "w") as out:
+        code = subprocess.call([*unshare, sys.executable, "-B", __file__, BINARY, DIR / name, CERT, KEY, LOGS / name, name], stdout=out, stderr=out)
+    print(f"FAILED {name}\n{log.read_text()[-6000:]}" if code else f"ok {name}, not run: {NOT_RUN.get(name, 'nothing')}", flush=True)
+    return code == 0
+
+
+def main():
+    for shown, output in [("HTTP/2 200", "HTTP/2 403"), ("a\nb", "b\na"), ("a\na", "a"), ("hit; ttl=600", "hit; ttl=6000"), ("a…c", "a\nc")]:
+        assert transcript.compare(shown, output) is None and transcript.compare(shown, shown) is not None, shown
+    names = [name for name in GUIDES if re.search(os.environ.get("STARLING_GUIDES", ""), name)]
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        failed = [name for name, passed in zip(names, pool.map(passes_in_namespaces, names)) if not passed]
+    assert names and not failed, failed
+
+
+if sys.argv[6:]:
+    follow(sys.argv[6])
+else:
+    main()
