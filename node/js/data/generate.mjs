@@ -1,6 +1,8 @@
-// Writes `locales.txt` from the CLDR of Node.js, and `zones.txt` from the tzdata in TZDIR: node generate.mjs
+// Writes `locales.txt` from the CLDR of Node.js, and `zones.txt` from the tzdata in TZDIR with `zic`: node generate.mjs
 
-import { readFileSync, writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 
 const LOCALES =
   `en en-AU en-CA en-GB en-IN cs da de de-CH el es es-AR es-CL es-CO es-MX fi fr fr-CA he hu id it ja ko nb
@@ -91,14 +93,47 @@ write('locales.txt', [
   ...LOCALES.map((locale) => `${locale}\t${JSON.stringify({ ...dates(locale), ...numbers(locale) })}`),
 ]);
 
-const read = (name) => readFileSync(`${process.env.TZDIR ?? '/usr/share/zoneinfo'}/${name}`, 'latin1');
-const zones = new Map();
-for (const [, name] of read('tzdata.zi').matchAll(/^(?:Z|L \S+) (\S+)/gm)) {
-  // A TZif file ends with its present rule (RFC 8536 section 3.3).
-  const rule = read(name).split('\n').at(-2);
-  zones.set(rule, [...(zones.get(rule) ?? []), name]);
+/** Reads a slim TZif file (RFC 8536 section 3): the periods of the past with their ends, and the present rule. */
+function history(file) {
+  const header = file.indexOf('TZif', 4);
+  const [changes, types] = [file.readUInt32BE(header + 32), file.readUInt32BE(header + 36)];
+  const [times, indexes, records] = [0, 8, 9].map((bytes) => header + 44 + bytes * changes);
+  const abbreviation = (at) => file.toString('latin1', records + 6 * types + at).split('\0')[0];
+  const kind = (_, at) => [file.readInt32BE(records + 6 * at), abbreviation(file[records + 6 * at + 5])];
+  return {
+    rule: file.toString('latin1').split('\n').at(-2),
+    kinds: Array.from({ length: types }, kind),
+    ends: Array.from({ length: changes }, (_, at) => Number(file.readBigInt64BE(times + 8 * at))),
+    periods: [0, ...file.subarray(indexes, records - 1)],
+  };
 }
+
+/** The English names of a zone in winter and in summer, by the minutes east of UTC. */
+function zoneNames(timeZone, year) {
+  const name = (month) => {
+    const text = (timeZoneName) =>
+      new Intl.DateTimeFormat('en', { timeZone, timeZoneName }).formatToParts(Date.UTC(year, month)).at(-1).value;
+    return [-Date.parse(`1 Jan 1970 00:00 ${text('longOffset')}`) / 60_000, text('long')];
+  };
+  return timeZone === 'Factory' ? {} : Object.fromEntries([0, 6].map(name));
+}
+
+const [source, compiled] = [
+  `${process.env.TZDIR ?? '/usr/share/zoneinfo'}/tzdata.zi`,
+  mkdtempSync(`${tmpdir()}/zones`),
+];
+const [tzdata, zones] = [readFileSync(source, 'latin1'), new Map()];
+const version = tzdata.match(/version (\S+)/)[1];
+execFileSync('zic', ['-b', 'slim', '-d', compiled, source]);
+for (const [, name] of tzdata.matchAll(/^(?:Z|L \S+) (\S+)/gm)) {
+  const row = JSON.stringify({
+    ...history(readFileSync(`${compiled}/${name}`)),
+    names: zoneNames(name, parseInt(version)),
+  });
+  zones.set(row, [...(zones.get(row) ?? []), name]);
+}
+rmSync(compiled, { recursive: true });
 write('zones.txt', [
-  `# Generated from tzdata ${read('tzdata.zi').match(/version (\S+)/)[1]}, which is in the public domain.`,
-  ...Array.from(zones, ([rule, names]) => `${names.join(' ')}\t${rule}`),
+  `# Generated from tzdata ${version}, which is in the public domain, and with names from CLDR.`,
+  ...Array.from(zones, ([row, names]) => `${names.join(' ')}\t${row}`),
 ]);

@@ -6,7 +6,9 @@ use aws_lc_rs::{
     aead, agreement, cipher, constant_time, digest,
     encoding::AsDer,
     error::Unspecified,
-    hmac, pbkdf2, rand, rsa,
+    hmac,
+    key_wrap::{self, KeyWrap},
+    pbkdf2, rand, rsa,
     signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, UnparsedPublicKey, VerificationAlgorithm},
 };
 use md5::{Digest, Md5};
@@ -28,9 +30,17 @@ pub const FUNCTIONS: &[(&str, Pure)] = &[
     ("isEqual", |given| {
         given.give(constant_time::verify_slices_are_equal(&given.bytes(0)?, &given.bytes(1)?).is_ok())
     }),
-    ("digest", |given| match given.text(0)?.as_str() {
-        "MD5" => given.give_bytes(&Md5::digest(given.bytes(1)?)),
-        _ => given.give_bytes(digest::digest(hash(given)?.0.digest_algorithm(), &given.bytes(1)?).as_ref()),
+    ("digest", |given| {
+        let algorithm = match given.text(0)?.as_str() {
+            "MD5" => return given.give_bytes(&Md5::digest(given.bytes(1)?)),
+            "SHA-224" => &digest::SHA224,
+            "SHA512-256" => &digest::SHA512_256,
+            "SHA3-256" => &digest::SHA3_256,
+            "SHA3-384" => &digest::SHA3_384,
+            "SHA3-512" => &digest::SHA3_512,
+            _ => hash(given)?.0.digest_algorithm(),
+        };
+        given.give_bytes(digest::digest(algorithm, &given.bytes(1)?).as_ref())
     }),
     ("hmac", |given| {
         given.give_bytes(
@@ -52,6 +62,7 @@ pub const FUNCTIONS: &[(&str, Pure)] = &[
             given,
             match given.text(0)?.as_str() {
                 "AES-GCM" => aes_gcm(&key, &iv, data, &extra, encrypts),
+                "AES-KW" => aes_wrap(&key, &data, encrypts),
                 mode => aes_block(mode == "AES-CBC", &key, &iv, data, encrypts),
             },
         )
@@ -155,6 +166,17 @@ fn aes_gcm(key: &[u8], iv: &[u8], mut data: Vec<u8>, extra: &[u8], encrypts: boo
         true => key.seal_in_place_append_tag(nonce, extra, &mut data).map(|()| data),
         false => key.open_in_place(nonce, extra, &mut data).map(|plain| plain.to_vec()),
     }
+}
+
+/// RFC 3394.
+fn aes_wrap(key: &[u8], data: &[u8], wraps: bool) -> Outcome {
+    if data.len() < 16 {
+        return Err(Unspecified);
+    }
+    let key =
+        key_wrap::AesKek::new(if key.len() == 16 { &key_wrap::AES_128 } else { &key_wrap::AES_256 }, key)?;
+    let mut output = vec![0; data.len() + 8];
+    Ok(if wraps { key.wrap(data, &mut output)? } else { key.unwrap(data, &mut output)? }.to_vec())
 }
 
 /// CBC, or else CTR.

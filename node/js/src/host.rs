@@ -17,7 +17,7 @@ use crate::{
     calls::{Calls, Wait},
     crypto,
     instance::Watch,
-    lazy, text,
+    lazy, promises, text,
 };
 
 const TEXT_BYTES_MAX: usize = 32 << 10;
@@ -73,7 +73,7 @@ pub fn object<'js>(ctx: &Ctx<'js>, calls: &Rc<RefCell<Calls>>, watch: &Rc<Watch>
         };
         host.set(name, function(ctx, Box::new(native))?)?;
     }
-    for &(name, pure) in text::FUNCTIONS.iter().chain(lazy::FUNCTIONS) {
+    for &(name, pure) in text::FUNCTIONS.iter().chain(lazy::FUNCTIONS).chain(promises::FUNCTIONS) {
         host.set(name, function(ctx, Box::new(pure))?)?;
     }
     for &(name, slow) in crypto::FUNCTIONS {
@@ -84,6 +84,8 @@ pub fn object<'js>(ctx: &Ctx<'js>, calls: &Rc<RefCell<Calls>>, watch: &Rc<Watch>
         };
         host.set(name, function(ctx, Box::new(native))?)?;
     }
+    let watch = Rc::clone(watch);
+    host.set("load", function(ctx, Box::new(move |given| watch.spare(|| lazy::load(given))))?)?;
     Ok(host)
 }
 

@@ -12,7 +12,7 @@ use rquickjs::{
 };
 use starling_worker::{Failure, Program, sandbox::cpu_time};
 
-use crate::{calls::Calls, host, lazy};
+use crate::{calls::Calls, host, lazy, promises};
 
 /// The name of the API in stack traces.
 pub const API_FILE: &str = "<starling>";
@@ -21,18 +21,20 @@ const API: &str = concat!(
     include_str!("web/basics.js"),
     include_str!("web/console.js"),
     include_str!("web/url.js"),
+    include_str!("web/lazy.js"),
     include_str!("web/streams.js"),
     include_str!("web/forms.js"),
     include_str!("web/http.js"),
-    include_str!("web/lazy.js"),
     include_str!("web/errors.js"),
     include_str!("web/storage.js"),
     include_str!("web/rewriter.js"),
     include_str!("web/entry.js"),
-    "return entry;\n})",
+    "return inNewFlow(entry);\n})",
 );
 const STACK_BYTES: usize = 4 << 20;
 const LOAD_CPU: Duration = Duration::from_secs(2);
+/// What the lazy parts of the API may use in all to load, without a charge to any call.
+const SPARED_CPU_MAX: Duration = Duration::from_secs(1);
 /// After an interruption, so many more jobs are interrupted before the runtime is given up.
 const LEFT_JOBS_MAX: usize = 1_000;
 
@@ -54,7 +56,8 @@ pub struct Instance {
 pub struct Watch {
     /// The CPU time of the thread at which the script is interrupted.
     deadline: Cell<Duration>,
-    is_interrupted: Cell<bool>,
+    pub is_interrupted: Cell<bool>,
+    spared: Cell<Duration>,
     /// The rejected promises without a handler, with their reasons.
     rejections: RefCell<Vec<(SavedValue, SavedValue)>>,
 }
@@ -65,6 +68,8 @@ pub struct Turn {
     pub is_interrupted: bool,
     /// It has jobs that cannot be stopped.
     pub is_lost: bool,
+    /// The CPU time that does not count towards the limit.
+    pub spared: Duration,
     /// Exceptions that nobody caught.
     pub uncaught: Vec<String>,
 }
@@ -76,6 +81,7 @@ impl Instance {
         let context = Context::full(&runtime).map_err(|error| error.to_string())?;
         let watch = Rc::new(Watch { deadline: Cell::new(cpu_time() + LOAD_CPU), ..Watch::default() });
         runtime.set_max_stack_size(STACK_BYTES);
+        promises::hook(&runtime, Rc::clone(&watch));
         runtime.set_memory_limit(program.memory_bytes as usize);
         let watched = Rc::clone(&watch);
         runtime.set_interrupt_handler(Some(Box::new(move || watched.is_late())));
@@ -129,6 +135,7 @@ impl Instance {
             if !self.watch.is_interrupted.get() {
                 turn.uncaught = thrown.iter().take(16).map(|value| describe(&ctx, value)).collect();
             }
+            turn.spared = self.watch.deadline.get() - deadline;
             Turn { is_interrupted: self.watch.is_interrupted.get(), ..turn }
         })
     }
@@ -147,6 +154,19 @@ impl Instance {
 }
 
 impl Watch {
+    /// Moves the deadline by the time that `work` takes. Nested work finds nothing left, so it counts once.
+    pub fn spare<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (began, deadline, spared) =
+            (cpu_time(), self.deadline.get(), self.spared.replace(SPARED_CPU_MAX));
+        let left = SPARED_CPU_MAX - spared;
+        self.deadline.set(deadline + left);
+        let result = work();
+        let used = left.min(cpu_time() - began);
+        self.deadline.set(deadline + used);
+        self.spared.set(spared + used);
+        result
+    }
+
     pub fn is_late(&self) -> bool {
         self.is_interrupted.update(|is_interrupted| is_interrupted || cpu_time() > self.deadline.get());
         self.is_interrupted.get()

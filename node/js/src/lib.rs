@@ -6,6 +6,7 @@ mod crypto;
 mod host;
 mod instance;
 mod lazy;
+mod promises;
 mod text;
 mod worker;
 

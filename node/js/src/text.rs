@@ -18,6 +18,7 @@ const OUTPUT_BYTES_MAX: usize = 64 << 20;
 pub const FUNCTIONS: &[(&str, Pure)] = &[
     ("encode", |given| given.give_bytes(given.text(0)?.as_bytes())),
     ("decode", decode),
+    ("decoder", decoder),
     ("encodingOf", |given| {
         given.give(encoding(given, 0).ok().map(|found| found.name().to_ascii_lowercase()))
     }),
@@ -38,17 +39,32 @@ pub const FUNCTIONS: &[(&str, Pure)] = &[
 
 fn encoding(given: &Arguments<'_>, index: usize) -> Result<&'static encoding_rs::Encoding> {
     let label = given.text(index)?;
-    encoding_rs::Encoding::for_label(label.as_bytes()).ok_or(rquickjs::Error::Unknown)
+    encoding_rs::Encoding::for_label_no_replacement(label.as_bytes()).ok_or(rquickjs::Error::Unknown)
 }
 
 fn decode<'js>(given: &Arguments<'js>) -> Result<Value<'js>> {
     let bytes = given.bytes(0)?;
     let (text, had_errors) = encoding(given, 1)?.decode_without_bom_handling(&bytes);
-    if had_errors && given.get(2)? {
-        Err(given.refuse("Failed to decode input."))
-    } else {
-        given.give(&*text)
-    }
+    decoded(given, &text, had_errors && given.get(2)?)
+}
+
+/// Returns a function that takes a chunk and whether more follow.
+fn decoder<'js>(given: &Arguments<'js>) -> Result<Value<'js>> {
+    let decoder = RefCell::new(Some(encoding(given, 0)?.new_decoder_without_bom_handling()));
+    let is_fatal: bool = given.get(1)?;
+    let native = move |given: &Arguments<'js>| {
+        let (bytes, continues) = (given.bytes(0)?, given.get::<bool>(1)?);
+        let mut open = decoder.take().ok_or(rquickjs::Error::Unknown)?;
+        let mut text = String::with_capacity(open.max_utf8_buffer_length(bytes.len()).unwrap_or_default());
+        let (_, _, had_errors) = open.decode_to_string(&bytes, &mut text, !continues);
+        decoder.replace(continues.then_some(open));
+        decoded(given, &text, had_errors && is_fatal)
+    };
+    function(&given.ctx, Box::new(native))
+}
+
+fn decoded<'js>(given: &Arguments<'js>, text: &str, has_failed: bool) -> Result<Value<'js>> {
+    if has_failed { Err(given.refuse("Failed to decode input.")) } else { given.give(text) }
 }
 
 fn parse_url<'js>(given: &Arguments<'js>) -> Result<Value<'js>> {
@@ -111,6 +127,10 @@ fn codec<'js>(given: &Arguments<'js>) -> Result<Value<'js>> {
             Box::new(move |chunk| match chunk {
                 Some(chunk) => {
                     codec.write_all(chunk).and_then(|()| if compresses { Ok(()) } else { codec.flush() })
+                }
+                // A decoder takes another byte only if it has not seen the end.
+                None if !compresses && !matches!(codec.write(&[0]), Ok(0)) => {
+                    Err(std::io::Error::other("the compressed data is cut off"))
                 }
                 None => codec.try_finish(),
             })

@@ -197,10 +197,10 @@ impl Worker {
         let Some(instance) = self.instances.get(&call).cloned() else { return };
         let used = self.calls.borrow().running.get(&call).map_or(Duration::ZERO, |call| call.charged);
         self.calls.borrow_mut().current = Some(call);
-        let Turn { is_interrupted, is_lost, uncaught } =
+        let Turn { is_interrupted, is_lost, spared, uncaught } =
             instance.turn(self.cpu + instance.cpu_max.saturating_sub(used), arguments);
         let began = std::mem::replace(&mut self.cpu, cpu_time());
-        let used = used + (self.cpu - began);
+        let used = used + (self.cpu - began).saturating_sub(spared);
         let mut is_full = false;
         let failures = {
             let mut calls = self.calls.borrow_mut();

@@ -20,11 +20,39 @@ function expose(values) {
 
 function ignore() {}
 
-/** A promise with its resolvers, whose rejection is not reported. */
-function deferred() {
-  const parts = Promise.withResolvers();
-  parts.promise.catch(ignore);
-  return parts;
+/** The values of `AsyncLocalStorage` for the code that runs now. `node/async_hooks.js` carries them across promises. */
+const flow = { stores: undefined, isReacting: false };
+
+function runInFlow(stores, callback, self, values) {
+  const outer = flow.stores;
+  flow.stores = stores;
+  try {
+    return Reflect.apply(callback, self, values);
+  } finally {
+    flow.stores = outer;
+  }
+}
+
+function inThisFlow(callback) {
+  if (typeof callback !== 'function') return callback;
+  const { stores } = flow;
+  return function (...values) {
+    return runInFlow(stores, callback, this, values);
+  };
+}
+
+/** A turn inherits nothing from the last one, which may have been interrupted anywhere. */
+function inNewFlow(callback) {
+  return (...values) => {
+    flow.stores = undefined;
+    flow.isReacting = false;
+    return callback(...values);
+  };
+}
+
+/** Makes the memory that a function of the host holds count towards the script's limit. */
+function weighted(native, bytes) {
+  return Object.assign(native, { weight: new ArrayBuffer(bytes) });
 }
 
 function unsupported(what) {
@@ -38,7 +66,7 @@ function isBytes(value) {
 /** A view of the same memory. */
 function toBytes(value) {
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
-  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  if (value instanceof ArrayBuffer || value instanceof SharedArrayBuffer) return new Uint8Array(value);
   throw new TypeError('the value is not an ArrayBuffer or a view of one');
 }
 
@@ -70,8 +98,13 @@ class TextEncoder {
   }
 
   encodeInto(text, target) {
+    if (!(target instanceof Uint8Array)) throw new TypeError('The destination is not a Uint8Array.');
     const bytes = this.encode(text);
-    let written = Math.min(bytes.length, target.length);
+    if (bytes.length <= target.length) {
+      if (bytes.length > 0) target.set(bytes);
+      return { read: String(text).length, written: bytes.length };
+    }
+    let written = target.length;
     while (written > 0 && (bytes[written] & 0xc0) === 0x80) written--;
     target.set(bytes.subarray(0, written));
     return { read: decodeUtf8(bytes.subarray(0, written)).length, written };
@@ -79,38 +112,24 @@ class TextEncoder {
 }
 
 class TextDecoder {
-  #rest = new Uint8Array();
+  /** The host's decoder, while a stream lasts. */
+  #step;
   #isAtStart = true;
 
-  constructor(label = 'utf-8', { fatal = false, ignoreBOM = false } = {}) {
+  constructor(label = 'utf-8', options) {
     this.encoding = host.encodingOf(String(label));
     if (!this.encoding) throw new RangeError(`"${label}" is not a valid encoding.`);
-    this.fatal = Boolean(fatal);
-    this.ignoreBOM = Boolean(ignoreBOM);
+    this.fatal = Boolean(options?.fatal);
+    this.ignoreBOM = Boolean(options?.ignoreBOM);
   }
 
-  decode(input = new Uint8Array(), { stream = false } = {}) {
-    const bytes = this.#rest.length > 0 ? joinBytes([this.#rest, toBytes(input)]) : toBytes(input);
-    const end = stream ? this.#lastWholeCharacter(bytes) : bytes.length;
-    this.#rest = bytes.slice(end);
-    const text = host.decode(bytes.subarray(0, end).toBase64(), this.encoding, this.fatal);
-    const hasMark = this.#isAtStart && !this.ignoreBOM && text[0] === '\ufeff';
-    this.#isAtStart = !stream || (this.#isAtStart && text === '');
-    return hasMark ? text.slice(1) : text;
-  }
-
-  /** In other encodings, a byte below the digits is never part of a longer character. */
-  #lastWholeCharacter(bytes) {
-    if (this.encoding.startsWith('utf-16')) {
-      const end = bytes.length & ~1;
-      return (bytes[end - (this.encoding === 'utf-16le' ? 1 : 2)] & 0xfc) === 0xd8 ? end - 2 : end;
-    }
-    if (this.encoding !== 'utf-8') return bytes.findLastIndex((byte) => byte < 0x30) + 1;
-    for (let back = 1; back <= 3; back++) {
-      const byte = bytes[bytes.length - back];
-      if (byte >= 0xc0) return bytes.length - (back < (byte >= 0xf0 ? 4 : byte >= 0xe0 ? 3 : 2) ? back : 0);
-    }
-    return bytes.length;
+  decode(input = new Uint8Array(), options) {
+    const [continues, bytes, isAtStart] = [Boolean(options?.stream), forHost(input), !this.#step || this.#isAtStart];
+    const step = this.#step ?? (continues && host.decoder(this.encoding, this.fatal));
+    this.#step = continues ? step : undefined;
+    const text = step ? step(bytes, continues) : host.decode(bytes, this.encoding, this.fatal);
+    this.#isAtStart = isAtStart && text === '';
+    return isAtStart && !this.ignoreBOM && text[0] === '\ufeff' ? text.slice(1) : text;
   }
 }
 
@@ -120,10 +139,11 @@ const timeouts = new Set();
 
 function setTimeout(callback, delay, ...values) {
   const id = host.timer(Math.min(Math.max(Math.ceil(delay) || 0, 0), 2 ** 31));
+  const { stores } = flow;
   timeouts.add(id);
   waits.set(id, () => {
     timeouts.delete(id);
-    callback(...values);
+    runInFlow(stores, callback, undefined, values);
   });
   return id;
 }
@@ -138,7 +158,8 @@ function setInterval(callback, delay, ...values) {
   return id;
 }
 
-function clearTimeout(id) {
+function clearTimeout(timer) {
+  const id = Number(timer);
   const current = intervals.get(id) ?? id;
   intervals.delete(id);
   if (timeouts.delete(current)) {
@@ -340,4 +361,5 @@ expose({
   // Libraries choose their code for this API by that name.
   navigator: { userAgent: 'Cloudflare-Workers', language: 'en', languages: ['en'], hardwareConcurrency: 1 },
   self: globalThis,
+  global: globalThis,
 });

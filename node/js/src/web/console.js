@@ -40,7 +40,8 @@ function printer(prefix) {
 const console = { warn: printer('warning: '), error: printer('error: ') };
 for (const name of ['log', 'info', 'debug', 'trace', 'dir', 'dirxml', 'table', 'group', 'groupCollapsed'])
   console[name] = printer('');
-for (const name of ['groupEnd', 'time', 'timeEnd', 'timeLog', 'count', 'countReset', 'clear']) console[name] = ignore;
+for (const name of ['groupEnd', 'time', 'timeEnd', 'timeLog', 'count', 'countReset', 'clear', 'timeStamp'])
+  console[name] = ignore;
 console.assert = (holds, ...values) => void (holds || console.error('Assertion failed', ...values));
 
 expose({ console, reportError: (error) => console.error(error) });

@@ -92,10 +92,7 @@ const operations = {
     return false;
   },
 
-  exportsOf(module) {
-    const waitUntil = (promise) => new ExecutionContext(host.current()).waitUntil(promise);
-    return part('modules')[module]({ env, waitUntil });
-  },
+  exportsOf: (module) => part('modules').imported(module),
 
   start(exports) {
     Error.prepareStackTrace ??= prepareStackTrace;

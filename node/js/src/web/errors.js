@@ -33,6 +33,13 @@ function reword(error) {
   }
 }
 
+// Frameworks hide a stack by setting it to `undefined`, which the engine refuses.
+Object.defineProperty(Error.prototype, 'stack', {
+  set(value) {
+    Object.defineProperty(this, 'stack', { value, writable: true, configurable: true });
+  },
+});
+
 function failingWith(convert, message) {
   return (text) => {
     try {

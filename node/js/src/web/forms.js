@@ -2,14 +2,6 @@
 
 let bytesOfBlob;
 
-function streamOfBytes(bytes) {
-  const pull = (controller) => {
-    if (bytes.length > 0) controller.enqueue(bytes);
-    controller.close();
-  };
-  return pulled({ pull }, bytes.length);
-}
-
 class Blob {
   #bytes;
   #type;
@@ -38,7 +30,7 @@ class Blob {
   }
 
   stream() {
-    return streamOfBytes(this.#bytes.slice());
+    return streamOfBytes(this.#bytes);
   }
 
   async bytes() {

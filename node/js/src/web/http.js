@@ -143,22 +143,22 @@ function headerValue(value) {
   return text;
 }
 
+/** The id of each stream that is a body of the node. */
+const nodeBodies = new WeakMap();
+
 /** Takes nothing, bytes, or the id and length of a body that the node serves. */
 function contentFromNode(body, signal) {
   if (!Array.isArray(body)) return body;
   const [id, length] = body;
-  const pull = async (controller) => {
-    const [chunk] = await waitFor(host.read(id));
-    if (source.state !== 'readable') return;
-    if (chunk) controller.enqueue(chunk);
-    else controller.close();
-  };
-  const stream = pulled({ pull, cancel: () => host.cancel(id) }, length);
-  const source = sourceOf(stream);
-  source.held = id;
+  const stream = byteStream(
+    async () => (await waitFor(host.read(id)))[0],
+    () => host.cancel(id),
+    length,
+  );
+  nodeBodies.set(stream, id);
   signal?.addEventListener('abort', () => {
     host.cancel(id);
-    source.fail(signal.reason);
+    failStream(stream, signal.reason);
   });
   return stream;
 }
@@ -173,23 +173,21 @@ function contentForNode(content, call) {
     if (content.length <= CHUNK_LENGTH) return ['bytes', content.toBase64()];
     content = streamOfBytes(content);
   }
-  const source = sourceOf(content).lock();
-  const isUnread = source.held !== null && !source.isDisturbed;
-  const length = source.isDisturbed ? undefined : source.length;
-  source.isDisturbed = true;
-  return isUnread ? ['returned', source.held] : ['served', serve(source, call), length];
+  const [isWhole, reader] = [!isDisturbed(content), consume(content)];
+  if (isWhole && nodeBodies.has(content)) return ['returned', nodeBodies.get(content)];
+  return ['served', serve(reader, call), isWhole ? lengths.get(content) : undefined];
 }
 
 /** Lets the node pull a stream. The callback gets a message if the node cancels. */
-function serve(source, call) {
+function serve(reader, call) {
   const id = host.serve(call);
   let rest = new Uint8Array();
   const end = (error) => waits.delete(id) && host.chunk(id, null, error);
   waits.set(id, async (cancelled) => {
-    if (cancelled) return source.cancel(new Error(cancelled)).catch(ignore);
+    if (cancelled) return reader.cancel(new Error(cancelled)).catch(ignore);
     try {
       while (rest.length === 0) {
-        const { value, done } = await source.read();
+        const { value, done } = await reader.read();
         if (done) return end();
         rest = chunkBytes(value);
       }
@@ -198,7 +196,7 @@ function serve(source, call) {
     } catch (error) {
       if (waits.has(id)) console.error('A body has failed:', error);
       end(String(error));
-      source.cancel(error).catch(ignore);
+      reader.cancel(error).catch(ignore);
     }
   });
   return id;
@@ -213,17 +211,17 @@ function chunkBytes(chunk) {
 async function readAll(content) {
   if (!(content instanceof ReadableStream))
     return typeof content === 'string' ? host.encode(content) : (content?.slice() ?? new Uint8Array());
-  const [source, chunks] = [sourceOf(content).lock(), []];
-  for (let next = await source.read(); !next.done; next = await source.read()) chunks.push(chunkBytes(next.value));
+  const [reader, chunks] = [consume(content), []];
+  for (let next = await reader.read(); !next.done; next = await reader.read()) chunks.push(chunkBytes(next.value));
   return joinBytes(chunks);
 }
 
 async function readText(content) {
   if (!(content instanceof ReadableStream))
     return content instanceof Uint8Array ? decodeUtf8(content) : (content ?? '');
-  const [source, decoder] = [sourceOf(content).lock(), new TextDecoder('utf-8', { ignoreBOM: true })];
+  const [reader, decoder] = [consume(content), new TextDecoder('utf-8', { ignoreBOM: true })];
   let text = '';
-  for (let next = await source.read(); !next.done; next = await source.read()) {
+  for (let next = await reader.read(); !next.done; next = await reader.read()) {
     text += decoder.decode(chunkBytes(next.value), { stream: true });
   }
   return text + decoder.decode();
@@ -259,13 +257,14 @@ class Body {
 
   get body() {
     if (this.#content === null || this.#content instanceof ReadableStream) return this.#content;
-    const bytes = typeof this.#content === 'string' ? host.encode(this.#content) : this.#content.slice();
+    const bytes = typeof this.#content === 'string' ? host.encode(this.#content) : this.#content;
     this.#content = streamOfBytes(this.#isUsed ? new Uint8Array() : bytes);
+    if (this.#isUsed) consume(this.#content);
     return this.#content;
   }
 
   get bodyUsed() {
-    return this.#isUsed || (this.#content instanceof ReadableStream && sourceOf(this.#content).isDisturbed);
+    return this.#isUsed || (this.#content instanceof ReadableStream && isDisturbed(this.#content));
   }
 
   async bytes() {
@@ -302,7 +301,7 @@ function adoptBody(target, body) {
     setContent(target, body);
     type = 'text/plain;charset=UTF-8';
   } else if (body instanceof ReadableStream) {
-    if (sourceOf(body).isDisturbed)
+    if (isDisturbed(body))
       throw new TypeError(
         'This ReadableStream is disturbed (has already been read from), and cannot be used as a body.',
       );
@@ -569,7 +568,12 @@ function responseOfData(url) {
   return responseFromNode(200, lines, Uint8Array.fromBase64(isBase64 ? data : btoa(data)), url);
 }
 
-async function fetch(input, options) {
+function fetch(input, options) {
+  return fetchFrom(null, input, options);
+}
+
+/** A `fixed` target gets the request and all its redirects. */
+async function fetchFrom(fixed, input, options) {
   const request = new Request(input, options);
   const { headers, redirect, signal } = request;
   let { method, url } = request;
@@ -582,7 +586,7 @@ async function fetch(input, options) {
     if (!url.startsWith('http')) throw new TypeError(`Fetch API cannot load: ${url}`);
     if (url.includes('@') || url.includes('#')) url = url.replace(/^(\w+:\/\/)[^/]*@|#.*/g, '$1');
     const sent = { method, url, lines: linesOf(headers), content, call: callOf(headers), signal };
-    const [status, lines, body] = await exchange(target, sent);
+    const [status, lines, body] = await exchange(fixed ?? target, sent);
     const empty = method === 'HEAD' || WITHOUT_BODY.includes(status) ? null : new Uint8Array();
     const response = responseFromNode(status, lines, contentFromNode(body, signal) ?? empty, url, redirects > 0);
     const location = redirect !== 'manual' && REDIRECTS.includes(status) && response.headers.get('location');

@@ -1,11 +1,22 @@
-// Where scripts reach the parts in `lazy/`. Each is the body of a function of `host` and `api`, and returns its exports.
+// Where scripts reach the parts in `lazy/`, `node/` and `dist/`. Each is the body of a function of `host` and `api`, and
+// returns its exports.
 
-const loadedParts = {};
-/** It includes the globals whose names scripts take for their own constants. */
-const sharedWithParts = { part, unsupported, missing, toBytes, forHost, joinBytes, decodeUtf8, URL, console };
+const loadedParts = new Map();
 
+/** Returns nothing if there is no such part. */
 function part(name) {
-  return (loadedParts[name] ??= host.compile(name)(host, sharedWithParts));
+  const exports = loadedParts.get(name) ?? host.load(name, host, sharedWithParts);
+  if (exports) loadedParts.set(name, exports);
+  return exports;
+}
+
+/** The form of a function that reports to a callback, as in Node.js. */
+function withCallback(compute) {
+  return (...given) => {
+    const done = given.pop();
+    if (typeof done !== 'function') throw new TypeError('The "callback" argument must be of type function.');
+    Promise.try(compute, ...given).then((result) => done(null, result), done);
+  };
 }
 
 function defineLazily(target, name, source) {
@@ -40,12 +51,37 @@ const crypto = {
   ...missing('crypto', 'DigestStream'),
 };
 
+/** It includes the globals that scripts replace, or whose names they take for their own constants. */
+const sharedWithParts = {
+  ...{ part, unsupported, missing, ignore, withCallback, flow, inThisFlow, runInFlow },
+  ...{
+    toBytes,
+    forHost,
+    joinBytes,
+    decodeUtf8,
+    codec,
+    URL,
+    console,
+    crypto,
+    setTimeout,
+    setInterval,
+    clearTimeout,
+    wait,
+  },
+  builtin: (name) => part('modules').builtin(name),
+  bindings: () => ({ env, waitUntil: (promise) => new ExecutionContext(host.current()).waitUntil(promise) }),
+};
+
 Object.assign(URL, missing('URL', 'createObjectURL revokeObjectURL'));
 Object.assign(navigator, missing('navigator', 'sendBeacon'));
 expose({ crypto });
 defineLazily(crypto, 'subtle', 'crypto');
 defineLazily(globalThis, 'CryptoKey', 'crypto');
-defineLazily(globalThis, 'Buffer', 'buffer');
+defineLazily(globalThis, 'Buffer', 'node/buffer');
+defineLazily(globalThis, 'process', 'modules');
+for (const name of ['setImmediate', 'clearImmediate']) defineLazily(globalThis, name, 'node/timers');
+for (const name of ['MessageChannel', 'MessageEvent', 'MessagePort', 'WebSocket'])
+  defineLazily(globalThis, name, 'channels');
 defineLazily(globalThis, 'Intl', 'intl');
 defineLazily(globalThis, 'URLPattern', 'pattern');
 
@@ -62,6 +98,7 @@ for (const { prototype } of [Number, BigInt]) {
   Object.defineProperty(prototype, 'toLocaleString', { value: toLocaleString, writable: true, configurable: true });
 }
 
-String.prototype.localeCompare = function (other, _locales, options) {
+String.prototype.localeCompare = function (other, locales, options) {
+  if (locales) part('intl').checkOrder(String(locales));
   return part('intl').compare(`${this}`, `${other}`, options);
 };

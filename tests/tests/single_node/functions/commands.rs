@@ -19,7 +19,7 @@ async fn a_version_that_does_not_load_is_refused_and_a_rollback_keeps_the_secret
     for (script, message) in [
         ("export default {\n  fetch() {\n    return 1 +* 2;\n  }\n}", "bad.js:3"),
         ("\nnull.x;\nexport default { fetch() {} }", "bad.js:2"),
-        ("import { readFileSync } from 'node:fs';\nexport default { fetch() {} }", "node:fs"),
+        ("import { Hono } from 'hono';\nexport default { fetch() {} }", "hono"),
         ("await fetch('https://example.org');\nexport default { fetch() {} }", "only possible in a handler"),
         ("export const fetch = () => {};", "no handler"),
         ("for (;;);", "of CPU to load"),

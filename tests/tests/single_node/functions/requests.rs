@@ -8,7 +8,7 @@ use super::*;
 async fn the_api_gives_the_results_of_workerd() {
     let origin = TestOrigin::start(echo).await;
     let node = builder(&origin, "").start().await;
-    for script in ["api.js", "imports.js"].map(fixture) {
+    for script in ["api.js", "imports.js", "libraries.js"].map(fixture) {
         set_file(&node, &script, &[]).await;
         let expected: Value =
             serde_json::from_slice(&std::fs::read(script.with_extension("json")).unwrap()).unwrap();
@@ -19,6 +19,39 @@ async fn the_api_gives_the_results_of_workerd() {
             differences.map(|(name, result)| format!("{name}:\n{result}\n{}", found[name])).collect();
         assert!(differences.is_empty(), "{}", differences.join("\n"));
     }
+}
+
+#[test]
+fn the_committed_packages_are_those_of_the_lock_file() {
+    starling_tests::require("js_packages");
+    let script = workspace().join("node/js/build.js");
+    assert!(std::process::Command::new("node").arg(script).arg("--check").status().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_calls_keep_their_stores_and_what_is_missing_fails_by_name() {
+    let origin = TestOrigin::start(echo).await;
+    let node = builder(&origin, "").start().await;
+    let script = r#"
+        import { AsyncLocalStorage } from "node:async_hooks";
+        import { readFileSync } from "node:fs";
+        const [storage, both] = [new AsyncLocalStorage(), Promise.withResolvers()];
+        let calls = 0;
+        export default { fetch(request) {
+            const [outer, path] = [storage.getStore(), new URL(request.url).pathname];
+            return storage.run(path, async () => {
+                if (path === "/file") return new Response(void (async () => readFileSync("a"))());
+                setTimeout(both.resolve, ++calls === 2 ? 0 : 60000);
+                await both.promise;
+                await (await fetch(request)).text();
+                return new Response(`${outer} ${storage.getStore()} ${process.env.COLOUR}`);
+            });
+        } }"#;
+    set_file(&node, &write(&node, "main.js", script), &["--var", "COLOUR=red"]).await;
+    let (one, other) = tokio::join!(get(&node, "/a"), get(&node, "/b"));
+    assert_eq!([one.body, other.body], ["undefined /a red", "undefined /b red"]);
+    get(&node, "/file").await.expect_status(200);
+    printed(&node, "node:fs.readFileSync is not supported").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

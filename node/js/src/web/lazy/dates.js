@@ -3,6 +3,7 @@
 const { localeOf, formatter, remembering } = api.part('intl');
 const STYLES = ['full', 'long', 'medium', 'short'];
 const DIGITS = [undefined, 'numeric', '2-digit'];
+const ERAS = { narrow: ['B', 'A'], short: ['BC', 'AD'], long: ['Before Christ', 'Anno Domini'] };
 const MINUTE_MS = 60_000;
 /** The abbreviations of zones that each locale uses, by the zone's name and abbreviation. */
 const AMERICAN = /^(America|US|Canada|Pacific)\/.* ([AECMPH]|AK)[SD]T$/;
@@ -28,11 +29,12 @@ function changeIn(year, rule) {
   return Date.UTC(year, month - 1, day, 0, minutesOf(time));
 }
 
-/** Reads a rule of POSIX. `at` gives the minutes east of UTC and the abbreviation. */
+/** Reads a zone's past changes, and its present rule of POSIX. `at` gives the minutes east of UTC and the abbreviation. */
 const zoneOf = remembering((wanted) => {
   if (/^[+-]\d\d(:?\d\d)?$/.test(wanted)) return { name: wanted, at: () => [minutesOf(wanted), ''] };
-  const [name, rule] = host.zone(wanted) ?? [];
+  const [name, row] = host.zone(wanted) ?? [];
   if (!name) throw new RangeError(`Invalid time zone specified: ${wanted}`);
+  const { rule, kinds, ends, periods, names } = JSON.parse(row);
   const [offsets, start, end] = rule.split(',');
   const [, winterName, west, summerName, summerWest] = /(<.*?>|[a-z]+)([-\d:]+)(<.*?>|[a-z]+)?(.*)/i.exec(offsets);
   const winter = -minutesOf(west);
@@ -42,7 +44,12 @@ const zoneOf = remembering((wanted) => {
     const [from, until] = [changeIn(year, start) - winter * MINUTE_MS, changeIn(year, end) - summer * MINUTE_MS];
     return from < until ? time >= from && time < until : time >= from || time < until;
   };
-  return { name, at: (time) => (start && isSummer(time) ? [summer, summerName] : [winter, winterName]) };
+  const at = (time) => {
+    if (!(time < 1000 * ends.at(-1))) return start && isSummer(time) ? [summer, summerName] : [winter, winterName];
+    const [seconds, abbreviation] = kinds[periods[ends.findIndex((end) => time < 1000 * end)]];
+    return [seconds / 60, abbreviation];
+  };
+  return { name, at, names };
 }, 64);
 
 function padded(number, length = 2) {
@@ -53,10 +60,11 @@ function zoneText(zone, time, style, locale) {
   const [offset, abbreviation] = zone.at(time);
   const isUsual = abbreviation === 'UTC' || ABBREVIATED[locale.name]?.test(`${zone.name} ${abbreviation}`);
   if (style === 'short' && isUsual) return abbreviation;
+  if (style === 'long' && locale.name.startsWith('en') && zone.names?.[offset]) return zone.names[offset];
   const [start, hours, minutes] = [
     offset < 0 ? 'GMT-' : 'GMT+',
     Math.trunc(Math.abs(offset) / 60),
-    Math.abs(offset) % 60,
+    Math.trunc(Math.abs(offset) % 60),
   ];
   if (style.startsWith('long')) return `${start}${padded(hours)}:${padded(minutes)}`;
   return start + hours + (minutes ? `:${minutes}` : '');
@@ -70,7 +78,9 @@ function patternOf(locale, options, is24) {
     return at;
   };
   const pick = (list, at) => locale[list].split('|')[at];
-  for (const name of ['era', 'dayPeriod']) position(name, [undefined]);
+  position('dayPeriod', [undefined]);
+  position('numberingSystem', [undefined, 'latn']);
+  position('era', [undefined, ...(year && locale.name === 'en' ? Object.keys(ERAS) : [])]);
   position('calendar', [undefined, locale.yearOffset ? 'buddhist' : 'gregory']);
   let date, time, join;
   if (dateStyle || timeStyle) {
@@ -88,6 +98,7 @@ function patternOf(locale, options, is24) {
         'times',
         18 * is24 + 6 * position('hour', DIGITS) + 2 * position('minute', DIGITS) + (second ? 1 : 0),
       );
+    if (options.era) date = date.replace('%y', '%y %e');
     if (year === '2-digit') date = date.replace('%y', '%Y');
     if (options.fractionalSecondDigits) time = time?.replace(/%s/i, `$&${locale.point}%f`);
     if (options.timeZoneName) time = time ? locale.zoned.replace('{time}', time) : '%z';
@@ -121,9 +132,11 @@ function dateFormat(locales, given = {}, kind) {
   const partsOf = (value = Date.now()) => {
     const time = new Date(Number(value)).getTime();
     if (Number.isNaN(time)) throw new RangeError('Invalid time value');
-    const local = new Date(time + zone.at(time)[0] * MINUTE_MS);
+    const local = new Date(time + Math.round(zone.at(time)[0] * MINUTE_MS));
+    const year = local.getUTCFullYear() + locale.yearOffset;
     const numbers = {
-      y: ['year', local.getUTCFullYear() + locale.yearOffset],
+      e: ['era', ERAS[options.era]?.[Number(year > 0)]],
+      y: ['year', year > 0 ? year : 1 - year],
       o: ['month', local.getUTCMonth() + 1],
       d: ['day', local.getUTCDate()],
       h: ['hour', local.getUTCHours() % hours || (cycle === `h${hours}` ? hours : 0)],

@@ -1,4 +1,5 @@
-// `Intl`: the choice of a locale, numbers, and the order of texts. `data/generate.mjs` defines the tables.
+// `Intl`: the choice of a locale, numbers, the order of texts, and the classes of FormatJS. `data/generate.mjs` defines
+// the tables.
 
 const { part, unsupported, missing, console } = api;
 const WITHOUT_CENTS =
@@ -56,6 +57,9 @@ function numberFormat(locales, options = {}) {
     currencySign: ['standard'],
     roundingMode: ['halfExpand'],
     roundingIncrement: [1],
+    roundingPriority: ['auto'],
+    trailingZeroDisplay: ['auto'],
+    numberingSystem: ['latn'],
   };
   for (const name in known) {
     if (options[name] !== undefined && !known[name].includes(options[name]))
@@ -163,11 +167,55 @@ function constructorOf(name, make, lacks) {
   function Constructor(locales, options) {
     return Object.assign(Object.create(Constructor.prototype), make(locales, options));
   }
+  // Libraries also take the methods from the prototype.
+  for (const method of ['formatToParts', 'resolvedOptions']) {
+    Constructor.prototype[method] = function (value) {
+      return this[method](value);
+    };
+  }
   Object.assign(Constructor.prototype, missing(`Intl.${name}`, lacks));
   return { [name]: Object.assign(Constructor, { supportedLocalesOf }) };
 }
 
-const collator = (_locales, options) => ({ compare: (one, other) => compare(`${one}`, `${other}`, options) });
+const checkOrder = remembering((tags) => {
+  if (!/^(de|en|fr|id|it|nl|pt|$)/.test(tags)) console.warn(`The order of texts in ${tags} is not supported.`);
+}, 64);
+
+function collator(locales = [], options) {
+  checkOrder(String(locales));
+  return { compare: (one, other) => compare(`${one}`, `${other}`, options) };
+}
+
+function formatJs(name) {
+  const exports = part(`@formatjs/intl-${name.toLowerCase()}`);
+  return exports[name] ?? exports.default;
+}
+
+/** A class of FormatJS. It is loaded at its first use, because many libraries only check that it exists. */
+function deferredClass(name, prepare = (first) => first) {
+  return new Proxy(function () {}, {
+    get: (own, key) => (key === 'prototype' ? formatJs(name) : own)[key],
+    construct: (_, [first, options], target) => Reflect.construct(formatJs(name), [prepare(first), options], target),
+    apply: () => formatJs(name)(),
+  });
+}
+
+/** Such a class that also loads the data of each locale when it is first asked for. */
+function localizedClass(name) {
+  const add = remembering((tag) => {
+    const subtags = tag.replace(/^zh-(TW|HK)/, 'zh-Hant-$1').split('-', 3);
+    for (; subtags.length > 0; subtags.pop()) {
+      const addTo = part(`@formatjs/intl-${name.toLowerCase()}/${subtags.join('-')}`);
+      addTo?.({ [name]: formatJs(name) });
+      if (addTo) return subtags.join('-');
+    }
+    console.warn(`Intl.${name} does not support the locale ${tag}.`);
+  }, 64);
+  const supportedLocalesOf = (locales) => Intl.getCanonicalLocales(locales).filter(add);
+  const Class = deferredClass(name, (locales) => add(supportedLocalesOf(locales)[0] ?? 'en'));
+  return Object.assign(Class, { supportedLocalesOf });
+}
+
 const Intl = {
   ...constructorOf('Collator', collator, 'resolvedOptions'),
   ...constructorOf(
@@ -176,8 +224,13 @@ const Intl = {
     'formatRange formatRangeToParts',
   ),
   ...constructorOf('NumberFormat', numberFormat, 'formatRange formatRangeToParts'),
-  ...missing('Intl', 'DisplayNames DurationFormat ListFormat Locale PluralRules RelativeTimeFormat Segmenter'),
-  ...missing('Intl', 'getCanonicalLocales supportedValuesOf'),
+  ListFormat: localizedClass('ListFormat'),
+  PluralRules: localizedClass('PluralRules'),
+  RelativeTimeFormat: localizedClass('RelativeTimeFormat'),
+  Locale: deferredClass('Locale'),
+  Segmenter: deferredClass('Segmenter'),
+  getCanonicalLocales: (locales) => formatJs('getCanonicalLocales')(locales),
+  ...missing('Intl', 'DisplayNames DurationFormat supportedValuesOf'),
 };
 
-return { Intl, compare, localeOf, formatter, remembering };
+return { Intl, compare, checkOrder, localeOf, formatter, remembering };

@@ -103,6 +103,12 @@ function writeKey(format, kind, members) {
   return der(SEQUENCE, derInteger([0]), algorithm, der(OCTETS, key));
 }
 
+function writeJwk(kind, members, more) {
+  const encode = ([name, bytes]) => [name, bytes.toBase64({ alphabet: 'base64url', omitPadding: true })];
+  const type = kind ? { kty: jwkType(kind), ...(kind !== 'RSA' && { crv: kind }) } : { kty: 'oct' };
+  return { ...type, ...more, ...Object.fromEntries(Object.entries(members).map(encode)) };
+}
+
 function jwkType(kind) {
   return kind === 'RSA' ? 'RSA' : kind === 'Ed25519' ? 'OKP' : 'EC';
 }

@@ -1,6 +1,12 @@
-// The exports of the modules that a script can import. `lazy.rs` lists their names too.
+// The modules that a script can import. Bundles import much that they never call, so every module of Node.js exists,
+// with the exports that `dist/modules.txt` outlines. A function that nothing here provides fails with its name.
 
-const { part, missing, forHost, joinBytes } = api;
+const { part, missing, console, bindings } = api;
+const loaded = new Map();
+const unenv = (name) => part(`unenv/node/${name}`).default;
+const own = (name) => part(`node/${name}`);
+/** Libraries that see a version of Node.js use its modules, which a bundle for browsers has left out. */
+let importsNode = false;
 
 class WorkerEntrypoint {
   constructor(ctx, env) {
@@ -8,46 +14,140 @@ class WorkerEntrypoint {
   }
 }
 
-function nodeCrypto() {
-  const { Buffer } = part('buffer');
-  const hasher = (algorithm, finish) => {
-    const [name, chunks] = [algorithm.toUpperCase().replace(/^SHA-?/, 'SHA-'), []];
-    return {
-      update(data, encoding) {
-        chunks.push(Buffer.from(data, encoding));
-        return this;
-      },
-      digest(encoding) {
-        const bytes = Buffer.from(finish(name, forHost(joinBytes(chunks))));
-        return encoding ? bytes.toString(encoding) : bytes;
-      },
-    };
-  };
-  const { subtle, getRandomValues, randomUUID } = crypto;
+function makeProcess() {
+  const { Process } = part('unenv/node/internal/process/process');
+  const process = new Process({
+    env: Object.fromEntries(Object.entries(bindings().env).flatMap(variable)),
+    hrtime: part('unenv/node/internal/process/hrtime').hrtime,
+    nextTick: (callback, ...values) => queueMicrotask(() => callback(...values)),
+  });
+  const { versions } = process;
+  Object.defineProperty(process, 'versions', { get: () => (importsNode ? versions : {}), configurable: true });
+  return Object.assign(process, { platform: 'linux', getBuiltinModule: imported });
+}
+
+/** Bindings other than texts and JSON are left out. */
+function variable([name, value]) {
+  if (typeof value === 'string') return [[name, value]];
+  const isBinding = typeof (value?.fetch ?? value?.get) === 'function';
+  return isBinding ? [] : [[name, JSON.stringify(value)]];
+}
+
+function makeEvents() {
+  const { on, once, addAbortListener, getEventListeners, getMaxListeners } = unenv('events');
+  const setMaxListeners = (count, ...targets) => targets.forEach((target) => target.setMaxListeners?.(count));
+  // Older libraries call `EventEmitter` without `new`, which the class of unenv forbids.
+  return Object.assign(part('events/'), {
+    on,
+    once,
+    addAbortListener,
+    getEventListeners,
+    getMaxListeners,
+    setMaxListeners,
+  });
+}
+
+function makeUtil() {
+  const [util, custom] = [part('util/'), Symbol.for('nodejs.util.promisify.custom')];
+  const { inspect, format, formatWithOptions, stripVTControlCharacters } = part('node-inspect-extracted');
   return {
-    webcrypto: crypto,
-    subtle,
-    getRandomValues,
-    randomUUID,
-    randomBytes: (size) => getRandomValues(Buffer.alloc(size)),
-    timingSafeEqual: subtle.timingSafeEqual,
-    createHash: (algorithm) => hasher(algorithm, host.digest),
-    createHmac: (algorithm, key) => hasher(algorithm, (name, data) => host.hmac(name, forHost(keyBytes(key)), data)),
-    ...missing(
-      'node:crypto',
-      'createCipheriv createDecipheriv createSign createVerify createPrivateKey createPublicKey',
+    ...util,
+    ...{ inspect, format, formatWithOptions, stripVTControlCharacters, TextEncoder, TextDecoder },
+    types: builtin('util/types'),
+    promisify: Object.assign(
+      (original) =>
+        (original === setTimeout ? own('timers').setTimeout : original)?.[custom] ?? util.promisify(original),
+      { custom },
     ),
-    ...missing('node:crypto', 'createSecretKey pbkdf2 pbkdf2Sync scrypt scryptSync randomInt sign verify'),
+    inherits: (child, parent) => void Object.setPrototypeOf(child.prototype, (child.super_ = parent).prototype),
+    isDeepStrictEqual: (one, other) => part('assert/build/internal/util/comparisons').isDeepStrictEqual(one, other),
+    toUSVString: (text) => `${text}`.toWellFormed(),
   };
 }
 
-function keyBytes(key) {
-  return typeof key === 'string' ? host.encode(key) : key;
+function makeModule() {
+  const require = (name) => imported(name) ?? missing('require', name)[name]();
+  return { createRequire: () => require, isBuiltin: (name) => host.outline(name)?.[0] === name };
+}
+
+function makeConsumers() {
+  const consumer = (name) => [name, async (stream) => new Response(stream)[name]()];
+  const consumers = Object.fromEntries(['arrayBuffer', 'blob', 'json', 'text'].map(consumer));
+  return { ...consumers, buffer: async (stream) => own('buffer').Buffer.from(await consumers.arrayBuffer(stream)) };
+}
+
+const hasTag = (tag) => (value) => value?.[Symbol.toStringTag] === tag;
+/** Libraries make one while they load. The requests that would use it fail. */
+const makeHttp = () => ({ Agent: class Agent extends builtin('events') {} });
+
+const MAKERS = {
+  'cloudflare:workers': () => ({ ...bindings(), WorkerEntrypoint, cache: missing('cache', 'purge') }),
+  assert: () => part('assert/'),
+  'assert/strict': () => builtin('assert').strict,
+  async_hooks: own,
+  buffer: own,
+  console: () => console,
+  crypto: own,
+  diagnostics_channel: unenv,
+  dns: () => ({ promises: builtin('dns/promises') }),
+  events: makeEvents,
+  fs: () => ({ promises: builtin('fs/promises'), existsSync: () => false }),
+  http: makeHttp,
+  https: makeHttp,
+  module: makeModule,
+  os: unenv,
+  path: () => Object.assign(part('path-browserify'), { win32: builtin('path/win32') }),
+  'path/posix': () => builtin('path'),
+  perf_hooks: unenv,
+  process: makeProcess,
+  punycode: unenv,
+  querystring: unenv,
+  stream: own,
+  'stream/consumers': makeConsumers,
+  'stream/promises': () => builtin('stream').promises,
+  'stream/web': (_, outline) => Object.fromEntries(Object.keys(outline).map((name) => [name, globalThis[name]])),
+  string_decoder: () => part('string_decoder/'),
+  sys: () => builtin('util'),
+  timers: own,
+  'timers/promises': () => builtin('timers').promises,
+  tty: unenv,
+  url: unenv,
+  util: makeUtil,
+  'util/types': () => ({
+    ...part('util/').types,
+    isPromise: host.isPromise,
+    isCryptoKey: hasTag('CryptoKey'),
+    isKeyObject: hasTag('KeyObject'),
+  }),
+  worker_threads: () => ({ isMainThread: true, MessageChannel, MessagePort }),
+  zlib: own,
+};
+
+/** Returns nothing if there is no such module. */
+function builtin(specifier) {
+  const name = specifier.replace(/^node:/, '');
+  if (loaded.has(name)) return loaded.get(name);
+  const [spelling, json] = host.outline(specifier) ?? [];
+  if (spelling !== specifier) return undefined;
+  const outline = JSON.parse(json);
+  const exports = MAKERS[name]?.(name, outline) ?? {};
+  for (const [key, value] of Object.entries(outline)) {
+    if (key in exports || value === null) continue;
+    exports[key] = value === '()' ? missing(name.includes(':') ? name : `node:${name}`, key)[key] : value;
+  }
+  loaded.set(name, exports);
+  return exports;
+}
+
+function imported(specifier) {
+  importsNode ||= !specifier.startsWith('cloudflare:');
+  return builtin(specifier);
 }
 
 return {
-  'cloudflare:workers': (context) => ({ ...context, WorkerEntrypoint }),
-  'cloudflare:sockets': () => missing('cloudflare:sockets', 'connect'),
-  'node:buffer': () => ({ ...part('buffer'), Blob, File, atob, btoa }),
-  'node:crypto': nodeCrypto,
+  builtin,
+  imported,
+  get process() {
+    return builtin('process');
+  },
 };

@@ -1,7 +1,7 @@
 // The part of Web Crypto that tokens, signatures and stored secrets need.
 
 const HASHES = { 'SHA-1': 20, 'SHA-256': 32, 'SHA-384': 48, 'SHA-512': 64 };
-const CIPHERS = ['AES-GCM', 'AES-CBC', 'AES-CTR'];
+const CIPHERS = ['AES-GCM', 'AES-CBC', 'AES-CTR', 'AES-KW'];
 const DERIVATIONS = ['PBKDF2', 'HKDF'];
 const SIGNATURES = ['RSASSA-PKCS1-v1_5', 'RSA-PSS', 'ECDSA', 'Ed25519'];
 const SECRETS = ['HMAC', ...CIPHERS, ...DERIVATIONS];
@@ -92,28 +92,39 @@ function cipher(algorithm, key, data, usage) {
     const encoded = forHost(writeKey(encrypts ? 'spki' : 'pkcs8', 'RSA', members));
     return succeeded(host.oaep(key.algorithm.hash.name, encoded, forHost(data), label && forHost(label), encrypts));
   }
-  const aes = (mode, start, bytes, extra, forwards = true) =>
-    toBytes(
-      succeeded(host.aes(mode, forHost(members.k), forHost(start), forHost(bytes), extra && forHost(extra), forwards)),
-    );
+  const aes = aesWith(members.k);
+  if (name === 'AES-KW') {
+    if (members.k.length === 24) throw unsupported('AES-KW with 192 bits');
+    return aes(name, new Uint8Array(), data, undefined, encrypts).buffer;
+  }
   if (name === 'AES-GCM' && (iv.byteLength !== 12 || tagLength !== 128))
     return succeeded(generalGcm(aes, given, toBytes(data), encrypts));
   return aes(name, iv ?? counter, data, additionalData, encrypts).buffer;
 }
 
-/**
- * GCM with any IV and tag (NIST SP 800-38D section 7), where the host has only those of 12 and 16 bytes. GHASH does
- * not depend on the IV, so it is the unmasked tag of the same ciphertext under a fixed one. That tag stays in here.
- */
+function aesWith(key) {
+  return (mode, start, bytes, extra, forwards = true) =>
+    toBytes(succeeded(host.aes(mode, forHost(key), forHost(start), forHost(bytes), extra && forHost(extra), forwards)));
+}
+
+const block = (nonce, count) => joinBytes([nonce, [count >>> 24, count >>> 16, count >>> 8, count]]);
+
+/** GHASH does not depend on the IV, so it is the unmasked tag of the same ciphertext under a fixed one. */
+function ghash(aes, bytes, extra) {
+  const fixed = new Uint8Array(12);
+  const sealed = aes('AES-GCM', fixed, aes('AES-CTR', block(fixed, 2), bytes), extra);
+  return aes('AES-CTR', block(fixed, 1), sealed.subarray(-16));
+}
+
+function gcmStart(aes, iv) {
+  return iv.byteLength === 12 ? block(toBytes(iv), 1) : ghash(aes, iv);
+}
+
+/** GCM with any IV and tag (NIST SP 800-38D section 7), where the host has only those of 12 and 16 bytes. */
 function generalGcm(aes, { iv, additionalData, tagLength = 128 }, data, encrypts) {
-  const [tagBytes, fixed] = [tagLength / 8, new Uint8Array(12)];
+  const tagBytes = tagLength / 8;
   if (![4, 8, 12, 13, 14, 15, 16].includes(tagBytes) || iv.byteLength === 0) return null;
-  const block = (nonce, count) => joinBytes([nonce, [count >>> 24, count >>> 16, count >>> 8, count]]);
-  const ghash = (bytes, extra) => {
-    const sealed = aes('AES-GCM', fixed, aes('AES-CTR', block(fixed, 2), bytes), extra);
-    return aes('AES-CTR', block(fixed, 1), sealed.subarray(-16));
-  };
-  const first = iv.byteLength === 12 ? block(toBytes(iv), 1) : ghash(iv);
+  const first = gcmStart(aes, iv);
   const [nonce, count] = [first.subarray(0, 12), new DataView(first.buffer).getUint32(12) + 1];
   // The counter of GCM wraps at 32 bits, and that of the host carries.
   const wrap = 16 * (2 ** 32 - count);
@@ -123,7 +134,7 @@ function generalGcm(aes, { iv, additionalData, tagLength = 128 }, data, encrypts
       aes('AES-CTR', block(nonce, 0), bytes.subarray(wrap)),
     ]);
   const secret = encrypts ? crypt(data) : data.subarray(0, -tagBytes);
-  const tag = aes('AES-CTR', first, ghash(secret, additionalData)).subarray(0, tagBytes);
+  const tag = aes('AES-CTR', first, ghash(aes, secret, additionalData)).subarray(0, tagBytes);
   if (encrypts) return joinBytes([secret, tag]);
   return host.isEqual(forHost(tag), forHost(data.subarray(-tagBytes))) ? crypt(secret) : null;
 }
@@ -142,10 +153,15 @@ function derive(algorithm, key, bits, usage) {
   const [hash, secret, length] = [hashOf(given), membersOf(key).k, bits / 8];
   if (!Number.isInteger(length) || length < 1 || length > 255) throw unsupported(`Deriving ${bits} bits`);
   if (given.name === 'PBKDF2') return host.pbkdf2(hash, forHost(secret), forHost(given.salt), given.iterations, length);
-  // RFC 5869.
-  const [extracted, blocks] = [hmac(hash, given.salt, secret), []];
+  return hkdf(hash, secret, given.salt, given.info, length);
+}
+
+/** RFC 5869. */
+function hkdf(hash, secret, salt, info, length) {
+  const [extracted, blocks] = [hmac(hash, salt, secret), []];
+  if (!(length <= 255 * HASHES[hash])) throw new RangeError('Invalid key length');
   while (blocks.length * HASHES[hash] < length) {
-    blocks.push(hmac(hash, extracted, joinBytes([blocks.at(-1) ?? [], toBytes(given.info), [blocks.length + 1]])));
+    blocks.push(hmac(hash, extracted, joinBytes([blocks.at(-1) ?? [], toBytes(info), [blocks.length + 1]])));
   }
   return joinBytes(blocks).slice(0, length);
 }
@@ -173,9 +189,7 @@ const subtle = {
     if (!key.extractable) throw new DOMException('The key is not extractable.', 'InvalidAccessError');
     const [kind, members] = [kindOf(key.algorithm), membersOf(key)];
     if (format !== 'jwk') return (kind ? writeKey(format, kind, members) : members.k.slice()).buffer;
-    const encode = ([name, bytes]) => [name, bytes.toBase64({ alphabet: 'base64url', omitPadding: true })];
-    const type = kind ? { kty: jwkType(kind), ...(kind !== 'RSA' && { crv: kind }) } : { kty: 'oct' };
-    return { ...type, key_ops: key.usages, ext: true, ...Object.fromEntries(Object.entries(members).map(encode)) };
+    return writeJwk(kind, members, { key_ops: key.usages, ext: true });
   },
 
   async generateKey(algorithm, extractable, usages) {
@@ -248,4 +262,4 @@ const subtle = {
   },
 };
 
-return { subtle, CryptoKey };
+return { subtle, CryptoKey, kindOf, membersOf, aesWith, generalGcm, gcmStart, hkdf };
