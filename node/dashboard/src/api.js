@@ -63,14 +63,14 @@ export async function follow(path, receive, signal) {
   throw new Error('The stream has ended. The page reconnects, and lacks the requests in between.');
 }
 
-/** Posts a question that changes nothing, and again whenever it or `turn` changes. */
+/** Sends a question that changes nothing, and again whenever it or `turn` changes. */
 export function useAnswer(path, body, turn) {
   const [state, setState] = useState({});
   useEffect(() => {
     let isLatest = true;
     const keep = (name) => (value) => isLatest && setState({ [name]: value });
     setState({});
-    if (path) request('POST', path, body, { isChange: false }).then(keep('data'), keep('error'));
+    if (path) request(body ? 'POST' : 'GET', path, body, { isChange: false }).then(keep('data'), keep('error'));
     return () => (isLatest = false);
   }, [path, JSON.stringify(body), turn]);
   return state;

@@ -7,6 +7,7 @@ import { link } from './route.js';
 /** A service is a problem when this share of its last minute's responses are 5xx, and at least this many. */
 const ERROR_SHARE = 0.05;
 const ERRORS_MIN = 5;
+const SEE_DOCTOR = 'if it lasts, the page Doctor looks for the cause';
 
 export const sum = (items, value) => items.reduce((total, item) => total + (value(item) ?? 0), 0);
 
@@ -86,7 +87,8 @@ export function failingOrigins(statuses) {
 }
 
 export function complaintsOf(status) {
-  const unfenced = !status.fence_valid && 'no fence: services with strict freshness revalidate every hit';
+  const unfenced =
+    !status.fence_valid && 'purges may be missed, so services with strict freshness revalidate every hit';
   const leaderless =
     status.group && status.group.role !== 'none' && !status.group.leader && `region ${status.region} has no leader`;
   // An earlier release sends only lines, and a dead node is listed by itself.
@@ -103,39 +105,56 @@ function pageOf({ code, check, subject }) {
 /** The gravest come first. */
 export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
   const problems = [];
-  const add = (tone, title, detail, href) => problems.push({ tone, title, detail, href });
+  const add = (tone, title, remedy, more) => problems.push({ tone, title, remedy, href: link('network'), ...more });
   for (const { service, url, cause, nodes } of origins) {
-    add(
-      'bad',
-      `Origin ${url} of ${service} is failing`,
-      `${cause} (seen by ${some(nodes)})`,
-      link('traffic', { service }),
-    );
+    const remedy = 'check that it runs, and that the nodes can reach it';
+    add('bad', `Origin ${url} of ${service} is failing`, remedy, {
+      detail: cause,
+      nodes,
+      href: link('traffic', { service }),
+    });
   }
   for (const { name, requests, status } of recent?.services ?? []) {
     if (status['5xx'] < Math.max(ERRORS_MIN, ERROR_SHARE * requests)) continue;
     const detail = `${percent(status['5xx'] / requests)} of its responses in the last minute were 5xx`;
-    add('bad', `Service ${name} returns errors`, detail, link('traffic', { service: name }));
+    const href = link('requests', { service: name, view: 'failing', within: '5m' });
+    add('bad', `Service ${name} returns errors`, 'open its failing URLs to find the cause', { detail, href });
   }
   for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
-    const [what, detail] =
-      node.state === 'alive'
-        ? ['sends no report', node.error]
-        : [`is ${node.state}`, `in ${node.region}/${node.pop}: ${node.error}`];
-    const remedy = node.state === 'dead' ? `; start it, replace it, or run starling peers remove ${node.node}` : '';
-    add(healthOf(node).tone, `Node ${node.node} ${what}`, detail + remedy, link('network'));
+    const what = node.state === 'alive' ? 'sends no report' : `is ${node.state}`;
+    const remedy =
+      node.state === 'dead' ? `start it, replace it, or run \`starling peers remove ${node.node}\`` : SEE_DOCTOR;
+    add(healthOf(node).tone, `Node ${node.node} ${what}`, remedy, {
+      detail: `in ${node.region}/${node.pop}: ${node.error}`,
+    });
   }
-  for (const name of gone) add('warn', `Node ${name} is gone`, 'it had traffic within the last hour', link('network'));
-  const complaints = statuses.flatMap((status) => complaintsOf(status).map((one) => ({ ...one, node: status.node })));
-  for (const [text, seen] of groupBy(complaints, ({ text }) => text)) {
-    const { severity, remedy } = seen[0];
-    const detail = `on ${some(seen.map(({ node }) => node))}${remedy ? `; ${remedy}` : ''}`;
-    add(severity === 'failure' ? 'bad' : 'warn', text[0].toUpperCase() + text.slice(1), detail, link(pageOf(seen[0])));
+  for (const name of gone) {
+    add('warn', `Node ${name} is gone`, 'start it, unless you have removed it', {
+      detail: 'it had traffic within the last hour',
+    });
+  }
+  const complaints = statuses.flatMap((status) =>
+    complaintsOf(status).map((one) => ({ summary: one.text, ...one, node: status.node })),
+  );
+  for (const [, seen] of groupBy(complaints, ({ summary, remedy }) => summary + remedy)) {
+    const { severity, summary, remedy = SEE_DOCTOR } = seen[0];
+    const distinct = (name) => [...new Set(seen.map((one) => one[name]))];
+    const detail = distinct('text')
+      .filter((text) => text !== summary)
+      .join('\n');
+    add(severity === 'failure' ? 'bad' : 'warn', summary, remedy, {
+      detail,
+      nodes: distinct('node'),
+      href: link(pageOf(seen[0])),
+    });
   }
   for (const pop of pops) {
     const drained = pop.live.filter((node) => drainOf(node) !== 'off').map(({ node }) => node);
     const what = pop.drain === 'off' ? some(drained) : `PoP ${pop.name}`;
-    if (what) add('info', `A drain is set on ${what}`, pop.routes?.notes.join('; '), link('network'));
+    if (what)
+      add('info', `A drain is set on ${what}`, 'end it when the work is done', {
+        detail: pop.routes?.notes.join('; '),
+      });
   }
   return ['bad', 'warn', 'info'].flatMap((tone) => problems.filter((problem) => problem.tone === tone));
 }

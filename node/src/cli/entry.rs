@@ -10,7 +10,7 @@ use super::{
     client::IF_MATCH,
     compare, dns,
     import::{self, cloudflare},
-    invites, records, restore, rules, settings,
+    invites, records, requests, restore, rules, settings,
 };
 
 /// Parses the arguments of the process, and runs their command to its end.
@@ -29,6 +29,9 @@ pub fn main() -> ExitCode {
     }
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
+    }
+    if let Some(("requests", options)) = matches.subcommand() {
+        return super::finish(requests::run(parsed(options)));
     }
     if let Some(("settings", options)) = matches.subcommand() {
         let command = settings::run(parsed(options));
@@ -62,6 +65,7 @@ pub(super) fn command() -> clap::Command {
         .subcommand(compare::CompareOptions::command())
         .subcommand(dns::DnsOptions::command())
         .subcommand(records::RecordsOptions::command())
+        .subcommand(requests::RequestsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("import", |import| import.subcommand(cloudflare::CloudflareOptions::command()))
         .mut_subcommand("import", |import| import.mut_subcommand("nginx", import::NginxFlags::augment_args))
@@ -80,7 +84,8 @@ fn arguments() -> ArgMatches {
         && noun.find_subcommand("list").is_none()
         && !noun.is_subcommand_required_set()
         && (noun.has_subcommands()
-            || ["receipts", "routes", "blackhole", "audit", "steering"].contains(&noun.get_name()))
+            || ["receipts", "requests", "routes", "blackhole", "audit", "steering"]
+                .contains(&noun.get_name()))
     {
         words.remove(at + 1);
     }

@@ -26,7 +26,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The command shows requests that end while it runs. It needs no access log.\n\nA filter compares fields by = != < <= > >=, or with a regular expression by ~ and !~.\n`and`, `or`, `not` and parentheses combine comparisons. --json shows the fields.\nThe operators and functions of rules work too.\n\nExamples:\n  starling logs --follow --where 'status>=500'\n  starling logs -f --where 'service=shop and path~^/api/ and duration_ms>250'\n  starling logs --for 1m --where 'pop=lon and cache!=hit' --json"
+    after_help = "The command shows requests that end while it runs. `starling requests` searches earlier ones.\n\nA filter compares fields by = != < <= > >=, or with a regular expression by ~ and !~.\n`and`, `or`, `not` and parentheses combine comparisons. --json shows the fields.\nThe operators and functions of rules work too.\n\nExamples:\n  starling logs --follow --where 'status>=500'\n  starling logs -f --where 'service=shop and path~^/api/ and duration_ms>250'\n  starling logs --for 1m --where 'pop=lon and cache!=hit' --json"
 )]
 pub struct LogsOptions {
     /// Keep running until the command is interrupted
@@ -45,19 +45,23 @@ pub struct LogsOptions {
     pub client: ClientOptions,
 }
 
-fn filter(text: &str) -> Result<String, String> {
+pub(super) fn all_of(filters: &[String]) -> String {
+    Vec::from_iter(filters.iter().filter(|one| !one.is_empty()).map(|one| format!("({one})"))).join(" and ")
+}
+
+pub(super) fn filter(text: &str) -> Result<String, String> {
     text.parse::<Filter>().map(|_| text.trim().to_owned())
 }
 
 pub(super) async fn run(options: LogsOptions) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
-    let filters = options.filters.iter().filter(|one| !one.is_empty()).map(|one| format!("({one})"));
-    let filter = filters.collect::<Vec<_>>().join(" and ");
-    let path = format!("/v1/logs?where={}", escape(&filter));
+    let path = format!("/v1/logs?where={}", escape(&all_of(&options.filters)));
     let mut body = client.stream(&path, NETWORK_TIMEOUT).await?;
     let duration = options.duration.or((!options.follow).then_some(LISTEN));
     if options.duration.is_none() && !options.follow {
-        complain(format_args!("starling: showing the requests of the next {LISTEN:?}; --follow goes on"));
+        complain(format_args!(
+            "starling: showing the requests of the next {LISTEN:?}; --follow goes on, and `starling requests` shows earlier ones"
+        ));
     }
     let follow = async {
         let mut left = options.limit.unwrap_or(u64::MAX);
@@ -126,7 +130,7 @@ pub(super) fn human(request: &Value) -> String {
     ]
     .map(field);
     let mut line = format!("{time} {node} {client} {status} {method} {host}{path} {bytes}B {ms}ms {cache}");
-    for (name, value) in ["reason", "function", "hop", "request_id"].map(|name| (name, field(name))) {
+    for (name, value) in ["reason", "rule", "function", "hop", "request_id"].map(|name| (name, field(name))) {
         if !value.is_empty() {
             line.extend([" ", name, "=", &value]);
         }

@@ -32,6 +32,7 @@ mod push;
 mod receipts;
 mod records;
 mod regions;
+mod requests;
 mod restore;
 mod routes;
 mod rules;

@@ -16,7 +16,7 @@ use super::{
 /// The node commits each section, and then waits for the others.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, tracing and purge forwarding
+/// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, recent requests, tracing and purge forwarding
 #[derive(Debug, Parser)]
 #[command(
     name = "settings",

@@ -13,6 +13,7 @@ mod plan;
 mod purge;
 mod push;
 mod records;
+mod requests;
 mod routes;
 mod rules;
 mod services;
@@ -42,6 +43,7 @@ pub(super) use self::{
     purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},
     records::records,
+    requests::requests,
     routes::{blackholes, drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},
@@ -154,7 +156,11 @@ pub(super) fn status(answer: &Value) -> String {
         for problem in diagnosis {
             let [what, remedy, code] =
                 ["text", "remedy", "code"].map(|key| problem[key].as_str().unwrap_or_default());
-            let _ = writeln!(text, "problem {what}: {remedy} [{code}]");
+            let summary = problem["summary"].as_str().unwrap_or(what);
+            let _ = writeln!(text, "problem {summary}: {remedy} [{code}]");
+            if summary != what {
+                let _ = writeln!(text, "        {}", crate::text::printable(what));
+            }
         }
         // An earlier release sends only these lines.
         for problem in s.problems.iter().filter(|_| diagnosis.is_empty()) {

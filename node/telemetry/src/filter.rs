@@ -1,6 +1,6 @@
 //! Request filters in the language of rules, which may be as short as `status>=500 and (path~^/api/ or not cache=hit)`.
 
-use std::str::FromStr;
+use std::{collections::BTreeSet, str::FromStr};
 
 use starling_base::access_log::{Record, Value as Logged};
 use starling_proto::{Authority, cache::key::split_query};
@@ -47,6 +47,12 @@ impl Filter {
     pub(super) fn matches(&self, record: &Record, labels: &NodeLabels) -> bool {
         self.0.as_ref().is_none_or(|condition| condition.holds(&Line(record, labels)))
     }
+}
+
+/// Whether a token that is limited to these services may see the request.
+pub(super) fn is_of(services: Option<&BTreeSet<String>>, record: &Record) -> bool {
+    services
+        .is_none_or(|names| str::from_utf8(record.service.as_bytes()).is_ok_and(|name| names.contains(name)))
 }
 
 impl FromStr for Filter {

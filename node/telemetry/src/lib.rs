@@ -7,6 +7,7 @@
 //! | `shipping/` | `[[logs]]`: batches of lines, their spool on disk, their delivery |
 //! | `format`, `filter` | how a request becomes a line, and which requests do |
 //! | `tail`, `follow` | `starling logs`: what each node collects, and the node that merges it |
+//! | `recent/` | `starling requests`: the requests that a node keeps, and searches in them |
 //! | `otlp` | `[tracing]`: the export of spans |
 //! | `alerts/` | `[alerts]`: rules over the whole mesh, and the webhook |
 //! | `endpoint` | an HTTP receiver, and the pauses between attempts |
@@ -21,6 +22,7 @@ mod follow;
 mod format;
 mod otlp;
 mod peers;
+pub mod recent;
 mod settings;
 mod shipping;
 mod tail;
@@ -38,7 +40,7 @@ use starling_base::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::settings::{Settings, SinkSettings, TracingSettings};
-use self::{alerts::Alerts, otlp::Exporter, peers::Request, shipping::Shipping, tail::Tails};
+use self::{alerts::Alerts, otlp::Exporter, peers::Request, recent::Recent, shipping::Shipping, tail::Tails};
 pub use self::{
     endpoint::{Endpoint, PostError},
     filter::Filter,
@@ -71,6 +73,7 @@ pub struct Telemetry(Arc<Shared>);
 
 struct Shared {
     shipping: Shipping,
+    recent: Recent,
     tails: Tails,
     exporter: Exporter,
     alerts: Alerts,
@@ -86,6 +89,7 @@ impl Telemetry {
         let (labels, tasks) = (Arc::new(labels), TaskTracker::new());
         Self(Arc::new(Shared {
             shipping: Shipping::new(data.join("log-spool"), log.clone(), Arc::clone(&labels), tasks.clone()),
+            recent: Recent::new(log.clone(), Arc::clone(&labels)),
             tails: Tails::new(log, Arc::clone(&labels)),
             exporter: Exporter::new(tracer, labels),
             alerts: Alerts::open(data.join("alerts.json")),
@@ -115,6 +119,10 @@ impl Telemetry {
         self.0.shipping.configure(&settings.logs);
         self.0.exporter.configure(settings.tracing.clone());
         self.0.alerts.configure(settings.alerts.clone());
+    }
+
+    pub fn recent(&self) -> &Recent {
+        &self.0.recent
     }
 
     /// Answers a call of another node; none if this release does not know the request.
@@ -161,6 +169,7 @@ impl Telemetry {
 
 impl Collector for Telemetry {
     fn collect(&self, out: &mut Scrape) {
+        self.0.recent.expose(out);
         self.0.shipping.expose(out);
         self.0.exporter.expose(out);
         self.0.alerts.expose(out);

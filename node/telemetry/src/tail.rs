@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::{AccessLog, Record, Subscriber};
 
-use super::{Filter, Format, NodeLabels};
+use super::{Filter, Format, NodeLabels, filter::is_of};
 
 /// Subscriptions at one node, with those whose lease has yet to run out.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -102,10 +102,7 @@ impl Tails {
 
 impl Subscriber for Subscription {
     fn offer(&self, record: &Record, _: &mut Vec<u8>) {
-        let is_allowed = |services: &BTreeSet<String>| {
-            str::from_utf8(record.service.as_bytes()).is_ok_and(|service| services.contains(service))
-        };
-        if !self.services.as_ref().is_none_or(is_allowed) || !self.filter.matches(record, &self.labels) {
+        if !is_of(self.services.as_ref(), record) || !self.filter.matches(record, &self.labels) {
             return;
         }
         let (text, matched) = &mut *self.collected.lock();

@@ -19,7 +19,8 @@ use crate::rules::places::database;
 /// The languages of fences beside `toml`. They may hold configuration only in a form that [`embedded`] knows.
 const LANGUAGES: [&str; 9] = ["bash", "console", "diff", "ini", "json", "python", "sh", "text", "yaml"];
 
-const MESH_SETTINGS: [&str; 7] = ["acme", "alerts", "dns", "geo", "logs", "purge_forward", "tracing"];
+const MESH_SETTINGS: [&str; 8] =
+    ["acme", "alerts", "dns", "geo", "logs", "purge_forward", "requests", "tracing"];
 
 /// The service to which a user adds a block that defines none.
 const SERVICE: &str =

@@ -35,6 +35,7 @@ mod plan;
 mod problems;
 mod purge;
 mod records;
+mod requests;
 mod review;
 mod roster;
 mod router;
@@ -102,7 +103,10 @@ pub use records::{RecordConflict, RecordKind, RecordMetrics, RecordsReport};
 pub use review::mesh_serves_dns;
 pub use roster::{Recovery, Regions};
 pub use rules::{RulesReport, TrialRequest, without_rules};
-pub use services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus};
+pub use services::{
+    ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus, domains::DnsTargets,
+    forms::ServiceKey,
+};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
 pub use waf::{WafChange, WafMatches, WafReport, WafSuggestions};

@@ -75,6 +75,19 @@ pub trait Control: Send + Sync {
         None
     }
 
+    fn dns_targets(&self) -> Option<Box<dyn super::DnsTargets>> {
+        None
+    }
+
+    fn recent(&self) -> Option<&starling_telemetry::recent::Recent> {
+        None
+    }
+
+    /// The keys that a definition can have.
+    fn service_keys(&self) -> Vec<super::ServiceKey> {
+        Vec::new()
+    }
+
     /// The disks of the cache.
     fn disks(&self) -> Vec<starling_store::DiskStatus> {
         Vec::new()

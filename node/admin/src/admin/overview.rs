@@ -54,6 +54,7 @@ pub(super) enum Relayed {
     AuditCopies(Vec<AuditEntry>),
     Drain { draining: bool, body: DrainBody },
     Inspect(TrialRequest),
+    Requests(starling_telemetry::recent::Search),
     Survey { service: String, selectors: Vec<Selector> },
     Functions(Option<String>),
     WafSettle,
@@ -251,6 +252,7 @@ impl AdminState {
         let answer = match request {
             Relayed::Report => Ok(self.report()),
             Relayed::Examine(request) => Ok(json!((self.examine)(request).await?)),
+            Relayed::Requests(search) => Ok(json!(self.search_here(search).await?)),
             Relayed::Check(call) => self.answer_check(call).await,
             Relayed::Matches => self.matches().map(|matches| json!(matches)),
             Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),

@@ -31,6 +31,8 @@ use crate::services::{
 };
 
 pub(super) mod apply;
+pub(super) mod domains;
+pub(super) mod forms;
 pub(super) mod staged;
 #[cfg(test)]
 mod tests;

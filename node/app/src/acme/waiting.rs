@@ -13,6 +13,7 @@ use super::{
     dns::resolver::{Resolver, is_within, plain},
 };
 use crate::{
+    admin::DnsTargets,
     anycast::dns::ZoneSettings,
     routing::{is_global, is_private},
 };
@@ -63,10 +64,7 @@ impl Lookup {
             false => resolver.servers(alias.as_ref().unwrap_or(&name)).await,
         };
         Self {
-            leads_here: addresses.iter().any(|address| {
-                targets.addresses.contains(address)
-                    || targets.prefixes.iter().any(|prefix| prefix.contains(address))
-            }),
+            leads_here: addresses.iter().any(|address| targets.has(address)),
             addresses,
             is_delegated: own().any(|server| servers.contains(&server)),
             has_alias: alias.is_some(),
@@ -107,7 +105,11 @@ impl Lookup {
     }
 }
 
-impl Targets {
+impl DnsTargets for Targets {
+    fn has(&self, address: &IpAddr) -> bool {
+        self.addresses.contains(address) || self.prefixes.iter().any(|prefix| prefix.contains(address))
+    }
+
     fn for_host(&self, host: &str) -> Vec<String> {
         // A name of two labels is an apex, which cannot have a CNAME.
         let steered = self
@@ -120,7 +122,9 @@ impl Targets {
         let addresses = self.addresses.iter().filter(|address| is_global(address) || !has_global);
         records.unwrap_or_else(|| addresses.map(|address| address_record(host, address)).collect())
     }
+}
 
+impl Targets {
     fn for_challenge(&self, host: &str) -> Option<Vec<String>> {
         let (name, apex) = (challenge_name(host), plain(&self.zones.first()?.name)?);
         Some(self.delegation(base_of(host)).unwrap_or_else(|| vec![format!("{name}. CNAME {name}.{apex}.")]))
@@ -160,7 +164,7 @@ impl Acme {
         self.0.targets.get_or_init(|| Box::new(targets));
     }
 
-    pub(super) fn targets(&self) -> Targets {
+    pub(crate) fn targets(&self) -> Targets {
         self.0.targets.get().map(|targets| targets()).unwrap_or_default()
     }
 

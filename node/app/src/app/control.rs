@@ -73,6 +73,18 @@ impl Control for NodeControl {
         Some(&self.reporter.checker)
     }
 
+    fn dns_targets(&self) -> Option<Box<dyn crate::admin::DnsTargets>> {
+        Some(Box::new(self.reporter.acme.targets()))
+    }
+
+    fn recent(&self) -> Option<&crate::telemetry::recent::Recent> {
+        Some(self.reporter.telemetry.recent())
+    }
+
+    fn service_keys(&self) -> Vec<crate::admin::ServiceKey> {
+        crate::config::service_keys("services")
+    }
+
     fn disks(&self) -> Vec<crate::store::DiskStatus> {
         self.reporter.store.disks()
     }

@@ -103,7 +103,7 @@ impl Settings {
     ) -> Self {
         let membership = Membership::of(&config.node.data);
         let first_acme = membership.first_acme();
-        let mut due = BTreeSet::from([Part::Dns]);
+        let mut due = BTreeSet::from([Part::Dns, Part::Requests]);
         due.extend((!config.outline.added.geo.urls.is_empty()).then_some(Part::Geo));
         let this = Self(Arc::new(Inner {
             node: config.node.name.clone(),
@@ -267,6 +267,9 @@ impl Settings {
                 .configure(config.acme.clone(), &added.acme)
                 .map_err(|error| format!("`acme.ca_file` {error}"))?,
             Part::Telemetry => telemetry.configure(&config.telemetry),
+            Part::Requests => {
+                telemetry.recent().configure(added.requests.keep.then_some(added.requests.memory_bytes_max))
+            }
             Part::Forwarding => forwarder.configure(&config.purge_forward),
         }
         Ok(())

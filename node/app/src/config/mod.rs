@@ -52,7 +52,6 @@ pub use starling_proto::settings::{
 
 use self::document::Document;
 pub use self::machine::{Disk, Given, given};
-pub(crate) use self::spelling::spelled;
 #[doc(hidden)]
 pub use self::{definition::definition, layout::service_names, part::Form};
 pub use self::{
@@ -62,6 +61,7 @@ pub use self::{
     sections::{Config, LogFormat, LogSettings},
     services::{parse_draft, parse_service},
 };
+pub(crate) use self::{schema::service_keys, spelling::spelled};
 use crate::{
     admin,
     anycast::{self, Sidecar, sidecar},

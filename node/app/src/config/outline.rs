@@ -26,7 +26,7 @@ const SHOWN: &str = "node.name node.region node.pop node.data node.http node.htt
     services.https services.freshness services.shield_region services.origin.sni services.origin.tls_verify \
     services.origin.host_header services.origins.priority services.origins.weight services.bucket.copies \
     services.key.query services.policy.store_set_cookie anycast.prefixes anycast.capacity anycast.bgp.asn \
-    anycast.rpki.asn purge_forward.api purge_forward.service purge_forward.name \
+    anycast.rpki.asn purge_forward.api purge_forward.service purge_forward.name requests.keep \
     anycast.bgp.peers.address anycast.bgp.peers.asn anycast.pops.pop anycast.pops.ipv4 anycast.pops.ipv6 dns.listen \
     dns.zones.name dns.zones.names dns.port logs.name node.public_addresses node.tcp_congestion";
 /// These show their scheme, host and port.
@@ -61,8 +61,18 @@ starling_proto::settings! {
             file().list_or(&["/etc/starling/shared", "/usr/share/GeoIP", "/var/lib/GeoIP"]),
         /// Without `listen`, the server uses this port.
         dns_port as "dns.port": u16 = number(..).default(crate::routing::DNS_PORT),
+        requests: RequestsKeys = table(),
         geo: crate::lists::GeoSource = flatten(),
         disks: crate::store::DiskSettings = flatten(),
+    }
+
+    /// Each node keeps its [recent requests](logs.md#recent-requests) in memory.
+    #[derive(Clone, Debug)]
+    pub(crate) struct RequestsKeys {
+        /// With `false` the node keeps none, and forgets those that it has.
+        keep: bool = boolean().default(true),
+        /// They take this much memory, and at most a 64th of the node's limit.
+        memory_bytes_max: u64 = bytes(1 << 20..=256 << 20).default("16MiB"),
     }
 }
 

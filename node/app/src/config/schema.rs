@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use starling_proto::settings::{Declared, Key, Shape};
 
-use super::Config;
+use super::{Config, spelling};
+use crate::admin::ServiceKey;
 
 pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let (mut keys, mut schema) = (Vec::new(), Schema::default());
@@ -54,6 +55,16 @@ impl Schema {
 /// The keys that flags and variables can set.
 pub fn settable_keys() -> Vec<&'static Key> {
     SCHEMA.settable("")
+}
+
+/// The keys at any depth below `services` or one of its tables.
+pub(crate) fn service_keys(table: &str) -> Vec<ServiceKey> {
+    let with_children = |key: &'static Key| {
+        let aliases = spelling::names(key).filter(|name| *name != spelling::name(key)).collect();
+        let own = ServiceKey::new(key, spelling::path(key).strip_prefix("services.")?, aliases)?;
+        Some(std::iter::once(own).chain(service_keys(&key.path)))
+    };
+    SCHEMA.keys(table).iter().filter_map(with_children).flatten().collect()
 }
 
 /// Splits a path into its table and its name.

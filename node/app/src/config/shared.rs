@@ -32,6 +32,7 @@ pub(crate) enum Part {
     Dns,
     Geo,
     Telemetry,
+    Requests,
     Forwarding,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Shared {
 }
 
 /// A section comes after those that it relies on.
-pub(crate) static SECTIONS: [Shared; 8] = [
+pub(crate) static SECTIONS: [Shared; 9] = [
     Shared::new("geo", Part::Geo, |config, root| {
         (config.lists.geo, config.outline.added.geo) =
             (lists::Settings::read(root).geo, lists::GeoSource::read(root));
@@ -66,6 +67,9 @@ pub(crate) static SECTIONS: [Shared; 8] = [
     }),
     Shared::new("logs", Part::Telemetry, |config, root| {
         config.telemetry.logs = telemetry::Settings::read(root).logs
+    }),
+    Shared::new("requests", Part::Requests, |config, root| {
+        config.outline.added.requests = AddedKeys::read(root).requests
     }),
     Shared::new("tracing", Part::Telemetry, |config, root| {
         config.telemetry.tracing = telemetry::Settings::read(root).tracing

@@ -11,13 +11,12 @@ const RTT_MIN_MS: u128 = 10;
 
 pub(super) fn of_key(wanted: Option<&str>) -> Option<Finding> {
     let (name, error) = wanted.zip(granted(wanted).err())?;
-    let problem =
-        format!("the kernel refuses the congestion control {name:?}, so TCP uses the system's: {error}");
+    let problem = format!("the kernel refuses the congestion control {name:?}, so TCP uses the system's");
     let remedy = format!(
         "run `modprobe tcp_{name}` on the host, add the name to the sysctl \
          `net.ipv4.tcp_allowed_congestion_control`, and restart the node"
     );
-    Some(Finding::warning("congestion", problem, remedy))
+    Some(Finding::warning("congestion", problem, remedy).because(error))
 }
 
 /// An operator who has chosen an algorithm gets no advice.

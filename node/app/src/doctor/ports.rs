@@ -62,9 +62,9 @@ async fn probe(link: &Link, view: &View, id: NodeId) -> Vec<Finding> {
         Ok(()) => {}
         Err(AskErrorKind::NotAdmitted(why)) => findings.push(Finding::failure(
             "ports",
-            format!("the handshake with {name} at TCP {mesh} fails: {why}"),
+            format!("the handshake with {name} at TCP {mesh} fails"),
             "check that this address leads to that node, and that both nodes have valid tickets of one cluster",
-        )),
+        ).because(why)),
         Err(_) => findings.push(closed("TCP", mesh, "joining, buckets and fetches")),
     }
     if !has_gossip {

@@ -17,11 +17,11 @@ pub(super) fn findings(
     has_https: bool,
 ) -> Vec<Finding> {
     let is_chosen = |name: &str| service.is_none_or(|chosen| chosen == name);
-    let is_wanted = |problem: &Problem| match &problem.subject {
+    let is_wanted = |problem: &&Problem| match &problem.subject {
         Some(("service", name)) => is_chosen(name),
         _ => !CHECKED.contains(&problem.code),
     };
-    let mut findings: Vec<_> = node.diagnosis().into_iter().filter(is_wanted).map(finding).collect();
+    let mut findings: Vec<_> = node.diagnosis().iter().filter(is_wanted).map(Finding::from).collect();
     let services = node.services.borrow().clone();
     for service in services.sorted().filter(|one| has_https && !one.https_only && is_chosen(&one.name)) {
         let lacking = service.hosts.iter().filter(|host| *host != "*" && node.certificates[0].lacks(host));
@@ -49,9 +49,4 @@ pub(super) fn findings(
         findings.push(finding);
     }
     findings
-}
-
-fn finding(Problem { check, text, summary, remedy, is_failure, .. }: Problem) -> Finding {
-    let finding = Finding::warning(check, summary.unwrap_or(&text), remedy).failing_if(is_failure);
-    if summary.is_some() { finding.because(text) } else { finding }
 }

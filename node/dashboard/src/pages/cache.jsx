@@ -8,6 +8,12 @@ import { Field, Filter, Form } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { navigate } from '../route.js';
 
+const RESULTS = {
+  cached: 'is a hit',
+  bypass: 'bypasses the cache',
+  'vary-miss': 'is cached, but not for this request',
+};
+
 const COPY_COLUMNS = [
   { title: 'Node', cell: ({ node }) => <b>{node}</b> },
   { title: 'State', cell: ({ state }) => <Badge tone={state === 'fresh' ? 'good' : 'warn'} text={state} /> },
@@ -60,18 +66,7 @@ function Why({ url }) {
         <Failure error={error} />
         {data && (
           <>
-            <div class={`notice ${data.cached ? 'good' : 'warn'}`}>
-              <b>
-                {data.url} is {data.cached ? 'a hit' : 'not a hit'}.
-              </b>{' '}
-              <Prose text={data.summary} />
-              {data.remedy && (
-                <p>
-                  <b>Remedy:</b> <Prose text={data.remedy} />
-                </p>
-              )}
-            </div>
-            <Missing nodes={data.missing} />
+            <Verdict {...data} />
             {data.copies.length > 0 && <Table columns={COPY_COLUMNS} rows={data.copies} />}
           </>
         )}
@@ -79,6 +74,23 @@ function Why({ url }) {
     </Card>
   );
 }
+
+export const Verdict = ({ url, cached, reason, summary, remedy, missing }) => (
+  <>
+    <div class={`notice ${cached ? 'good' : remedy ? 'warn' : 'info'}`}>
+      <b>
+        {url} {RESULTS[reason] ?? 'is not a hit'}.
+      </b>{' '}
+      <Prose text={summary} />
+      {remedy && (
+        <p>
+          <b>Remedy:</b> <Prose text={remedy} />
+        </p>
+      )}
+    </div>
+    <Missing nodes={missing} />
+  </>
+);
 
 function MissReasons({ route, services = [] }) {
   const { data, error } = useAnalytics(route, 'v1/analytics/top?limit=50&');

@@ -2,58 +2,17 @@
 
 import { useEffect, useState } from 'preact/hooks';
 import { follow, query } from '../api.js';
-import { bytes, millis, moment } from '../format.js';
-import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Card, Failure } from '../parts/basics.jsx';
 import { Field, Form } from '../parts/forms.jsx';
 import { link, navigate } from '../route.js';
+import { RequestTable } from './request.jsx';
 
 const LINES_MAX = 200;
 const NOTICES_MAX = 3;
 const DRAW_MS = 300;
 const RETRY_MS = 2000;
 
-const COLUMNS = [
-  {
-    title: 'Request',
-    kind: 'url',
-    cell: ({ method, scheme, host, path }) => (
-      <>
-        {method} <a href={link('cache', { url: `${scheme}://${host}${path}` })}>{host + path}</a>
-      </>
-    ),
-  },
-  { title: 'Time', kind: 'number', cell: ({ time }) => moment(time) },
-  {
-    title: 'Status',
-    cell: ({ status }) => <Badge tone={status >= 500 ? 'bad' : status >= 400 ? 'warn' : 'good'} text={status} />,
-  },
-  {
-    title: 'Cache',
-    cell: ({ cache, reason, rule, console: printed }) => (
-      <>
-        {cache}
-        <small>{[reason, rule, printed].filter(Boolean).join(', ')}</small>
-      </>
-    ),
-  },
-  { title: 'Sent', kind: 'number', cell: ({ sent_bytes }) => bytes(sent_bytes) },
-  { title: 'Took', kind: 'number', cell: ({ duration_ms }) => millis(duration_ms) },
-  { title: 'Node', kind: 'short', cell: ({ node }) => node },
-  {
-    title: 'Client',
-    kind: 'long',
-    cell: ({ client_ip, user_agent }) => (
-      <>
-        {client_ip}
-        <small class="clipped" title={user_agent}>
-          {user_agent}
-        </small>
-      </>
-    ),
-  },
-];
-
-export function Logs({ route: { where } }) {
+export function Logs({ route: { where }, mesh }) {
   const [isPaused, setPaused] = useState(false);
   const { requests, notices, error } = useLog(where, isPaused);
   const pause = <button onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</button>;
@@ -73,7 +32,16 @@ export function Logs({ route: { where } }) {
       <div class="stack result">
         <Failure error={error} />
         {notices.length > 0 && <small role="status">{notices.join(' · ')}</small>}
-        <Table columns={COLUMNS} rows={requests} rowKey={({ row }) => row} empty="No request has ended yet." />
+        <RequestTable
+          mesh={mesh}
+          rows={requests}
+          rowKey={({ row }) => row}
+          empty={
+            <>
+              No request has ended yet. <a href={link('requests')}>Search earlier ones</a>
+            </>
+          }
+        />
       </div>
     </Card>
   );

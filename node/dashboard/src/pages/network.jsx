@@ -59,9 +59,9 @@ function Pop({ pop, mesh }) {
           report &&
           complaintsOf(report.status)
             .slice(0, 3)
-            .map(({ text }) => (
+            .map(({ text, summary = text }) => (
               <small class="complaint dot warn">
-                {node}: {text}
+                {node}: {summary}
               </small>
             )),
       )}

@@ -1,15 +1,12 @@
-import { useState } from 'preact/hooks';
 import { percent, plural, rate } from '../format.js';
 import { sum } from '../mesh.js';
 import { Badge, Card, Table } from '../parts/basics.jsx';
 import { Chart } from '../parts/chart.jsx';
 import { FIGURE_COLUMNS, GRAPHS, Savings, Totals } from '../parts/figures.jsx';
-import { Icon } from '../parts/icon.jsx';
 import { WorldMap } from '../parts/map.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link } from '../route.js';
-
-const PROBLEMS_SHOWN = 5;
+import { Problems } from './problems.jsx';
 
 const POP_COLUMNS = [
   {
@@ -62,35 +59,5 @@ export function Overview({ route, mesh }) {
       </Card>
       <Savings report={traffic.data} />
     </>
-  );
-}
-
-function Problems({ problems, isLoaded, error }) {
-  const [shown, setShown] = useState(PROBLEMS_SHOWN);
-  if (!problems.length) {
-    return (
-      !error && (
-        <p class={`notice dot ${isLoaded ? 'good' : 'idle'}`}>
-          {isLoaded ? 'No problems are reported.' : 'Asking the nodes…'}
-        </p>
-      )
-    );
-  }
-  return (
-    <section class="problems" aria-label="Problems">
-      {problems.slice(0, shown).map(({ tone, title, detail, href }) => (
-        <a key={title} class={`notice dot ${tone}`} href={href}>
-          <span>
-            <b>{title}</b> <span class="muted">{detail}</span>
-          </span>
-          <Icon name="next" />
-        </a>
-      ))}
-      {problems.length > shown && (
-        <button class="plain more" onClick={() => setShown(Infinity)}>
-          Show all {problems.length} problems
-        </button>
-      )}
-    </section>
   );
 }

@@ -151,6 +151,26 @@ async fn a_browser_shows_plans_that_follow_their_sliders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_browser_finds_a_request_and_acts_on_it() {
+    let browser = Browser::find();
+    let origin = TestOrigin::start(|request| {
+        if request.path().starts_with("/broken") { Reply::new(503) } else { Reply::cacheable("page") }
+    })
+    .await;
+    let url = origin.url();
+    let service = format!("[[services]]\nname = 'shop'\nhosts = ['shop.test']\norigins = ['{url}']\n");
+    let node = Node::builder()
+        .toml(format!("{service}[[logs]]\nurl = '{url}/broken'\nflush = '10ms'"))
+        .start()
+        .await;
+    node.get_with("/", &[("host", "shop.test")]).await;
+    crate::telemetry::problem(&node, "503").await;
+    browser
+        .play("requests.js", &json!({ "admin": node.admin_url(), "site": format!("http://{}", node.http()) }))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_browser_shows_the_check_of_a_service() {
     let (browser, has_failed) = (Browser::find(), std::sync::OnceLock::new());
     let origin =

@@ -40,15 +40,8 @@ async fn one_node_shows_the_matching_requests_of_all_while_nodes_come_and_go() {
 
 #[tokio::test]
 async fn a_token_sees_its_own_services_alone() {
-    const TOKEN: &str = "the-token-of-the-shop";
     let origin = origin().await;
-    let services = ["shop", "bank"].map(|name| {
-        format!("[[services]]\nname = '{name}'\nhosts = ['{name}.test']\norigins = ['{}']\n", origin.url())
-    });
-    let token = format!(
-        "[[admin.tokens]]\nname = 'shop'\ntoken = '{TOKEN}'\nscopes = ['read']\nservices = ['shop']\n"
-    );
-    let node = Node::builder().toml(services.concat() + &token).token(TOKEN).start().await;
+    let node = with_limited_token(&origin).await;
     let admin = node.admin_url();
     assert_eq!(starling(&["logs", "--admin", &admin]).await.code, Some(1));
     assert_eq!(starling(&["logs", "--admin", &admin, "--where", "code=5"]).await.code, Some(2));

@@ -2,17 +2,31 @@
 
 mod alerts;
 mod follow;
+mod requests;
 mod shipping;
 mod traces;
 
 use serde_json::Value;
 use starling_tests::{Node, Reply, TestOrigin, starling, until};
 
+const TOKEN: &str = "the-token-of-the-shop";
+
 async fn origin() -> TestOrigin {
     TestOrigin::start(|request| {
         if request.path().starts_with("/broken") { Reply::new(500) } else { Reply::cacheable("page") }
     })
     .await
+}
+
+/// A node with the services `shop` and `bank`, whose [`TOKEN`] reads only the first.
+async fn with_limited_token(origin: &TestOrigin) -> Node {
+    let services = ["shop", "bank"].map(|name| {
+        format!("[[services]]\nname = '{name}'\nhosts = ['{name}.test']\norigins = ['{}']\n", origin.url())
+    });
+    let token = format!(
+        "[[admin.tokens]]\nname = 'shop'\ntoken = '{TOKEN}'\nscopes = ['read']\nservices = ['shop']\n"
+    );
+    Node::builder().toml(services.concat() + &token).token(TOKEN).start().await
 }
 
 async fn receiver(status: u16) -> TestOrigin {
@@ -33,7 +47,7 @@ async fn at_least<T: std::fmt::Debug>(count: usize, mut list: impl AsyncFnMut() 
     .await
 }
 
-async fn problem(node: &Node, part: &str) -> String {
+pub(crate) async fn problem(node: &Node, part: &str) -> String {
     until(part, async || {
         let problems = node.admin_json("/v1/status").await["problems"].to_string();
         if problems.contains(part) { Ok(problems) } else { Err(problems) }

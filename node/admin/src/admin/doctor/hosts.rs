@@ -42,9 +42,14 @@ impl Hosts {
         self.resolved.len()
     }
 
+    /// The result for a name that was looked up.
+    pub fn of(&self, name: &str) -> Option<&Result<BTreeSet<IpAddr>, String>> {
+        self.resolved.iter().find(|(host, _)| host == name).map(|(_, found)| found)
+    }
+
     /// Whether this name is known not to resolve.
     pub fn lacks(&self, name: &str) -> bool {
-        name.ends_with(".invalid") || self.resolved.iter().any(|(host, found)| host == name && found.is_err())
+        name.ends_with(".invalid") || self.of(name).is_some_and(Result::is_err)
     }
 
     pub fn addresses(&self) -> Vec<IpAddr> {
@@ -60,7 +65,9 @@ impl Hosts {
                 Ok(addresses) => addresses,
                 Err(why) => {
                     let remedy = "add A or AAAA records with the addresses of the nodes, or mend this machine's resolver";
-                    findings.push(Finding::failure("dns", format!("{host} does not resolve: {why}"), remedy));
+                    findings.push(
+                        Finding::failure("dns", format!("{host} does not resolve"), remedy).because(why),
+                    );
                     continue;
                 }
             };
@@ -122,7 +129,7 @@ mod tests {
         let expected = [
             (Failure, "b resolves to 192.0.2.2, where n2 is down"),
             (Warning, "b resolves to 192.0.2.3, which no examined node has"),
-            (Failure, "c does not resolve: no"),
+            (Failure, "c does not resolve"),
             (Warning, "2 more hosts were not looked up"),
         ];
         assert_eq!(found, expected);

@@ -153,9 +153,9 @@ fn combine(outcomes: Vec<(&Member, Outcome)>, hosts: &Hosts) -> Diagnosis {
                 node.version = status.map(|status| status.version);
             }
             Outcome::Failed(why) => {
-                let problem = format!("{} was not examined: {why}", claim.name);
+                let problem = format!("{} was not examined", claim.name);
                 let remedy = "mend the findings about its ports, if there are any, or run `starling doctor` on its machine";
-                findings.push(Finding::failure("nodes", problem, remedy));
+                findings.push(Finding::failure("nodes", problem, remedy).because(why));
             }
             Outcome::Absent => findings.push(of_absent(member)),
         }

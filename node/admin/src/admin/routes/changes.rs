@@ -11,11 +11,26 @@ use crate::admin::{
         Access::{Global, PerService},
         Route, route,
     },
-    services::{apply, staged, versions},
+    services::{apply, domains, forms, staged, versions},
 };
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
+        route(Method::GET, "/v1/schema/service", PerService(&[Read]), forms::schema)
+            .named("getServiceSchema", "List the keys that the definition of a service can have")
+            .status(200, "The keys, with their descriptions, defaults and ranges."),
+        route(Method::GET, "/v1/services/{name}/domains", PerService(&[Read]), domains::list)
+            .named("listServiceDomains", "Show the DNS records and the certificate of each host of a service")
+            .status(200, "The hosts, as this node resolves them.")
+            .status(404, "There is no such service."),
+        route(Method::POST, "/v1/services/{name}/preview", Global(&[Admin]), forms::preview)
+            .named("previewService", "Check a definition, and compare it with the current one")
+            .note("The body and `If-Match` are those of `PUT /v1/services/{name}`. Nothing is changed.")
+            .unaudited()
+            .accepts("application/toml", schema::<String>)
+            .accepts(JSON, schema::<serde_json::Value>)
+            .statuses(BODY_ERRORS)
+            .status(200, "The difference, the warnings, and where the change can be staged."),
         route(Method::GET, "/v1/services/{name}/history", PerService(&[Read]), versions::list)
             .named("listServiceVersions", "List the versions of a service, even of a deleted one")
             .status(200, "The last 20 versions, and the one in this node's file.")

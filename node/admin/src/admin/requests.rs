@@ -1,0 +1,99 @@
+//! `/v1/requests`: searches in the recent requests of all nodes.
+
+use axum::{Extension, Json, extract::State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use starling_telemetry::{
+    Filter,
+    recent::{Found, LIMIT_MAX, Ranking, Search, UrlFigures},
+};
+
+use super::{
+    AdminState, Answer, Api, ApiError, analytics::seconds, auth::Permit, extract::Params, overview::Relayed,
+};
+use crate::analytics::Missing;
+
+const LIMIT: usize = 50;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Parameters {
+    /// Words that must all match: a request id, an address or network, a status such as `502` or `5xx`, a URL or a path.
+    #[serde(default)]
+    search: String,
+    /// A filter such as `duration_ms>250 and pop=lon`.
+    #[serde(default, rename = "where")]
+    filter: String,
+    service: Option<String>,
+    /// Only requests that ended within this time count, such as 15m.
+    last: Option<String>,
+    #[schemars(range(min = 1, max = LIMIT_MAX), extend("default" = LIMIT))]
+    limit: Option<usize>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RecentRequests {
+    /// The newest comes first. Each has the fields of a log line.
+    requests: Vec<Value>,
+    /// The number of matches, including those beyond the limit.
+    matched: u64,
+    /// The nodes that were not searched.
+    missing: Vec<Missing>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RankedUrls {
+    urls: Vec<UrlFigures>,
+    /// The nodes that were not searched.
+    missing: Vec<Missing>,
+}
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Params(parameters): Params<Parameters>,
+) -> Answer<Json<RecentRequests>> {
+    let (found, missing) = api.state.search_mesh(parameters.search(&permit)?).await;
+    Ok(Json(RecentRequests { requests: found.requests(), matched: found.matched, missing }))
+}
+
+pub(super) async fn urls<const BY_FAILURES: bool>(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Params(parameters): Params<Parameters>,
+) -> Answer<Json<RankedUrls>> {
+    let mut search = parameters.search(&permit)?;
+    search.ranking = Some(if BY_FAILURES { Ranking::Failing } else { Ranking::Slowest });
+    let (found, missing) = api.state.search_mesh(search).await;
+    Ok(Json(RankedUrls { urls: found.urls, missing }))
+}
+
+impl Parameters {
+    fn search(self, permit: &Permit) -> Answer<Search> {
+        let mut search = Search::default();
+        search.services = match self.service {
+            Some(service) => permit.demand(&service).map(|()| Some([service].into()))?,
+            None => permit.services(),
+        };
+        (search.words, search.filter, search.limit) = (self.search, self.filter, self.limit.unwrap_or(LIMIT));
+        search.last_s = self.last.map(|last| seconds("last", &last)).transpose()?;
+        search.check_words().map_err(|why| ApiError::field("search", why))?;
+        search.filter.parse::<Filter>().map_err(|why| ApiError::field("where", why))?;
+        if !(1..=LIMIT_MAX).contains(&search.limit) {
+            return Err(ApiError::field("limit", format!("the limit is between 1 and {LIMIT_MAX}")));
+        }
+        Ok(search)
+    }
+}
+
+impl AdminState {
+    async fn search_mesh(&self, search: Search) -> (Found, Vec<Missing>) {
+        let (answers, missing) = self.ask_all(Relayed::Requests(search.clone())).await;
+        (Found::merge(answers.into_iter().map(|(_, found)| found).collect(), &search), missing)
+    }
+
+    pub(super) async fn search_here(&self, search: Search) -> Result<Found, String> {
+        self.control.recent().ok_or("it keeps no requests")?.search(search).await
+    }
+}

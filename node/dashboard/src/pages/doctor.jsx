@@ -1,0 +1,52 @@
+// The findings of `starling doctor`. A run requests every host, so the page does not poll.
+
+import { useState } from 'preact/hooks';
+import { query, useAnswer } from '../api.js';
+import { plural } from '../format.js';
+import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Filter } from '../parts/forms.jsx';
+import { Problem } from './problems.jsx';
+
+const NODE_COLUMNS = [
+  { title: 'Node', cell: ({ node }) => <b>{node}</b> },
+  { title: 'PoP', cell: ({ region, pop }) => `${region}/${pop}` },
+  {
+    title: 'Examined',
+    cell: ({ examined }) => <Badge tone={examined ? 'good' : 'warn'} text={examined ? 'yes' : 'no'} />,
+  },
+  { title: 'Build', cell: ({ version }) => version ?? '–' },
+];
+
+export function Doctor({ route: { service }, mesh: { services = [] } }) {
+  const [turn, setTurn] = useState(0);
+  const { data, error } = useAnswer(`v1/doctor?${query({ service })}`, undefined, turn);
+  const isBusy = !data && !error;
+  const counted = (kind) => plural(data.findings.filter(({ severity }) => severity === kind).length, kind);
+  const actions = (
+    <>
+      <Filter label="Site" name="service" value={service} choices={services.map(({ name }) => name)} />
+      <button disabled={isBusy} onClick={() => setTurn(turn + 1)}>
+        Check again
+      </button>
+    </>
+  );
+  return (
+    <>
+      <Card title="Findings" note={data && `${counted('failure')}, ${counted('warning')}`} actions={actions}>
+        <div class="problems" role="status">
+          <Failure error={error} />
+          {isBusy && <p class="empty">Checking ports, clocks, DNS, certificates and origins, for up to 25 seconds…</p>}
+          {data?.findings.length === 0 && <p class="notice dot good">All checks have passed.</p>}
+          {data?.findings.map(({ severity, problem, ...finding }) => (
+            <Problem tone={severity === 'failure' ? 'bad' : 'warn'} title={problem} {...finding} />
+          ))}
+        </div>
+      </Card>
+      {data && (
+        <Card title="Nodes">
+          <Table columns={NODE_COLUMNS} rows={data.nodes} />
+        </Card>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,53 @@
+//! `starling requests`.
+
+use clap::Parser;
+
+use super::{
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, client::escape, logs, show,
+    why::unless_earlier_release,
+};
+
+/// Search the recent requests of all nodes, or list the slowest and the most failing URLs
+#[derive(Debug, Parser)]
+#[command(
+    name = "requests",
+    after_help = "Examples:\n  starling requests 4503599627370497\n  starling requests 5xx '/api/*' --last 10m\n  starling requests 192.0.2.7 --where 'cache!=hit'\n  starling requests --slowest --service shop\n\nExit codes: 0 done, 1 failed, 2 usage."
+)]
+pub(super) struct RequestsOptions {
+    /// A request id, an address or network, a status such as 502 or 5xx, a URL or a path; all must match
+    #[arg(value_name = "WORD")]
+    words: Vec<String>,
+    /// A filter as for `starling logs`; may be repeated
+    #[arg(long = "where", value_name = "FILTER", value_parser = logs::filter)]
+    filters: Vec<String>,
+    /// Search only the requests of this service
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
+    /// Search only this far back, such as 15m
+    #[arg(long, value_name = "TIME")]
+    last: Option<String>,
+    /// List URLs by their longest time until the response head
+    #[arg(long, conflicts_with = "failing")]
+    slowest: bool,
+    /// List URLs by their responses with 5xx, and then with 4xx
+    #[arg(long)]
+    failing: bool,
+    /// Show at most this many
+    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
+    limit: usize,
+    #[command(flatten)]
+    client: ClientOptions,
+}
+
+pub(super) async fn run(options: RequestsOptions) -> Result<u8, ClientError> {
+    let RequestsOptions { words, filters, service, last, slowest, failing, limit, client } = options;
+    let ranking = slowest.then_some("/slowest").or(failing.then_some("/failing"));
+    let mut path = format!("/v1/requests{}?limit={limit}", ranking.unwrap_or_default());
+    let (search, filter) = (Some(words.join(" ")), Some(logs::all_of(&filters)));
+    for (name, value) in [("search", search), ("where", filter), ("service", service), ("last", last)] {
+        path.extend(value.map(|value| format!("&{name}={}", escape(&value))));
+    }
+    let answer = Client::new(&client)?.get(&path, 2 * NETWORK_TIMEOUT).await;
+    show::print(&answer.map_err(unless_earlier_release)?, client.json, show::requests);
+    Ok(DONE)
+}
