@@ -180,6 +180,8 @@ function forget(ids) {
 const stopped = new WeakSet();
 
 class Event {
+  type;
+
   constructor(type, { bubbles = false, cancelable = false } = {}) {
     Object.assign(this, { type: String(type), bubbles, cancelable, defaultPrevented: false, target: null });
   }

@@ -4,9 +4,11 @@ const TOKEN = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 const REDIRECTS = [301, 302, 303, 307, 308];
 const TEXT_LINES = 'content-type:text/plain;charset=UTF-8\n';
 const UNCACHED = ['no-store', 'no-cache'];
+const CACHE_MODES = [undefined, 'default', 'reload', 'force-cache', ...UNCACHED];
 const NETWORK = ['network'];
 const REDIRECTS_MAX = 20;
 const WITHOUT_BODY = [101, 204, 205, 304];
+const BODY_FORBIDDEN = 'Response with null body status (101, 204, 205, or 304) cannot have a body.';
 /** A longer body is served in chunks of this size. As UTF-8, a text of this length still fits into a message. */
 const CHUNK_LENGTH = 64 << 10;
 /** Stands for the first argument of a constructor when the node supplies the rest. */
@@ -43,7 +45,7 @@ class Headers {
       this.#call = source.#call;
     } else if (source === null || (typeof source !== 'object' && source !== undefined)) {
       throw new TypeError('Headers can be made from Headers, pairs or an object.');
-    } else if (source && Symbol.iterator in source) {
+    } else if (source?.[Symbol.iterator]) {
       for (const [name, value] of pairsOf(source)) this.append(name, value);
     } else if (source) {
       const names = Object.keys(source);
@@ -138,7 +140,8 @@ function headerName(name) {
 }
 
 function headerValue(value) {
-  const text = `${value}`.trim();
+  let text = `${value}`;
+  if (text.trim() !== text) text = text.replace(/^[\t\n\r ]+|(?<![\t\n\r ])[\t\n\r ]+$/g, '');
   if (text.includes('\n') || text.includes('\r') || text.includes('\0')) throw new TypeError('Invalid header value.');
   return text;
 }
@@ -305,7 +308,7 @@ function adoptBody(target, body) {
       throw new TypeError(
         'This ReadableStream is disturbed (has already been read from), and cannot be used as a body.',
       );
-    setContent(target, body);
+    setContent(target, unlocked(body));
   } else if (body instanceof Blob) {
     setContent(target, bytesOfBlob(body));
     type = body.type;
@@ -354,7 +357,8 @@ class Request extends Body {
     if (!this.#url) throw new TypeError(`Invalid URL: ${input}`);
     const method = options?.method ?? base?.#method;
     if (method !== undefined && method !== 'GET') {
-      if (!TOKEN.test(method)) throw new TypeError(`Invalid HTTP method string: ${method}`);
+      if (!TOKEN.test(method) || /^(CONNECT|TRACK)$/i.test(method))
+        throw new TypeError(`Invalid HTTP method string: ${method}`);
       this.#method = String(method).toUpperCase();
     }
     this.#headers = new Headers(options?.headers ?? base?.#headers);
@@ -364,12 +368,13 @@ class Request extends Body {
     this.#signal = options instanceof Request ? options.#signal : (options?.signal ?? base?.#signal);
     this.#cf = options instanceof Request ? options.#cf : (options?.cf ?? base?.#cf);
     this.#cache = options?.cache ?? base?.#cache;
+    if (!CACHE_MODES.includes(this.#cache)) throw new TypeError(`Unsupported cache mode: ${this.#cache}`);
     const isBodiless = this.#method === 'GET' || this.#method === 'HEAD';
     if (options instanceof Request) setContent(this, takeContent(options, true));
     else if (options?.body !== undefined && options.body !== null) {
       if (isBodiless) throw new TypeError('Request with a GET or HEAD method cannot have a body.');
       adoptBody(this, options.body);
-    } else if (base && options?.body !== null && !isBodiless) setContent(this, takeContent(base));
+    } else if (base && options?.body !== null && !isBodiless) setContent(this, unlocked(takeContent(base)));
   }
 
   get url() {
@@ -390,6 +395,14 @@ class Request extends Body {
 
   get cache() {
     return this.#cache;
+  }
+
+  get integrity() {
+    return '';
+  }
+
+  get keepalive() {
+    return false;
   }
 
   get signal() {
@@ -448,6 +461,7 @@ class Response extends Body {
       this.#status = Math.trunc(options.status ?? 200);
       this.#statusText = options instanceof Response ? options.#statusText : String(options.statusText ?? '');
       this.#isEncoded = options instanceof Response ? options.#isEncoded : options.encodeBody === 'manual';
+      if (this.#statusText && /[\0\r\n]/.test(this.#statusText)) throw new TypeError('Invalid statusText');
       if (options.webSocket) throw unsupported('A WebSocket of the function itself');
       if (!(this.#status >= 200 && this.#status <= 599) && !(options instanceof Response)) {
         throw new RangeError('Responses may only be constructed with status codes in the range 200 to 599, inclusive.');
@@ -455,12 +469,12 @@ class Response extends Body {
     }
     if (body === null) return;
     if (this.#status === 200 || !WITHOUT_BODY.includes(this.#status) || this.#status === 101) adoptBody(this, body);
-    else if (body !== '' && (body.byteLength ?? body.size) !== 0)
-      throw new TypeError('Response with null body status (101, 204, 205, or 304) cannot have a body.');
+    else if (body !== '' && (body.byteLength ?? body.size) !== 0) throw new TypeError(BODY_FORBIDDEN);
   }
 
   static json(value, options) {
     const response = new Response(null, options);
+    if (WITHOUT_BODY.includes(response.status)) throw new TypeError(BODY_FORBIDDEN);
     if (!response.headers.has('content-type')) response.headers.append('content-type', 'application/json');
     setContent(response, JSON.stringify(value) ?? 'undefined');
     return response;

@@ -15,10 +15,14 @@ function failStream(stream, error) {
   stream._readableStreamController.error(error);
 }
 
+function unlocked(content) {
+  if (content?.locked) throw new TypeError('This ReadableStream is currently locked to a reader.');
+  return content;
+}
+
 /** Returns the stream's last reader. */
 function consume(stream) {
-  if (stream.locked) throw new TypeError('This ReadableStream is currently locked to a reader.');
-  stream._disturbed = true;
+  unlocked(stream)._disturbed = true;
   return stream.getReader();
 }
 
@@ -109,6 +113,7 @@ class IdentityTransformStream extends ByteTransformStream {
         throw new TypeError('FixedLengthStream did not see all expected bytes before close().');
     };
     super(converting(pass, finish), { size });
+    // An abort does not wait for a write that nobody reads.
     this.writable._writableStreamController.signal.onabort = ({ target }) =>
       this._transformStreamController.error(target.reason);
   }

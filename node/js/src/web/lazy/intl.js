@@ -193,11 +193,13 @@ function formatJs(name) {
 
 /** A class of FormatJS. It is loaded at its first use, because many libraries only check that it exists. */
 function deferredClass(name, prepare = (first) => first) {
-  return new Proxy(function () {}, {
-    get: (own, key) => (key === 'prototype' ? formatJs(name) : own)[key],
-    construct: (_, [first, options], target) => Reflect.construct(formatJs(name), [prepare(first), options], target),
-    apply: () => formatJs(name)(),
-  });
+  function Class(first, options) {
+    Object.setPrototypeOf(Class.prototype, formatJs(name).prototype);
+    return Reflect.construct(formatJs(name), [prepare(first), options], new.target);
+  }
+  // Others check for a method before they make an instance.
+  Object.setPrototypeOf(Class.prototype, new Proxy({}, { has: (_, key) => key in formatJs(name).prototype }));
+  return Object.defineProperty(Class, 'name', { value: name });
 }
 
 /** Such a class that also loads the data of each locale when it is first asked for. */
