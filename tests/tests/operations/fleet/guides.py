@@ -31,6 +31,8 @@ NOT_RUN = {
     # These need a release's files, a package mirror or systemd.
     "start/install": ["sudo apt install ", "tar --extract ", "sudo install "],
     "features/protection": ["sudo apt install "],
+    # These need a framework's project, and the second does not end.
+    "features/functions": ["npm install ", "starling functions dev"],
     # These need Docker or Kubernetes. `operations::containers` tests the Compose file and the chart.
     "operate/containers": ["STARLING_ORIGIN=", "docker compose ", "helm install ", "kubectl exec "],
 }

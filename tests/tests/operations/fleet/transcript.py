@@ -17,6 +17,7 @@ def fences(page):
 def commands(language, body):
     """Returns each command of a fence with the output that it shows. A fence that names a file is a command that writes it."""
     if language == "text":
+        assert not re.search(r"^(\$|sudo|starling|curl) ", body, re.M), f"commands need a fence of sh or console:\n{body}"
         return []
     if language == "sh":
         return [(command, "") for command in re.findall(rf"^(?!#){COMMAND}", body, re.M)]
