@@ -10,7 +10,7 @@ const read = (path) => readFileSync(path, 'utf8');
 
 /** Each becomes a part of the API. Many other modules of unenv are mocks that return wrong results. */
 const PACKAGES = `
-  web-streams-polyfill assert/ assert/build/internal/util/comparisons events/ node-inspect-extracted path-browserify
+  web-streams-polyfill assert/ assert/build/internal/util/comparisons node-inspect-extracted path-browserify
   readable-stream string_decoder/ util/
   unenv/node/internal/buffer/buffer unenv/node/internal/process/process unenv/node/internal/process/hrtime
   unenv/node/diagnostics_channel unenv/node/events unenv/node/os unenv/node/perf_hooks unenv/node/punycode

@@ -126,7 +126,13 @@ fn codec<'js>(given: &Arguments<'js>) -> Result<Value<'js>> {
             let mut codec = $codec;
             Box::new(move |chunk| match chunk {
                 Some(chunk) => {
-                    codec.write_all(chunk).and_then(|()| if compresses { Ok(()) } else { codec.flush() })
+                    codec.write_all(chunk).map_err(|error| match error.kind() {
+                        std::io::ErrorKind::WriteZero => {
+                            std::io::Error::other("bytes follow the end of the compressed data")
+                        }
+                        _ => error,
+                    })?;
+                    if compresses { Ok(()) } else { codec.flush() }
                 }
                 // A decoder takes another byte only if it has not seen the end.
                 None if !compresses && !matches!(codec.write(&[0]), Ok(0)) => {

@@ -285,28 +285,6 @@ function wait(delay, { signal } = {}) {
   });
 }
 
-function structuredClone(value) {
-  const copies = new Map();
-  const copy = (one) => {
-    if (typeof one === 'function' || typeof one === 'symbol') {
-      throw new DOMException(`${String(one)} could not be cloned.`, 'DataCloneError');
-    }
-    if (one === null || typeof one !== 'object') return one;
-    if (copies.has(one)) return copies.get(one);
-    if (one instanceof Date || one instanceof RegExp) return new one.constructor(one);
-    if (one instanceof ArrayBuffer) return one.slice(0);
-    if (ArrayBuffer.isView(one)) return new one.constructor(toBytes(one).slice().buffer);
-    if (one instanceof Error) return Object.assign(new Error(one.message), { name: one.name });
-    const result = one instanceof Map ? new Map() : one instanceof Set ? new Set() : Array.isArray(one) ? [] : {};
-    copies.set(one, result);
-    if (one instanceof Map) one.forEach((item, key) => result.set(copy(key), copy(item)));
-    else if (one instanceof Set) one.forEach((item) => result.add(copy(item)));
-    else for (const key of Object.keys(one)) result[key] = copy(one[key]);
-    return result;
-  };
-  return copy(value);
-}
-
 /** Gives a class with `entries()` the other ways to iterate. */
 function iterable({ prototype }) {
   const methods = {
@@ -338,6 +316,10 @@ function rememberMatches() {
   for (let group = 1; group <= 9; group++) Object.defineProperty(RegExp, `$${group}`, { get: () => last[group] ?? '' });
 }
 
+// The engine's `timeOrigin` counts from the start of the machine.
+const now = performance.now.bind(performance);
+expose({ performance: { now, timeOrigin: Date.now() - now() } });
+
 // As in V8, the text of a time names its zone.
 for (const name of ['toString', 'toTimeString']) {
   const plain = Date.prototype[name];
@@ -358,7 +340,6 @@ expose({
   EventTarget,
   AbortSignal,
   AbortController,
-  structuredClone,
   scheduler: { wait },
   // Libraries choose their code for this API by that name.
   navigator: { userAgent: 'Cloudflare-Workers', language: 'en', languages: ['en'], hardwareConcurrency: 1 },

@@ -80,7 +80,7 @@ defineLazily(globalThis, 'CryptoKey', 'crypto');
 defineLazily(globalThis, 'Buffer', 'node/buffer');
 defineLazily(globalThis, 'process', 'modules');
 for (const name of ['setImmediate', 'clearImmediate']) defineLazily(globalThis, name, 'node/timers');
-for (const name of ['MessageChannel', 'MessageEvent', 'MessagePort', 'WebSocket'])
+for (const name of ['MessageChannel', 'MessageEvent', 'MessagePort', 'WebSocket', 'structuredClone'])
   defineLazily(globalThis, name, 'channels');
 defineLazily(globalThis, 'Intl', 'intl');
 defineLazily(globalThis, 'URLPattern', 'pattern');

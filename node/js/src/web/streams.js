@@ -1,7 +1,7 @@
 // The streams of the WHATWG come from a package. This adds those of Workers, and is the only user of its private fields.
 
 const standardStreams = part('web-streams-polyfill');
-const { ReadableStream, ReadableStreamBYOBReader, TransformStream } = standardStreams;
+const { ReadableStream, ReadableStreamBYOBReader, TransformStream, WritableStream } = standardStreams;
 /** The number of bytes in a stream, if it is known. */
 const lengths = new WeakMap();
 /** As in Workers, a script may write some chunks to a converter before it reads. */
@@ -46,6 +46,10 @@ function streamOfBytes(bytes) {
   return byteStream(() => left.pop()?.slice(), undefined, bytes.length);
 }
 
+// Scripts log streams as JSON, and the private fields have cycles.
+for (const { prototype } of [ReadableStream, WritableStream, TransformStream])
+  Object.defineProperty(prototype, 'toJSON', { value: () => ({}), writable: true, configurable: true });
+
 const standardTee = ReadableStream.prototype.tee;
 
 ReadableStream.prototype.tee = function tee() {
@@ -89,6 +93,11 @@ class ByteTransformStream extends TransformStream {
       (reason) => reader.cancel(reason),
     );
     reader.closed.catch((error) => failStream(this.#readable, error));
+    // An abort does not wait for a write that nobody reads.
+    this.writable._writableStreamController.signal.onabort = ({ target }) => {
+      failStream(this.#readable, target.reason);
+      reader.read().catch(ignore);
+    };
   }
 
   get readable() {
@@ -113,9 +122,6 @@ class IdentityTransformStream extends ByteTransformStream {
         throw new TypeError('FixedLengthStream did not see all expected bytes before close().');
     };
     super(converting(pass, finish), { size });
-    // An abort does not wait for a write that nobody reads.
-    this.writable._writableStreamController.signal.onabort = ({ target }) =>
-      this._transformStreamController.error(target.reason);
   }
 }
 

@@ -123,7 +123,7 @@ function withDefaults(options, kind) {
 function dateFormat(locales, given = {}, kind) {
   const [locale, options] = [localeOf(locales), withDefaults(given, kind)];
   if (/-ca-(?!gregory)/.test(locale.tag)) throw api.unsupported(`The calendar of ${locale.tag}`);
-  const { timeZone = 'UTC', hour12, hourCycle = locale.hourCycle } = options;
+  const { timeZone = 'UTC', hour12, hourCycle = /-hc-(h\d\d)/.exec(locale.tag)?.[1] ?? locale.hourCycle } = options;
   const zone = zoneOf(String(timeZone));
   const cycle = hour12 === undefined ? hourCycle : !hour12 ? 'h23' : locale.name === 'ja' ? 'h11' : 'h12';
   const hours = cycle >= 'h23' ? 24 : 12;
@@ -160,6 +160,7 @@ function dateFormat(locales, given = {}, kind) {
     calendar: 'gregory',
     numberingSystem: 'latn',
     ...options,
+    ...((options.hour || options.timeStyle) && { hourCycle: cycle, hour12: hours === 12 }),
     timeZone: zone.name,
   });
 }

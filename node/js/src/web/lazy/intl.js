@@ -5,6 +5,8 @@ const { part, unsupported, missing, console } = api;
 const WITHOUT_CENTS =
   'AFN ALL BIF CLP COP DJF GNF HUF IDR IQD IRR ISK JPY KMF KPW KRW LAK LBP MGA MMK PKR PYG RWF SLL SOS SYP UGX VND VUV XAF XOF XPF YER';
 const WITH_MILLS = 'BHD JOD KWD LYD OMR TND';
+const HOME_REGIONS =
+  /^((..)-\2|cs-CZ|da-DK|el-GR|en-US|he-IL|ja-JP|ko-KR|nb-NO|pt-BR|sv-SE|uk-UA|vi-VN|zh-CN|zh-Hans)$/i;
 const COMPACT = { short: ['', 'K', 'M', 'B', 'T'], long: ['', ' thousand', ' million', ' billion', ' trillion'] };
 
 /** Keeps recent results. Clients may choose the keys, so their number and length are bounded. */
@@ -24,6 +26,8 @@ const tablesOf = remembering((tag) => {
   const [language, region] = tag.replace(/^no\b/, 'nb').replace('-Hant', '-TW').replace('default', 'en').split('-');
   const row = host.locale(`${language}-${region}`) ?? host.locale(language);
   if (!row) console.warn(`The locale ${tag} is not supported.`);
+  else if (row[0] === language && region?.length > 1 && !HOME_REGIONS.test(`${language}-${region}`))
+    console.warn(`The locale ${tag} gets the formats of ${language}.`);
   return row && { ...JSON.parse(row[1]), tag, name: row[0] };
 }, 64);
 
@@ -109,7 +113,8 @@ function numberFormat(locales, options = {}) {
     return [['integer', whole], ...parts];
   };
   const partsOf = (value) => {
-    const number = typeof value === 'bigint' ? value : Number(value);
+    const isExact = typeof value === 'bigint' || (typeof value === 'string' && /^-?[1-9]\d{0,99}(\.\d+)?$/.test(value));
+    const number = isExact ? value : Number(value);
     const digits = /\d/.test(number) ? digitsOf(number) : [number ? ['infinity', '∞'] : ['nan', 'NaN']];
     const [isNegative, isZero] = [number < 0 || Object.is(number, -0), !/[1-9∞]/.test(digits)];
     const signs = { always: true, never: false, exceptZero: !isZero, negative: isNegative && !isZero };
@@ -167,12 +172,10 @@ function constructorOf(name, make, lacks) {
   function Constructor(locales, options) {
     return Object.assign(Object.create(Constructor.prototype), make(locales, options));
   }
-  // Libraries also take the methods from the prototype.
-  for (const method of ['formatToParts', 'resolvedOptions']) {
-    Constructor.prototype[method] = function (value) {
-      return this[method](value);
-    };
-  }
+  // FormatJS takes this method from the prototype.
+  Constructor.prototype.formatToParts = function (value) {
+    return this.formatToParts(value);
+  };
   Object.assign(Constructor.prototype, missing(`Intl.${name}`, lacks));
   return { [name]: Object.assign(Constructor, { supportedLocalesOf }) };
 }
@@ -219,7 +222,7 @@ function localizedClass(name) {
 }
 
 const Intl = {
-  ...constructorOf('Collator', collator, 'resolvedOptions'),
+  ...constructorOf('Collator', collator, 'resolvedOptions formatToParts'),
   ...constructorOf(
     'DateTimeFormat',
     (...given) => part('dates').dateFormat(...given),

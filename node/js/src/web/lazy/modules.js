@@ -34,17 +34,34 @@ function variable([name, value]) {
 }
 
 function makeEvents() {
-  const { on, once, addAbortListener, getEventListeners, getMaxListeners } = unenv('events');
-  const setMaxListeners = (count, ...targets) => targets.forEach((target) => target.setMaxListeners?.(count));
-  // Older libraries call `EventEmitter` without `new`, which the class of unenv forbids.
-  return Object.assign(part('events/'), {
-    on,
-    once,
-    addAbortListener,
-    getEventListeners,
-    getMaxListeners,
-    setMaxListeners,
+  // Older libraries call `EventEmitter` without `new`, or copy its methods.
+  const apply = (Class, self, given) =>
+    void (Object.hasOwn(self, '_events') || Object.assign(self, new Class(...given)));
+  const EventEmitter = new Proxy(unenv('events'), { apply });
+  const { prototype } = EventEmitter;
+  // The package's aliases call the other name, which recurses in a stream.
+  Object.assign(prototype, { on: prototype.addListener, off: prototype.removeListener });
+  for (const name of Object.getOwnPropertyNames(prototype))
+    Object.defineProperty(prototype, name, { enumerable: name !== 'constructor' });
+  const replaced = { EventEmitter, ...missing('node:events', 'EventEmitterAsyncResource') };
+  return Object.defineProperties(EventEmitter, Object.getOwnPropertyDescriptors(replaced));
+}
+
+function makeStringDecoder() {
+  const { StringDecoder } = part('string_decoder/');
+  // The package takes only a `Buffer`, and its constructor sets another `write` for encodings of single bytes.
+  const accepting = (write) =>
+    function (bytes) {
+      return typeof bytes === 'string' ? bytes : write.call(this, own('buffer').asBuffer(bytes));
+    };
+  const usual = accepting(StringDecoder.prototype.write);
+  Object.defineProperty(StringDecoder.prototype, 'write', {
+    get: () => usual,
+    set(other) {
+      Object.defineProperty(this, 'write', { value: accepting(other), writable: true, configurable: true });
+    },
   });
+  return { StringDecoder };
 }
 
 function makeUtil() {
@@ -61,6 +78,7 @@ function makeUtil() {
     ),
     inherits: (child, parent) => void Object.setPrototypeOf(child.prototype, (child.super_ = parent).prototype),
     isDeepStrictEqual: (one, other) => part('assert/build/internal/util/comparisons').isDeepStrictEqual(one, other),
+    styleText: (_style, text) => text,
     toUSVString: (text) => `${text}`.toWellFormed(),
   };
 }
@@ -95,7 +113,7 @@ const MAKERS = {
   http: makeHttp,
   https: makeHttp,
   module: makeModule,
-  os: unenv,
+  os: () => ({ ...unenv('os'), cpus: () => [], availableParallelism: () => 1, networkInterfaces: () => ({}) }),
   path: () => Object.assign(part('path-browserify'), { win32: builtin('path/win32') }),
   'path/posix': () => builtin('path'),
   perf_hooks: unenv,
@@ -106,12 +124,12 @@ const MAKERS = {
   'stream/consumers': makeConsumers,
   'stream/promises': () => builtin('stream').promises,
   'stream/web': (_, outline) => Object.fromEntries(Object.keys(outline).map((name) => [name, globalThis[name]])),
-  string_decoder: () => part('string_decoder/'),
+  string_decoder: makeStringDecoder,
   sys: () => builtin('util'),
   timers: own,
   'timers/promises': () => builtin('timers').promises,
   tty: unenv,
-  url: unenv,
+  url: () => ({ ...unenv('url'), domainToASCII: (domain) => api.URL.parse(`http://${domain}`)?.hostname ?? '' }),
   util: makeUtil,
   'util/types': () => ({
     ...part('util/').types,

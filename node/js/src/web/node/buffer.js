@@ -46,7 +46,6 @@ function bytesOf(value, encoding) {
 }
 
 const { from, prototype } = Buffer;
-const { write } = prototype;
 
 Object.assign(Buffer, {
   from: (value, ...rest) =>
@@ -61,12 +60,28 @@ prototype.toString = function (encoding, start = 0, end = this.length) {
   return encodingOf(encoding)[1](toBytes(this).subarray(Math.max(start, 0), Math.max(end, 0)));
 };
 
-prototype.write = function (text, ...rest) {
-  return write.call(this, text, ...rest.map((given) => (given === 'base64url' ? 'base64' : given)));
-};
+for (const name of ['ascii', 'base64', 'base64url', 'hex', 'latin1', 'ucs2', 'utf8']) {
+  prototype[`${name}Slice`] = function (start, end) {
+    return prototype.toString.call(this, name, start, end);
+  };
+  prototype[`${name}Write`] = function (text, at = 0, length = this.length - at) {
+    return prototype.write.call(this, text, at, length, name);
+  };
+}
+
+/** A `Buffer` over the memory of a view. Other values stay as they are. */
+const asBuffer = (value) =>
+  ArrayBuffer.isView(value) ? from(value.buffer, value.byteOffset, value.byteLength) : value;
+
+for (const name of ['copy', 'equals', 'indexOf', 'lastIndexOf', 'write']) {
+  const method = prototype[name];
+  prototype[name] = function (first, ...rest) {
+    return method.call(this, asBuffer(first), ...rest.map((given) => (given === 'base64url' ? 'base64' : given)));
+  };
+}
 
 const isAscii = (bytes) => toBytes(bytes).every((byte) => byte < 0x80);
 const isUtf8 = (bytes) => host.encode(decodeUtf8(toBytes(bytes))).toBase64() === api.forHost(bytes);
 const constants = { MAX_LENGTH: kMaxLength, MAX_STRING_LENGTH: 2 ** 30 - 1 };
 
-return { Buffer, SlowBuffer, kMaxLength, constants, Blob, File, atob, btoa, isAscii, isUtf8, bytesOf };
+return { Buffer, SlowBuffer, kMaxLength, constants, Blob, File, atob, btoa, isAscii, isUtf8, asBuffer, bytesOf };

@@ -41,8 +41,12 @@ class Timeout {
   }
 }
 
+function aborted(cause) {
+  throw Object.assign(new Error('The operation was aborted', { cause }), { name: 'AbortError', code: 'ABORT_ERR' });
+}
+
 const promises = {
-  setTimeout: (delay, value, options) => wait(delay, options).then(() => value),
+  setTimeout: (delay, value, options) => wait(delay, options).then(() => value, aborted),
   setImmediate: (value, options) => promises.setTimeout(0, value, options),
   async *setInterval(delay, value, options) {
     for (;;) yield promises.setTimeout(delay, value, options);
