@@ -24,6 +24,8 @@ pub trait Applier: Send + Sync {
     fn settle(&self) -> BoxFuture<'_, ()>;
     /// Where this node departs from the mesh's settings.
     fn departures(&self) -> Vec<Departure>;
+    /// Whether clients on loopback need a token too.
+    fn requires_token(&self) -> bool;
     /// The zones that this node serves, with their name servers.
     fn zones(&self) -> Vec<starling_anycast::dns::ZoneSettings>;
 }

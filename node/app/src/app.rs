@@ -112,13 +112,16 @@ impl Running {
         store: Store,
     ) -> anyhow::Result<Self> {
         let lifetime_max_ms = config.store.object_lifetime_max_ms;
+        let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
+        let listeners = Listeners::bind(&config, &identity, sources.is_some())?;
+        let admin_addresses = listeners.admin.addresses();
         let parse = move |name: &str, text: &str| {
-            config::parse_service(name, text, lifetime_max_ms).map_err(|error| error.to_string())
+            config::parse_service(name, text, lifetime_max_ms)
+                .map(|service| crate::admin::connect_dashboard(service, &admin_addresses))
+                .map_err(|error| error.to_string())
         };
         let (services, reconciler) =
             services::begin(config.take_services(), Box::new(parse), store.catalog())?;
-        let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
-        let listeners = Listeners::bind(&config, &identity, sources.is_some())?;
         let tasks = TaskTracker::new();
         let announcers = Announcers::open(config.anycast.clone(), config.dns.as_ref(), clock, &tasks)?;
         let certificates = CertificateManager::open(

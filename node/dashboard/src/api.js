@@ -5,27 +5,33 @@ import { useEffect, useState } from 'preact/hooks';
 const TOKEN = 'starling-token';
 const changes = new EventTarget();
 
-export const hasToken = () => Boolean(sessionStorage.getItem(TOKEN));
+/** A typed token stays in its tab. A session outlives the tab, because its link works only once. */
+const credential = () => sessionStorage.getItem(TOKEN) || localStorage.getItem(TOKEN);
 export const setToken = (token) => sessionStorage.setItem(TOKEN, token);
+
+export function setSession(token) {
+  setToken('');
+  localStorage.setItem(TOKEN, token);
+}
 
 /** Makes every poll ask again now. */
 export const refresh = () => changes.dispatchEvent(new Event('change'));
 
 function headersFor(type) {
   const headers = new Headers(type && { 'content-type': type });
-  if (hasToken()) headers.set('authorization', `Bearer ${sessionStorage.getItem(TOKEN)}`);
+  if (credential()) headers.set('authorization', `Bearer ${credential()}`);
   return headers;
 }
 
 const refusal = ({ status }, answer) =>
   Object.assign(new Error(answer.error?.message ?? `The answer has status ${status}.`), { status });
 
-/** A body that is a string is sent as `type`, any other as JSON. An error has a `status` if the node answered. */
+/** A string or a Blob is sent as `type`, any other body as JSON. An error has a `status` if the node answered. */
 export async function request(method, path, body, options = {}) {
   const { type = 'application/json', timeout = 30_000, isChange = method !== 'GET', etag } = options;
   const headers = headersFor(body === undefined ? undefined : type);
   if (etag) headers.set('if-match', `"${etag}"`);
-  const content = typeof body === 'string' ? body : JSON.stringify(body);
+  const content = typeof body === 'string' || body instanceof Blob ? body : JSON.stringify(body);
   let response, answer;
   try {
     response = await fetch(path, { method, headers, body: content, signal: AbortSignal.timeout(timeout) });

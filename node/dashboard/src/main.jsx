@@ -7,7 +7,7 @@ import './style/base.css';
 import './style/layout.css';
 import './style/parts.css';
 import './style/site.css';
-import { hasToken, refresh, request, setToken, usePoll, useWarnings } from './api.js';
+import { refresh, usePoll, useWarnings } from './api.js';
 import { moment, plural } from './format.js';
 import { failingOrigins, popsOf, problemsOf } from './mesh.js';
 import { Audit } from './pages/audit.jsx';
@@ -22,12 +22,13 @@ import { Purges } from './pages/purges.jsx';
 import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
 import { Settings } from './pages/settings.jsx';
+import { Join, SignIn, signOut } from './pages/sign-in.jsx';
+import { Team } from './pages/team.jsx';
 import { Tokens } from './pages/tokens.jsx';
 import { Traffic } from './pages/traffic.jsx';
 import { Visitors } from './pages/visitors.jsx';
 import { Waf } from './pages/waf.jsx';
 import { Failure } from './parts/basics.jsx';
-import { Field, Form } from './parts/forms.jsx';
 import { Icon } from './parts/icon.jsx';
 import { RangePicker } from './parts/range.jsx';
 import { link, useRoute } from './route.js';
@@ -48,45 +49,31 @@ const PAGES = [
   { id: 'plan', title: 'Plan', View: Plan, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
   { id: 'settings', title: 'Settings', View: Settings, needsAll: true },
-  { id: 'tokens', title: 'Tokens', View: Tokens, needsAll: true },
-  { id: 'audit', title: 'Audit', View: Audit, needsAll: true },
+  { id: 'team', title: 'Team', View: Team },
+  { id: 'tokens', title: 'Tokens', View: Tokens, needsAdmin: true },
+  { id: 'audit', title: 'Audit', View: Audit, needsAdmin: true },
 ];
 
 function App() {
-  const status = usePoll('v1/status', 10_000);
-  if ([401, 403].includes(status.error?.status)) return <SignIn />;
-  return status.data ? <Dashboard status={status.data} /> : <Failure error={status.error} />;
+  const { page, code } = useRoute();
+  return page === 'join' ? <Join code={code} /> : <Session />;
 }
 
-function SignIn() {
-  async function signIn({ token }) {
-    setToken(token.trim());
-    await request('GET', 'v1/status').catch((error) => {
-      setToken('');
-      throw error;
-    });
-  }
-  return (
-    <main class="card sign-in">
-      <h1 class="brand">
-        <Icon name="logo" /> Starling
-      </h1>
-      <Form action="Sign in" onSubmit={signIn}>
-        <Field
-          label="Token"
-          name="token"
-          type="password"
-          required
-          autofocus
-          hint="It needs the scope read, and stays in this tab only."
-        />
-      </Form>
-    </main>
+function Session() {
+  const caller = usePoll('v1/session', 10_000);
+  const isRefused = [401, 403, 429].includes(caller.error?.status);
+  const status = usePoll(caller.data && !isRefused && 'v1/status', 10_000);
+  if (isRefused) return <SignIn />;
+  return status.data ? (
+    <Dashboard status={status.data} caller={caller.data} />
+  ) : (
+    <Failure error={caller.error ?? status.error} />
   );
 }
 
-function useMesh(status) {
-  const { data, error } = usePoll('v1/mesh', 3000);
+function useMesh(status, caller) {
+  const isLimited = Boolean(caller.services);
+  const { data, error } = usePoll(!isLimited && 'v1/mesh', 3000);
   const recent = usePoll('v1/analytics?last=1m', 5000).data;
   const services = usePoll('v1/services', 15_000).data?.services;
   const nodes = data?.nodes ?? [];
@@ -94,7 +81,6 @@ function useMesh(status) {
   const replicated = usePoll(data && 'v1/analytics?last=1h&step=5m&limit=0', 15_000).data?.coverage.from_replicas ?? [];
   const gone = replicated.filter((name) => !nodes.some(({ node }) => node === name));
   const statuses = data ? nodes.flatMap((node) => node.report?.status ?? []) : [status];
-  const isLimited = error?.status === 403;
   const mesh = {
     nodes,
     gone,
@@ -109,16 +95,18 @@ function useMesh(status) {
     problems: problemsOf(mesh),
     isLimited,
     isLoaded: Boolean(data) || isLimited,
-    error: !isLimited && error,
+    error,
+    caller,
+    may: (scope) => caller.scopes.includes(scope) || caller.scopes.includes('admin'),
   };
 }
 
-function Dashboard({ status }) {
+function Dashboard({ status, caller }) {
   const route = useRoute();
-  const mesh = useMesh(status);
+  const mesh = useMesh(status, caller);
   const health = usePoll('healthz', 2000, 5000);
   const heading = useRef();
-  const pages = PAGES.filter((page) => !(page.needsAll && mesh.isLimited));
+  const pages = PAGES.filter((page) => !(page.needsAll && mesh.isLimited) && (!page.needsAdmin || mesh.may('admin')));
   const { id, title, View, hasRange } = pages.find((page) => page.id === route.page) ?? pages[0];
   const problems = mesh.problems.filter(({ tone }) => tone !== 'info').length;
   const warnings = useWarnings(id);
@@ -156,8 +144,8 @@ function Dashboard({ status }) {
             {status.node}
           </span>
           <ThemeButton />
-          {hasToken() && (
-            <button class="plain" title="Sign out" onClick={signOut}>
+          {caller.name && (
+            <button class="plain" title="Sign out" onClick={() => signOut(caller)}>
               <Icon name="exit" />
             </button>
           )}
@@ -194,11 +182,6 @@ function Dashboard({ status }) {
       </main>
     </div>
   );
-}
-
-function signOut() {
-  setToken('');
-  location.reload();
 }
 
 function ThemeButton() {

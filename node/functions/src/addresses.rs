@@ -1,11 +1,15 @@
 //! Which addresses a function may connect to.
 
 use std::{
-    net::{IpAddr, Ipv4Addr},
+    io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable},
+    net::{IpAddr, Ipv4Addr, UdpSocket},
     sync::LazyLock,
 };
 
 use ipnet::IpNet;
+
+/// Linux without IPv6 gives this error.
+const EAFNOSUPPORT: i32 = 97;
 
 /// From IANA's registries of special addresses (RFC 6890), and the one public address that Azure serves locally.
 static SPECIAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
@@ -15,7 +19,28 @@ static SPECIAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
     networks.split(' ').map(|network| network.parse().expect("these are networks")).collect()
 });
 
-pub fn is_allowed(address: IpAddr, allowed: &[IpNet]) -> bool {
+/// Whether an address is public, and not of this machine.
+pub fn is_remote(address: IpAddr) -> bool {
+    may_connect(address, &[], false)
+}
+
+/// The machine's own public addresses lead past its firewall, so they serve only for the ports of the web.
+pub fn may_connect(address: IpAddr, allowed: &[IpNet], is_web_port: bool) -> bool {
+    let address = address.to_canonical();
+    is_allowed(address, allowed)
+        && (is_web_port || allowed.iter().any(|network| network.contains(&address)) || !is_own(address))
+}
+
+/// It sends nothing. In doubt, as without a free socket, an address counts as local.
+fn is_own(address: IpAddr) -> bool {
+    let routed = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
+    !routed.is_err_and(|error| {
+        matches!(error.kind(), AddrNotAvailable | InvalidInput | NetworkUnreachable)
+            || error.raw_os_error() == Some(EAFNOSUPPORT)
+    })
+}
+
+fn is_allowed(address: IpAddr, allowed: &[IpNet]) -> bool {
     let address = match address.to_canonical() {
         // NAT64 leads to the embedded address (RFC 6052).
         IpAddr::V6(address) if address.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {

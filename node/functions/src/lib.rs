@@ -17,6 +17,8 @@ mod store;
 mod subrequest;
 mod worker;
 
+#[doc(hidden)]
+pub use self::addresses::is_remote;
 pub use self::{
     deploy::{Changed, Deployment, Edit, FunctionError},
     metrics::Usage,

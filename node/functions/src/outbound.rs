@@ -51,7 +51,8 @@ const LOOKUPS_MAX: usize = 32;
 type Client = legacy::Client<HttpsConnector<HttpConnector<Resolver>>, RequestBody>;
 
 pub struct Outbound {
-    guarded: Clients,
+    /// For other ports, and for 80 and 443.
+    guarded: [Clients; 2],
     /// For origins and the gateway, which the operator has named.
     open: Clients,
     allowed: Arc<[IpNet]>,
@@ -64,9 +65,9 @@ struct Clients {
     unpooled: Client,
 }
 
-/// Drops the addresses that are not allowed, unless it has no list.
+/// Drops the addresses that are not allowed, unless it has no list. The flag is set for the ports of the web.
 #[derive(Clone)]
-struct Resolver(Option<Arc<[IpNet]>>, Arc<Semaphore>);
+struct Resolver(Option<Arc<[IpNet]>>, Arc<Semaphore>, bool);
 
 impl Outbound {
     /// It reads files.
@@ -79,8 +80,9 @@ impl Outbound {
             .with_no_client_auth();
         let (allowed, lookups) =
             (Arc::from(&*settings.allow_networks), Arc::new(Semaphore::new(LOOKUPS_MAX)));
-        let client = |allowed| {
-            let mut tcp = HttpConnector::new_with_resolver(Resolver(allowed, Arc::clone(&lookups)));
+        let client = |allowed, is_web_port| {
+            let mut tcp =
+                HttpConnector::new_with_resolver(Resolver(allowed, Arc::clone(&lookups), is_web_port));
             tcp.enforce_http(false);
             tcp.set_nodelay(true);
             tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -97,8 +99,8 @@ impl Outbound {
             }
         };
         Ok(Self {
-            guarded: client(Some(Arc::clone(&allowed))),
-            open: client(None),
+            guarded: [false, true].map(|is_web_port| client(Some(Arc::clone(&allowed)), is_web_port)),
+            open: client(None, false),
             allowed,
             gateway: settings.gateway.clone(),
         })
@@ -112,6 +114,7 @@ impl Outbound {
         permit: OwnedSemaphorePermit,
     ) -> Result<Response, String> {
         let (mut scheme, mut server) = (request.scheme.as_str(), request.authority.as_str());
+        let is_web_port = matches!(Authority::split(server).port(), None | Some(80 | 443));
         let Clients { pooled, unpooled } = match self.gateway.as_ref().and_then(Uri::authority) {
             Some(gateway) => {
                 request.fields.set("x-forwarded-proto", scheme);
@@ -122,11 +125,11 @@ impl Outbound {
             // The connector resolves no literal address.
             None if Authority::split(server)
                 .ip()
-                .is_some_and(|ip| !addresses::is_allowed(ip, &self.allowed)) =>
+                .is_some_and(|ip| !addresses::may_connect(ip, &self.allowed, is_web_port)) =>
             {
                 return Err(not_public(server));
             }
-            None => &self.guarded,
+            None => &self.guarded[usize::from(is_web_port)],
         };
         let client = if request.fields.all("authorization").any(login::may_bind) { unpooled } else { pooled };
         request.fields.set("host", &request.authority);
@@ -166,10 +169,10 @@ impl tower_service::Service<Name> for Resolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let Self(allowed, lookups) = self.clone();
+        let Self(allowed, lookups, is_web_port) = self.clone();
         let resolve = move |_permit| {
             let is_allowed = |one: &SocketAddr| {
-                allowed.as_ref().is_none_or(|allowed| addresses::is_allowed(one.ip(), allowed))
+                allowed.as_ref().is_none_or(|allowed| addresses::may_connect(one.ip(), allowed, is_web_port))
             };
             let found: Vec<_> = (name.as_str(), 0).to_socket_addrs()?.filter(is_allowed).collect();
             if found.is_empty() {
@@ -189,7 +192,11 @@ impl tower_service::Service<Name> for Resolver {
 fn is_origin(service: &Service, scheme: Scheme, authority: &str) -> bool {
     let place = |authority: &str, is_tls: bool| {
         let authority = Authority::split(authority);
-        (authority.host().to_ascii_lowercase(), authority.port().unwrap_or(if is_tls { 443 } else { 80 }))
+        (
+            authority.host().to_ascii_lowercase(),
+            authority.port().unwrap_or(if is_tls { 443 } else { 80 }),
+            is_tls,
+        )
     };
     let wanted = place(authority, scheme == Scheme::Https);
     let mut urls =

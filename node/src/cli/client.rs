@@ -15,7 +15,7 @@ use rustls::{ClientConfig, crypto::aws_lc_rs};
 use serde_json::Value;
 use starling_proto::Authority;
 
-use super::{ClientOptions, FAILED, TIMED_OUT};
+use super::{ClientOptions, FAILED, TIMED_OUT, login::Login};
 use crate::{admin::ErrorBody, output::complain, pem, text};
 
 /// The default address of the admin API.
@@ -29,7 +29,7 @@ tokio::task_local! {
 }
 
 pub(super) struct Client {
-    base: String,
+    pub base: String,
     token: Option<String>,
     http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
 }
@@ -112,7 +112,23 @@ impl ClientError {
 }
 
 impl Client {
+    /// The session of `starling login` goes only to its own address, and no other token goes there unasked.
     pub fn new(options: &ClientOptions) -> Result<Self, ClientError> {
+        let is_meant = |login: &Login| {
+            options.admin.as_ref().is_none_or(|admin| admin.trim_end_matches('/') == login.admin)
+        };
+        let login = if options.token.is_none() { Login::stored()?.filter(is_meant) } else { None };
+        let Some(Login { admin, token, ca_file }) = login else { return Self::without_login(options) };
+        let ca_file = options.ca_file.clone().or(ca_file);
+        Self::without_login(&ClientOptions {
+            admin: Some(admin),
+            token: Some(token),
+            ca_file,
+            json: options.json,
+        })
+    }
+
+    pub fn without_login(options: &ClientOptions) -> Result<Self, ClientError> {
         let admin = options.admin.as_deref().unwrap_or(ADMIN);
         let given = admin.trim_end_matches('/');
         let base = if given.contains("://") { given.to_owned() } else { format!("http://{given}") };
@@ -243,8 +259,10 @@ impl Client {
         match serde_json::from_slice::<ErrorBody>(&bytes) {
             Ok(ErrorBody { error }) => {
                 let (code, mut message, field) = (error.code, error.message, error.field);
-                if status == StatusCode::UNAUTHORIZED {
-                    message = format!("{message} (give one by --token or STARLING_TOKEN)");
+                if status == StatusCode::UNAUTHORIZED && code != "invitation" {
+                    message = format!(
+                        "{message} (give one by --token or STARLING_TOKEN, or run `starling login` with a new link)"
+                    );
                 }
                 Err(ClientError::Refused { status, code, message, field })
             }

@@ -42,6 +42,9 @@ pub struct DoctorOptions {
 }
 
 pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
+    if options.client.admin.is_none() && options.client.token.is_none() && options.config.is_none() {
+        options.client.admin = super::login::Login::stored()?.map(|login| login.admin);
+    }
     let packaged =
         Some(Path::new(config::PACKAGED_FILE)).filter(|file| options.client.admin.is_none() && file.exists());
     let sources = options.config.as_deref().or(packaged).map(sources_of_service);

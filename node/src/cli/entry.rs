@@ -10,7 +10,7 @@ use super::{
     client::IF_MATCH,
     compare, dns,
     import::{self, cloudflare},
-    invites, records, restore, rules, settings,
+    invites, login, records, restore, rules, settings, team,
 };
 
 /// Parses the arguments of the process, and runs their command to its end.
@@ -26,6 +26,13 @@ pub fn main() -> ExitCode {
         matches.subcommand_matches("import").and_then(|import| import.subcommand_matches("cloudflare"))
     {
         return super::finish(async { Ok(cloudflare::run(&parsed(options))) });
+    }
+    match matches.subcommand() {
+        Some(("dashboard", options)) => return super::finish(team::publish(parsed(options))),
+        Some(("team", options)) => return super::finish(team::run(parsed(options))),
+        Some(("login", options)) => return super::finish(login::login(parsed(options))),
+        Some(("logout", _)) => return super::finish(login::logout()),
+        _ => {}
     }
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
@@ -61,6 +68,8 @@ pub(super) fn command() -> clap::Command {
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
         .subcommand(compare::CompareOptions::command())
         .subcommand(dns::DnsOptions::command())
+        .subcommands([team::DashboardCommand::command(), team::TeamOptions::command()])
+        .subcommands([login::LoginOptions::command(), login::LogoutOptions::command()])
         .subcommand(records::RecordsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("import", |import| import.subcommand(cloudflare::CloudflareOptions::command()))

@@ -23,6 +23,7 @@ mod input;
 mod invites;
 mod join;
 mod lists;
+mod login;
 mod logs;
 mod manual;
 mod peers;
@@ -40,6 +41,7 @@ mod settings;
 mod show;
 mod sign;
 mod staged;
+mod team;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -233,7 +235,7 @@ pub enum ConfigCommand {
 
 #[derive(Args, Debug)]
 pub struct ClientOptions {
-    /// The node's admin API [default: http://127.0.0.1:9000]
+    /// The node's admin API [default: that of `starling login`, or http://127.0.0.1:9000]
     #[arg(long, value_name = "URL", env = "STARLING_ADMIN")]
     pub admin: Option<String>,
     /// The bearer token, if the API requires one

@@ -45,7 +45,7 @@ pub(super) use self::{
     routes::{blackholes, drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},
-    tokens::{token_change, tokens},
+    tokens::{caller, cell, team, token_change, tokens},
     visitors::{rum, steering},
     why::why,
 };

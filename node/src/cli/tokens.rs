@@ -9,7 +9,7 @@ use super::{
     client::{Client, ClientError, escape},
     get_and_print, show,
 };
-use crate::{config::parse_duration, output::complain, tokens::Scope};
+use crate::{config::parse_duration, output::complain};
 
 #[derive(Args, Debug)]
 #[command(
@@ -32,7 +32,7 @@ pub enum TokensCommand {
         /// The token's name, which is also its access key id
         name: String,
         /// The token's scopes, repeated or separated by commas
-        #[arg(long, required = true, value_delimiter = ',', value_parser = Scope::ALL.map(Scope::as_str))]
+        #[arg(long, required = true, value_delimiter = ',', value_parser = ["purge", "read", "upload", "edit", "admin"])]
         scope: Vec<String>,
         /// Limit it to these services [default: all]
         #[arg(long, value_delimiter = ',')]
@@ -68,7 +68,12 @@ pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
             (Client::new(&client)?.delete(&format!("/v1/tokens/{name}"), 2 * NETWORK_TIMEOUT).await?, client)
         }
     };
-    show::print(&answer, client.json, show::token_change);
+    Ok(report(&answer, client.json))
+}
+
+/// Prints a change of a token, and returns the exit code.
+pub(super) fn report(answer: &serde_json::Value, json: bool) -> u8 {
+    show::print(answer, json, show::token_change);
     for note in answer["notes"].as_array().into_iter().flatten().filter_map(|note| note.as_str()) {
         complain(format_args!("starling: note: {note}"));
     }
@@ -78,11 +83,11 @@ pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
         );
     }
     if answer["complete"] == true {
-        return Ok(DONE);
+        return DONE;
     }
     complain(format_args!(
         "starling: the change is committed, but these nodes have not confirmed it: {}; see `starling receipts {}`",
         answer["missing"], answer["id"]
     ));
-    Ok(TIMED_OUT)
+    TIMED_OUT
 }

@@ -71,5 +71,7 @@ pub(super) fn command_under(program: &str, arguments: &[String]) -> Command {
 
 fn without_settings(mut command: Command) -> Command {
     starling_testbed::cluster::without_settings(command.as_std_mut());
+    // The developer's own `starling login` must not receive a test's commands.
+    command.env("XDG_CONFIG_HOME", "/nonexistent");
     command
 }

@@ -12,3 +12,4 @@ mod pages;
 mod plan;
 mod rules;
 mod structure;
+mod team;

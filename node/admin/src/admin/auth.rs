@@ -1,40 +1,72 @@
 //! Authentication and authorisation for the API.
 //!
-//! If the node's file has tokens, a request needs one with the right scope. Otherwise the listener is on loopback and
-//! open, and any web page in a local browser can reach it. To stop DNS rebinding, such a request must name the listener
+//! If the node's file has tokens, or with `access.require_token`, a request needs one with the right scope. Otherwise the listener is
+//! on loopback and open, and any web page in a local browser can reach it. To stop DNS rebinding, such a request must name the listener
 //! by an IP address, `localhost` or a configured name. Cross-origin requests are always refused.
 //!
 //! A proxy on this machine connects from loopback on behalf of anybody, so the listener is not open to its requests.
+
+pub(super) mod attempts;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, StatusCode, header};
 use starling_base::{
     handler::PROXY_FIELDS,
-    tokens::{PREFIX, Refusal, Scope, Token, Tokens},
+    records::Records,
+    tokens::{PREFIX, Refusal, Scope, Token, Tokens, bearer},
 };
-use starling_proto::Authority;
+use starling_proto::{Authority, UnixMs, ticket::is_name};
 
-use super::{ApiError, ServiceView, ServiceViews, Settings, audit};
+use self::attempts::Attempts;
+use super::{
+    AdminState, ApiError, ServiceView, ServiceViews, Settings, audit, dashboard,
+    team::grant::{EDIT, Grant, person_of},
+};
+use crate::settings::Applier;
 
-#[derive(Clone, Debug)]
+tokio::task_local! {
+    /// The router sets it around each handler.
+    pub(super) static IS_ADMIN: bool;
+}
+
 pub(super) struct Authorizer {
     pub tokens: Tokens,
+    pub attempts: Attempts,
     hosts: Vec<String>,
+    records: Records,
+    mesh_settings: Option<Arc<dyn Applier>>,
 }
 
 /// The rights of an authorised request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default)]
 pub(super) struct Permit {
     /// The name of the token. An open listener has none.
     pub holder: Option<String>,
+    pub scopes: Vec<String>,
     /// The services that it is limited to.
     pub services: Option<Vec<String>>,
+    pub expires_ms: Option<UnixMs>,
+    /// The record of a session or of an editor's token.
+    pub grant: Option<Grant>,
+}
+
+/// Outside a request's task, nobody is.
+pub(super) fn caller_is_admin() -> bool {
+    IS_ADMIN.try_with(|is_admin| *is_admin).unwrap_or(false)
+}
+
+pub(super) fn demand_same_origin(headers: &HeaderMap) -> Result<(), ApiError> {
+    let is_foreign = headers.get(header::ORIGIN).is_some_and(|origin| {
+        origin.to_str().ok().and_then(|url| url.split_once("://")).is_none_or(|(_, of)| of != host(headers))
+    });
+    if is_foreign { Err(foreign_origin()) } else { Ok(()) }
 }
 
 impl Authorizer {
-    pub fn new(settings: &Settings, tokens: Tokens) -> Self {
-        Self { tokens, hosts: settings.hosts.clone() }
+    pub fn new(settings: &Settings, tokens: Tokens, attempts: Attempts, state: &AdminState) -> Self {
+        let (records, mesh_settings) = (state.records.clone(), state.control.settings());
+        Self { tokens, attempts, hosts: settings.hosts.clone(), records, mesh_settings }
     }
 
     pub fn check(&self, headers: &HeaderMap, scope: Scope) -> Result<Permit, ApiError> {
@@ -43,7 +75,7 @@ impl Authorizer {
 
     /// Any of `scopes` will do.
     pub fn check_any(&self, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
-        self.admit(headers, scopes, |scope| self.tokens.authorise(headers, scope))
+        self.check_presented(headers, scopes, bearer(headers))
     }
 
     /// Checks a token that arrived in another header than `Authorization`.
@@ -53,7 +85,7 @@ impl Authorizer {
         scopes: &[Scope],
         token: Option<&[u8]>,
     ) -> Result<Permit, ApiError> {
-        self.admit(headers, scopes, |scope| self.tokens.authorise_presented(token, scope))
+        self.admit(headers, scopes, token, |scope| self.tokens.authorise_presented(token, scope))
     }
 
     /// Checks a request that is signed with the token called `name`.
@@ -64,7 +96,28 @@ impl Authorizer {
         name: &str,
         is_signed_with: impl Fn(&[u8]) -> bool,
     ) -> Result<Permit, ApiError> {
-        self.admit(headers, &[scope], |scope| self.tokens.authorise_signed(name, &is_signed_with, scope))
+        self.admit(headers, &[scope], None, |scope| {
+            self.tokens.authorise_signed(name, &is_signed_with, scope)
+        })
+    }
+
+    /// Checks the session that a request has just begun.
+    pub fn check_session(&self, headers: &HeaderMap, token: &str) -> Option<Permit> {
+        let token = self.tokens.authorise_presented(Some(token.as_bytes()), Scope::Read).ok()?;
+        audit::identify(Some(&token.name), headers);
+        Some(self.permit(&token))
+    }
+
+    pub fn permit(&self, token: &Token) -> Permit {
+        let grant = Grant::with_hash(&self.records.catalog(), &token.name, token.hash);
+        let released = || token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect();
+        Permit {
+            holder: Some(token.name.clone()),
+            scopes: grant.as_ref().map_or_else(released, |grant| grant.scopes.clone()),
+            services: token.services.clone(),
+            expires_ms: token.expires_ms,
+            grant,
+        }
     }
 
     /// Whether a request needs no token. Issuing a token never closes an open listener, which would lock out its operator. But a
@@ -80,6 +133,7 @@ impl Authorizer {
         };
         let credentials = ["authorization", "x-auth-key", "fastly-key"].into_iter();
         self.tokens.configured().is_empty()
+            && !self.mesh_settings.as_ref().is_some_and(|settings| settings.requires_token())
             && !is_proxied(headers)
             && !credentials.filter_map(|name| headers.get(name)?.to_str().ok()).any(is_issued)
     }
@@ -88,38 +142,45 @@ impl Authorizer {
         &self,
         headers: &HeaderMap,
         scopes: &[Scope],
+        presented: Option<&[u8]>,
         authorise: impl Fn(Scope) -> Result<Arc<Token>, Refusal>,
     ) -> Result<Permit, ApiError> {
-        let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("");
-        if let Some(origin) = headers.get(header::ORIGIN) {
-            let same = origin.to_str().ok().and_then(|o| o.split_once("://")).is_some_and(|(_, o)| o == host);
-            if !same {
-                let message = "the request comes from a web page of another origin";
-                return Err(ApiError::new(StatusCode::FORBIDDEN, "foreign-origin", message));
-            }
-        }
+        demand_same_origin(headers)?;
         if self.is_open(headers) {
+            // An image or a frame is requested without `Origin`.
+            if headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site") {
+                return Err(foreign_origin());
+            }
+            let host = host(headers);
             if !self.is_own_host(host) {
                 let message = format!("the host {host:?} is not one of `admin.hosts`");
                 return Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, "foreign-host", message));
             }
             audit::identify(None, headers);
-            return Ok(Permit { holder: None, services: None });
+            return Ok(Permit { scopes: vec![Scope::Admin.as_str().to_owned()], ..Permit::default() });
         }
         let asked = scopes.iter().map(|scope| (scope, authorise(*scope)));
         let (scope, token) =
             asked.reduce(|one, other| if one.1.is_ok() { one } else { other }).expect("a scope");
+        match &token {
+            Err(Refusal::Unknown | Refusal::Signer | Refusal::Signature) => {
+                self.attempts.count(headers, presented)?
+            }
+            Err(Refusal::Missing) => {}
+            Ok(token) if !self.tokens.configured().iter().any(|own| Arc::ptr_eq(own, token)) => {}
+            _ => self.attempts.refuse_guesser(headers)?,
+        }
         let token = token.map_err(|refusal| {
             let (status, code) = match refusal {
                 Refusal::Missing if self.tokens.configured().is_empty() && is_proxied(headers) => {
-                    let message = "a request through a proxy, or in HTTP/1.0, needs a token: run `starling tokens create` on the node";
+                    let message = "a request through a proxy, or in HTTP/1.0, needs a token: run `starling team invite` or `starling tokens create` on the node";
                     return ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message);
                 }
                 Refusal::Missing | Refusal::Unknown => (StatusCode::UNAUTHORIZED, "unauthorized"),
                 Refusal::Scope => {
                     let names: Vec<_> = scopes.iter().map(|scope| format!("`{}`", scope.as_str())).collect();
                     let message = format!("this token does not hold the scope {}", names.join(" or "));
-                    return ApiError::new(StatusCode::FORBIDDEN, "forbidden", message);
+                    return ApiError::forbidden(message);
                 }
                 Refusal::Expired(_) => (StatusCode::UNAUTHORIZED, "expired"),
                 Refusal::Signer => (StatusCode::UNAUTHORIZED, "signer"),
@@ -129,7 +190,7 @@ impl Authorizer {
         })?;
         tracing::debug!(token = token.name, scope = scope.as_str(), "an admin request was authorised");
         audit::identify(Some(&token.name), headers);
-        Ok(Permit { holder: Some(token.name.clone()), services: token.services.clone() })
+        Ok(self.permit(&token))
     }
 
     fn is_own_host(&self, host: &str) -> bool {
@@ -138,11 +199,41 @@ impl Authorizer {
     }
 }
 
+fn host(headers: &HeaderMap) -> &str {
+    headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("")
+}
+
+fn foreign_origin() -> ApiError {
+    ApiError::new(
+        StatusCode::FORBIDDEN,
+        "foreign-origin",
+        "the request comes from a web page of another origin",
+    )
+}
+
 fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_FIELDS.iter().any(|name| headers.contains_key(*name))
 }
 
 impl Permit {
+    pub fn person(&self) -> Option<&str> {
+        person_of(self.holder.as_deref()?)
+    }
+
+    pub fn is_admin(&self) -> bool {
+        self.services.is_none() && self.scopes.iter().any(|scope| scope == Scope::Admin.as_str())
+    }
+
+    pub fn is_editor(&self) -> bool {
+        self.scopes.iter().any(|scope| scope == EDIT)
+    }
+
+    /// The dashboard's service and the rules for all services see everybody's tokens, so no editor has them.
+    pub fn may_edit(&self, service: &str) -> bool {
+        self.is_admin()
+            || (self.is_editor() && self.covers(service) && is_name(service) && service != dashboard::SERVICE)
+    }
+
     pub fn covers(&self, service: &str) -> bool {
         self.services.as_ref().is_none_or(|services| services.iter().any(|name| name == service))
     }
@@ -167,18 +258,14 @@ impl Permit {
             return Ok(());
         }
         let message = format!("this token is not for the service {service:?}");
-        Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message))
+        Err(ApiError::forbidden(message))
     }
 
     /// Fails for tokens that are limited to some services.
     pub fn demand_all(&self) -> Result<(), ApiError> {
         match self.services {
             None => Ok(()),
-            Some(_) => Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                "forbidden",
-                "this token is limited to some services",
-            )),
+            Some(_) => Err(ApiError::forbidden("this token is limited to some services")),
         }
     }
 }

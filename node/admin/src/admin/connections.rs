@@ -34,7 +34,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 
-use super::ApiError;
+use super::{ApiError, auth::attempts::name_client};
 
 /// These paths are exempt from the request limit.
 const ALWAYS_ANSWERED: [&str; 5] = ["/healthz", "/readyz", "/metrics", "/v1/status", "/v1/routes/adverts"];
@@ -92,6 +92,9 @@ struct Open {
 
 /// A connection's entry in [`Connections`]. Dropping it frees the permit.
 struct Tracked {
+    peer: IpAddr,
+    /// Whether the peer is on this machine.
+    is_local: bool,
     number: u64,
     evicted: CancellationToken,
     connections: Weak<Mutex<Connections>>,
@@ -122,7 +125,7 @@ impl Requests {
 
 impl Admission {
     /// At the limit, this evicts the connection that has been idle longest. It never evicts a busy one.
-    fn admit(&self, address: IpAddr) -> Option<Tracked> {
+    fn admit(&self, address: IpAddr, is_local: bool) -> Option<Tracked> {
         let mut connections = self.connections.lock();
         let permit = self.limiter.admit(address).ok().or_else(|| {
             let idle = connections.open.iter().filter(|(_, open)| !open.is_busy);
@@ -136,7 +139,13 @@ impl Admission {
         connections
             .open
             .insert(number, Open { used: number, is_busy: false, _permit: permit, evicted: evicted.clone() });
-        Some(Tracked { number, evicted, connections: Arc::downgrade(&self.connections) })
+        Some(Tracked {
+            peer: address,
+            is_local,
+            number,
+            evicted,
+            connections: Arc::downgrade(&self.connections),
+        })
     }
 }
 
@@ -179,7 +188,9 @@ impl Drop for Busy {
 /// Serves one listener until `stop`, and then drains its connections.
 pub(super) async fn serve(listener: TcpListener, server: Server, stop: CancellationToken) {
     let connections = listen::accept(&listener, &stop, None, |(stream, peer)| {
-        let tracked = server.admission.admit(peer.ip())?;
+        let is_local = peer.ip().to_canonical().is_loopback()
+            || stream.local_addr().is_ok_and(|own| own.ip() == peer.ip());
+        let tracked = server.admission.admit(peer.ip(), is_local)?;
         Some(receive(stream, server.clone(), tracked, stop.clone()))
     })
     .await;
@@ -215,8 +226,7 @@ async fn receive(stream: TcpStream, server: Server, tracked: Tracked, stop: Canc
     match begun {
         Ok(Ok(Begun::Tls(stream))) => serve_http(stream, router, tracked, admission.requests, stop).await,
         Ok(Ok(Begun::Clear(stream))) => {
-            let is_near = stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-            let router = if is_near { router } else { cleartext };
+            let router = if tracked.is_local { router } else { cleartext };
             serve_http(stream, router, tracked, admission.requests, stop).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "an admin connection did not begin"),
@@ -278,7 +288,13 @@ async fn answer(
     if request.version() < Version::HTTP_11 {
         request.headers_mut().entry(header::VIA).or_insert(HeaderValue::from_static("1.0 unknown"));
     }
-    TowerToHyperService::new(router).call(request).await
+    name_client(request.headers_mut(), tracked.peer, tracked.is_local);
+    let is_of_api = request.uri().path().starts_with("/v1/");
+    let mut response = TowerToHyperService::new(router).call(request).await?;
+    if is_of_api {
+        response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    }
+    Ok(response)
 }
 
 fn refused() -> ApiError {

@@ -42,6 +42,10 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "not-found", message)
     }
 
+    pub(super) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message)
+    }
+
     pub(super) fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
@@ -66,6 +70,11 @@ impl IntoResponse for ApiError {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             // Requests in flight and elections both end within seconds.
             response.headers_mut().insert(http::header::RETRY_AFTER, http::HeaderValue::from_static("1"));
+        }
+        if self.code == "attempts" {
+            response
+                .headers_mut()
+                .insert(http::header::RETRY_AFTER, super::auth::attempts::WINDOW.as_secs().into());
         }
         // The vendors' APIs translate the error from this copy.
         response.extensions_mut().insert(self);

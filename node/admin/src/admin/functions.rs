@@ -12,10 +12,7 @@ use futures_util::{StreamExt, stream};
 use http::{Method, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{
-    clock::unix_ms,
-    tokens::Scope::{Admin, Read},
-};
+use starling_base::{clock::unix_ms, tokens::Scope::Read};
 use starling_functions::{
     Deployment, Edit, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Status,
     VALUE_BYTES_MAX,
@@ -34,7 +31,7 @@ use super::{
     overview::Relayed,
     review::{self, Reviewed},
     router::{
-        Access::{Global, PerService},
+        Access::{Editor, PerService},
         Route, route,
     },
     routes::COMMIT_ERRORS,
@@ -110,39 +107,39 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         route(Method::GET, "/v1/functions", PerService(&[Read]), list)
             .named("listFunctions", "List the functions, with their versions and their calls at all nodes")
-            .status(200, "Only a token with the scope `admin` sees the values of variables."),
-        route(Method::GET, function, Global(&[Admin]), get)
+            .status(200, "Only a token that may edit the service sees the values of variables."),
+        route(Method::GET, function, Editor, get)
             .named("getFunction", "Get the versions of a function, and the `ETag` for a change")
             .status(200, "The function, without what the nodes report.")
             .status(404, "The function does not exist."),
-        route(Method::PUT, function, Global(&[Admin]), put)
+        route(Method::PUT, function, Editor, put)
             .named("setFunction", "Check a new version of a function, and run it on all nodes")
             .accepts(JSON, schema::<Deployment>)
             .statuses(BODY_ERRORS)
             .status(409, "A node runs a release without functions.")
             .with(changes),
-        route(Method::POST, "/v1/functions/{service}/{name}/rollback", Global(&[Admin]), roll_back)
+        route(Method::POST, "/v1/functions/{service}/{name}/rollback", Editor, roll_back)
             .named("rollBackFunction", "Run an earlier version of a function")
             .with(changes),
-        route(Method::DELETE, function, Global(&[Admin]), delete)
+        route(Method::DELETE, function, Editor, delete)
             .named("deleteFunction", "Delete a function with its versions and secrets")
             .with(changes),
-        route(Method::GET, "/v1/kv/{service}/{namespace}", Global(&[Admin]), list_keys)
+        route(Method::GET, "/v1/kv/{service}/{namespace}", Editor, list_keys)
             .named("listKeys", "List the keys of a namespace")
             .status(200, "One page of keys.")
             .with(uses_store),
-        route(Method::GET, key, Global(&[Admin]), get_value)
+        route(Method::GET, key, Editor, get_value)
             .named("getValue", "Get the value of a key")
             .produces(BYTES, opaque)
             .status(200, "The value.")
             .with(uses_store),
-        route(Method::PUT, key, Global(&[Admin]), put_value)
+        route(Method::PUT, key, Editor, put_value)
             .named("setValue", "Set the value of a key")
             .accepts(BYTES, opaque)
             .statuses(BODY_ERRORS)
             .status(200, "The value is committed.")
             .with(uses_store),
-        route(Method::DELETE, key, Global(&[Admin]), delete_value)
+        route(Method::DELETE, key, Editor, delete_value)
             .named("deleteValue", "Delete a key")
             .status(200, "The key has no value any more.")
             .with(uses_store),
@@ -172,13 +169,8 @@ impl AdminState {
     }
 }
 
-async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    headers: http::HeaderMap,
-) -> Answer<Json<FunctionsReport>> {
-    let (mut functions, may_set) =
-        (api.state.functions()?.list(), api.authorizer.check(&headers, Admin).is_ok());
+async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Answer<Json<FunctionsReport>> {
+    let mut functions = api.state.functions()?.list();
     functions.retain(|function| permit.covers(&function.service));
     let (answers, missing) =
         api.state.ask_all::<BTreeMap<String, NodeStatus>>(Relayed::Functions(None)).await;
@@ -189,6 +181,7 @@ async fn list(
             .filter_map(|(node, all)| Some((node.name.clone(), all.get(&key)?.clone())))
             .collect();
         function.nodes.values().for_each(|node| function.usage.add(&node.usage));
+        let may_set = permit.may_edit(&function.service);
         for options in function.versions.iter_mut().map(|version| &mut version.options).filter(|_| !may_set) {
             options.variables.values_mut().chain(&mut options.when).for_each(String::clear);
         }

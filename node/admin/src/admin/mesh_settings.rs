@@ -170,6 +170,9 @@ impl SettingsChange {
                 Some(text) => check(api, text.clone()).await?.warnings,
                 None => state.applier()?.check_deletion(section).map_err(invalid)?,
             });
+            if section == "access" {
+                refuse_lockout(api, text.as_deref()).await?;
+            }
             let mut cause = Cause::of(audit::current().author, text.as_deref());
             if restores.is_some() {
                 (cause.action, cause.restores) = (VersionAction::Rollback, restores);
@@ -204,6 +207,20 @@ impl SettingsChange {
         self.warnings.dedup();
         Self { missing, ..self }
     }
+}
+
+/// Whoever requires tokens must have one, and all nodes must obey.
+async fn refuse_lockout(api: &Api, text: Option<&str>) -> Answer<()> {
+    let table: toml::Table = text.and_then(|text| text.parse().ok()).unwrap_or_default();
+    let required = table.get("access").and_then(|access| access.get("require_token"));
+    if required.is_none_or(|value| value.as_bool() == Some(false)) {
+        return Ok(());
+    }
+    if audit::current().author.kind != crate::audit::AuthorKind::Token {
+        let message = "`require_token` would lock you out: set it after `starling login`, or with --token";
+        return Err(invalid(message.to_owned()));
+    }
+    super::rules::demand_level(&api.state, 2, "require a token on loopback").await
 }
 
 async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer<Json<SettingsReport>> {

@@ -15,6 +15,7 @@ mod buckets;
 mod certificates;
 mod check;
 mod conditions;
+mod confinement;
 mod connections;
 mod dashboard;
 mod dns;
@@ -46,6 +47,7 @@ mod settings;
 mod signing;
 mod sigv4;
 mod status;
+mod team;
 mod telemetry;
 #[cfg(test)]
 mod tests;
@@ -83,6 +85,7 @@ pub use certificates::{
     CertificateSet, CertificateSource, CertificateStatus, Certificates, PendingCertificate, PendingState,
 };
 pub use check::{CHECK_TIMEOUT, CheckReport, CheckResult, CheckState, Checker, HostCertificate};
+pub use dashboard::connect_dashboard;
 pub use doctor::{
     DIAGNOSIS_TIMEOUT, Diagnosis, Examination, ExaminationRequest, Examine, ExaminedNode, Finding, Severity,
 };
@@ -104,6 +107,7 @@ pub use roster::{Recovery, Regions};
 pub use rules::{RulesReport, TrialRequest, without_rules};
 pub use services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
+pub(crate) use team::grant::person_of;
 pub use tokens::{TokenChange, TokenStatus};
 pub use waf::{WafChange, WafMatches, WafReport, WafSuggestions};
 pub use why::{WhyReport, span};
@@ -211,6 +215,7 @@ pub struct Admin {
     listeners: Vec<TcpListener>,
     settings: Settings,
     tokens: Tokens,
+    attempts: auth::attempts::Attempts,
     tls: Option<TlsAcceptor>,
 }
 
@@ -227,7 +232,13 @@ impl Admin {
             .iter()
             .map(|address| bind(address).map_err(|source| BindError { address: *address, source }))
             .collect::<Result<_, _>>()?;
-        Ok(Self { listeners, tokens: Tokens::new(settings.tokens.clone()), settings, tls: None })
+        Ok(Self {
+            listeners,
+            tokens: Tokens::new(settings.tokens.clone()),
+            settings,
+            attempts: Default::default(),
+            tls: None,
+        })
     }
 
     /// Checks requests against these tokens instead of those of its settings.
@@ -240,6 +251,11 @@ impl Admin {
         self.tls = Some(acceptor);
     }
 
+    #[doc(hidden)]
+    pub fn register_metrics(&self, metrics: &mut Metrics) {
+        metrics.register(self.attempts.clone());
+    }
+
     /// The bound addresses, with the ports that the system chose.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect()
@@ -248,8 +264,8 @@ impl Admin {
     /// Serves until `stop`, and then drains its connections.
     #[starling_base::boxed]
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
-        let api =
-            Api(Arc::new(ApiParts { state, authorizer: auth::Authorizer::new(&self.settings, self.tokens) }));
+        let authorizer = auth::Authorizer::new(&self.settings, self.tokens, self.attempts, &state);
+        let api = Api(Arc::new(ApiParts { state, authorizer }));
         let (cleartext, router) = (router::health_only(api.clone()), router::router(api));
         let admission = Admission::default();
         let mut listeners = JoinSet::new();

@@ -121,11 +121,14 @@ fn operation(route: &Route, inputs: &mut SchemaGenerator, outputs: &mut SchemaGe
     let (schemes, scopes) = match route.access {
         Access::Public => return operation,
         Access::Global(scopes) | Access::PerService(scopes) => (&["bearer"][..], scopes),
+        Access::Editor => (&["bearer"][..], &[starling_base::tokens::Scope::Admin][..]),
         Access::Vendor(vendor, scopes) => (vendor.schemes, scopes),
     };
     // The empty requirement stands for a listener without tokens.
     operation["security"] = schemes.iter().map(|&name| json!({ name: [] })).chain([json!({})]).collect();
-    operation["x-scope"] = scopes.iter().map(|scope| scope.as_str()).collect::<Vec<_>>().join(" or ").into();
+    let edit = matches!(route.access, Access::Editor).then_some(super::team::grant::EDIT);
+    operation["x-scope"] =
+        scopes.iter().map(|scope| scope.as_str()).chain(edit).collect::<Vec<_>>().join(" or ").into();
     operation
 }
 
@@ -162,7 +165,7 @@ fn parameters(route: &Route, inputs: &mut SchemaGenerator) -> Vec<Value> {
 fn responses(route: &Route, outputs: &mut SchemaGenerator) -> Map<String, Value> {
     let success = content(&route.operation.response, outputs);
     let (failure, other) = match route.access {
-        Access::Public => (success.clone(), None),
+        Access::Public if route.method.is_safe() => (success.clone(), None),
         Access::Vendor(vendor, _) => (Map::new(), Some(vendor.errors)),
         _ => (content(&[(JSON, schema::<ErrorBody>)], outputs), Some("The request failed. `code` says why.")),
     };

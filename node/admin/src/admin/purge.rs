@@ -309,7 +309,8 @@ fn service_of<'a>(
         found = Some(service);
     }
     let only = || {
-        let covered = permit.covered(services);
+        let mut covered = permit.covered(services);
+        covered.retain(|service| !service.definition.as_deref().is_some_and(super::dashboard::is_own));
         if let [only] = covered[..] { Some(only) } else { None }
     };
     found.or_else(|| services.get("default").filter(|_| permit.covers("default"))).or_else(only).ok_or_else(

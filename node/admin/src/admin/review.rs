@@ -87,6 +87,7 @@ pub(super) async fn services(state: &AdminState, edits: Vec<Edit>) -> Answer<Vec
 /// The same for the condition of a function.
 pub(super) fn function(state: &AdminState, name: &str, when: Option<&str>) -> Answer<Vec<String>> {
     let Some(when) = when.and_then(|when| when.parse::<Condition>().ok()) else { return Ok(Vec::new()) };
+    super::confinement::check_condition(when.uses())?;
     let Some(mut review) = Review::new(state, &[], Vec::new()) else { return Ok(Vec::new()) };
     review.expression(&format!("function {name}"), when.uses(), &[])?;
     Ok(review.warnings)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::{
-    Router,
-    extract::{Request, State},
+    RequestExt, Router,
+    extract::{Path, Request, State},
     handler::Handler,
     middleware::{self, Next},
     response::Response,
@@ -16,7 +16,9 @@ use percent_encoding::percent_decode_str;
 use starling_base::tokens::Scope;
 
 use super::{
-    Answer, Api, ApiError, audit, node,
+    Answer, Api, ApiError, audit,
+    auth::IS_ADMIN,
+    node,
     openapi::{Operation, SchemaFn, Signature},
     routes, s3, vendors,
 };
@@ -42,6 +44,8 @@ pub(super) enum Access {
     Global(&'static [Scope]),
     /// The token may be limited to some services. The handler gets its `Permit` and applies the limit.
     PerService(&'static [Scope]),
+    /// An administrator, or an editor of the service in the path's first capture.
+    Editor,
     /// The handler checks the token itself, because the vendor's clients send it in their own way.
     Vendor(&'static VendorApi, &'static [Scope]),
 }
@@ -73,7 +77,7 @@ where
 impl Access {
     fn scopes(self) -> &'static [Scope] {
         match self {
-            Self::Public => &[],
+            Self::Public | Self::Editor => &[],
             Self::Global(scopes) | Self::PerService(scopes) | Self::Vendor(_, scopes) => scopes,
         }
     }
@@ -92,6 +96,10 @@ impl Route {
     /// or the scope `read`.
     pub fn unaudited(self) -> Self {
         Self { is_audited: false, ..self }
+    }
+
+    pub fn audited(self) -> Self {
+        Self { is_audited: true, ..self }
     }
 
     pub fn named(mut self, id: &'static str, summary: &'static str) -> Self {
@@ -201,12 +209,27 @@ async fn record(
 
 /// Checks the token before the handler reads the query or the body.
 async fn authorise(State((api, access)): State<(Api, Access)>, mut request: Request, next: Next) -> Answer {
-    if let Access::Global(scopes) | Access::PerService(scopes) = access {
-        let permit = api.authorizer.check_any(request.headers(), scopes)?;
-        if matches!(access, Access::Global(_)) {
-            permit.demand_all()?;
+    let permit = match access {
+        Access::Public | Access::Vendor(..) => return Ok(next.run(request).await),
+        Access::Global(scopes) | Access::PerService(scopes) => {
+            api.authorizer.check_any(request.headers(), scopes)?
         }
-        request.extensions_mut().insert(permit);
+        Access::Editor => api.authorizer.check_any(request.headers(), &Scope::ALL)?,
+    };
+    if matches!(access, Access::Global(_)) {
+        permit.demand_all()?;
     }
-    Ok(next.run(request).await)
+    if matches!(access, Access::Editor) {
+        let captures = request.extract_parts::<Path<Vec<String>>>().await;
+        let service = captures.ok().and_then(|Path(all)| all.into_iter().next()).unwrap_or_default();
+        if !permit.may_edit(&service) {
+            audit::skip();
+            return Err(ApiError::forbidden(format!(
+                "this token does not hold the scope `admin`, or `edit` for {service:?}"
+            )));
+        }
+    }
+    let is_admin = permit.is_admin();
+    request.extensions_mut().insert(permit);
+    Ok(IS_ADMIN.scope(is_admin, next.run(request)).await)
 }

@@ -19,7 +19,7 @@ use super::{
     openapi::{self, BODY_ERRORS, JSON, opaque, schema},
     overview, purge, roster,
     router::{
-        Access::{Global, PerService, Public, Vendor},
+        Access::{Editor, Global, PerService, Public, Vendor},
         Route, VendorApi, route,
     },
     services, telemetry, tokens,
@@ -37,6 +37,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         super::blackholes::routes(),
         super::dns::routes(),
         catalog(),
+        super::team::routes(),
         super::records::routes(),
         super::mesh_settings::routes(),
         super::zones::routes(),
@@ -68,6 +69,11 @@ fn this_node() -> Vec<Route> {
             .named("getDashboardStyle", "Get the dashboard's style sheet")
             .produces("text/css", schema::<String>)
             .status(200, "The file."),
+        route(Method::PUT, "/v1/dashboard", Global(&[Admin]), dashboard::publish)
+            .named("publishDashboard", "Serve the dashboard and this API on a host name, at all nodes")
+            .status(200, "The service `dashboard` is committed.")
+            .status(409, "Another service has that name, or a node runs an earlier release.")
+            .statuses(COMMIT_ERRORS),
         route(Method::GET, "/healthz", Public, node::healthz)
             .named("checkLiveness", "Check that the process is alive")
             .status(200, "The process is alive."),
@@ -229,13 +235,12 @@ fn catalog() -> Vec<Route> {
             .parameter("name", "The service's name.")
             .status(200, "The service.")
             .status(404, "There is no such service."),
-        // Changes need a global token, because one service could claim the hosts of another.
         route(Method::POST, "/v1/services", Global(&[Admin]), services::create)
             .named("createService", "Create a service on all nodes")
             .with(with_definition)
             .note("The body must contain `name`.")
             .status(409, "A service of this name exists."),
-        route(Method::PUT, "/v1/services/{name}", Global(&[Admin]), services::put)
+        route(Method::PUT, "/v1/services/{name}", Editor, services::put)
             .named("setService", "Create or change a service on all nodes")
             .parameter("name", "The service's name.")
             .with(with_definition)

@@ -10,7 +10,7 @@ use axum::{
     Extension, Json,
     extract::{Request, State},
 };
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_edge::{ALL, Explanation, RuleReport, Scheme, types};
@@ -42,7 +42,7 @@ const MATCHED_MAX: usize = 20_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct RulesReport {
-    /// The matches are those of all nodes that answered. `when` is empty unless the token has the scope `admin`.
+    /// The matches are those of all nodes that answered. `when` is empty unless the token may edit the service.
     pub rules: Vec<RuleReport>,
     /// The nodes that did not answer.
     pub missing: Vec<String>,
@@ -122,7 +122,6 @@ pub(super) async fn list(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Params(selection): Params<Selection>,
-    headers: HeaderMap,
 ) -> Answer<(ETag, Json<TaggedRules>)> {
     let (view, state) = ((api.state.view)(), &api.state);
     let others = view.members.iter().filter(|(id, member)| member.status == Status::Alive || **id == view.me);
@@ -138,8 +137,7 @@ pub(super) async fn list(
             None => missing.push(view.name_of(&id)),
         }
     }
-    // A condition may hold a secret.
-    let may_set = services::may_set(&api, &headers);
+    let may_set = permit.is_admin();
     let is_wanted = |rule: &RuleReport| match &*rule.service {
         ALL => permit.demand_all().is_ok(),
         service => {
@@ -151,7 +149,10 @@ pub(super) async fn list(
     rules.sort_by(|one, other| one.service.cmp(&other.service));
     for rule in &mut rules {
         rule.matches = matches.remove(&(rule.service.clone(), rule.name.clone())).unwrap_or(0);
-        rule.when.retain(|_| may_set);
+        // A condition may hold a secret.
+        if !permit.may_edit(&rule.service) {
+            rule.when.clear();
+        }
     }
     let definition = state.services.borrow().shared.as_ref().and_then(|shared| shared.definition.clone());
     let etag = services::shown_tag(definition.as_deref()).0.filter(|_| may_set);
@@ -226,7 +227,7 @@ pub(super) async fn demand_current_release(state: &AdminState, ability: &str) ->
     demand_level(state, 1, ability).await
 }
 
-async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
+pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
     let Some(lists) = &state.lists else { return Ok(()) };
     let view = (state.view)();
     // A node that has just joined is not in the roster yet.

@@ -52,7 +52,7 @@ pub struct ServiceStatus {
     pub origins: Vec<String>,
     #[serde(default)]
     pub source: ServiceSource,
-    /// The TOML of a service that was set at run time. Only an unrestricted `admin` token sees it.
+    /// The TOML of a service that was set at run time. Only a token that may edit the service sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
     /// The TOML of a service of this node's file, without its secrets, for the same tokens. A list leaves it out.
@@ -115,26 +115,22 @@ pub(super) fn shown_tag(definition: Option<&str>) -> ETag {
     ETag::of(definition.or(Some(FROM_FILE)))
 }
 
-pub(super) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    headers: HeaderMap,
-) -> Json<ServiceList> {
-    let with_definition = may_set(&api, &headers);
+pub(super) async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Json<ServiceList> {
     let services = Arc::clone(&api.state.services.borrow());
     let covered = permit.covered(&services).into_iter();
-    Json(ServiceList { services: covered.map(|service| status(service, with_definition)).collect() })
+    Json(ServiceList {
+        services: covered.map(|service| status(service, permit.may_edit(&service.name))).collect(),
+    })
 }
 
 pub(super) async fn show(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
-    headers: HeaderMap,
 ) -> Answer<(ETag, Json<TaggedService>)> {
     permit.demand(&name)?;
     let service = find(&api, &name).ok_or_else(|| none(&name))?;
-    let with_definition = may_set(&api, &headers);
+    let with_definition = permit.may_edit(&name);
     let is_of_file = with_definition && service.source == ServiceSource::File;
     let mut shown = status(&service, with_definition);
     shown.status.file_definition = file_definition(&api, &name).filter(|_| is_of_file);
@@ -198,6 +194,14 @@ pub(super) async fn set(
     condition: IfMatch,
     done: StatusCode,
 ) -> Answer<Changed> {
+    // What an editor may write depends on the current version.
+    let condition = if super::auth::caller_is_admin() {
+        condition
+    } else {
+        let tag = api.state.service_tag(&api.state.records.catalog(), &name);
+        condition.check(&tag)?;
+        IfMatch::any_of([tag])
+    };
     let (definition, warnings) = check(api, &name, &written).await?;
     let cause = Cause::of(audit::current().author, Some(&definition));
     Ok((
@@ -239,6 +243,7 @@ async fn commit(
 /// Returns the stored form of a text, and the warnings about it.
 async fn check(api: &Api, name: &str, written: &str) -> Answer<(String, Vec<String>)> {
     let (definition, mut warnings) = api.state.editor.read(name, written).map_err(invalid)?;
+    super::confinement::check(api, name, &definition).await?;
     (api.state.check)(name, &definition).map_err(invalid)?;
     warnings.extend(review::services(&api.state, vec![(name.to_owned(), Some(definition.clone()))]).await?);
     super::rules::demand_enforcement(&api.state, &definition).await?;

@@ -4,7 +4,7 @@ use axum::{
     Extension, Json,
     extract::{Path, State},
 };
-use http::{HeaderMap, HeaderName, StatusCode, header};
+use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
@@ -12,10 +12,20 @@ use starling_base::{
     clock::unix_ms,
     tokens::{IssueError, IssuedTokens, Scope, Token},
 };
-use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
+use starling_proto::{
+    UnixMs,
+    purge::{Catalog, EntryId, kinds::TOKEN},
+    ticket::is_name,
+};
 
-use super::{Answer, Api, ApiError, ServiceSource, ServiceViews, audit, auth::Permit, extract::JsonBody};
+use super::{
+    Answer, Api, ApiError, ServiceSource, audit,
+    auth::Permit,
+    extract::JsonBody,
+    team::grant::{EDIT, Grant, Role, person_of},
+};
 
+const SCOPES: [&str; 5] = ["purge", "read", "upload", EDIT, "admin"];
 const SERVICES_MAX: usize = 1_000;
 const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
@@ -25,7 +35,7 @@ const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 pub struct TokenStatus {
     /// Its name, which is also its access key id.
     pub name: String,
-    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
+    #[schemars(extend("items" = { "type": "string", "enum": SCOPES }))]
     pub scopes: Vec<String>,
     /// The services that it is limited to; all if absent.
     pub services: Option<Vec<String>>,
@@ -48,7 +58,7 @@ pub struct TokenChange {
     /// A new token. No other answer contains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// Whether a new token can sign.
+    /// Whether a new token can sign. An editor's never can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub can_sign: Option<bool>,
     /// The time from which a new token is refused (RFC 3339).
@@ -69,14 +79,14 @@ pub struct TokenChange {
 #[serde(deny_unknown_fields)]
 pub(super) struct NewToken {
     /// The name is also the access key id.
-    name: String,
-    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
-    scopes: Vec<String>,
+    pub name: String,
+    #[schemars(extend("items" = { "type": "string", "enum": SCOPES }))]
+    pub scopes: Vec<String>,
     /// The services that the token is limited to. The default is all.
-    services: Option<Vec<String>>,
+    pub services: Option<Vec<String>>,
     /// The token's lifetime. By default it does not expire.
     #[schemars(range(min = 1, max = LIFETIME_MS_MAX))]
-    expires_in_ms: Option<u64>,
+    pub expires_in_ms: Option<u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -87,8 +97,9 @@ pub(super) struct TokenList {
 pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
     let issued = issued(&api)?;
     let mut all: Vec<_> =
-        api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
-    all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
+        api.authorizer.tokens.configured().iter().map(|token| status(&api, token, None)).collect();
+    all.extend(issued.list().iter().map(|(token, at_ms)| status(&api, token, Some(*at_ms))));
+    all.retain(|token| person_of(&token.name).is_none());
     all.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(TokenList { tokens: all }))
 }
@@ -97,31 +108,44 @@ pub(super) async fn create(
     State(api): State<Api>,
     headers: HeaderMap,
     JsonBody(new): JsonBody<NewToken>,
-) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<TokenChange>))> {
+) -> Answer<(StatusCode, Json<TokenChange>)> {
     // The token is checked again: a caller who was revoked while the body arrived must not get a successor.
     let permit = api.authorizer.check(&headers, Scope::Admin)?;
     permit.demand_all()?;
     let issued = issued(&api)?;
+    if !is_name(&new.name) {
+        return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
+    }
     let scopes = new.check()?;
     refuse_configured(&api, &new.name)?;
     let expires_ms = new.expires_in_ms.map(|lifetime_ms| unix_ms() + lifetime_ms);
-    let notes = new.notes(&api.state.services.borrow());
-    audit::note(new.services.as_deref().and_then(only), new.summary(expires_ms));
-    let issuing = issued.issue_until(&new.name, &scopes, new.services, expires_ms);
-    let (token, id) = issuing.await.map_err(|error| match error {
+    let notes = new.describe(&api, expires_ms);
+    let is_editor = new.scopes.iter().any(|scope| scope == EDIT) && !scopes.contains(&Scope::Admin);
+    let outcome = if is_editor {
+        let (token, value) = Grant::new(Role::Edit, new.services, expires_ms).mint(&new.name);
+        let take = |catalog: &Catalog| {
+            let is_free = catalog.value(TOKEN.name, &new.name).is_none()
+                || issued.get(&new.name).is_some_and(|former| former.is_expired());
+            is_free.then(|| Some(value.clone())).ok_or(IssueError::Exists)
+        };
+        api.state.records.edit(TOKEN.name, &new.name, take).await.map(|id| (token, id))
+    } else {
+        issued.issue_until(&new.name, &scopes, new.services, expires_ms).await
+    };
+    let (token, id) = outcome.map_err(|error| match error {
         IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
         IssueError::Record(error) => error.into(),
     })?;
-    tracing::info!(token = new.name, by = permit.holder, ?scopes, "a token was issued");
+    tracing::info!(token = new.name, by = permit.holder, scopes = ?new.scopes, "a token was issued");
     let change = applied(&api, new.name, id).await;
     let hash = blake3::hash(token.as_bytes());
     let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
         let message = "another request created or revoked a token of this name at the same time";
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
     };
-    let (can_sign, expires_at) = (Some(valid.secret.is_some()), expires_ms.map(timestamp));
+    let (can_sign, expires_at) = ((!is_editor).then_some(valid.secret.is_some()), expires_ms.map(timestamp));
     let change = TokenChange { token: Some(token), can_sign, expires_at, notes, ..change };
-    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(change))))
+    Ok((StatusCode::CREATED, Json(change)))
 }
 
 pub(super) async fn revoke(
@@ -142,23 +166,22 @@ pub(super) async fn revoke(
 }
 
 impl NewToken {
-    /// Returns its scopes if it is valid.
-    fn check(&self) -> Result<Vec<Scope>, ApiError> {
-        if !is_name(&self.name) {
-            return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
+    /// Returns its scopes if they and its limits are valid.
+    pub fn check(&self) -> Result<Vec<Scope>, ApiError> {
+        if self.scopes.is_empty() || !self.scopes.iter().all(|scope| SCOPES.contains(&scope.as_str())) {
+            return Err(ApiError::field("scopes", format!("give one or more of {}", SCOPES.join(", "))));
         }
-        let named: Option<Vec<_>> = self.scopes.iter().map(|scope| Scope::parse(scope)).collect();
-        let Some(named) = named.filter(|named| !named.is_empty()) else {
-            let all = Scope::ALL.map(Scope::as_str).join(", ");
-            return Err(ApiError::field("scopes", format!("give one or more of {all}")));
-        };
+        let named: Vec<_> = self.scopes.iter().filter_map(|scope| Scope::parse(scope)).collect();
         if let Some(services) = &self.services {
             if !(1..=SERVICES_MAX).contains(&services.len()) || !services.iter().all(|name| is_name(name)) {
                 let message = format!("give 1 to {SERVICES_MAX} names of services, or leave it out for all");
                 return Err(ApiError::field("services", message));
             }
             if named.contains(&Scope::Admin) {
-                return Err(ApiError::field("services", "the scope admin cannot be limited to services"));
+                return Err(ApiError::field(
+                    "services",
+                    "the scope admin cannot be limited to services: use edit",
+                ));
             }
         }
         if self.expires_in_ms.is_some_and(|ms| !(1..=LIFETIME_MS_MAX).contains(&ms)) {
@@ -167,7 +190,10 @@ impl NewToken {
         Ok(Scope::ALL.into_iter().filter(|scope| named.contains(scope)).collect())
     }
 
-    fn notes(&self, services: &ServiceViews) -> Vec<String> {
+    /// Describes it in the audit log, and returns the warnings about it.
+    pub fn describe(&self, api: &Api, expires_ms: Option<UnixMs>) -> Vec<String> {
+        audit::note(self.services.as_deref().and_then(only), self.summary(expires_ms));
+        let services = api.state.services.borrow();
         let unknown = self.services.iter().flatten().filter(|name| services.get(name).is_none());
         unknown
             .map(|name| format!("there is no service {name:?}; the token covers it once it exists"))
@@ -185,7 +211,7 @@ fn only(services: &[String]) -> Option<&str> {
     if let [service] = services { Some(service) } else { None }
 }
 
-fn issued(api: &Api) -> Answer<&IssuedTokens> {
+pub(super) fn issued(api: &Api) -> Answer<&IssuedTokens> {
     api.authorizer.tokens.issued().ok_or_else(|| ApiError::unavailable("this node issues no tokens"))
 }
 
@@ -198,7 +224,7 @@ fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::CONFLICT, "exists", message))
 }
 
-async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
+pub(super) async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
     let (complete, missing) = api.applied(id.clone()).await;
     TokenChange {
         name,
@@ -212,10 +238,10 @@ async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
     }
 }
 
-fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
+fn status(api: &Api, token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
     TokenStatus {
         name: token.name.clone(),
-        scopes: token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
+        scopes: api.authorizer.permit(token).scopes,
         services: token.services.clone(),
         source: if issued_ms.is_some() { ServiceSource::Mesh } else { ServiceSource::File },
         created_at: issued_ms.map(timestamp),

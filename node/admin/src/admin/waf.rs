@@ -108,7 +108,7 @@ pub(super) async fn show(
         version: set.as_ref().and_then(|set| set.version()).map(str::to_owned),
         problem: failures.get(name).cloned(),
     };
-    if permit.demand_all().is_ok() {
+    if permit.demand_all().is_ok() || permit.is_editor() {
         let (catalog, mut compiled) = (api.state.records.catalog(), firewall.sets());
         let stored = catalog.records(SETS).filter(|record| record.value.is_some());
         sets.extend(stored.map(|record| describe(&record.key, compiled.remove(&record.key))));

@@ -12,7 +12,7 @@ pub const USER_FIELD: HeaderName = HeaderName::from_static("starling-user");
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Author {
     pub kind: AuthorKind,
-    /// The name of the token or node, or the address.
+    /// The name of the person, token or node, or the address.
     pub name: Option<String>,
     /// The user that the client reported in `Starling-User`. Nothing verifies it.
     pub user: Option<String>,
@@ -21,7 +21,7 @@ pub struct Author {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthorKind {
-    /// The holder of a token.
+    /// The holder of a token, or a person with a session.
     Token,
     /// A process on the machine of a node whose API needs no token.
     Local,
@@ -37,6 +37,9 @@ pub enum AuthorKind {
 
 impl Author {
     pub fn of_request(kind: AuthorKind, name: Option<String>, headers: &HeaderMap) -> Self {
+        if let Some(person) = name.as_deref().and_then(crate::admin::person_of) {
+            return Self { kind, name: Some(person.to_owned()), user: None };
+        }
         let user = headers.get(USER_FIELD).and_then(|user| user.to_str().ok());
         Self { kind, name, user: user.filter(|user| Self::is_user(user)).map(str::to_owned) }
     }

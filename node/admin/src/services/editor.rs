@@ -93,6 +93,11 @@ impl Editor {
         self.registry.lock().file().get(name).cloned()
     }
 
+    /// The service as the catalog has it now, without a staged change.
+    pub(crate) fn current(&self, name: &str) -> Option<Arc<ServiceSettings>> {
+        self.registry().wanted(name).map(|(_, settings)| Arc::clone(settings))
+    }
+
     /// Checks edits against the state that they lead to. Returns them in an order in which each host is free when it is
     /// claimed, or a line for each problem. It may read files.
     pub fn order(&self, edits: Vec<Edit>) -> Result<Vec<Edit>, Vec<String>> {

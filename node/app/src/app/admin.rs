@@ -194,6 +194,7 @@ impl Deps<'_> {
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
         metrics.register(core.audit.clone());
+        listeners.admin.register_metrics(&mut metrics);
         metrics.register(RecordMetrics::new(core.records.clone()));
         metrics.register(StagedMetrics(core.records.clone()));
         metrics.register(listeners.front.counters());

@@ -76,6 +76,7 @@ struct Inner {
     state: Mutex<State>,
     /// Those of the last change of `state`.
     departures: Mutex<Vec<Departure>>,
+    requires_token: Mutex<bool>,
     geo_source: watch::Sender<GeoSource>,
     /// The source of the last round of downloads, and its errors.
     downloaded: watch::Sender<(GeoSource, Vec<String>)>,
@@ -126,6 +127,7 @@ impl Settings {
                 first_acme: first_acme.clone(),
             }),
             departures: Mutex::default(),
+            requires_token: config.outline.added.require_token.into(),
             geo_source: watch::Sender::default(),
             downloaded: watch::Sender::default(),
         }));
@@ -251,6 +253,7 @@ impl Settings {
         let (Inner { lists, routes, acme, telemetry, forwarder, geo_source, .. }, added) =
             (&*self.0, &config.outline.added);
         match part {
+            Part::Access => *self.0.requires_token.lock() = added.require_token,
             Part::Geo => {
                 geo_source
                     .send_if_modified(|source| std::mem::replace(source, added.geo.clone()) != added.geo);

@@ -26,7 +26,7 @@ const SHOWN: &str = "node.name node.region node.pop node.data node.http node.htt
     services.https services.freshness services.shield_region services.origin.sni services.origin.tls_verify \
     services.origin.host_header services.origins.priority services.origins.weight services.bucket.copies \
     services.key.query services.policy.store_set_cookie anycast.prefixes anycast.capacity anycast.bgp.asn \
-    anycast.rpki.asn purge_forward.api purge_forward.service purge_forward.name \
+    anycast.rpki.asn access.require_token purge_forward.api purge_forward.service purge_forward.name \
     anycast.bgp.peers.address anycast.bgp.peers.asn anycast.pops.pop anycast.pops.ipv4 anycast.pops.ipv6 dns.listen \
     dns.zones.name dns.zones.names dns.port logs.name node.public_addresses node.tcp_congestion";
 /// These show their scheme, host and port.
@@ -53,6 +53,8 @@ starling_proto::settings! {
         /// The node sends to clients and peers with this [congestion control](long-links.md#congestion-control) of TCP,
         /// such as `"bbr"` or `"cubic"`.
         tcp_congestion as "node.tcp_congestion": Option<String> = text().optional().shown("the system's"),
+        /// Clients of the admin API [need a token on loopback too](tokens.md#loopback).
+        require_token as "access.require_token": bool = boolean().default(false),
         acme: crate::acme::DnsSettings = flatten(),
         /// Visitors reach the node at these addresses, and the mesh's DNS answers with them.
         public_addresses as "node.public_addresses": Vec<IpAddr> = ip().list().shown("[found](settings.md#addresses)"),

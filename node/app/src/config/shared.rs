@@ -28,6 +28,7 @@ const SOURCE: &str = "settings";
 /// A part of the node that takes one or more sections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
+    Access,
     Acme,
     Dns,
     Geo,
@@ -53,7 +54,7 @@ pub(crate) struct Shared {
 }
 
 /// A section comes after those that it relies on.
-pub(crate) static SECTIONS: [Shared; 8] = [
+pub(crate) static SECTIONS: [Shared; 9] = [
     Shared::new("geo", Part::Geo, |config, root| {
         (config.lists.geo, config.outline.added.geo) =
             (lists::Settings::read(root).geo, lists::GeoSource::read(root));
@@ -61,6 +62,9 @@ pub(crate) static SECTIONS: [Shared; 8] = [
     Shared { needs: Some("zones"), ..Shared::new("dns", Part::Dns, read_dns) },
     Shared { path: "anycast.pops", ..Shared::new("pops", Part::Dns, read_pops) },
     Shared { needs: Some("email"), ..Shared::new("acme", Part::Acme, read_acme) },
+    Shared::new("access", Part::Access, |config, root| {
+        config.outline.added.require_token = AddedKeys::read(root).require_token
+    }),
     Shared::new("alerts", Part::Telemetry, |config, root| {
         config.telemetry.alerts = telemetry::Settings::read(root).alerts
     }),

@@ -10,6 +10,7 @@ const SCOPES = {
   read: 'status, analytics and logs',
   purge: 'purges',
   upload: 'files and releases of buckets',
+  edit: 'all of these, and changes of sites',
   admin: 'everything',
 };
 const LIFETIMES = { '1 day': 1, '7 days': 7, '30 days': 30, '90 days': 90, '1 year': 365, Never: '' };

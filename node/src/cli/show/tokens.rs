@@ -37,3 +37,28 @@ pub(in crate::cli) fn token_change(answer: &Value) -> String {
         change.token.unwrap_or_else(|| format!("{} is revoked: {}", change.name, change.id))
     })
 }
+
+/// A row for each session and invitation.
+pub(in crate::cli) fn team(answer: &Value) -> String {
+    let row = |one: &Value| {
+        ["name", "session", "role", "services", "state", "expires_at"].map(|key| cell(&one[key]))
+    };
+    let rows: Vec<_> = answer["sessions"].as_array().into_iter().flatten().map(row).collect();
+    table(["NAME", "SESSION", "ROLE", "SERVICES", "STATE", "EXPIRES"].map(Column::Left), &rows)
+}
+
+pub(in crate::cli) fn caller(answer: &Value) -> String {
+    let Some(name) = answer["name"].as_str() else { return "this node asks for no token".to_owned() };
+    let until = answer["expires_at"].as_str().map(|time| format!(" until {time}")).unwrap_or_default();
+    format!("signed in as {name}{until}: {} for {}", cell(&answer["scopes"]), cell(&answer["services"]))
+}
+
+/// A value without JSON's punctuation. An absent list stands for all services.
+pub(in crate::cli) fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "all services".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => Vec::from_iter(items.iter().map(cell)).join(","),
+        other => other.to_string(),
+    }
+}

@@ -8,7 +8,7 @@ use crate::admin::{
     audit,
     openapi::{BODY_ERRORS, JSON, schema},
     router::{
-        Access::{Global, PerService},
+        Access::{Editor, Global, PerService},
         Route, route,
     },
     services::{apply, staged, versions},
@@ -20,12 +20,12 @@ pub(super) fn routes() -> Vec<Route> {
             .named("listServiceVersions", "List the versions of a service, even of a deleted one")
             .status(200, "The last 20 versions, and the one in this node's file.")
             .status(404, "There is no such service."),
-        route(Method::GET, "/v1/services/{name}/diff", Global(&[Admin]), versions::compare)
+        route(Method::GET, "/v1/services/{name}/diff", Editor, versions::compare)
             .named("diffService", "Compare two versions of a service")
             .status(200, "The difference.")
             .status(404, "There is no such service or version.")
             .status(409, "No change is staged."),
-        route(Method::POST, "/v1/services/{name}/rollback", Global(&[Admin]), versions::roll_back)
+        route(Method::POST, "/v1/services/{name}/rollback", Editor, versions::roll_back)
             .named("rollBackService", "Make an earlier definition the next version")
             .status(200, "The change is committed.")
             .status(404, "There is no such service or version.")
@@ -38,16 +38,16 @@ pub(super) fn routes() -> Vec<Route> {
             .named("getStagedChange", "Get the last staged change of a service")
             .status(200, "The change.")
             .status(404, "No change runs, or ended within a week."),
-        route(Method::POST, "/v1/services/{name}/staged", Global(&[Admin]), staged::create)
+        route(Method::POST, "/v1/services/{name}/staged", Editor, staged::create)
             .named("stageChange", "Change a service on one PoP first")
             .note("The change is undone if the PoP's errors rise. The call can be repeated.")
             .status(201, "The change is staged.")
             .status(409, "Another change is staged, or a node of the PoP cannot serve it.")
             .statuses(COMMIT_ERRORS),
-        route(Method::POST, "/v1/services/{name}/staged/promote", Global(&[Admin]), staged::end::<true>)
+        route(Method::POST, "/v1/services/{name}/staged/promote", Editor, staged::end::<true>)
             .named("promoteStagedChange", "Make the staged change the next version, whatever its errors")
             .with(ends_a_change),
-        route(Method::POST, "/v1/services/{name}/staged/abort", Global(&[Admin]), staged::end::<false>)
+        route(Method::POST, "/v1/services/{name}/staged/abort", Editor, staged::end::<false>)
             .named("abortStagedChange", "Return the PoP to the current version")
             .with(ends_a_change),
         route(Method::POST, "/v1/apply", Global(&[Admin]), apply::apply)

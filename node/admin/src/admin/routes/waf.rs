@@ -7,7 +7,7 @@ use super::COMMIT_ERRORS;
 use crate::admin::{
     openapi::{BODY_ERRORS, opaque},
     router::{
-        Access::{Global, PerService},
+        Access::{Editor, Global, PerService},
         Route, route,
     },
     waf::{self, matches},
@@ -19,7 +19,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         route(Method::GET, "/v1/waf", PerService(&[Read]), waf::show)
             .named("getWaf", "List the services with a firewall, the rule sets and the exclusions")
-            .status(200, "A token that is limited to some services sees only those, and no other sets."),
+            .status(200, "A token that is limited to some services sees only those, and no other sets unless it may edit."),
         route(Method::GET, "/v1/waf/matches", PerService(&[Read]), matches::list)
             .named("listWafMatches", "List the latest requests that reached the threshold, at all nodes")
             .status(200, "The requests with their matches.")
@@ -41,11 +41,11 @@ pub(super) fn routes() -> Vec<Route> {
             .status(404, "There is no such set.")
             .status(409, "A service uses the set.")
             .with(changes_the_firewall),
-        route(Method::POST, "/v1/waf/exclusions/{service}", Global(&[Admin]), waf::exclude)
+        route(Method::POST, "/v1/waf/exclusions/{service}", Editor, waf::exclude)
             .named("addWafExclusions", "Add exclusions to a service on all nodes")
             .status(404, NO_FIREWALL)
             .with(changes_the_firewall),
-        route(Method::DELETE, "/v1/waf/exclusions/{service}/{id}", Global(&[Admin]), waf::remove_exclusion)
+        route(Method::DELETE, "/v1/waf/exclusions/{service}/{id}", Editor, waf::remove_exclusion)
             .named("removeWafExclusion", "Remove an exclusion that was added at run time")
             .status(404, "There is no such exclusion.")
             .with(changes_the_firewall),

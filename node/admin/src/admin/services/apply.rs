@@ -23,6 +23,7 @@ use crate::{
     admin::{
         Answer, Api, ApiError, audit,
         conditions::{ETag, IfMatch},
+        dashboard,
         extract::json_within,
         review::{self, Reviewed},
         rules::demand_enforcement,
@@ -165,7 +166,7 @@ async fn check(
         .services()
         .filter(|change| prune && is_name(&change.name) && !services.contains_key(&change.name))
     {
-        if change.definition.as_deref().is_some_and(|text| text != FROM_FILE) {
+        if change.definition.as_deref().is_some_and(|text| text != FROM_FILE && !dashboard::is_own(text)) {
             edits.push((
                 change.name.clone(),
                 api.state.editor.of_file(&change.name).map(|_| FROM_FILE.to_owned()),

@@ -4,12 +4,12 @@ use axum::{
     Extension, Json,
     extract::{Path, State},
 };
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
 
-use super::{Reviewed, ServiceSet, as_written, check, commit, file_definition, may_set, none};
+use super::{Reviewed, ServiceSet, as_written, check, commit, file_definition, none};
 use crate::{
     admin::{
         Answer, Api, ApiError, audit,
@@ -45,7 +45,7 @@ pub struct ServiceVersion {
     /// The version that a rollback returned to.
     pub restores: Option<u64>,
     pub current: bool,
-    /// Only an unrestricted `admin` token sees it. A definition from the file lacks its secrets, and a deletion has none.
+    /// Only a token that may edit the service sees it. A definition from the file lacks its secrets, and a deletion has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
 }
@@ -79,10 +79,9 @@ pub(in crate::admin) async fn list(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
-    headers: HeaderMap,
 ) -> Answer<Json<ServiceHistory>> {
     permit.demand(&name)?;
-    let (with_definition, mut versions) = (may_set(&api, &headers), versions(&api, &name)?);
+    let (with_definition, mut versions) = (permit.may_edit(&name), versions(&api, &name)?);
     for version in &mut versions {
         version.definition = shown(&api, &name, version.definition.take().filter(|_| with_definition));
     }
@@ -145,8 +144,12 @@ pub(in crate::admin) async fn roll_back(
             wanted.version
         )));
     };
-    let warnings =
-        if definition == FROM_FILE { Vec::new() } else { check(&api, &name, &definition).await?.1 };
+    let warnings = if definition == FROM_FILE {
+        crate::admin::confinement::check(&api, &name, FROM_FILE).await?;
+        Vec::new()
+    } else {
+        check(&api, &name, &definition).await?.1
+    };
     let cause = Cause {
         author: audit::current().author,
         action: VersionAction::Rollback,

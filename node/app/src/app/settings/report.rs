@@ -152,6 +152,10 @@ impl Settings {
 }
 
 impl Applier for Settings {
+    fn requires_token(&self) -> bool {
+        *self.0.requires_token.lock()
+    }
+
     fn sections(&self) -> Vec<&'static str> {
         SECTIONS.iter().map(|section| section.name).collect()
     }

@@ -1,0 +1,126 @@
+//! Limits the wrong tokens and invitations of each client address.
+//!
+//! Issued tokens cannot be guessed, so a valid one always passes, and nobody can lock out a colleague at the same address. A token
+//! of the file may be weak, so it is refused while its address is guessing. A script that repeats a stale token is not guessing.
+
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use parking_lot::Mutex;
+use starling_base::{
+    listen,
+    metrics::{Collector, Counter, Scrape, expose},
+};
+use tokio::time::Instant;
+
+use crate::admin::ApiError;
+
+/// The listener sets this field in every request.
+const CLIENT: HeaderName = HeaderName::from_static("starling-client");
+const FAILURES_MAX: usize = 20;
+pub const WINDOW: Duration = Duration::from_secs(60);
+/// Further clients share one count.
+const CLIENTS_MAX: usize = 4_096;
+
+#[derive(Clone, Default)]
+pub struct Attempts {
+    window: Arc<Mutex<Window>>,
+    failed: Arc<Counter>,
+}
+
+#[derive(Default)]
+struct Window {
+    start: Option<Instant>,
+    clients: HashMap<Option<IpAddr>, Failures>,
+}
+
+#[derive(Default)]
+struct Failures {
+    count: usize,
+    guesses: HashSet<u64>,
+}
+
+/// Only a proxy on this machine is believed about its client.
+pub fn name_client(headers: &mut HeaderMap, peer: IpAddr, is_local: bool) {
+    let line = headers.get_all("x-forwarded-for").iter().next_back().filter(|_| is_local);
+    let forwarded = line.and_then(|line| line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok());
+    let client = listen::client(forwarded.unwrap_or(peer)).to_string();
+    headers.insert(CLIENT, HeaderValue::try_from(client).expect("an address is ASCII"));
+}
+
+impl Attempts {
+    /// Counts a wrong token, or without one a wrong signature. It fails beyond the limit.
+    pub fn count(&self, headers: &HeaderMap, token: Option<&[u8]>) -> Result<(), ApiError> {
+        self.failed.increment();
+        let mut window = self.window.lock();
+        let client = window.client(headers);
+        window.start.get_or_insert_with(Instant::now);
+        let failures = window.clients.entry(client).or_default();
+        failures.count += 1;
+        if failures.guesses.len() < FAILURES_MAX {
+            let hash = token.and_then(|token| blake3::hash(token).as_bytes().first_chunk().copied());
+            failures.guesses.insert(hash.map_or_else(rand::random, u64::from_le_bytes));
+        }
+        refuse_if(failures.count > FAILURES_MAX)
+    }
+
+    pub fn refuse_guesser(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        let mut window = self.window.lock();
+        let client = window.client(headers);
+        refuse_if(window.clients.get(&client).is_some_and(|one| one.guesses.len() == FAILURES_MAX))
+    }
+}
+
+impl Window {
+    /// It first forgets a window that has ended.
+    fn client(&mut self, headers: &HeaderMap) -> Option<IpAddr> {
+        if self.start.is_some_and(|start| start.elapsed() >= WINDOW) {
+            *self = Self::default();
+        }
+        let client: IpAddr = headers.get(CLIENT)?.to_str().ok()?.parse().ok()?;
+        let has_room = self.clients.len() < CLIENTS_MAX || self.clients.contains_key(&Some(client));
+        (has_room || client == std::net::Ipv4Addr::LOCALHOST).then_some(client)
+    }
+}
+
+impl Collector for Attempts {
+    fn collect(&self, out: &mut Scrape) {
+        expose! { out;
+            /// Requests to the admin API with a wrong token, signature or invitation.
+            counter starling_admin_failed_attempts_total = &*self.failed;
+        }
+    }
+}
+
+fn refuse_if(is_beyond: bool) -> Result<(), ApiError> {
+    let message = "too many wrong tokens came from this address: try again in a minute";
+    if is_beyond { Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, "attempts", message)) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_network_is_limited_for_a_minute_whatever_address_it_claims() {
+        let from = |number: usize| {
+            let mut headers = HeaderMap::new();
+            headers.insert("x-forwarded-for", format!("192.0.2.{number}").parse().unwrap());
+            name_client(&mut headers, format!("2001:db8::{number}").parse().unwrap(), false);
+            headers
+        };
+        let attempts = Attempts::default();
+        let passed = (0..30).filter(|number| attempts.count(&from(*number), Some(b"stale")).is_ok());
+        assert_eq!(passed.count(), FAILURES_MAX);
+        assert!(attempts.refuse_guesser(&from(1)).is_ok());
+        assert!((0..30).all(|guess| attempts.count(&from(1), Some(&[guess])).is_err()));
+        assert!(attempts.refuse_guesser(&from(2)).is_err());
+        tokio::time::advance(WINDOW).await;
+        assert!(attempts.refuse_guesser(&from(2)).is_ok());
+    }
+}
