@@ -33,6 +33,7 @@ mod push;
 mod receipts;
 mod records;
 mod regions;
+mod requests;
 mod restore;
 mod routes;
 mod rules;

@@ -33,6 +33,7 @@ pub(crate) enum Part {
     Dns,
     Geo,
     Telemetry,
+    Requests,
     Forwarding,
 }
 
@@ -54,7 +55,7 @@ pub(crate) struct Shared {
 }
 
 /// A section comes after those that it relies on.
-pub(crate) static SECTIONS: [Shared; 9] = [
+pub(crate) static SECTIONS: [Shared; 10] = [
     Shared::new("geo", Part::Geo, |config, root| {
         (config.lists.geo, config.outline.added.geo) =
             (lists::Settings::read(root).geo, lists::GeoSource::read(root));
@@ -70,6 +71,9 @@ pub(crate) static SECTIONS: [Shared; 9] = [
     }),
     Shared::new("logs", Part::Telemetry, |config, root| {
         config.telemetry.logs = telemetry::Settings::read(root).logs
+    }),
+    Shared::new("requests", Part::Requests, |config, root| {
+        config.outline.added.requests = AddedKeys::read(root).requests
     }),
     Shared::new("tracing", Part::Telemetry, |config, root| {
         config.telemetry.tracing = telemetry::Settings::read(root).tracing

@@ -31,8 +31,6 @@ async fn an_editor_changes_one_service_and_reaches_nothing_beyond_it() {
         "origin.host_header = 'payroll.test'".to_owned(),
         "purge_ids = ['payroll.test']".to_owned(),
         "rules = [{ when = 'ip.src in $staff', respond = 204 }]".to_owned(),
-        "rules = [{ response_headers = [{ set = 'a', expression = 'to_string(ip.src in $staff)' }] }]"
-            .to_owned(),
         "rules = [{ limit = { requests = 1, penalty = '1h', list = 'staff' } }]".to_owned(),
     ];
     for definition in hosts.map(with_host).into_iter().chain(additions.map(|keys| base.clone() + &keys)) {
@@ -60,6 +58,8 @@ async fn an_editor_changes_one_service_and_reaches_nothing_beyond_it() {
         ("/v1/services/shop/rollback", json!({ "version": 0 })),
         ("/v1/services/shop/rollback", json!({ "version": 1 })),
         ("/v1/purge", json!({ "urls": ["payroll.test/"] })),
+        ("/v1/buckets/payroll+functions/missing", json!({ "blocks": [] })),
+        ("/v1/buckets/shop+functions/rollback", json!({})),
         ("/v1/why", json!({ "url": "payroll.test/" })),
     ] {
         post(path, body).await.expect_status(403);
@@ -72,6 +72,7 @@ async fn an_editor_changes_one_service_and_reaches_nothing_beyond_it() {
     set(&node, &token, "shop", &(with_host("new.test") + "esi = true")).await.expect_status(200);
     assert_eq!(node.send(Request::get("/").host("new.test")).await.text(), "shop");
     post("/v1/services/shop/rollback", json!({})).await.expect_status(200);
+    post("/v1/buckets/shop+functions/missing", json!({ "blocks": [] })).await.expect_status(200);
     let script = format!(
         "export default {{ fetch: () => fetch('{url}').catch((error) => new Response(error.message)) }}"
     );

@@ -14,7 +14,8 @@ const GRANTED: [[&str; 2]; 3] = [
          listStagedChanges getStagedChange checkService listRules getWaf listWafMatches suggestWafExclusions \
          listFunctions getTraffic getTopLists getTimings getSteering followLogs listReleases listFiles countCopies \
          getSession signOut linkDevice cloudflareListZones cloudflareListZonesWithSlash cloudflareVerifyToken \
-         fastlyListServices fastlyFindService",
+         fastlyListServices fastlyFindService getServiceSchema listServiceDomains searchRequests listSlowestUrls \
+         listFailingUrls",
         "checkRemovable getMetrics listReceipts listPeers listRegions getRing listNodes listPurges getRoutes getAdverts \
          listCertificates listAlerts listLists getList diagnose listBlackholes explainDns listSettings getSetting \
          listSettingVersions getPlan listRecords listZones",
@@ -27,7 +28,8 @@ const GRANTED: [[&str; 2]; 3] = [
     [
         "setService diffService rollBackService stageChange promoteStagedChange abortStagedChange addWafExclusions \
          removeWafExclusion getFunction setFunction rollBackFunction deleteFunction listKeys getValue setValue \
-         deleteValue getFile putFile deleteFile findMissingBlocks putBlock createRelease rollBack",
+         deleteValue getFile putFile deleteFile findMissingBlocks putBlock createRelease rollBack previewService \
+         deployProject",
         "",
     ],
 ];
@@ -46,7 +48,7 @@ impl Route {
     /// Returns whether the caller got past the check of rights, and the body.
     async fn ask(&self, node: &Node, token: &str, service: &str, fields: &[(&str, &str)]) -> (bool, String) {
         let segments = self.path.split('/').map(|segment| match segment {
-            "{*url}" => format!("{service}.test/a"),
+            "{url}" => format!("{service}.test/a"),
             capture if capture.starts_with('{') => service.to_owned(),
             plain => plain.to_owned(),
         });

@@ -1,9 +1,12 @@
-// `Intl`: the choice of a locale, numbers, and the order of texts. `data/generate.mjs` defines the tables.
+// `Intl`: the choice of a locale, numbers, the order of texts, and the classes of FormatJS. `data/generate.mjs` defines
+// the tables.
 
 const { part, unsupported, missing, console } = api;
 const WITHOUT_CENTS =
   'AFN ALL BIF CLP COP DJF GNF HUF IDR IQD IRR ISK JPY KMF KPW KRW LAK LBP MGA MMK PKR PYG RWF SLL SOS SYP UGX VND VUV XAF XOF XPF YER';
 const WITH_MILLS = 'BHD JOD KWD LYD OMR TND';
+const HOME_REGIONS =
+  /^((..)-\2|cs-CZ|da-DK|el-GR|en-US|he-IL|ja-JP|ko-KR|nb-NO|pt-BR|sv-SE|uk-UA|vi-VN|zh-CN|zh-Hans)$/i;
 const COMPACT = { short: ['', 'K', 'M', 'B', 'T'], long: ['', ' thousand', ' million', ' billion', ' trillion'] };
 
 /** Keeps recent results. Clients may choose the keys, so their number and length are bounded. */
@@ -23,6 +26,8 @@ const tablesOf = remembering((tag) => {
   const [language, region] = tag.replace(/^no\b/, 'nb').replace('-Hant', '-TW').replace('default', 'en').split('-');
   const row = host.locale(`${language}-${region}`) ?? host.locale(language);
   if (!row) console.warn(`The locale ${tag} is not supported.`);
+  else if (row[0] === language && region?.length > 1 && !HOME_REGIONS.test(`${language}-${region}`))
+    console.warn(`The locale ${tag} gets the formats of ${language}.`);
   return row && { ...JSON.parse(row[1]), tag, name: row[0] };
 }, 64);
 
@@ -56,6 +61,9 @@ function numberFormat(locales, options = {}) {
     currencySign: ['standard'],
     roundingMode: ['halfExpand'],
     roundingIncrement: [1],
+    roundingPriority: ['auto'],
+    trailingZeroDisplay: ['auto'],
+    numberingSystem: ['latn'],
   };
   for (const name in known) {
     if (options[name] !== undefined && !known[name].includes(options[name]))
@@ -105,7 +113,8 @@ function numberFormat(locales, options = {}) {
     return [['integer', whole], ...parts];
   };
   const partsOf = (value) => {
-    const number = typeof value === 'bigint' ? value : Number(value);
+    const isExact = typeof value === 'bigint' || (typeof value === 'string' && /^-?[1-9]\d{0,99}(\.\d+)?$/.test(value));
+    const number = isExact ? value : Number(value);
     const digits = /\d/.test(number) ? digitsOf(number) : [number ? ['infinity', '∞'] : ['nan', 'NaN']];
     const [isNegative, isZero] = [number < 0 || Object.is(number, -0), !/[1-9∞]/.test(digits)];
     const signs = { always: true, never: false, exceptZero: !isZero, negative: isNegative && !isZero };
@@ -163,21 +172,70 @@ function constructorOf(name, make, lacks) {
   function Constructor(locales, options) {
     return Object.assign(Object.create(Constructor.prototype), make(locales, options));
   }
+  // FormatJS takes this method from the prototype.
+  Constructor.prototype.formatToParts = function (value) {
+    return this.formatToParts(value);
+  };
   Object.assign(Constructor.prototype, missing(`Intl.${name}`, lacks));
   return { [name]: Object.assign(Constructor, { supportedLocalesOf }) };
 }
 
-const collator = (_locales, options) => ({ compare: (one, other) => compare(`${one}`, `${other}`, options) });
+const checkOrder = remembering((tags) => {
+  if (!/^(de|en|fr|id|it|nl|pt|$)/.test(tags)) console.warn(`The order of texts in ${tags} is not supported.`);
+}, 64);
+
+function collator(locales = [], options) {
+  checkOrder(String(locales));
+  return { compare: (one, other) => compare(`${one}`, `${other}`, options) };
+}
+
+function formatJs(name) {
+  const exports = part(`@formatjs/intl-${name.toLowerCase()}`);
+  return exports[name] ?? exports.default;
+}
+
+/** A class of FormatJS. It is loaded at its first use, because many libraries only check that it exists. */
+function deferredClass(name, prepare = (first) => first) {
+  function Class(first, options) {
+    Object.setPrototypeOf(Class.prototype, formatJs(name).prototype);
+    return Reflect.construct(formatJs(name), [prepare(first), options], new.target);
+  }
+  // Others check for a method before they make an instance.
+  Object.setPrototypeOf(Class.prototype, new Proxy({}, { has: (_, key) => key in formatJs(name).prototype }));
+  return Object.defineProperty(Class, 'name', { value: name });
+}
+
+/** Such a class that also loads the data of each locale when it is first asked for. */
+function localizedClass(name) {
+  const add = remembering((tag) => {
+    const subtags = tag.replace(/^zh-(TW|HK)/, 'zh-Hant-$1').split('-', 3);
+    for (; subtags.length > 0; subtags.pop()) {
+      const addTo = part(`@formatjs/intl-${name.toLowerCase()}/${subtags.join('-')}`);
+      addTo?.({ [name]: formatJs(name) });
+      if (addTo) return subtags.join('-');
+    }
+    console.warn(`Intl.${name} does not support the locale ${tag}.`);
+  }, 64);
+  const supportedLocalesOf = (locales) => Intl.getCanonicalLocales(locales).filter(add);
+  const Class = deferredClass(name, (locales) => add(supportedLocalesOf(locales)[0] ?? 'en'));
+  return Object.assign(Class, { supportedLocalesOf });
+}
+
 const Intl = {
-  ...constructorOf('Collator', collator, 'resolvedOptions'),
+  ...constructorOf('Collator', collator, 'resolvedOptions formatToParts'),
   ...constructorOf(
     'DateTimeFormat',
     (...given) => part('dates').dateFormat(...given),
     'formatRange formatRangeToParts',
   ),
   ...constructorOf('NumberFormat', numberFormat, 'formatRange formatRangeToParts'),
-  ...missing('Intl', 'DisplayNames DurationFormat ListFormat Locale PluralRules RelativeTimeFormat Segmenter'),
-  ...missing('Intl', 'getCanonicalLocales supportedValuesOf'),
+  ListFormat: localizedClass('ListFormat'),
+  PluralRules: localizedClass('PluralRules'),
+  RelativeTimeFormat: localizedClass('RelativeTimeFormat'),
+  Locale: deferredClass('Locale'),
+  Segmenter: deferredClass('Segmenter'),
+  getCanonicalLocales: (locales) => formatJs('getCanonicalLocales')(locales),
+  ...missing('Intl', 'DisplayNames DurationFormat supportedValuesOf'),
 };
 
-return { Intl, compare, localeOf, formatter, remembering };
+return { Intl, compare, checkOrder, localeOf, formatter, remembering };
