@@ -13,12 +13,14 @@ import { failingOrigins, popsOf, problemsOf } from './mesh.js';
 import { Audit } from './pages/audit.jsx';
 import { Cache } from './pages/cache.jsx';
 import { Certificates } from './pages/certificates.jsx';
+import { Doctor } from './pages/doctor.jsx';
 import { Functions } from './pages/functions.jsx';
 import { Logs } from './pages/logs.jsx';
 import { Network } from './pages/network.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Plan } from './pages/plan.jsx';
 import { Purges } from './pages/purges.jsx';
+import { Requests } from './pages/requests.jsx';
 import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
 import { Settings } from './pages/settings.jsx';
@@ -29,6 +31,7 @@ import { Traffic } from './pages/traffic.jsx';
 import { Visitors } from './pages/visitors.jsx';
 import { Waf } from './pages/waf.jsx';
 import { Failure } from './parts/basics.jsx';
+import { May } from './parts/forms.jsx';
 import { Icon } from './parts/icon.jsx';
 import { RangePicker } from './parts/range.jsx';
 import { link, useRoute } from './route.js';
@@ -36,20 +39,22 @@ import { link, useRoute } from './route.js';
 /** A token that is limited to some services cannot read the pages with `needsAll`. */
 const PAGES = [
   { id: 'overview', title: 'Overview', View: Overview, hasRange: true },
-  { id: 'traffic', title: 'Traffic', View: Traffic, hasRange: true },
+  { id: 'services', title: 'Sites', View: Services, hasRange: true },
+  { id: 'purges', title: 'Purges', View: Purges },
+  { id: 'traffic', title: 'Traffic', View: Traffic, beginsGroup: true, hasRange: true },
   { id: 'visitors', title: 'Visitors', View: Visitors, hasRange: true },
   { id: 'cache', title: 'Cache', View: Cache, hasRange: true },
+  { id: 'requests', title: 'Requests', View: Requests },
   { id: 'logs', title: 'Logs', View: Logs },
-  { id: 'services', title: 'Sites', View: Services, hasRange: true },
-  { id: 'rules', title: 'Rules', View: Rules },
+  { id: 'rules', title: 'Rules', View: Rules, beginsGroup: true },
   { id: 'waf', title: 'Firewall', View: Waf },
   { id: 'functions', title: 'Functions', View: Functions },
-  { id: 'purges', title: 'Purges', View: Purges },
-  { id: 'network', title: 'Network', View: Network, needsAll: true },
+  { id: 'network', title: 'Network', View: Network, beginsGroup: true, needsAll: true },
+  { id: 'doctor', title: 'Doctor', View: Doctor, needsAll: true },
   { id: 'plan', title: 'Plan', View: Plan, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
   { id: 'settings', title: 'Settings', View: Settings, needsAll: true },
-  { id: 'team', title: 'Team', View: Team },
+  { id: 'team', title: 'Team', View: Team, beginsGroup: true },
   { id: 'tokens', title: 'Tokens', View: Tokens, needsAdmin: true },
   { id: 'audit', title: 'Audit', View: Audit, needsAdmin: true },
 ];
@@ -117,7 +122,7 @@ function Dashboard({ status, caller }) {
   }, [title, problems]);
   useEffect(() => {
     if (location.hash) heading.current.focus();
-    document.querySelector('nav [aria-current]').scrollIntoView({ inline: 'center' });
+    document.querySelector('nav [aria-current]').scrollIntoView({ block: 'nearest', inline: 'center' });
     scrollTo(0, 0);
   }, [id, subject]);
   useEffect(() => (isGone ? refresh : undefined), [isGone]);
@@ -129,7 +134,11 @@ function Dashboard({ status, caller }) {
         </span>
         <nav aria-label="Pages">
           {pages.map((page) => (
-            <a href={link(page.id)} aria-current={page.id === id ? 'page' : undefined}>
+            <a
+              href={link(page.id)}
+              class={page.beginsGroup && 'apart'}
+              aria-current={page.id === id ? 'page' : undefined}
+            >
               <Icon name={page.id} /> {page.title}
               {page.id === 'overview' && problems > 0 && (
                 <b class="alarm" title={plural(problems, 'problem')}>
@@ -177,7 +186,9 @@ function Dashboard({ status, caller }) {
               <b>Saved with a warning:</b> {warning}
             </p>
           ))}
-          <View route={route} mesh={mesh} />
+          <May.Provider value={mesh.may}>
+            <View route={route} mesh={mesh} />
+          </May.Provider>
         </div>
       </main>
     </div>

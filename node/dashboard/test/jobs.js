@@ -231,7 +231,7 @@ async function inviteAColleague(page) {
 
   await visit(page, 'Sites');
   await card(page, 'All sites').getByText('shop.test').waitFor();
-  assert.doesNotMatch(await page.locator('body').innerText(), /blog|Add site|Team/);
+  assert.doesNotMatch(await page.locator('body').innerText(), /blog|Add site|Tokens/);
   await openSite(page);
   await review(page, 'Rules', 'Add redirect', { 'Path is': '/sale', 'Redirect to': '/news/' });
   await page.getByLabel('Where').selectOption('eu/lon');

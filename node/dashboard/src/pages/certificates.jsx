@@ -25,7 +25,8 @@ const CERTIFICATE_COLUMNS = [
   {
     title: 'Actions',
     kind: 'actions',
-    cell: (row) => row.name && <DialogButton label="Remove" subject={row.name} dialog={Remove} {...row} />,
+    cell: (row) =>
+      row.name && <DialogButton needs="admin" label="Remove" subject={row.name} dialog={Remove} {...row} />,
   },
 ];
 export const STATES = {
@@ -98,7 +99,9 @@ export function TimeLeft({ ends_at }) {
   );
 }
 
-export const UploadButton = (button) => <DialogButton label="Upload certificate" dialog={Upload} {...button} />;
+export const UploadButton = (button) => (
+  <DialogButton needs="admin" label="Upload certificate" dialog={Upload} {...button} />
+);
 
 async function upload({ name, chain, key }) {
   const pem = `${await chain.text()}\n${await key.text()}`;

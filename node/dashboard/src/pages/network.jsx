@@ -214,7 +214,15 @@ function Routes({ nodes }) {
 
 function DrainButton({ state, ...target }) {
   const [verb, dialog] = state === 'off' ? ['Drain', Drain] : ['Undrain', Undrain];
-  return <DialogButton label={target.isPop ? `${verb} PoP` : verb} subject={target.name} dialog={dialog} {...target} />;
+  return (
+    <DialogButton
+      needs="admin"
+      label={target.isPop ? `${verb} PoP` : verb}
+      subject={target.name}
+      dialog={dialog}
+      {...target}
+    />
+  );
 }
 
 /** With routes one node drains its whole PoP. Without them each node is drained by itself. */
@@ -285,14 +293,16 @@ const BLACKHOLES = [
   {
     title: 'Actions',
     kind: 'actions',
-    cell: ({ address }) => <DialogButton label="End" subject={address} dialog={EndBlackhole} address={address} />,
+    cell: ({ address }) => (
+      <DialogButton needs="admin" label="End" subject={address} dialog={EndBlackhole} address={address} />
+    ),
   },
 ];
 
 function Blackholes() {
   const rows = usePoll('v1/blackholes', 10_000).data?.blackholes;
   return (
-    <Card title="Blackholes" actions={<DialogButton label="Add blackhole" dialog={NewBlackhole} />}>
+    <Card title="Blackholes" actions={<DialogButton needs="admin" label="Add blackhole" dialog={NewBlackhole} />}>
       <Table columns={BLACKHOLES} rows={rows} rowKey={({ address }) => address} empty="No address has a blackhole." />
     </Card>
   );

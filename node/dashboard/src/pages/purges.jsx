@@ -41,7 +41,11 @@ export function Purges({ route, mesh }) {
     <>
       <div class="columns">
         <Card title="New purge">
-          <NewPurge services={mesh.services} chosen={route.service} />
+          {mesh.may('purge') ? (
+            <NewPurge services={mesh.services} chosen={route.service} />
+          ) : (
+            <p class="empty">Your role does not allow purges.</p>
+          )}
         </Card>
         <Receipt key={id} pops={mesh.pops} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
       </div>

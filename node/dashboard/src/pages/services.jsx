@@ -48,7 +48,7 @@ function List({ route, mesh, staged }) {
       title: 'Actions',
       kind: 'actions',
       cell: (service) =>
-        !mesh.isLimited && (
+        mesh.may('admin') && (
           <DialogButton label="Delete" subject={service.name} dialog={Delete} recent={mesh.recent} {...service} />
         ),
     },
@@ -56,7 +56,7 @@ function List({ route, mesh, staged }) {
   const actions = (
     <>
       {search.field}
-      {!mesh.isLimited && (
+      {mesh.may('admin') && (
         <button class="primary" onClick={() => navigate({ step: 'origin' })}>
           Add site
         </button>

@@ -49,7 +49,7 @@ export function Settings() {
       <Card title="Settings of the mesh">
         <Table columns={columns} rows={data?.sections} rowKey={({ name }) => name} />
       </Card>
-      <Card title="DNS zones" actions={<DialogButton label="Add zone" kind="primary" dialog={AddZone} />}>
+      <Card title="DNS zones" actions={<DialogButton needs="admin" label="Add zone" kind="primary" dialog={AddZone} />}>
         <Table columns={zoneColumns} rows={zones} rowKey={({ name }) => name} empty="The mesh serves no zone." />
       </Card>
     </>

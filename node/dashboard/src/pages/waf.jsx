@@ -40,7 +40,7 @@ export function Waf({ mesh }) {
     <Card
       title="Rule sets"
       note="A site turns its firewall on under Security."
-      actions={!mesh.isLimited && <DialogButton label="Upload rule set" dialog={Upload} />}
+      actions={<DialogButton needs="admin" label="Upload rule set" dialog={Upload} />}
     >
       <Table columns={SET_COLUMNS} rows={report.data.sets} empty="The mesh has no rule set yet." />
     </Card>
@@ -50,7 +50,7 @@ export function Waf({ mesh }) {
     title: 'Actions',
     kind: 'actions',
     cell: (row) =>
-      !mesh.isLimited &&
+      mesh.may('edit') &&
       isOffered(row) && (
         <DialogButton label={label} subject={rulesOf(row.exclusion)} dialog={dialog} row={row} onDone={setChange} />
       ),

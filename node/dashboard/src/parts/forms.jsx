@@ -1,7 +1,7 @@
 // Forms and dialogs. A refusal of the node is shown in the form, which keeps what was typed.
 
-import { createPortal } from 'preact';
-import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { createContext, createPortal } from 'preact';
+import { useContext, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { refresh } from '../api.js';
 import { navigate } from '../route.js';
 import { Failure } from './basics.jsx';
@@ -73,10 +73,15 @@ export function Dialog({ title, isWide, onSubmit, onClose, ...form }) {
   );
 }
 
-/** A button that opens `dialog`, a component that gets the other properties. */
-export function DialogButton({ label, subject, kind, dialog: Content, ...properties }) {
+/** The test of whether the person who is signed in has a scope. */
+export const May = createContext();
+
+/** A button that opens `dialog`, a component that gets the other properties. It `needs` a scope to appear. */
+export function DialogButton({ label, subject, kind, needs, dialog: Content, ...properties }) {
   // A poll must not change what an open question is about, so the dialog keeps the properties that it opened with.
   const [open, setOpen] = useState();
+  const may = useContext(May);
+  if (needs && !may(needs)) return null;
   const show = () => setOpen(<Content {...properties} onClose={() => setOpen()} />);
   return (
     <>

@@ -25,7 +25,7 @@ export function Site({ route, mesh, schema, staged }) {
   // A rollback brings a deleted site back.
   if (error?.status === 404) return <History name={name} />;
   if (!site) return <Failure error={error} />;
-  if (route.step) return <Setup site={site} mesh={mesh} step={route.step} />;
+  if (route.step) return <Setup site={site} step={route.step} />;
   const tabs = TABS.filter(({ needsConfig }) => site.config || !needsConfig);
   const { id, View } = tabs.find(({ id }) => id === route.tab) ?? tabs[0];
   const isStaging = Boolean(staged && isStaged(staged));
@@ -35,7 +35,7 @@ export function Site({ route, mesh, schema, staged }) {
         <span class="muted rest">{some(site.hosts)}</span>
         <a href={link('traffic', { service: name })}>Traffic</a>
         <a href={link('requests', { service: name })}>Requests</a>
-        <a href={link('purges', { service: name })}>Purge</a>
+        {mesh.may('purge') && <a href={link('purges', { service: name })}>Purge</a>}
         {site.config && <TomlButton site={site} />}
       </div>
       <div class="tabs" role="group" aria-label="Parts of the site">

@@ -26,7 +26,13 @@ export function Releases({ name }) {
       kind: 'actions',
       cell: ({ release, current }) =>
         !current && (
-          <DialogButton label="Roll back" subject={`to release ${release}`} dialog={RollBack} {...{ path, release }} />
+          <DialogButton
+            needs="upload"
+            label="Roll back"
+            subject={`to release ${release}`}
+            dialog={RollBack}
+            {...{ path, release }}
+          />
         ),
     },
   ];

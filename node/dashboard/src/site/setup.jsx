@@ -94,7 +94,7 @@ export function NewSite({ mesh, schema }) {
   );
 }
 
-export function Setup({ site, mesh, step }) {
+export function Setup({ site, step }) {
   const { domains, error } = useDomains(site.name);
   const total = usePoll(`v1/analytics?${query({ service: site.name, last: '1h' })}`, 2000).data?.total;
   const done = {
@@ -117,7 +117,7 @@ export function Setup({ site, mesh, step }) {
           onBack={back && (() => navigate({ step: back }))}
         >
           <Failure error={error} />
-          <View {...{ site, mesh, domains, total }} isDone={done[step]} />
+          <View {...{ site, domains, total }} isDone={done[step]} />
         </Form>
       </Step>
       <div class="guide">{domains && <Check name={site.name} version={`${step} ${done.certificate}`} />}</div>
@@ -136,7 +136,7 @@ const Dns = ({ domains }) => (
   </>
 );
 
-function Certificates({ site, mesh, domains, isDone }) {
+function Certificates({ site, domains, isDone }) {
   const isOrdered = domains?.every(({ certificate, pending }) => certificate || pending);
   return (
     <>
@@ -151,7 +151,7 @@ function Certificates({ site, mesh, domains, isDone }) {
         </p>
       )}
       <Table columns={[DOMAIN, CERTIFICATE]} rows={domains} />
-      {!mesh.isLimited && <UploadButton name={site.name} kind="extra" />}
+      <UploadButton name={site.name} kind="extra" />
     </>
   );
 }

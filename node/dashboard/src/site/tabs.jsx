@@ -53,10 +53,10 @@ function Status({ site, mesh, route, isStaging }) {
   );
 }
 
-function DomainsTab({ site, mesh }) {
+function DomainsTab({ site }) {
   return (
     <>
-      <Domains site={site} actions={!mesh.isLimited && <UploadButton name={site.name} />} />
+      <Domains site={site} actions={<UploadButton name={site.name} />} />
       {site.config && (
         <Section
           site={site}
