@@ -45,7 +45,7 @@ export const BlockButton = ({ service, address, label = 'Block', ...button }) =>
     note={NOTE}
     site={service}
     initial={address ?? ''}
-    form={!address && form}
+    form={address ? undefined : form}
     edit={(config, text) => withBlocked(config, (blocked) => [...blocked, ...addressesOf(text)])}
   />
 );
