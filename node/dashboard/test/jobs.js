@@ -9,6 +9,8 @@ import { button, card, given, openTab, save, screenshot, visit, withPage } from 
 
 const [SCRAPER, SPAMMER] = ['127.0.0.2', '127.0.0.3'];
 const MARKUP = '<img/src=x/class=injected>';
+/** A node refuses a path with a bare `<`. */
+const BROKEN = '/broken/%3Cimg%3E&lt;img&gt;';
 const PRIVATE = `# The origin checks this.\nrequest_headers = [{ set = "x-key", value = 'a"secret' }]\n`;
 
 await withPage(async (page) => {
@@ -201,12 +203,12 @@ async function editBesideAColleague(page) {
 /** No page turns a visitor's text into elements, or is wider than a phone. */
 async function readEveryPage(page) {
   const headers = { 'user-agent': MARKUP, referer: MARKUP };
-  await expectEverywhere(`/broken/${MARKUP}`, 500, headers);
+  await expectEverywhere(BROKEN, 500, headers);
   await page.setViewportSize({ width: 375, height: 800 });
   async function inspect(name) {
     await page.locator('main .card, main .empty').first().waitFor();
     await page.getByText('Loading…').first().waitFor({ state: 'detached' });
-    if (['Traffic', 'Requests'].includes(name)) await page.getByText(`/broken/${MARKUP}`).first().waitFor();
+    if (['Traffic', 'Requests'].includes(name)) await page.getByText(BROKEN).first().waitFor();
     assert.equal(await page.locator('img').count(), 0, name);
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
   }

@@ -8,7 +8,7 @@ export const Card = ({ title, note, actions, children }) => (
     <header>
       <h2>{title}</h2>
       <span class="muted">{note}</span>
-      {actions}
+      {actions && <div>{actions}</div>}
     </header>
     {children}
   </section>

@@ -1,10 +1,10 @@
 // What the nodes get when they request a service's hosts from each other.
 
 import { useEffect, useState } from 'preact/hooks';
-import { request } from '../api.js';
+import { query, request } from '../api.js';
 import { plural, some } from '../format.js';
 import { Badge, Card, Failure, Missing, Prose, Table } from '../parts/basics.jsx';
-import { pathOf } from './definition.js';
+import { lastCommits, pathOf } from './definition.js';
 
 const TONES = { failed: 'bad', waiting: 'info', warning: 'warn', passed: 'good', unchecked: 'info' };
 
@@ -36,7 +36,8 @@ export function Check({ name, version }) {
     let isLatest = true;
     const keep = (key) => (value) => isLatest && setState({ [key]: value });
     setState({});
-    request('GET', `${pathOf(name)}/check`).then(keep('data'), keep('error'));
+    const path = `${pathOf(name)}/check?${query({ after: lastCommits.get(name) })}`;
+    request('GET', path, undefined, { timeout: 45_000 }).then(keep('data'), keep('error'));
     return () => (isLatest = false);
   }, [name, version, turn]);
   const skipped = data?.skipped_hosts ? `, without ${plural(data.skipped_hosts, 'more host')}` : '';

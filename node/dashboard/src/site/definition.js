@@ -5,6 +5,9 @@ import { request } from '../api.js';
 /** This name stands for the rules for all sites. */
 export const ALL = '*';
 
+/** The id of this page's last commit for each site, which a check must wait for. */
+export const lastCommits = new Map();
+
 export const pathOf = (name) => `v1/services/${encodeURIComponent(name)}`;
 
 /** Only somebody who may change a site gets its `text` and `etag`. */
@@ -20,11 +23,11 @@ export async function load(name) {
 }
 
 /** A site without an `etag` is new. With `pop`, the change is staged there. */
-export function save({ name, etag }, definition, pop) {
+export async function save({ name, etag }, definition, pop) {
   const options = { type: 'application/toml', etag };
   if (pop) return request('POST', `${pathOf(name)}/staged`, { definition, pop }, { etag });
-  if (!etag) return request('POST', 'v1/services', definition, options);
-  return request('PUT', name === ALL ? 'v1/rules' : pathOf(name), definition, options);
+  const [method, path] = etag ? ['PUT', name === ALL ? 'v1/rules' : pathOf(name)] : ['POST', 'v1/services'];
+  lastCommits.set(name, (await request(method, path, definition, options)).id);
 }
 
 export const preview = ({ name, etag }, definition) =>

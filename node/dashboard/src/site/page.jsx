@@ -1,6 +1,6 @@
 // The page of one site.
 
-import { useEffect, useMemo } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import { usePoll } from '../api.js';
 import { some } from '../format.js';
 import { Failure } from '../parts/basics.jsx';
@@ -19,9 +19,6 @@ export function Site({ route, mesh, schema, staged }) {
     const site = data && siteOf(data);
     return site?.text ? { ...site, schema, config: parse(site.text) } : site;
   }, [data, schema]);
-  useEffect(() => {
-    document.querySelector('.tabs [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
-  }, [route.tab, Boolean(site)]);
   // A rollback brings a deleted site back.
   if (error?.status === 404) return <History name={name} />;
   if (!site) return <Failure error={error} />;

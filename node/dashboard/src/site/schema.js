@@ -3,7 +3,7 @@
 import { plural, some } from '../format.js';
 import { isTable, listOf } from './values.js';
 
-/** Other keys are labelled with their names. */
+/** By path or name. Other keys are labelled with their names. */
 const LABELS = {
   'images.convert': 'Convert all images',
   'origin.head_timeout': 'Response timeout',
@@ -14,6 +14,9 @@ const LABELS = {
   'rules.respond': 'Respond with status',
   'rules.rewrite': 'Rewrite to',
   'key.query_deny': 'Ignored parameters',
+  set: 'Header to set',
+  add: 'Header to add',
+  remove: 'Header to remove',
   'waf.rules': 'Rule set',
   maintenance_allow: 'Exempt addresses',
 };
@@ -35,7 +38,7 @@ export function schemaOf({ keys }) {
     schema[key.path] = {
       ...key,
       name,
-      label: LABELS[key.path] ?? labelOf(name),
+      label: LABELS[key.path] ?? LABELS[name] ?? labelOf(name),
       description: withoutLinks(key.description),
       fallback: key.required ? '' : ({ true: 'on', false: 'off' }[fallback] ?? (fallback || 'none')),
       choices: key.values.startsWith('one of') ? JSON.parse(`[${key.values.slice('one of'.length)}]`) : undefined,

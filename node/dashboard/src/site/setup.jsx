@@ -120,16 +120,17 @@ export function Setup({ site, step }) {
           <View {...{ site, domains, total }} isDone={done[step]} />
         </Form>
       </Step>
-      <div class="guide">{domains && <Check name={site.name} version={`${step} ${done.certificate}`} />}</div>
+      <div class="guide">{domains && <Check name={site.name} version={done.certificate} />}</div>
     </>
   );
 }
 
-const Dns = ({ domains }) => (
+const Dns = ({ site, domains }) => (
   <>
     <p>
-      If the check below reaches your origin, set these records at your DNS provider, in place of the present ones. This
-      page notices the change by itself, and you can continue meanwhile.
+      If the check below reaches <a href={link('services', { name: site.name, tab: 'origins' })}>your origin</a>, set
+      these records at your DNS provider, in place of the present ones. This page notices the change by itself, and you
+      can continue meanwhile.
     </p>
     <Records domains={domains} />
     {domains && <Table columns={[DOMAIN, DNS_STATE]} rows={domains} />}

@@ -138,14 +138,20 @@ function Caching({ site }) {
 }
 
 function Rules({ site }) {
+  const others = ['routes', 'bypass', 'request_headers', 'response_headers'].filter((name) => site.config[name]);
   return (
-    <SiteRules
-      site={site}
-      title="Rules and redirects"
-      note="They run from top to bottom."
-      kinds={['redirect', 'header', 'rewrite', 'other']}
-      empty="The site has no rule yet."
-    />
+    <>
+      <SiteRules
+        site={site}
+        title="Rules and redirects"
+        note="They run from top to bottom."
+        kinds={['redirect', 'header', 'rewrite', 'other']}
+        empty="The site has no rule yet."
+      />
+      {others.length > 0 && (
+        <Section site={site} title="Routes and headers" names={others} about="These apply beside the rules." />
+      )}
+    </>
   );
 }
 

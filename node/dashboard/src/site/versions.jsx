@@ -1,10 +1,13 @@
 // The versions of a service, and its staged change.
 
+import { useMemo } from 'preact/hooks';
 import { query, request, usePoll } from '../api.js';
 import { count, moment, percent, some } from '../format.js';
 import { Author, Badge, Card, Diff, Failure, Table } from '../parts/basics.jsx';
 import { Dialog, DialogButton } from '../parts/forms.jsx';
 import { isStaged, pathOf } from './definition.js';
+import { parse } from './toml.js';
+import { isSame, namesOf } from './values.js';
 
 const TONES = { running: 'info', waiting: 'warn', promoted: 'good', undone: 'bad' };
 const share = (name) => (row) => percent(row[name] / row.requests);
@@ -21,6 +24,7 @@ export function History({ name, site }) {
   // Only a token that may change the service sees its definitions.
   const mayChange = versions?.some(({ definition }) => definition);
   const current = versions?.find(({ current }) => current)?.version;
+  const changed = useMemo(() => changedKeys(versions ?? []), [versions?.[0].version, versions?.length]);
   function Actions({ version, definition }) {
     const earlier = versions.find((other) => other.version < version)?.version;
     return (
@@ -54,6 +58,7 @@ export function History({ name, site }) {
       ),
     },
     { title: 'Action', cell: ({ action, restores }) => (action === 'rollback' ? `rollback to ${restores}` : action) },
+    { title: 'Changed', cell: ({ version }) => some(changed.get(version) ?? []) || '–' },
     { title: 'Time', cell: ({ time }) => (time ? moment(time) : '–') },
     { title: 'Author', cell: ({ action, author }) => (action === 'file' ? '–' : <Author {...author} />) },
     { title: 'Actions', kind: 'actions', cell: (version) => mayChange && Actions(version) },
@@ -66,6 +71,13 @@ export function History({ name, site }) {
       )}
     </Card>
   );
+}
+
+/** The keys in which each version differs from the one before. */
+function changedKeys(versions) {
+  const configs = versions.map(({ definition }) => definition && parse(definition));
+  const keys = (one, other) => (one && other ? namesOf(one, other).filter((key) => !isSame(one[key], other[key])) : []);
+  return new Map(versions.map(({ version }, at) => [version, keys(configs[at], configs[at + 1])]));
 }
 
 export function Staged({ staged, mayEnd }) {
