@@ -95,6 +95,7 @@ export function ConditionFields({ rows, onChange }) {
               ))}
             </select>
             <Control
+              key={test}
               aria-label={test}
               required
               autocapitalize="off"
