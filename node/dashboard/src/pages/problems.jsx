@@ -8,7 +8,7 @@ import '../style/diagnosis.css';
 const PROBLEMS_SHOWN = 5;
 
 /** A message may begin with the name of a host or a node, which keeps its spelling. */
-const sentence = (text) => text.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/\.?$/, '.');
+const sentence = (text) => text.replace(/^[a-z](?=[a-z]*,? )/, (first) => first.toUpperCase()).replace(/\.?$/, '.');
 
 export function Problem({ tone, title, remedy, detail, nodes = [], href }) {
   const heading = <Prose text={sentence(title)} />;
