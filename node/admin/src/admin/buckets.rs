@@ -60,10 +60,15 @@ impl FromRequestParts<Api> for Authorised {
             captures.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "path", error.body_text()))?;
         let mut captures = captures.into_iter();
         let service = captures.next().unwrap_or_default();
-        parts.extensions.get::<Permit>().expect("bucket routes need a token").demand(&service)?;
-        if starling_functions::bucket_settings(&service).is_some() {
-            // Only backups come here.
-            api.authorizer.check(&parts.headers, starling_base::tokens::Scope::Admin)?;
+        let permit = parts.extensions.get::<Permit>().expect("bucket routes need a token");
+        if let Some(owner) = service.strip_suffix(starling_bucket::FUNCTIONS_SUFFIX) {
+            // A deployment uploads blocks. All else is for backups.
+            let is_upload = matches!(parts.uri.path().split('/').nth(4), Some("missing" | "blocks"));
+            if !(permit.is_admin() || (is_upload && permit.may_edit(owner))) {
+                return Err(ApiError::forbidden(format!("this token is not for the functions of {owner:?}")));
+            }
+        } else {
+            permit.demand(&service)?;
         }
         let bucket = match parts.method {
             Method::PUT | Method::POST => api.state.buckets.open(&service)?,
