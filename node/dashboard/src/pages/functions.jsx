@@ -47,7 +47,7 @@ export function Functions({ mesh }) {
       title: 'Actions',
       kind: 'actions',
       cell: (row) =>
-        !mesh.isLimited &&
+        mesh.may('edit') &&
         row.versions.length > 1 && (
           <DialogButton label="Roll back" subject={nameOf(row)} dialog={RollBack} row={row} onDone={setChange} />
         ),

@@ -60,7 +60,11 @@ async function reviewOf(site, edit) {
   const edited = edit(before);
   let text = typeof edited === 'string' ? edited : patch(opened.text, edited);
   if (isMerged) text = patch(base.text, merge(before, parse(text), parse(base.text)));
-  const [result, staged] = await Promise.all([preview(base, text), stagedOf(base)]);
+  const previewed = preview(base, text).catch((error) => {
+    // A form has no lines and columns.
+    throw typeof edited === 'string' ? error : new Error(error.message.replace(/^service \S+ /gm, ''));
+  });
+  const [result, staged] = await Promise.all([previewed, stagedOf(base)]);
   return { ...result, base, text, isMerged, staged };
 }
 

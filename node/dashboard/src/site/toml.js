@@ -80,7 +80,7 @@ function remove(text, path) {
   return below(text, path).length > 1 ? remove(rest, path) : rest;
 }
 
-/** Inserts into an array or an inline table. If its items have their own lines, so does the new one. */
+/** Inserts into an array or an inline table. A table begins a line, and so does an item whose neighbour does. */
 function insertItem(text, container, at, item) {
   const items = container.elements ?? container.body;
   if (!items.length) return insert(text, container.range[0] + 1, container.body ? ` ${item} ` : item);
@@ -88,9 +88,10 @@ function insertItem(text, container, at, item) {
   const [start, end] = neighbour.range;
   const indent = text.slice(lineStart(text, start), start);
   const [top, bottom] = linesOf(text, neighbour);
-  if (items[at]) return indent.trim() ? insert(text, start, `${item}, `) : insert(text, top, `${indent}${item},\n`);
+  const comma = item.startsWith('{') ? ',\n  ' : ', ';
+  if (items[at]) return indent.trim() ? insert(text, start, item + comma) : insert(text, top, `${indent}${item},\n`);
   const isOwnLine = !indent.trim() && text[end] === ',' && bottom < container.range[1];
-  return isOwnLine ? insert(text, bottom, `${indent}${item},\n`) : insert(text, end, `, ${item}`);
+  return isOwnLine ? insert(text, bottom, `${indent}${item},\n`) : insert(text, end, comma + item);
 }
 
 /** All tables, pairs and items with their paths, in the order of the text. A table with a header has no `value`. */
