@@ -42,7 +42,7 @@ async function signIn(page) {
   await enter('a wrong token');
   await page.getByRole('alert').waitFor();
   await enter(given.shopToken);
-  await card(page, 'Busiest services').getByRole('link', { name: 'shop' }).waitFor();
+  await card(page, 'Busiest sites').getByRole('link', { name: 'shop' }).waitFor();
   await page.getByRole('link', { name: 'Network' }).waitFor({ state: 'detached' });
   assert.doesNotMatch(await page.getByRole('main').innerText(), /billing|images/);
   await button(page, 'Sign out').click();
@@ -64,7 +64,7 @@ async function findTheFailingOrigin(page) {
 
 async function zoom(page) {
   await button(page, 'Use the light theme').click();
-  await page.getByLabel('Service').selectOption('');
+  await page.getByLabel('Site').selectOption('');
   await card(page, 'Top URLs').getByText('shop.example.org').first().waitFor();
   await card(page, 'By PoP').getByText('us/nyc').waitFor();
   await page.locator('.tiles[aria-busy=false]').waitFor();
@@ -126,7 +126,7 @@ async function purgeATag(page) {
   await visit(page, 'Purges');
   const keys = [
     [button(page, 'Tags'), '\n'],
-    [page.getByLabel('Service'), 'shop'],
+    [page.getByLabel('Site'), 'shop'],
     [page.getByLabel('Tags, one'), 'sale'],
     [button(page, 'Purge'), '\n'],
   ];
@@ -220,7 +220,7 @@ async function rollBackAService(page) {
   await dialog.getByText(/^-.*news.example.org/).waitFor();
   await button(dialog, 'Roll back on all nodes').click();
   await card(page, 'Versions')
-    .getByRole('row', { name: /3 current rollback to 1.*token operator/ })
+    .getByRole('row', { name: /3 current rollback to 1.*operator/ })
     .waitFor();
 }
 
@@ -276,7 +276,7 @@ async function issueAToken(page) {
 
 async function readTheAuditLog(page) {
   await visit(page, 'Audit');
-  const revocation = page.getByRole('row', { name: /revoke token.*token operator/ });
+  const revocation = page.getByRole('row', { name: /revoke token.*operator/ });
   await revocation.waitFor();
   await page.getByLabel('Kind').selectOption('purge');
   await revocation.waitFor({ state: 'detached' });
@@ -310,7 +310,7 @@ async function deleteAService(page) {
   await button(page, 'Delete on all nodes').click();
   await page.getByRole('link', { name: 'billing' }).waitFor({ state: 'detached' });
   await visit(page, 'Overview');
-  await card(page, 'Busiest services').getByText('shop').waitFor();
+  await card(page, 'Busiest sites').getByText('shop').waitFor();
 }
 
 async function loseTheNode(page) {
@@ -321,5 +321,5 @@ async function loseTheNode(page) {
   await banner.waitFor({ state: 'detached' });
   process.kill(given.pid, 'SIGKILL');
   await banner.waitFor();
-  await card(page, 'Busiest services').getByText('shop').waitFor();
+  await card(page, 'Busiest sites').getByText('shop').waitFor();
 }

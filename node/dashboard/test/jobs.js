@@ -183,7 +183,7 @@ async function rollBack(page) {
 }
 
 async function editBesideAColleague(page) {
-  await review(page, 'Caching', 'Edit rule 2', { TTL: '2h' });
+  await review(page, 'Caching', 'Edit cache-news', { TTL: '2h' });
   const before = await definition((text) => PRIVATE + text);
   await button(page, 'Save on all nodes').click();
   await page.getByText('Their change stays').waitFor();
@@ -191,7 +191,7 @@ async function editBesideAColleague(page) {
   assert.equal(await definition(), PRIVATE + before.replace('"1h"', '"2h"'));
 
   await card(page, 'Cache rules').getByText('2h').waitFor();
-  await review(page, 'Caching', 'Edit rule 2', { TTL: '3h' });
+  await review(page, 'Caching', 'Edit cache-news', { TTL: '3h' });
   await definition((text) => text.replace('"2h"', '"4h"'));
   await button(page, 'Save on all nodes').click();
   await page.getByText('somebody else has also changed rules').waitFor();

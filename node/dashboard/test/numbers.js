@@ -32,7 +32,7 @@ async function compareRows(table, rows) {
 
 await withPage(async (page) => {
   await compare('the mesh', given.total, (title) => page.locator(`dt:text-is("${title}") + dd`));
-  await compareRows(card(page, 'Busiest services'), given.services);
+  await compareRows(card(page, 'Busiest sites'), given.services);
   await page.getByText(new RegExp(`${given.dead.join('.*')}.* come from replicas`)).waitFor();
   for (const node of given.dead)
     await card(page, 'Problems')

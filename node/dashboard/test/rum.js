@@ -55,7 +55,7 @@ await withPage(async (page) => {
   assert.deepEqual(await context.cookies(), []);
 
   await visit(page, 'Visitors');
-  await card(page, 'By service')
+  await card(page, 'By site')
     .getByRole('row', { name: /shop.*3.*\d s/ })
     .waitFor();
   await card(page, 'CDNs of shop')

@@ -23,7 +23,7 @@ const COLUMNS = [
     cell: ({ status }) => <Badge tone={!status ? 'warn' : status < 400 ? 'good' : 'bad'} text={status ?? 'unknown'} />,
   },
   {
-    title: 'Service',
+    title: 'Site',
     cell: ({ service }) => (service ? <a href={link('services', { name: service })}>{service}</a> : '–'),
   },
   { title: 'Node', kind: 'short', cell: ({ node }) => node },
@@ -35,7 +35,7 @@ export function Audit({ route: { service, kind, before }, mesh }) {
   if (error && !data) return <Failure error={error} />;
   const filters = (
     <>
-      <Filter label="Service" name="service" value={service} choices={mesh.services?.map(({ name }) => name) ?? []} />
+      <Filter label="Site" name="service" value={service} choices={mesh.services?.map(({ name }) => name) ?? []} />
       <Filter label="Kind" name="kind" value={kind} choices={['change', 'purge', 'upload']} />
     </>
   );

@@ -97,7 +97,7 @@ function MissReasons({ route, services = [] }) {
   const rows = data?.miss_reasons;
   const columns = [
     { title: 'Reason', cell: ({ reason }) => <b>{reason}</b> },
-    { title: 'Service', cell: ({ service }) => service },
+    { title: 'Site', cell: ({ service }) => service },
     {
       title: 'Requests',
       kind: 'number',
@@ -110,9 +110,7 @@ function MissReasons({ route, services = [] }) {
     <Card
       title="Miss reasons"
       note={data && `estimates, from ${moment(1000 * data.from)}`}
-      actions={
-        <Filter label="Service" name="service" value={route.service} choices={services.map(({ name }) => name)} />
-      }
+      actions={<Filter label="Site" name="service" value={route.service} choices={services.map(({ name }) => name)} />}
     >
       <Failure error={error} />
       <Table columns={columns} rows={rows} pageSize={12} empty="There were no misses in this time range." />

@@ -27,10 +27,15 @@ const POP_COLUMNS = [
 
 export function Overview({ route, mesh }) {
   const traffic = useAnalytics(route);
-  const service = { title: 'Service', cell: ({ name }) => <a href={link('traffic', { service: name })}>{name}</a> };
+  const service = { title: 'Site', cell: ({ name }) => <a href={link('traffic', { service: name })}>{name}</a> };
   return (
     <>
       <Problems {...mesh} />
+      {mesh.services?.length === 0 && mesh.may('admin') && (
+        <p class="notice info">
+          The mesh has no site yet. <a href={link('services', { step: 'origin' })}>Add the first one</a>
+        </p>
+      )}
       <Totals poll={traffic} />
       {mesh.pops.length > 0 && (
         <Card
@@ -49,7 +54,7 @@ export function Overview({ route, mesh }) {
         <Chart {...GRAPHS.requests} report={traffic.data} />
         <Chart {...GRAPHS.hits} report={traffic.data} />
       </div>
-      <Card title="Busiest services">
+      <Card title="Busiest sites">
         <Table
           columns={[service, ...FIGURE_COLUMNS]}
           rows={traffic.data?.services}

@@ -94,13 +94,8 @@ function Calculator({ name, services }) {
           ))}
         </Field>
         {stated.last && (
-          <Field
-            label="Service"
-            as="select"
-            value={stated.service ?? ''}
-            onChange={(e) => set('service', e.target.value)}
-          >
-            <option value="">All services</option>
+          <Field label="Site" as="select" value={stated.service ?? ''} onChange={(e) => set('service', e.target.value)}>
+            <option value="">All sites</option>
             {services.map(({ name }) => (
               <option key={name}>{name}</option>
             ))}

@@ -28,7 +28,7 @@ const COLUMNS = [
       </a>
     ),
   },
-  { title: 'Service', cell: (purge) => purge.service },
+  { title: 'Site', cell: (purge) => purge.service },
   { title: 'Mode', cell: (purge) => (purge.soft ? 'soft' : 'hard') },
   { title: 'Region', cell: (purge) => purge.id.split('/')[0] },
   { title: 'Time', kind: 'number', cell: (purge) => moment(purge.committed_at) },
@@ -91,14 +91,14 @@ function NewPurge({ services = [], chosen = '' }) {
           ))}
         </div>
         <Field
-          label="Service"
+          label="Site"
           as="select"
           name="service"
           onChange={({ target }) => setService(target.value)}
           required={kind !== 'urls'}
         >
           {services.length !== 1 && (
-            <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a service'}</option>
+            <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a site'}</option>
           )}
           {services.map(({ name }) => (
             <option key={name} selected={name === service}>

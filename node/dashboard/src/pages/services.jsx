@@ -77,7 +77,7 @@ function List({ route, mesh, staged }) {
       {traffic.data && <Coverage {...traffic.data.coverage} />}
       {figures.has('(other)') && (
         <p class="notice info">
-          Services beyond the first 1,000 show no requests here. They count together as{' '}
+          Sites beyond the first 1,000 show no requests here. They count together as{' '}
           <a href={link('traffic', { service: '(other)' })}>(other)</a>.
         </p>
       )}
@@ -111,7 +111,7 @@ function Delete({ name, hosts, source, etag, recent, onClose }) {
       onClose={onClose}
     >
       <p>
-        Clients of <b>{some(hosts)}</b> get status 421, unless another service matches their host.
+        Clients of <b>{some(hosts)}</b> get status 421, unless another site matches their host.
         {requests > 0 && (
           <>
             {' '}

@@ -21,7 +21,7 @@ export function Tokens() {
   const columns = [
     { title: 'Token', cell: ({ name }) => <b>{name}</b> },
     { title: 'Scopes', cell: ({ scopes }) => scopes.join(', ') },
-    { title: 'Services', cell: ({ services }) => (services ? some(services) : 'all') },
+    { title: 'Sites', cell: ({ services }) => (services ? some(services) : 'all') },
     { title: 'Created', cell: ({ created_at }) => (created_at ? date(created_at) : 'in the node’s file') },
     { title: 'Time left', cell: ({ expires_at }) => (expires_at ? <TimeLeft ends_at={expires_at} /> : 'no expiry') },
     {
@@ -81,7 +81,7 @@ function Create({ onDone, onClose }) {
           </Check>
         ))}
       </div>
-      <Field label="Services" name="services" placeholder="all" />
+      <Field label="Sites" name="services" placeholder="all" />
       <Field label="Expires after" as="select" name="days">
         {Object.entries(LIFETIMES).map(([label, days]) => (
           <option value={days} defaultSelected={days === 90}>

@@ -11,7 +11,7 @@ const ERROR_COLUMNS = [
   { title: 'Time', cell: (error) => moment(error.at) },
   { title: 'Status', cell: (error) => <Badge tone="bad" text={error.status} /> },
   { title: 'Reason', cell: (error) => error.reason },
-  { title: 'Service', cell: (error) => error.service },
+  { title: 'Site', cell: (error) => error.service },
   { title: 'Node', cell: (error) => error.node },
 ];
 const NO_REQUESTS = 'There were none in this time range.';
@@ -27,7 +27,7 @@ export function Traffic({ route, mesh }) {
   return (
     <>
       <div class="bar">
-        <Filter label="Service" name="service" value={service} choices={names(mesh.services)} />
+        <Filter label="Site" name="service" value={service} choices={names(mesh.services)} />
         <Filter
           label="PoP"
           name="pop"

@@ -12,7 +12,7 @@ const METRICS = {
   inp: ['Interaction', 200, 500],
   cls: ['Layout shift', 100, 250],
 };
-const LISTS = { services: 'Service', pops: 'PoP', countries: 'Country', networks: 'Network' };
+const LISTS = { services: 'Site', pops: 'PoP', countries: 'Country', networks: 'Network' };
 const TONES = { preferred: 'good', committed: 'good', standby: 'info', full: 'warn', slow: 'warn', down: 'bad' };
 
 const METRIC_COLUMNS = [
@@ -39,7 +39,7 @@ export function Visitors({ route, mesh }) {
     <>
       <div class="bar">
         <Filter
-          label="Service"
+          label="Site"
           name="service"
           value={route.service}
           choices={(mesh.services ?? []).map(({ name }) => name)}
@@ -55,7 +55,7 @@ export function Visitors({ route, mesh }) {
               columns={[{ title, cell: ({ name }) => name }, ...METRIC_COLUMNS]}
               rows={timings.data?.[list]}
               pageSize={10}
-              empty="No browser has reported in this time range. The key rum of a service turns that on."
+              empty="No browser has reported in this time range. The key rum of a site turns that on."
             />
           </Card>
         ))}

@@ -16,7 +16,7 @@ function partOf(exclusion) {
 }
 
 const EXCLUSION_COLUMNS = [
-  { title: 'Service', cell: ({ service }) => service },
+  { title: 'Site', cell: ({ service }) => service },
   { title: 'Path', kind: 'long', cell: ({ exclusion }) => pathOf(exclusion) },
   { title: 'Part', kind: 'long', cell: ({ exclusion }) => partOf(exclusion) },
   { title: 'Rules', kind: 'long', cell: ({ exclusion }) => rulesOf(exclusion) },
@@ -34,7 +34,7 @@ export function Waf({ mesh }) {
   const matches = usePoll(isUsed && 'v1/waf/matches?limit=200', 5_000);
   const suggested = usePoll(isUsed && 'v1/waf/suggestions', 30_000);
   const [change, setChange] = useState();
-  const search = useSearch('Service, path, rule or client');
+  const search = useSearch('Site, path, rule or client');
   if (!report.data) return <Failure error={report.error} />;
   const sets = (
     <Card

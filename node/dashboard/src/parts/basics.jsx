@@ -34,7 +34,7 @@ export const Prose = ({ text }) => text?.split('`').map((part, at) => (at % 2 ? 
 
 export const Author = ({ kind, name, user }) => (
   <>
-    {{ local: 'a local client', unknown: 'unknown' }[kind] ?? `${kind} ${name}`}
+    {{ local: 'a local client', unknown: 'unknown', token: name }[kind] ?? `${kind} ${name}`}
     {user && <small>claims to be {user}</small>}
   </>
 );

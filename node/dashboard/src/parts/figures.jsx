@@ -101,7 +101,7 @@ export function Totals({ poll: { data, error, isLoading } }) {
 const FEATURES = { images: 'Images', esi: 'ESI', html: 'HTML rewriting', dictionaries: 'Dictionaries' };
 
 const SAVING_COLUMNS = [
-  { title: 'Service', cell: ({ name }) => name },
+  { title: 'Site', cell: ({ name }) => name },
   ...Object.entries(FEATURES).map(([feature, title]) => ({
     title,
     kind: 'number',
@@ -117,7 +117,7 @@ const SAVING_COLUMNS = [
 /** What the features that make content saved. It is absent if none is used. */
 export function Savings({ report }) {
   const services = report?.services.filter(({ content }) => Object.keys(content).length > 0) ?? [];
-  const total = services.length > 1 ? [{ ...report.total, name: 'All services' }] : [];
+  const total = services.length > 1 ? [{ ...report.total, name: 'All sites' }] : [];
   return (
     services.length > 0 && (
       <Card title="Bytes saved">

@@ -115,7 +115,7 @@ export function useSearch(placeholder) {
   const [search, setSearch] = useState('');
   const input = (event) => setSearch(event.target.value.trim().toLowerCase());
   return {
-    field: <input type="search" aria-label="Search" placeholder={placeholder} onInput={input} />,
+    field: <input type="search" size="26" aria-label="Search" placeholder={placeholder} onInput={input} />,
     isSet: Boolean(search),
     matches: (text) => text.toLowerCase().includes(search),
   };

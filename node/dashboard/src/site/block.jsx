@@ -5,7 +5,7 @@ import { Card, Table } from '../parts/basics.jsx';
 import { Field } from '../parts/forms.jsx';
 import { ChangeButton } from './change.jsx';
 import { addressesOf } from './conditions.jsx';
-import { withRules } from './rules.jsx';
+import { freeName, withRules } from './rules.jsx';
 import { isSame, listOf } from './values.js';
 
 const NAME = 'blocked-addresses';
@@ -21,8 +21,7 @@ export const isBlock = ({ name, when, ...actions }) =>
 const withBlocked = (config, edit) =>
   withRules(config, (rules) => {
     const [addresses, others] = [[...new Set(edit(blockedBy(rules)))], rules.filter((rule) => !isBlock(rule))];
-    let name = NAME;
-    for (let number = 2; others.some((rule) => rule.name === name); number++) name = `${NAME}-${number}`;
+    const name = freeName(others, NAME);
     return addresses.length ? [{ name, when: `ip.src in {${addresses.join(' ')}}`, respond: 403 }, ...others] : others;
   });
 

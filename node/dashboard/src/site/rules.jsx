@@ -31,13 +31,30 @@ const KINDS = {
     rule: { limit: { requests: 60, per: '1m' } },
   },
   refuse: { label: 'Refuse requests', test: PREFIX, rule: { respond: 403 } },
-  challenge: { label: 'Challenge bots', test: PREFIX, rule: { challenge: 'misses' } },
+  challenge: {
+    label: 'Challenge bots',
+    note: 'Search engines are challenged too, unless the list verified_crawlers has their addresses.',
+    test: PREFIX,
+    rule: { challenge: 'misses' },
+  },
   other: { label: 'Other rule', test: PREFIX },
 };
 
 export function withRules(config, edit) {
   const rules = edit(listOf(config.rules));
   return { ...config, rules: rules.length ? rules : undefined };
+}
+
+/** A name for the logs that is made of this text, and that no rule has. */
+export function freeName(rules, text) {
+  const stem = text
+    .toLowerCase()
+    .slice(0, 32)
+    .match(/[a-z\d]+/g)
+    .join('-');
+  let name = stem;
+  for (let number = 2; rules.some((rule) => rule.name === name); number++) name = `${stem}-${number}`;
+  return name;
 }
 
 /** With `having`, it lists only the rules with one of these keys. */
@@ -54,7 +71,7 @@ export function SiteRules({ site, title, note, kinds, having, except, empty }) {
   );
   const matches = (name) => report?.rules.find((rule) => rule.service === site.name && rule.name === name)?.matches;
   const columns = [
-    { title: 'Rule', cell: ({ rule, at }) => <b>{rule.name ?? `Rule ${at + 1}`}</b> },
+    { title: 'Rule', cell: ({ name }) => <b>{name}</b> },
     { title: 'When', kind: 'long', cell: ({ rule }) => <Condition when={rule.when} /> },
     {
       title: 'Then',
@@ -68,6 +85,7 @@ export function SiteRules({ site, title, note, kinds, having, except, empty }) {
     <RuleButton
       site={site}
       at={all.length}
+      stem={kind}
       title={KINDS[kind].label}
       kind={at ? undefined : 'primary'}
       {...KINDS[kind]}
@@ -86,8 +104,7 @@ const Action = ({ of: key, value }) => (
   </div>
 );
 
-function Actions({ site, rule, at, canMove }) {
-  const subject = `rule ${rule.name ?? at + 1}`;
+function Actions({ site, rule, name: subject, at, canMove }) {
   const button = (label, title, edit) => (
     <ChangeButton {...{ site, label, subject, title }} edit={(config) => withRules(config, edit)} />
   );
@@ -102,16 +119,24 @@ function Actions({ site, rule, at, canMove }) {
   );
 }
 
-function RuleButton({ site, at, test, names = [], rule: { when, ...rule } = {}, ...button }) {
+function RuleButton({ site, at, stem, test, names = [], rule: { when, ...rule } = {}, ...button }) {
   const table = { keys: site.schema.rules.keys.filter(({ name }) => name !== 'when') };
+  const edit = (config, { rule: { name, ...rest }, rows }) =>
+    withRules(config, (all) => {
+      // Everybody who reads logs sees the name, and other values than paths may be secrets.
+      const path = rows.find(({ test }) => test.startsWith('Path'))?.value ?? '';
+      return all.toSpliced(at, 1, {
+        name: name ?? (stem && freeName(all, `${stem} ${path}`)),
+        when: expressionOf(rows),
+        ...rest,
+      });
+    });
   return (
     <ChangeButton
       {...button}
       site={site}
       initial={{ rule, rows: test ? [{ test, value: '' }] : rowsOf(when) }}
-      edit={(config, { rule, rows }) =>
-        withRules(config, (all) => all.toSpliced(at, 1, { name: rule.name, when: expressionOf(rows), ...rule }))
-      }
+      edit={edit}
       form={({ rule, rows }, setDraft) => (
         <>
           <ConditionFields rows={rows} onChange={(rows) => setDraft({ rule, rows })} />
