@@ -16,6 +16,7 @@ use starling_edge::ServiceSettings;
 use starling_proto::settings::formats::is_dns_name;
 
 use super::{Answer, Api, ApiError, conditions::IfMatch, extract::JsonBody, rules::demand_level, services};
+use crate::services::definition::as_written;
 
 pub(super) const SERVICE: &str = "dashboard";
 /// It stands for each node's own admin listener. The name never resolves (RFC 6761 section 6.4).
@@ -47,7 +48,8 @@ pub(super) async fn publish(
     let condition = IfMatch::any_of([api.state.service_tag(&api.state.records.catalog(), SERVICE)]);
     // A new host keeps the rules that the operator has added.
     let text = services::find(&api, SERVICE).map_or_else(|| Some(template()), |service| service.definition);
-    let Some(mut table) = text.filter(|text| is_own(text)).and_then(|text| text.parse::<toml::Table>().ok())
+    let Some(mut table) =
+        text.filter(|text| is_own(text)).and_then(|text| as_written(&text).parse::<toml::Table>().ok())
     else {
         let message = format!("another service is called {SERVICE}: give it a new name first");
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));

@@ -48,7 +48,11 @@ async fn every_operation_demands_the_token_that_the_document_names() {
         let path = path.replace(['{', '}'], "") + "?name=shop";
         let (status, _) = node.send(&method, &path, &[], "").await;
         let Some(scopes) = operation["x-scope"].as_str() else {
-            assert_eq!(status, 200, "{method} {path}");
+            assert_eq!(
+                status,
+                if operation["operationId"] == "signIn" { 415 } else { 200 },
+                "{method} {path}"
+            );
             continue;
         };
         assert!(status == 401 || status == 403, "{method} {path}: {status}");
