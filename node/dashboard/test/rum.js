@@ -18,6 +18,15 @@ async function delayedLink(ms) {
   return `http://127.0.0.1:${link.address().port}`;
 }
 
+function hideUntilLoaded() {
+  const names = ['prerendering', 'hidden'];
+  for (const name of names) Object.defineProperty(document, name, { value: true, configurable: true });
+  addEventListener('load', () => {
+    for (const name of names) delete document[name];
+    document.dispatchEvent(new Event('prerenderingchange'));
+  });
+}
+
 async function metricsAfter(views) {
   for (const end = Date.now() + 60_000; Date.now() < end; await sleep(50)) {
     const { services } = await (await fetch(`${given.admin}/v1/analytics/timings`)).json();
@@ -30,6 +39,8 @@ await withPage(async (page) => {
   const context = await page.context().browser().newContext();
   for (const [index, delay] of [100, 400, 1200].entries()) {
     const visitor = await context.newPage();
+    // The first view poses as prerendered.
+    if (index === 0) await visitor.addInitScript(hideUntilLoaded);
     await visitor.goto(await delayedLink(delay));
     await visitor.getByRole('button').click();
     await visitor.waitForFunction(

@@ -1,6 +1,8 @@
-(({ sample, probe, cdns }) => {
+(async ({ sample, probe, cdns }) => {
   if (Math.random() * 100 >= sample) return;
   const beacon = new URL('beacon', document.currentScript.src);
+  // A prerendered page counts from the moment when the visitor opens it.
+  if (document.prerendering) await new Promise((go) => document.addEventListener('prerenderingchange', go));
   const values = {};
   const page = performance.getEntriesByType('navigation')[0];
   const since = (time) => Math.max(0, time - (page?.activationStart || 0));
