@@ -36,7 +36,7 @@ impl Word {
         let numbers =
             text.split('.').take_while(|part| !part.is_empty() && part.chars().all(is_digit)).count();
         let Ok(word) = entry(text.strip_suffix('.').filter(|name| name.contains('.')).unwrap_or(text)) else {
-            let is_near = numbers >= 3 || text.contains("::");
+            let is_near = (numbers >= 3 && !is_date(text)) || text.contains("::");
             return if is_near { Self::Mistyped } else { Self::Other };
         };
         let labels = || word.strip_prefix("*.").unwrap_or(&word).split('.');
@@ -110,6 +110,12 @@ fn address(text: &str) -> Option<IpAddr> {
     };
     let address = text.parse().ok().or_else(|| Some(text.parse::<SocketAddr>().ok()?.ip())).or_else(padded);
     address.map(|address: IpAddr| address.to_canonical())
+}
+
+/// `31.12.2026` or `2026.12.31`. With a year of two digits, it could be a shortened address.
+fn is_date(text: &str) -> bool {
+    let numbers: Option<Vec<u16>> = text.split('.').map(|part| part.parse().ok()).collect();
+    matches!(numbers.as_deref(), Some([1..=31, 1..=12, 1970..2100] | [1970..2100, 1..=12, 1..=31]))
 }
 
 /// Whether a heading or a key has one of these words in it, as `ip_start` and `startIp` have `start`.

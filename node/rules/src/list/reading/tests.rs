@@ -4,7 +4,7 @@ use super::*;
 use crate::list::entry;
 
 /// A layout: its head, its line with `@` for an entry, and its foot.
-const LAYOUTS: [(&str, &str, &str); 25] = [
+const LAYOUTS: [(&str, &str, &str); 26] = [
     ("", "@\n", ""),
     ("\u{feff}# a list\r\n", "@ # was 10.0.0.9\r\n", ""),
     ("; Spamhaus\n", "@ ; SBL1 near 10.0.0.9\n", ""),
@@ -19,6 +19,7 @@ const LAYOUTS: [(&str, &str, &str); 25] = [
     ("", "Bad scraper,@\n", ""),
     ("Blocked clients\n\nID,IP address,Reason\n", "7,\"@\",\"Chrome/120.0.0.0, again\"\n", ""),
     ("name;ip\n", "Bad scraper;@;\n", ""),
+    ("added;ip;until\n", "02.01.2026;@;2026.12.31\n", ""),
     ("ip\n", "@\t3\n", ""),
     ("", "    12 @\n", ""),
     ("*filter\n:INPUT ACCEPT [0:0]\n", "-A INPUT -s @ -j DROP\n", "COMMIT\n"),
