@@ -184,6 +184,7 @@ async fn an_untranslated_line_closes_its_location_or_goes_to_the_fallback() {
             ":3: translated: proxy_pass",
             ":4: unsupported: ssl_verify_client",
             "site default (*): partly closed",
+            "clients cannot log in with a certificate",
         ],
     );
     let (alone, behind) = tokio::join!(node_of(&alone), node_of(&behind));
@@ -220,6 +221,23 @@ async fn no_internal_site_becomes_public() {
             (status, 200)
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_behind_a_proxy_keeps_its_refusals_and_is_told_what_to_set() {
+    let text = "set_real_ip_from 10.0.0.1;
+        server { listen 80 proxy_protocol; if ($http_x_forwarded_for ~ ^192.0.2.1$) { return 403; } return 200 open; }";
+    let imported = import(text, &[]).await;
+    let (trusting, other) = tokio::join!(node_of(&imported), Node::builder().toml(&imported.stdout).start());
+    for node in [trusting, other] {
+        for (client, status) in [("192.0.2.1", 403), ("192.0.2.2", 200)] {
+            assert_eq!(get_from(&node, "/", client).await.status, status, "{client}");
+        }
+    }
+    assert_has(
+        &imported.stderr,
+        &["into node.trusted_proxies", "node.proxy_protocol", "$http_x_forwarded_for is"],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

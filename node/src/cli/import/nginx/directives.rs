@@ -1,6 +1,6 @@
 //! The directives that the import knows. Any other one is a gap for all requests in its block.
 
-use super::syntax::Directive;
+use super::{syntax::Directive, variables::mentioned};
 
 /// These are translated, or become a gap, where a request meets them.
 const TRANSLATED: &str = "http server listen server_name location set if rewrite return break map geo upstream include \
@@ -140,6 +140,28 @@ pub(super) fn advice(directive: &Directive) -> &'static str {
         }
         _ => "rules have nothing like it",
     }
+}
+
+/// What a site's verdict must say if the directive relies on the connection or on a proxy in front.
+pub(super) fn caveat(directive: &Directive) -> Option<&'static str> {
+    Some(match &*directive.name {
+        "set_real_ip_from" => {
+            "put the addresses of set_real_ip_from into node.trusted_proxies, or limits and origins take a proxy for the client; \
+             the node reads X-Forwarded-For, Forwarded and the PROXY protocol, whatever real_ip_header says"
+        }
+        "listen" if directive.has("proxy_protocol") => {
+            "the node needs node.trusted_proxies and node.proxy_protocol, and a fallback needs a listener without proxy_protocol"
+        }
+        "ssl_verify_client" if !directive.has("off") => {
+            "clients cannot log in with a certificate: the node asks for none, and a fallback gets none"
+        }
+        _ if mentioned(directive).any(|name| name == "http_x_forwarded_for")
+            && harmless(directive).is_none() =>
+        {
+            "$http_x_forwarded_for is the client's address alone if the header is absent or comes from a trusted proxy"
+        }
+        _ => return None,
+    })
 }
 
 pub(super) fn is_among(name: &str, names: &str) -> bool {

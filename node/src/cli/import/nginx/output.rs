@@ -6,7 +6,7 @@ use starling_rules::language::quote;
 
 use super::{
     Importer,
-    directives::is_among,
+    directives::{caveat, is_among},
     listeners::{Choice, Reach, is_local},
     locations::{Kind, Location},
     patterns::literal_start,
@@ -141,6 +141,8 @@ impl<'a> Importer<'a> {
             .extend((self.listeners.reach != Reach::Everybody).then(|| {
                 "only local clients get in, as at nginx's listener; --listen admits all".to_owned()
             }));
+        let lines = servers.iter().flat_map(|server| server.descendants()).chain(&self.http.block);
+        notes.extend(lines.filter_map(caveat).map(str::to_owned).collect::<BTreeSet<_>>());
         let kinds = [
             ("503 for", findings.closed),
             ("403 for clients that a rule on addresses may exclude behind", findings.guarded),

@@ -8,14 +8,17 @@ use std::{
 use super::{directives, syntax::Directive};
 
 /// What differs for every service.
-const DIFFERENCES: [&str; 7] = [
+const DIFFERENCES: [&str; 9] = [
     "origins get X-Forwarded-For, -Host and -Proto with the node's own view, and no such fields of the client; also Via, CDN-Loop, \
      Starling-Request-Id, fields with `_` in their names, every upgrade to WebSocket, and HEAD where nginx would cache a GET",
+    "origins get one Host, and not a client's X-Real-IP, Forwarded, X-Original-URL, Proxy and similar headers; $http_connection \
+     and $http_te are empty, and so is $http_forwarded behind a trusted proxy",
     "clients get Via, Age and Cache-Status, the origin's Server and Date, Starling's own error pages, and `private`, `no-store` or \
      Vary where a rule has read the visitor",
     "a redirect to a path, or to the origin's own name, has a relative Location; a rewritten target may have other escapes",
-    "doubled slashes are merged only within the prefixes that the server names, and then for the origin too; access rules hold \
-     for every reading of a path, and one with a backslash, a line feed or several `..` gets 400",
+    "in a rewritten path, escapes that are not UTF-8, such as %E9, become %EF%BF%BD",
+    "doubled slashes are merged only within the prefixes that the server names, and then for the origin too; access rules, and \
+     answers that depend on the visitor, hold for every reading of a path, and one with a backslash, a line feed or several `..` gets 400",
     "a response with Set-Cookie, X-Accel-Expires or CDN-Cache-Control is not stored, and one with X-Accel-Redirect becomes 502",
     "client_max_body_size, which is 1m by default, checks only a declared length",
     "where the node refuses a request that it would not have served itself, the response lacks the fields of add_header",

@@ -198,6 +198,11 @@ impl<'a> Importer<'a> {
                 let encoded = group(&header("request", "authorization"), "(?i)^basic +(.*)");
                 Value::field(&group(&format!("concat(decode_base64({encoded}), \"\")"), "^([^:]*):"))
             }
+            // The node removes this header of a trusted proxy, once it has taken the address from it.
+            ("http_x_forwarded_for", _) => {
+                let sent = Value::field("http.x_forwarded_for");
+                Value::choice([(sent.equals(""), self.variable("remote_addr", state))], sent)
+            }
             ("upstream_cache_status", _) if !state.is_cached() => Value::default(),
             ("upstream_cache_status", _) => {
                 let status = Value::field("http.response.cache_status");

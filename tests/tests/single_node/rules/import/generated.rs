@@ -4,7 +4,7 @@
 //! address of its own, and the node under a domain of its own. A difference counts unless the import has reported it.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     io,
     ops::Range,
     sync::{Arc, Mutex},
@@ -51,7 +51,7 @@ struct Seen {
     /// An origin has made the response, and did so for this request.
     is_fetched: bool,
     is_fresh: bool,
-    /// nginx has sent a target with a space, or without a first slash.
+    /// nginx has sent two hosts, or a target with a space or without a first slash.
     is_malformed: bool,
 }
 
@@ -320,7 +320,9 @@ impl Bench {
         lines.extend((!is_page).then(|| plain(&response.text())));
         if let Some((origin, request)) = fetch.map(|at| self.fetches.lock().unwrap()[at].clone()) {
             let line = request.raw_head.split(|byte| *byte == b'\r').next().unwrap_or_default();
-            is_malformed = line.split(|byte| *byte == b' ').count() != 3 || !request.target.starts_with('/');
+            is_malformed = line.split(|byte| *byte == b' ').count() != 3
+                || !request.target.starts_with('/')
+                || request.joined("host").contains(',');
             let method = request.method.replace("HEAD", "GET");
             lines.push(format!(
                 "origin {origin} {method} {} with {} bytes",
@@ -374,10 +376,18 @@ fn judge(
     let is_cached = |seen: &Seen| seen.is_fetched && !seen.is_fresh;
     let is_through_nginx = says("nginx sees the node's address")
         && response.header("server").is_some_and(|name| name.starts_with("nginx"));
+    let is_same_with = |old: &str, new: &str| {
+        let lines = |seen: &Seen| BTreeSet::from_iter(seen.lines.iter().map(|line| line.replace(old, new)));
+        has_control && wanted.status == found.status && lines(wanted) == lines(found)
+    };
+    let is_of_proxy =
+        |(name, client): &(&str, String)| *name == "x-client" && is_same_with(client, VISITORS[0]);
     Some(match found.status {
         _ if response.is_hit() && found.is_fetched && !is_cached(wanted) => return None,
         _ if (wanted.status, &wanted.lines) == (found.status, &found.lines) && has_control => "the same",
         _ if wanted.is_malformed => "malformed by nginx",
+        _ if is_through_nginx && visit.target.contains("//") && is_same_with("//", "/") => "merged slashes",
+        _ if says("into node.trusted_proxies") && visit.fields.iter().any(is_of_proxy) => "a proxy's address",
         _ if says("Last-Modified stays")
             && has_control
             && wanted.status == found.status
@@ -420,6 +430,12 @@ fn judge(
         _ if is_refusal && wanted.status == 444 && says("status 444") => "444",
         500 if is_refusal && says("a fourth time") => "rewritten too often",
         _ if is_refusal && is_odd => "an ambiguous path",
+        _ if is_odd
+            && has(found, "no-store")
+            && (is_by_rule || response.cache_status().contains("detail=redirect")) =>
+        {
+            "an answer for another reading"
+        }
         _ if is_refusal
             && wanted.status >= 400
             && !wanted.is_fetched
