@@ -19,7 +19,7 @@ await withPage(async (page) => {
     .waitFor();
   await button(page, 'Add to a list').click();
   await page.getByLabel('List', { exact: true }).fill('blocked');
-  await page.getByLabel('Entries').fill('127.0.0.0/24, 2001:db8::1');
+  await page.getByLabel('Entries', { exact: true }).fill('127.0.0.0/24, 2001:db8::1');
   await button(page, 'Add on all nodes').click();
   await card(page, 'Lists')
     .getByRole('row', { name: /blocked.*2.*blocks nobody/ })
