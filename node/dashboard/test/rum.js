@@ -27,11 +27,6 @@ function hideUntilLoaded() {
   });
 }
 
-const untilPainted = () =>
-  new Promise((done) =>
-    new PerformanceObserver(() => done()).observe({ type: 'largest-contentful-paint', buffered: true }),
-  );
-
 async function metricsAfter(views) {
   for (const end = Date.now() + 60_000; Date.now() < end; await sleep(50)) {
     const { services } = await (await fetch(`${given.admin}/v1/analytics/timings`)).json();
@@ -47,8 +42,6 @@ await withPage(async (page) => {
     // The first view poses as prerendered.
     if (index === 0) await visitor.addInitScript(hideUntilLoaded);
     await visitor.goto(await delayedLink(delay));
-    // Input ends the measurement of paints.
-    await visitor.evaluate(untilPainted);
     await visitor.getByRole('button').click();
     await visitor.waitForFunction(
       (other) =>
