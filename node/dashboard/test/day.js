@@ -55,7 +55,7 @@ async function findTheFailingOrigin(page) {
   await problem.waitFor();
   await page.getByRole('group', { name: 'Map of the PoPs' }).getByRole('link', { name: 'sin:' }).waitFor();
   await page.locator('.tiles[aria-busy=false]').waitFor();
-  await screenshot(page, 'overview', 1160);
+  await screenshot(page, 'overview', 978);
   await problem.click();
   await page.getByText(/is failing:.*refused/i).waitFor();
   await card(page, 'Last errors').getByText('billing.example.org/invoices').first().waitFor();
@@ -182,7 +182,7 @@ async function addAService(page) {
   await button(page, 'Add site').click();
   await page.getByLabel('Origin', { exact: true }).fill(given.origin);
   await button(page, 'Continue').click();
-  await page.getByLabel('Domains', { exact: true }).fill('blog.example.org');
+  await page.getByLabel('Domains', { exact: true }).fill('blog.test');
   await button(page, 'Review').click();
   await save(page, '+name = "blog"');
   await button(page, 'Continue').click();
@@ -196,12 +196,12 @@ async function addAService(page) {
   await button(page, 'Continue').click();
   await button(page, 'Finish').click();
 
-  await editToml(page, (text) => text.replace('hosts = [', 'hosts = ["news.example.org", '));
-  await save(page, 'news.example.org');
-  await card(page, 'Domains').getByText('news.example.org').waitFor();
+  await editToml(page, (text) => text.replace('hosts = [', 'hosts = ["news.test", '));
+  await save(page, 'news.test');
+  await card(page, 'Domains').getByText('news.test').waitFor();
   await visit(page, 'Certificates');
   await card(page, 'TLS certificates')
-    .getByRole('row', { name: /blog.example.org uploaded/ })
+    .getByRole('row', { name: /blog.test uploaded/ })
     .waitFor();
   await card(page, 'Tickets')
     .getByRole('row', { name: /sin-1.*364 days/ })
@@ -214,10 +214,10 @@ async function rollBackAService(page) {
   const dialog = page.getByRole('dialog');
   await openTab(page, 'Versions');
   await button(page, 'Changes of version 2').click();
-  await dialog.getByText(/^\+.*news.example.org/).waitFor();
+  await dialog.getByText(/^\+.*news.test/).waitFor();
   await button(dialog, 'Close').click();
   await button(page, 'Roll back to version 1').click();
-  await dialog.getByText(/^-.*news.example.org/).waitFor();
+  await dialog.getByText(/^-.*news.test/).waitFor();
   await button(dialog, 'Roll back on all nodes').click();
   await card(page, 'Versions')
     .getByRole('row', { name: /3 current rollback to 1.*operator/ })
@@ -225,7 +225,7 @@ async function rollBackAService(page) {
 }
 
 async function stageAChange(page) {
-  await page.getByText('news.example.org').waitFor({ state: 'detached' });
+  await page.getByText('news.test').waitFor({ state: 'detached' });
   const dialog = page.getByRole('dialog');
   const ends = [
     ['Abort', 'Abort the change', 'aborted'],

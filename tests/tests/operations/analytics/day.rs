@@ -15,7 +15,7 @@ use super::{SHOP_TOKEN, TOKEN, ask, browser::Browser, get, origin, service, serv
 const ANYCAST: &str = "[anycast]\nprefixes = [\"192.0.2.0/24\"]\nhealthy_after_ms = 10\nqueue_ms = \"10s\"\n\
                        [anycast.drain]\nstep_ms = 10\nlimit_ms = 1000\n";
 
-const BUCKET: &str = "[[services]]\nname = \"manual\"\nhosts = [\"manual.example.org\"]\nbucket = {}\n";
+const BUCKET: &str = "[[services]]\nname = \"manual\"\nhosts = [\"manual.test\"]\nbucket = {}\n";
 
 /// Generates fluctuating traffic for all services at all nodes.
 async fn visitors(mesh: &Mesh) {
@@ -39,7 +39,7 @@ async fn visitors(mesh: &Mesh) {
 async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
     let browser = Browser::find();
     let (origin, ca, dir) = (origin().await, TestCa::new(), tempfile::tempdir().expect("a directory"));
-    let files = ca.issue(dir.path(), "blog", &["blog.example.org"]);
+    let files = ca.issue(dir.path(), "blog", &["blog.test"]);
     let secret = dir.path().join("cluster.secret");
     std::fs::write(&secret, "s".repeat(40)).expect("the secret can be written");
     std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).expect("its mode can be set");
@@ -102,14 +102,16 @@ async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
 
     assert!(!far.send(get("shop", "/sale/1")).await.is_hit(), "the tag is purged");
     assert!(far.send(get("shop", "/about")).await.is_hit(), "the purge of everything was cancelled");
-    assert_eq!(far.send(get("manual", "/")).await.text(), "first", "the release is rolled back");
+    assert_eq!(
+        far.send(Request::get("/").host("manual.test")).await.text(),
+        "first",
+        "the release is rolled back"
+    );
     assert_eq!(mesh.node("sin-1").admin_json("/v1/routes").await["drain_pop"]["state"], "drained");
     assert_eq!(mesh.node("lon-2").admin_json("/v1/routes").await["drain_pop"]["state"], "off");
     until("another region serves the new service with its certificate", async || {
-        ca.connect(far.https(), "blog.example.org", &["http/1.1"])
-            .await
-            .map_err(|error| error.to_string())?;
-        let status = far.send(get("blog", "/post")).await.status;
+        ca.connect(far.https(), "blog.test", &["http/1.1"]).await.map_err(|error| error.to_string())?;
+        let status = far.send(Request::get("/post").host("blog.test")).await.status;
         (status == 200).then_some(()).ok_or_else(|| status.to_string())
     })
     .await;
