@@ -30,6 +30,8 @@ impl Default for TestCa {
     fn default() -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("no names are good names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // OpenSSL takes a certificate with the name of its issuer for self-signed.
+        params.distinguished_name.push(rcgen::DnType::CommonName, "Test CA");
         let key = KeyPair::generate().expect("a key can be made");
         Self { issuer: CertifiedIssuer::self_signed(params, key).expect("an authority can sign itself") }
     }
