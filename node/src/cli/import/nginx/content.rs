@@ -122,7 +122,7 @@ impl<'a> Importer<'a> {
     }
 
     fn bucket(&self, source: &'a Directive, mut state: State<'a>) -> Result<Plan<'a>, Fault<'a>> {
-        let mut remark = "the files come from the service's bucket, under the paths of their URLs".to_owned();
+        let mut remark = "the files come from the service's bucket, under the paths of their URLs; a refusal of /a.html covers /a".to_owned();
         if let Some(page) =
             source.arguments.last().filter(|last| source.is("try_files") && last.starts_with('/'))
         {

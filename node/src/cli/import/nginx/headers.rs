@@ -99,9 +99,7 @@ impl<'a> Importer<'a> {
             }
             edited.push(name);
         }
-        if let Some(line) = state.switch("charset").filter(|_| module.is_some() || !edits.is_empty()) {
-            edits.push(self.charset(line, state).map_err(|doubt| (line, doubt))?);
-        }
+        let charset = state.switch("charset").filter(|_| module.is_some() || !edits.is_empty());
         // An edit reads the path that the origin has got.
         let usable = |value: Value| match is_rewritten && value.expression().contains(PATH) {
             true => Value::unknown("it reads the path from before a rewrite").then(&value),
@@ -139,6 +137,10 @@ impl<'a> Importer<'a> {
                 );
                 edited.push(name);
             }
+        }
+        // `expires` and `add_header` read the type without it.
+        if let Some(line) = charset.filter(|_| edited.iter().all(|name| name != "content-type")) {
+            edits.push(self.charset(line, state).map_err(|doubt| (line, doubt))?);
         }
         edits.retain(|edit| !edit.is_empty());
         Ok(Vec::from_iter((!edits.is_empty()).then(|| ("response_headers", lines(&edits)))))

@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap},
     rc::Rc,
 };
 
@@ -202,14 +202,17 @@ impl<'a> Importer<'a> {
             .into_iter()
             .partition(|one| special.iter().any(|known| one.text.starts_with(known.text)));
         let patterns: Vec<_> = of(&[Kind::Pattern]).map(candidate).chain(outer.iter().cloned()).collect();
-        let texts: HashSet<_> =
-            all.iter().filter(|one| one.kind != Kind::Pattern).map(|one| one.text).collect();
+        // Of two locations with one text, the exact one adds the slash.
+        let texts: HashMap<_, _> = of(&[Kind::Preferred, Kind::Prefix])
+            .chain(of(&[Kind::Exact]))
+            .map(|one| (one.text, one))
+            .collect();
         let slashes = of(&[Kind::Exact, Kind::Preferred, Kind::Prefix]).filter_map(|one| {
             let bare = one
                 .text
                 .strip_suffix('/')
-                .filter(|bare| !texts.contains(bare) && one.block.block.iter().any(is_handler))?;
-            Some((state.uri.equals(bare), one.block, Found::Slash(candidate(one))))
+                .filter(|bare| !texts.contains_key(bare) && one.block.block.iter().any(is_handler))?;
+            Some((state.uri.equals(bare), one.block, Found::Slash(candidate(texts[one.text]))))
         });
         let by_pattern = |(one, around): &Candidate<'a>| {
             let (test, groups) = self.matches(&state.uri, one.text, one.block.argument(0).starts_with("~*"));

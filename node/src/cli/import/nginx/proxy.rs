@@ -126,7 +126,9 @@ impl<'a> Importer<'a> {
         let plan = Plan::last(state.block(), keys, Target::Origins(pool));
         let plan = earlier.into_iter().fold(plan, |plan, (line, test, keys)| plan.after(line, test, keys));
 
-        Ok(plan.after(pass, is_path.not(), vec![("respond", "500".to_owned())]))
+        // This failure guards nothing, so a bucket's other names for a path must not cause it.
+        let failure = vec![("respond", "500".to_owned()), ("every_name", "false".to_owned())];
+        Ok(plan.after(pass, is_path.not(), failure))
     }
 
     /// The servers of a URL, and its path.
