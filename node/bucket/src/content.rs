@@ -180,7 +180,7 @@ impl Bucket {
         })
     }
 
-    async fn assemble(&self, blocks: &[BlockId]) -> Result<Content, BucketError> {
+    pub(super) async fn assemble(&self, blocks: &[BlockId]) -> Result<Content, BucketError> {
         let (content, list) = Content::of(blocks)?;
         if let Some(list) = list {
             self.store(list, Kind::Index).await?;

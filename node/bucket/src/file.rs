@@ -104,7 +104,7 @@ pub fn content_type(key: &str) -> &'static str {
 
 /// Whether pages load this file by a name that the next build may change: code, a style, a font, or anything but a page
 /// whose name has a fingerprint.
-pub(super) fn is_asset(key: &str) -> bool {
+pub fn is_asset(key: &str) -> bool {
     let name = key.rsplit('/').next().unwrap_or(key);
     let Some((stem, extension)) = name.rsplit_once('.') else { return false };
     let is_fingerprint = |word: &str| {

@@ -16,6 +16,7 @@
 //! | `block`, `file`, `head`, `codec` | what is stored, and its encoding |
 //! | `content` | files as sequences of blocks: uploads and reads |
 //! | `tree` | the copy-on-write index |
+//! | `package` | a tree of files within one file |
 //! | `commit` | batches of changes, and the compare-and-swap of the head |
 //! | `placement`, `replicas` | which nodes hold a block, and how it gets there |
 //! | `rpc` | requests between nodes |
@@ -45,6 +46,7 @@ mod home;
 mod lineage;
 mod merge;
 mod metrics;
+mod package;
 mod placement;
 mod problems;
 mod releases;
@@ -83,9 +85,10 @@ pub use self::{
     content::{ByteStream, Content, check_file_length},
     error::BucketError,
     export::Inventory,
-    file::{Condition, File, check_key, content_type},
+    file::{Condition, File, check_key, content_type, is_asset},
     handle::{Bucket, Holder, Progress, Receipt},
     handover::HAND_OVER_TIMEOUT,
+    package::{PACKAGE_FILES_MAX, Package},
     placement::Member,
     releases::{
         Changes, MESSAGE_BYTES_MAX, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary,

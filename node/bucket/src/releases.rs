@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
 
 use super::{
-    BlockId, Bucket, BucketError, Content, File, Receipt,
-    block::Kind,
+    BlockId, Bucket, BucketError, Content, File, RULE_FILES, Receipt,
+    block::{Block, Kind},
     check_key,
     commit::Operation,
     rpc::IDS_MAX,
@@ -136,24 +136,12 @@ impl Bucket {
                 "a message is one line of up to {MESSAGE_BYTES_MAX} bytes"
             )));
         }
-        let modified_ms = self.shared.parts.clock.now_ms();
-        let (mut new, mut data, mut lists) = (Edits::new(), Vec::new(), Vec::new());
-        for ManifestFile { path, blocks } in files {
-            check_key(&path)?;
-            if path.starts_with('/') || new.contains_key(&path) {
-                return Err(BucketError::Invalid(format!(
-                    "the path {path:?} begins with `/` or is named twice"
-                )));
+        for key in RULE_FILES {
+            if !dry_run && let Some(file) = files.iter().find(|file| file.path == key) {
+                self.check_rules(key, &file.blocks).await?;
             }
-            if !dry_run {
-                self.check_rules(&path, &blocks).await?;
-            }
-            let (content, list) = Content::of(&blocks)?;
-            new.insert(path, Some(File { modified_ms, ..File::new(content) }));
-            data.extend(blocks);
-            lists.extend(list);
-            tokio::task::consume_budget().await;
         }
+        let (mut new, data, lists) = entries(files, self.shared.parts.clock.now_ms()).await?;
         let changes = match self.compare(self.tree().await?, &mut new).await {
             // A release must be able to replace an index that was lost.
             Err(_) if !dry_run => Changes { added: new.keys().cloned().collect(), ..Changes::default() },
@@ -214,4 +202,24 @@ impl Bucket {
         changes.added.extend(added);
         Ok(changes)
     }
+}
+
+/// The index entries of these files, their data blocks, and the lists of blocks that must be stored for them.
+pub(super) async fn entries(
+    files: Vec<ManifestFile>,
+    modified_ms: u64,
+) -> Result<(Edits, Vec<BlockId>, Vec<Block>), BucketError> {
+    let (mut new, mut data, mut lists) = (Edits::new(), Vec::new(), Vec::new());
+    for ManifestFile { path, blocks } in files {
+        check_key(&path)?;
+        if path.starts_with('/') || new.contains_key(&path) {
+            return Err(BucketError::Invalid(format!("the path {path:?} begins with `/` or is named twice")));
+        }
+        let (content, list) = Content::of(&blocks)?;
+        new.insert(path, Some(File { modified_ms, ..File::new(content) }));
+        data.extend(blocks);
+        lists.extend(list);
+        tokio::task::consume_budget().await;
+    }
+    Ok((new, data, lists))
 }

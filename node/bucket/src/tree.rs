@@ -105,8 +105,15 @@ impl Bucket {
 
     #[starling_base::boxed]
     pub(super) async fn find(&self, tree: Tree, key: &str) -> Result<Option<File>, BucketError> {
-        let children = self.children(tree).await?;
-        let Some(child) = children.get(position(&children, key)) else { return Ok(None) };
+        self.find_below(&self.children(tree).await?, key).await
+    }
+
+    pub(super) async fn find_below(
+        &self,
+        children: &[Child],
+        key: &str,
+    ) -> Result<Option<File>, BucketError> {
+        let Some(child) = children.get(position(children, key)) else { return Ok(None) };
         let leaf = self.leaf(child.id).await?;
         Ok(leaf.binary_search_by(|(other, _)| other.as_str().cmp(key)).ok().map(|at| leaf[at].1.clone()))
     }

@@ -1,0 +1,63 @@
+//! Packages: immutable trees of files within one file of a bucket.
+//!
+//! That file consists of all blocks of the tree. Repair, collection and backups therefore treat a package like any other file.
+
+use super::{
+    BLOCK_BYTES, BlockId, Bucket, BucketError, Content, File, ManifestFile,
+    block::{Block, Kind},
+    codec,
+    releases::entries,
+    tree::{Child, Tree},
+};
+
+/// With their index they must fit into the blocks of one file.
+pub const PACKAGE_FILES_MAX: usize = 50_000;
+
+/// An opened package.
+pub struct Package {
+    bucket: Bucket,
+    children: Vec<Child>,
+}
+
+impl Bucket {
+    /// Makes a package of uploaded files and a note. Equal input gives the same id. It lasts while a file has the returned content.
+    #[starling_base::boxed]
+    pub async fn pack(
+        &self,
+        files: Vec<ManifestFile>,
+        note: String,
+    ) -> Result<(BlockId, Content), BucketError> {
+        if files.len() > PACKAGE_FILES_MAX || note.len() > BLOCK_BYTES / 2 {
+            let limits =
+                format!("the limit is {PACKAGE_FILES_MAX} files, and {} bytes of settings", BLOCK_BYTES / 2);
+            return Err(BucketError::TooLarge(limits));
+        }
+        let (files, mut blocks, lists) = entries(files, 0).await?;
+        self.create().await?;
+        let (tree, index) = self.edit(Tree::default(), files).await?;
+        let id = self.store(Block::new(codec::encode(&(tree.root, note))), Kind::Index).await?;
+        blocks.extend(self.store_index(lists).await?.into_iter().chain(index).chain([id]));
+        blocks.sort_unstable();
+        blocks.dedup();
+        Ok((id, self.assemble(&blocks).await?))
+    }
+
+    /// Returns a package and its note.
+    #[starling_base::boxed]
+    pub async fn unpack(&self, id: BlockId) -> Result<(Package, String), BucketError> {
+        let (root, note): (Option<BlockId>, String) = codec::decode(&self.load(id).await?.bytes)?;
+        // The cache of roots would evict this one, which no head names.
+        let children = match root {
+            Some(root) => codec::decode(&self.load(root).await?.bytes)?,
+            None => Vec::new(),
+        };
+        Ok((Package { bucket: self.clone(), children }, note))
+    }
+}
+
+impl Package {
+    #[starling_base::boxed]
+    pub async fn get(&self, key: &str) -> Result<Option<File>, BucketError> {
+        self.bucket.find_below(&self.children, key).await
+    }
+}
