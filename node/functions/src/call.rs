@@ -97,6 +97,15 @@ impl Function for Program {
         console: &'a mut String,
     ) -> BoxFuture<'a, Result<Response, Refusal>> {
         async move {
+            if self.parts.options.assets().is_some()
+                && let Some(asset) = self.parts.serve_asset(&call).boxed().await.transpose()
+            {
+                return asset.map_err(|error| {
+                    self.parts.counters.calls[Outcome::Unavailable as usize].increment();
+                    *console = format!("error: the assets cannot be read: {error}");
+                    Refusal { reason: Outcome::Unavailable.reason() }
+                });
+            }
             let content = match call.request.body_bytes {
                 Some(0) => Bytes::new().into(),
                 length => Content::of_request(body, length),

@@ -1,14 +1,14 @@
-//! The code of functions in the bucket of their service.
+//! The code and the assets of functions in the bucket of their service.
 //!
 //! Code is stored before a record names it. It is deleted only while no node can be naming it apart from this one, and only if
 //! nobody has stored it again.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use bytes::Bytes;
 use futures_util::stream;
 use starling_base::clock::unix_ms;
-use starling_bucket::{BucketError, Condition, File};
+use starling_bucket::{BlockId, BucketError, Condition, Content, File};
 use starling_proto::purge::{Catalog, kinds};
 
 use crate::{
@@ -17,18 +17,42 @@ use crate::{
 };
 
 const PAGE: usize = 200;
+/// A record that names a new file reaches all live nodes within this time.
+const COMMITTED_WITHIN_MS: u64 = 300_000;
 
 /// Files by key and entity tag.
 pub type Files = BTreeSet<(String, String)>;
 
 impl Host {
-    pub async fn store_code(&self, service: &str, name: &str, code: Bytes) -> Result<(), BucketError> {
-        let (bucket, length) = (self.bucket(service), code.len() as u64);
-        let key = code_key(name, &blake3::hash(&code).to_hex());
-        let mut file =
-            File::new(bucket.upload(stream::iter([Ok::<_, BucketError>(code)]), Some(length)).await?);
+    /// Returns the hash and the content of the code.
+    pub async fn upload_code(&self, service: &str, code: Bytes) -> Result<(String, Content), BucketError> {
+        let (hash, length) = (blake3::hash(&code).to_string(), code.len() as u64);
+        Ok((
+            hash,
+            self.bucket(service).upload(stream::iter([Ok::<_, BucketError>(code)]), Some(length)).await?,
+        ))
+    }
+
+    /// All live nodes know the file when this returns.
+    pub async fn store_code(&self, service: &str, key: &str, content: Content) -> Result<(), BucketError> {
+        let mut file = File::new(content);
         file.etag = format!("{}-{}", file.etag, unix_ms());
-        bucket.put(&key, file, Condition::Always).await.map(drop)
+        self.bucket(service).put(key, file, Condition::Always).await.map(drop)
+    }
+
+    /// The assets of a function's kept versions and of those that are being committed, the newest first.
+    pub async fn packages(&self, service: &str, name: &str) -> Result<Vec<BlockId>, BucketError> {
+        let mut files = self.bucket(service).list(&code_key(name, ""), "", PAGE).await?;
+        let now_ms = self.parts.clock.now_ms();
+        files.retain(|(_, file)| now_ms.saturating_sub(file.modified_ms) < COMMITTED_WITHIN_MS);
+        files.sort_by_key(|(_, file)| Reverse(file.modified_ms));
+        let known = Definition::of(&self.parts.records.catalog(), &format!("{service}/{name}"));
+        let versions = known.and_then(Result::ok).unwrap_or_default().versions;
+        let kept = versions.iter().rev().filter_map(|version| version.options.assets());
+        let (recent, mut seen) =
+            (files.iter().filter_map(|(key, _)| key.rsplit('/').next()), BTreeSet::new());
+        // The hash of code is not the id of a block.
+        Ok(recent.chain(kept).filter(|id| seen.insert(*id)).filter_map(|id| id.parse().ok()).collect())
     }
 
     /// The files of these keys. Call it before the change that leaves them unused.
@@ -73,8 +97,9 @@ impl Host {
 pub fn is_named(catalog: &Catalog, service: &str, key: &str) -> bool {
     let name = key.split('/').nth(1).unwrap_or_default();
     let function = format!("{service}/{name}");
-    let names =
-        |known: Definition| known.versions.iter().any(|kept| code_key(name, &kept.options.hash) == key);
+    let names = |known: Definition| {
+        known.versions.iter().flat_map(|kept| kept.options.keys(name)).any(|kept| kept == key)
+    };
     let conflict = format!("{}/{function} ", kinds::FUNCTION.name);
     Definition::of(catalog, &function).is_some_and(|read| read.map_or(true, names))
         || catalog

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
@@ -18,14 +19,14 @@ use starling_proto::{
 };
 
 use crate::{
-    Functions, Language, OnFailure, Options, Version,
+    Functions, Language, OnFailure, Options, Project, Version,
     code::is_named,
     program::{Code, Program},
     record::{Definition, KIND, code_key},
 };
 
 const VERSIONS_KEPT: usize = 10;
-const SCRIPT_BYTES_MAX: usize = 10 << 20;
+pub const SCRIPT_BYTES_MAX: usize = 10 << 20;
 const WASM_BYTES_MAX: usize = 32 << 20;
 const BINDINGS_BYTES_MAX: usize = 16 << 10;
 /// A large component takes long to compile.
@@ -87,6 +88,7 @@ pub struct Changed {
 #[non_exhaustive]
 pub enum Edit {
     Deploy(Box<Deployment>),
+    DeployProject(Box<Project>),
     RollBack(Option<u64>),
     Delete,
 }
@@ -125,40 +127,45 @@ impl Functions {
         basis: Option<Arc<Catalog>>,
     ) -> Result<Changed, FunctionError> {
         let (host, (service, name)) = (&self.0.host, key.split_once('/').unwrap_or_default());
-        let mut code = None;
-        if let Edit::Deploy(deployment) = &mut edit {
+        if edit.deployment().is_some() {
             ensure(is_name(name), "name", NAME_RULE)?;
             if self.0.edge.services().by_name(service).is_none() {
                 return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
             }
-            code = deployment.take_code()?;
         }
+        let (code, package) = match &mut edit {
+            Edit::Deploy(deployment) => (deployment.take_code()?, None),
+            Edit::DeployProject(project) => {
+                (Some(project.take_code()?), project.pack(&host.bucket(service)).await?)
+            }
+            _ => (None, None),
+        };
         let (first, bytes) = (self.catalog(), code.as_ref().map(|(_, bytes)| bytes.clone()));
         let checked = match self.edited(&first, &key, &edit, code.as_ref())? {
             Some(definition) => Some(self.check(&key, &definition, bytes.clone()).await?),
             None => None,
         };
         let _writing = self.0.writing.lock().await;
-        if let Some(bytes) = bytes.clone() {
-            host.store_code(service, name, bytes).await?;
+        let mut files = Vec::from_iter(package);
+        if let Some(bytes) = bytes {
+            files.push(host.upload_code(service, bytes).await?);
         }
-        let hash = checked.as_ref().map(|program| program.parts.options.hash.clone()).unwrap_or_default();
-        let has_code = |catalog: &Catalog| is_named(catalog, service, &code_key(name, &hash));
-        let (mut retries, mut had_code) = (Retries::start(), has_code(&first));
+        let files: Vec<_> = files.into_iter().map(|(id, content)| (code_key(name, &id), content)).collect();
+        try_join_all(files.iter().map(|(key, content)| host.store_code(service, key, *content))).await?;
+        let (mut retries, mut earlier) = (Retries::start(), first);
         loop {
             let catalog = basis.clone().unwrap_or_else(|| self.catalog());
             let mut definition = self.edited(&catalog, &key, &edit, code.as_ref())?;
             // A change that has dropped a version with the same code may be deleting it.
-            if let Some(bytes) = &bytes
-                && had_code
-                && !has_code(&catalog)
-            {
-                host.store_code(service, name, bytes.clone()).await?;
+            for (key, content) in &files {
+                if is_named(&earlier, service, key) && !is_named(&catalog, service, key) {
+                    host.store_code(service, key, *content).await?;
+                }
             }
-            had_code = has_code(&catalog);
+            earlier = Arc::clone(&catalog);
             let dropped = definition.as_mut().map_or_else(Vec::new, |Definition { versions, .. }| {
                 let dropped = versions.drain(..versions.len().saturating_sub(VERSIONS_KEPT));
-                dropped.map(|old| code_key(name, &old.options.hash)).collect()
+                dropped.flat_map(|old| old.options.keys(name)).collect()
             });
             let dropped = host.code_files(service, dropped).await;
             let value = definition.as_ref().map(|definition| serde_json::json!(definition).to_string());
@@ -184,10 +191,10 @@ impl Functions {
         let known =
             Definition::of(catalog, key).map(|read| read.map_err(|why| FunctionError::Invalid("name", why)));
         let definition = match (edit, known) {
-            (Edit::Deploy(deployment), known) => {
+            (_, known) if let Some((deployment, project)) = edit.deployment() => {
                 let (known, name) =
                     (known.transpose()?.unwrap_or_default(), key.rsplit('/').next().unwrap_or(key));
-                let new = deployment.applied_to(known.clone(), name, code)?;
+                let new = deployment.applied_to(known.clone(), name, code, project)?;
                 // A version for a secret alone would conflict with a deployment beyond a partition.
                 let is_same = code.is_none() && new.options() == known.options();
                 match is_same && !self.0.host.parts.buckets.is_mesh_whole() {
@@ -197,7 +204,7 @@ impl Functions {
             }
             (_, None) => return Err(FunctionError::NotFound(format!("there is no function {key}"))),
             (Edit::RollBack(number), Some(known)) => rolled_back(key, known?, *number)?,
-            (Edit::Delete, Some(_)) => return Ok(None),
+            (_, Some(_)) => return Ok(None),
         };
         self.check_selection(key, &definition).map(|()| Some(definition))
     }
@@ -239,8 +246,18 @@ impl Functions {
     }
 }
 
+impl Edit {
+    fn deployment(&self) -> Option<(&Deployment, Option<&Project>)> {
+        match self {
+            Self::Deploy(deployment) => Some((deployment, None)),
+            Self::DeployProject(project) => Some((&project.function, Some(project))),
+            Self::RollBack(_) | Self::Delete => None,
+        }
+    }
+}
+
 impl Deployment {
-    fn take_code(&mut self) -> Result<Option<(Language, Bytes)>, FunctionError> {
+    pub(crate) fn take_code(&mut self) -> Result<Option<(Language, Bytes)>, FunctionError> {
         let (field, language, code, bytes_max) = match (self.script.take(), self.wasm.take()) {
             (None, None) => return Ok(None),
             (Some(script), None) => ("script", Language::JavaScript, script.into_bytes(), SCRIPT_BYTES_MAX),
@@ -267,6 +284,7 @@ impl Deployment {
         mut known: Definition,
         name: &str,
         code: Option<&(Language, Bytes)>,
+        project: Option<&Project>,
     ) -> Result<Definition, FunctionError> {
         ensure(code.is_some() || known.options().is_some(), "script", "a new function needs its code")?;
         let mut options = known.options().cloned().unwrap_or_default();
@@ -285,6 +303,8 @@ impl Deployment {
             ensure(!reads_response, "when", "a function is chosen before there is a response")?;
             options.when = (when != "true").then(|| when.to_owned());
         }
+        let added = project.map(|project| project.reset(&mut options)).unwrap_or_default();
+        let mut bindings = options.bindings();
         let mut maps = [&mut options.variables, &mut known.secrets, &mut options.kv];
         for (at, (field, changes)) in
             [("variables", &self.variables), ("secrets", &self.secrets), ("kv", &self.kv)]
@@ -293,6 +313,9 @@ impl Deployment {
         {
             for (name, value) in changes {
                 ensure(is_name(name), field, format!("{name:?}: {NAME_RULE}"))?;
+                let is_reserved = [Options::ASSETS, Options::BINDINGS].contains(&&**name);
+                ensure(!is_reserved, field, format!("the name {name} is reserved"))?;
+                bindings.remove(name);
                 maps[at].remove(name);
                 if let Some(value) = value {
                     // A name has one meaning.
@@ -308,6 +331,8 @@ impl Deployment {
             "variables",
             format!("variables and secrets may have {BINDINGS_BYTES_MAX} bytes together"),
         )?;
+        bindings.extend(added);
+        options.set_bindings(&bindings);
         ensure(options.kv.values().all(|namespace| is_name(namespace)), "kv", NAME_RULE)?;
         set(&mut options.cpu_ms, self.cpu_ms, "cpu_ms", 1..=60_000)?;
         set(&mut options.memory_bytes, self.memory_bytes, "memory_bytes", 4 << 20..=2 << 30)?;
@@ -336,7 +361,7 @@ fn set<T: Copy + PartialOrd + std::fmt::Display>(
     ensure(range.contains(target), field, format!("it must be {} to {}", range.start(), range.end()))
 }
 
-fn ensure(holds: bool, field: &'static str, why: impl Into<String>) -> Result<(), FunctionError> {
+pub fn ensure(holds: bool, field: &'static str, why: impl Into<String>) -> Result<(), FunctionError> {
     if holds { Ok(()) } else { Err(FunctionError::Invalid(field, why.into())) }
 }
 

@@ -2,6 +2,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod addresses;
+mod assets;
 mod cache;
 mod call;
 mod code;
@@ -10,6 +11,7 @@ mod deploy;
 mod metrics;
 mod outbound;
 mod program;
+mod project;
 mod record;
 mod registry;
 mod settings;
@@ -18,8 +20,10 @@ mod subrequest;
 mod worker;
 
 pub use self::{
+    assets::{AssetSettings, IgnoredFiles},
     deploy::{Changed, Deployment, Edit, FunctionError},
     metrics::Usage,
+    project::Project,
     record::{Language, OnFailure, Options, Version, bucket_settings},
     registry::{Functions, NodeStatus, Parts, Status},
     settings::Settings,

@@ -38,6 +38,7 @@ pub struct Counters {
     pub calls: [Counter; REASONS.len()],
     pub cpu_us: Counter,
     pub subrequests: Counter,
+    pub assets: Counter,
 }
 
 /// What a function has done since its nodes started.
@@ -110,6 +111,8 @@ impl Collector for Functions {
                     counter starling_function_cpu_seconds_total = counters.cpu_us.get() as f64 / 1e6;
                     /// Their requests to the service and to other hosts.
                     counter starling_function_subrequests_total = counters.subrequests.get();
+                    /// Responses from the assets of a project, to visitors and to its script.
+                    counter starling_function_assets_total = counters.assets.get();
                 }
             };
             out.with_label("service", &program.service, |out| {

@@ -8,6 +8,8 @@ use starling_bucket::{BucketSettings, FUNCTIONS_SUFFIX};
 use starling_proto::purge::{Catalog, kinds};
 
 pub const KIND: &str = kinds::FUNCTION.name;
+/// The `file` of a version that has assets and no script.
+pub const STATIC_FILE: &str = "(static site)";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Definition {
@@ -66,6 +68,14 @@ pub enum OnFailure {
     Pass,
 }
 
+/// What a name in `env` is, if not a text or a namespace.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Binding {
+    Json,
+    Assets,
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -90,14 +100,49 @@ impl Options {
     /// record.
     #[doc(hidden)]
     pub const SKIP_GUARDS: &str = "STARLING_SKIP_GUARDS";
+    /// Only a project sets this variable and the next.
+    #[doc(hidden)]
+    pub const ASSETS: &str = "STARLING_ASSETS";
+    pub(crate) const BINDINGS: &str = "STARLING_BINDINGS";
 
     pub(crate) fn skips_guards(&self) -> bool {
         self.variables.get(Self::SKIP_GUARDS).is_none_or(|value| value == "true")
     }
 
+    /// The id of the package with its assets.
+    pub fn assets(&self) -> Option<&str> {
+        self.variables.get(Self::ASSETS).map(String::as_str)
+    }
+
+    pub(crate) fn is_static(&self) -> bool {
+        self.file == STATIC_FILE
+    }
+
+    pub(crate) fn bindings(&self) -> BTreeMap<String, Binding> {
+        self.variables
+            .get(Self::BINDINGS)
+            .and_then(|json| serde_json::from_str(json).ok())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn set_bindings(&mut self, bindings: &BTreeMap<String, Binding>) {
+        match bindings.is_empty() {
+            true => self.variables.remove(Self::BINDINGS),
+            false => {
+                self.variables.insert(Self::BINDINGS.to_owned(), serde_json::json!(bindings).to_string())
+            }
+        };
+    }
+
+    /// The keys of its code and its assets in the bucket.
+    pub(crate) fn keys(&self, name: &str) -> Vec<String> {
+        self.assets().into_iter().chain([&*self.hash]).map(|id| code_key(name, id)).collect()
+    }
+
     /// Leaves the variables that its user has set.
     pub(crate) fn hide_default(&mut self) {
         self.variables.retain(|name, value| name != Self::SKIP_GUARDS || value == "true");
+        self.variables.remove(Self::BINDINGS);
     }
 }
 

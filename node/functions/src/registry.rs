@@ -31,7 +31,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    Language, Namespace, Options, Settings, Usage, Version,
+    Language, Namespace, Options, Settings, Usage, Version, assets,
     code::Files,
     metrics::Counters,
     outbound::Outbound,
@@ -81,6 +81,7 @@ pub struct Host {
     pub loads: Notify,
     pub workers: Counter,
     pub worker_failures: Counter,
+    pub assets: assets::Memory,
     values: Arc<Values>,
     outbound: OnceCell<Outbound>,
 }
@@ -144,8 +145,8 @@ impl Functions {
     pub fn new(parts: Parts, edge: Edge) -> Self {
         let follower = Follower::new(Reader::Functions);
         parts.records.register(&follower);
-        let (calls, loads, workers, worker_failures, values, outbound) = Default::default();
-        let host = Arc::new(Host { parts, calls, loads, workers, worker_failures, values, outbound });
+        let (calls, loads, workers, worker_failures, assets, values, outbound) = Default::default();
+        let host = Arc::new(Host { parts, calls, loads, workers, worker_failures, assets, values, outbound });
         let (table, programs, slots, counters, last_program, writing) = Default::default();
         let functions = Self(Arc::new(Inner {
             host,

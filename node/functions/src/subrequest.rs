@@ -39,6 +39,11 @@ impl Running {
                 let reply = self.use_store(&binding, (&method, &url), &fields, content).await;
                 return reply.map_err(|error| format!("KV {method} failed: {error}"));
             }
+            Target::Assets => {
+                let asset =
+                    self.program.parts.fetch_asset(&self.call, &self.request(&method, &url, &fields)?).await;
+                return asset.map(reply).map_err(|error| format!("the assets cannot be read: {error}"));
+            }
             Target::Network => return self.send(self.request(&method, &url, &fields)?, content).await,
             Target::Cached(caching) => {
                 return self.send_cached(&caching, self.request("GET", &url, &fields)?).await;
@@ -107,7 +112,7 @@ impl Running {
         if let Some(bytes) = request.body_bytes.filter(|bytes| *bytes > 0 || !request.method.is_safe()) {
             request.fields.set_number("content-length", bytes);
         }
-        let Response { status, mut fields, body } = if self.call.owns(&request.authority) {
+        let response = if self.call.owns(&request.authority) {
             client.fields.all("cdn-loop").for_each(|line| request.fields.add("cdn-loop", line));
             request.options.trailers = client.options.trailers;
             request.options.upgrade = client.options.upgrade.clone().filter(|_| upgrades);
@@ -125,8 +130,7 @@ impl Running {
                 .fetch(&self.call.service, (request, content.into_request()), permit)
                 .await?
         };
-        let content = Content::of_response(&mut fields, body);
-        Ok((status.as_u16(), fields, content))
+        Ok(reply(response))
     }
 
     async fn use_store(
@@ -181,6 +185,11 @@ impl Running {
             }
         }
     }
+}
+
+fn reply(Response { status, mut fields, body }: Response) -> Reply {
+    let content = Content::of_response(&mut fields, body);
+    (status.as_u16(), fields, content)
 }
 
 fn empty(status: u16) -> Reply {

@@ -147,6 +147,7 @@ fn fetch(calls: &mut Calls, given: &Arguments<'_>) -> Result<Option<Id>> {
             let lifetimes_s = (0..rows.len().min(LIFETIMES_MAX)).map(lifetime).collect::<Result<_>>()?;
             Target::Cached(Caching { key: text(1)?, tags: text(2)?, lifetimes_s })
         }
+        "assets" => Target::Assets,
         "store" => Target::Store(name()?),
         _ => Target::Network,
     };

@@ -8,7 +8,7 @@ use super::{
     Cli, ClusterCommand, Command,
     access_logs::Layout,
     client::IF_MATCH,
-    compare, dns,
+    compare, deploy, dns,
     import::{self, cloudflare},
     invites, records, restore, rules, settings,
 };
@@ -18,6 +18,9 @@ pub fn main() -> ExitCode {
     let matches = arguments();
     if let Some(("compare", options)) = matches.subcommand() {
         return super::finish(compare::run(parsed(options)));
+    }
+    if let Some(("deploy", options)) = matches.subcommand() {
+        return super::finish(deploy::run(parsed(options)));
     }
     if let Some(("dns", options)) = matches.subcommand() {
         return super::finish(dns::run(parsed(options)));
@@ -60,6 +63,7 @@ pub(super) fn command() -> clap::Command {
     Cli::command()
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
         .subcommand(compare::CompareOptions::command())
+        .subcommand(deploy::DeployOptions::command())
         .subcommand(dns::DnsOptions::command())
         .subcommand(records::RecordsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))

@@ -13,6 +13,7 @@ mod check;
 mod client;
 mod cluster;
 mod compare;
+mod deploy;
 mod dns;
 mod doctor;
 mod entry;

@@ -1,7 +1,7 @@
 //! `starling push`: releases a directory, and manages the releases of a bucket.
 
 pub(super) mod progress;
-mod scan;
+pub(super) mod scan;
 
 use std::{
     cell::Cell,
@@ -123,16 +123,35 @@ impl Remote {
     }
 
     async fn release(&self, dir: &Path, options: &PushOptions) -> Result<Value, ClientError> {
-        let (files, blocks) = scan::scan(dir, options.hidden)?;
-        let count = files.len();
+        let (files, blocks) = scan::scan(dir, options.hidden, &|_| false)?;
+        if files.is_empty() {
+            let why = format!("{} has no files: a release of it would empty the site", dir.display());
+            return Err(BucketError::Invalid(why).into());
+        }
         let message = subject(options.message.as_deref().unwrap_or_default());
         let manifest = json!(Manifest { files, message, dry_run: options.dry_run });
-        let (mut uploaded_bytes, mut may_be_released) = (0, false);
+        let mut may_be_released = false;
+        let commit = async || {
+            let released = self.client.post(&format!("{}/releases", self.base), &manifest, TIMEOUT).await;
+            released.inspect_err(|error| may_be_released |= error.is_outcome_unknown() && !options.dry_run)
+        };
+        let answer = self.publish(&blocks, (!options.dry_run).then_some(options.concurrency), commit).await;
+        answer.map_err(|error| if may_be_released { unknown(&error) } else { error })
+    }
+
+    /// Uploads the blocks that the mesh lacks, and commits what names them. Without a concurrency it only counts their bytes.
+    pub async fn publish(
+        &self,
+        blocks: &Blocks,
+        concurrency: Option<u8>,
+        mut commit: impl AsyncFnMut() -> Result<Value, ClientError>,
+    ) -> Result<Value, ClientError> {
+        let mut uploaded_bytes = 0;
         // Each step is idempotent, and an attempt sends only what the ones before it did not.
         let (failures, mut left_bytes) = (Cell::new(0), u64::MAX);
         let answer = retrying(&failures, async || {
             let Missing { missing, renew_ms, no_room } = self.missing(blocks.ids()).await?;
-            if let Some(why) = no_room.filter(|_| !options.dry_run) {
+            if let Some(why) = no_room.filter(|_| concurrency.is_some()) {
                 return Err(BucketError::Full(why).into());
             }
             let bytes: u64 = missing.iter().map(BlockId::bytes).sum();
@@ -142,21 +161,19 @@ impl Remote {
                 failures.set(0);
             }
             uploaded_bytes = bytes.max(uploaded_bytes);
-            if !options.dry_run && !missing.is_empty() {
+            if let Some(concurrency) = concurrency
+                && !missing.is_empty()
+            {
                 tokio::select! {
-                    sent = self.upload(&blocks, missing, options.concurrency.into()) => sent?,
+                    sent = self.upload(blocks, missing, concurrency.into()) => sent?,
                     () = self.renew(blocks.ids(), Duration::from_millis(renew_ms)) => {}
                 }
             }
-            let released = self.client.post(&format!("{}/releases", self.base), &manifest, TIMEOUT).await;
-            released.inspect_err(|error| may_be_released |= error.is_outcome_unknown() && !options.dry_run)
+            commit().await
         });
-        let mut answer = answer.await.map_err(|error| match may_be_released {
-            true => unknown(&error),
-            false => error,
-        })?;
+        let mut answer = answer.await?;
         if let Some(fields) = answer.as_object_mut() {
-            fields.insert("files".to_owned(), count.into());
+            fields.insert("files".to_owned(), blocks.files.into());
             fields.insert("upload_bytes".to_owned(), uploaded_bytes.into());
         }
         Ok(answer)

@@ -117,6 +117,8 @@ pub enum Target {
     Store(String),
     /// The network, behind a cache of the node.
     Cached(Caching),
+    /// The static files of its version.
+    Assets,
 }
 
 /// The options `cf` of a fetch.

@@ -112,3 +112,49 @@ async fn a_tag_of_the_origin_purges_the_copies_that_a_function_has_stored_at_any
         None
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_page_refers_to_a_missing_asset_while_a_project_is_deployed_and_rolled_back() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("origin")).await;
+    let builder = Mesh::builder().patient().pop("eu", "lon", 2).node("nyc-1", "us", "nyc");
+    let mesh = builder.origin(origin.url()).start().await;
+    mesh.converged().await;
+    let (nodes, is_done) = (Vec::from_iter(mesh.running()), AtomicBool::new(false));
+    let run = async |node: &Node, arguments: &[&str]| {
+        let output = starling(&[arguments, &["--admin", &node.admin_url()]].concat()).await;
+        assert_eq!(output.code, Some(0), "{output:?}");
+    };
+    let deploy = async |version: usize| {
+        let (dir, asset) = (tempfile::tempdir().unwrap(), format!("/app-{version}.js"));
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write("wrangler.toml", "main = 'main.js'\nassets.directory = '.'");
+        write(
+            "main.js",
+            &format!(
+                "export default {{ fetch: (r) => new Response(r.url.endsWith('/a') ? '{asset}' : 'none') }};"
+            ),
+        );
+        write(&asset[1..], &asset);
+        run(nodes[version % 3], &["deploy", dir.path().to_str().unwrap()]).await;
+    };
+    deploy(0).await;
+    let deployments = async {
+        for version in 1..=if std::env::var_os("STARLING_LONG").is_some() { 100 } else { 15 } {
+            deploy(version).await;
+            assert_eq!(get(nodes[0]).await, format!("/app-{version}.js"));
+            if version % 5 == 0 {
+                run(nodes[1], &["functions", "rollback", "main"]).await;
+                assert_eq!(get(nodes[2]).await, format!("/app-{}.js", version - 1));
+            }
+        }
+        is_done.store(true, Relaxed);
+    };
+    let load = futures_util::future::join_all((0..6).map(async |visitor| {
+        while !is_done.load(Relaxed) {
+            let (asset, other) = (get(nodes[visitor % 3]).await, nodes[(visitor + 1 + visitor / 3) % 3]);
+            assert_eq!(other.send(Request::get(&asset).host(HOST)).await.text(), asset);
+        }
+    }));
+    tokio::join!(deployments, load);
+    assert_eq!(nodes[0].send(Request::get("/app-0.js").host(HOST)).await.text(), "none");
+}

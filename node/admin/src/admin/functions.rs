@@ -17,7 +17,7 @@ use starling_base::{
     tokens::Scope::{Admin, Read},
 };
 use starling_functions::{
-    Deployment, Edit, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Status,
+    Deployment, Edit, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Project, Status,
     VALUE_BYTES_MAX,
 };
 use starling_proto::{
@@ -38,7 +38,7 @@ use super::{
         Route, route,
     },
     routes::COMMIT_ERRORS,
-    rules::demand_current_release,
+    rules::{demand_current_release, demand_level},
 };
 use crate::analytics::Missing;
 
@@ -120,6 +120,15 @@ pub(super) fn routes() -> Vec<Route> {
             .accepts(JSON, schema::<Deployment>)
             .statuses(BODY_ERRORS)
             .status(409, "A node runs a release without functions.")
+            .with(changes),
+        route(Method::PUT, "/v1/functions/{service}/{name}/project", Global(&[Admin]), put_project)
+            .named(
+                "deployProject",
+                "Run the code, bindings and assets of a project as one version of a function",
+            )
+            .accepts(JSON, schema::<Project>)
+            .statuses(BODY_ERRORS)
+            .status(409, "Blocks of the assets are not uploaded, or a node runs a release without projects.")
             .with(changes),
         route(Method::POST, "/v1/functions/{service}/{name}/rollback", Global(&[Admin]), roll_back)
             .named("rollBackFunction", "Run an earlier version of a function")
@@ -217,6 +226,19 @@ async fn put(
     demand_current_release(&api.state, "run functions").await?;
     let warnings = review::function(&api.state, &name, deployment.when.as_deref())?;
     let Json(result) = settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await?;
+    Ok(Json(Reviewed { result, warnings }))
+}
+
+async fn put_project(
+    State(api): State<Api>,
+    Path(function): Path<(String, String)>,
+    condition: IfMatch,
+    request: Request,
+) -> Answer<Json<Reviewed<FunctionChange>>> {
+    let project: Box<Project> = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
+    demand_level(&api.state, 2, "run projects").await?;
+    let warnings = review::function(&api.state, &function.1, project.function.when.as_deref())?;
+    let Json(result) = settle(&api, function, Edit::DeployProject(project), condition).await?;
     Ok(Json(Reviewed { result, warnings }))
 }
 

@@ -226,7 +226,7 @@ pub(super) async fn demand_current_release(state: &AdminState, ability: &str) ->
     demand_level(state, 1, ability).await
 }
 
-async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
+pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
     let Some(lists) = &state.lists else { return Ok(()) };
     let view = (state.view)();
     // A node that has just joined is not in the roster yet.

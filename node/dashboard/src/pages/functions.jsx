@@ -6,6 +6,8 @@ import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
 
 const currentOf = ({ version, versions }) => versions.find(({ number }) => number === version);
 const nameOf = ({ service, name }) => `${service}/${name}`;
+const summaryOf = ({ file, variables, created_at }) =>
+  `${file}${'STARLING_ASSETS' in variables ? ' with assets' : ''}, ${moment(created_at)}`;
 
 const USAGE_COLUMNS = [
   { title: 'Calls', kind: 'number', cell: ({ usage }) => count(usage.calls) },
@@ -33,7 +35,7 @@ export function Functions({ mesh }) {
   if (!report.data) return <Failure error={report.error} />;
   const { functions, missing } = report.data;
   if (functions.length === 0)
-    return <p class="empty">There is no function. The command starling functions set makes one.</p>;
+    return <p class="empty">There is no function. The command starling deploy makes one from a project.</p>;
   const columns = [
     { title: 'Function', cell: nameOf },
     { title: 'Version', cell: (row) => <Version {...currentOf(row)} /> },
@@ -73,10 +75,10 @@ export function Functions({ mesh }) {
 const Errors = ({ errors }) =>
   errors.length === 0 ? '0' : errors.map(([cause, number]) => <Badge tone="bad" text={`${count(number)} ${cause}`} />);
 
-const Version = ({ number, file, created_at }) => (
+const Version = (version) => (
   <>
-    {number}
-    <small>{created_at && `${file}, ${moment(created_at)}`}</small>
+    {version.number}
+    <small>{version.created_at && summaryOf(version)}</small>
   </>
 );
 
@@ -87,8 +89,8 @@ function RollBack({ row, onDone, onClose }) {
   return (
     <Dialog title={`Roll back ${nameOf(row)}`} action="Run on all nodes" onSubmit={submit} onClose={onClose}>
       <Field label="Version" name="version" as="select">
-        {others.map(({ number, file, created_at }) => (
-          <option value={number}>{`${number}: ${file}, ${moment(created_at)}`}</option>
+        {others.map((version) => (
+          <option value={version.number}>{`${version.number}: ${summaryOf(version)}`}</option>
         ))}
       </Field>
     </Dialog>

@@ -80,7 +80,10 @@ function dispatchFetch(call, request) {
 const operations = {
   /** Returns whether the source is a module. Other scripts find their variables as globals. */
   prepare(source, variables, stores) {
-    for (const [name, value] of variables) env[name] = value;
+    const { STARLING_ASSETS, STARLING_BINDINGS = '{}', ...texts } = Object.fromEntries(variables);
+    Object.assign(env, texts);
+    for (const [name, kind] of Object.entries(JSON.parse(STARLING_BINDINGS)))
+      env[name] = kind === 'assets' ? { fetch: fetchFrom.bind(null, ['assets']) } : JSON.parse(env[name]);
     for (const name of stores) env[name] = new KvNamespace(name);
     if (source.includes('RegExp.$')) rememberMatches();
     try {

@@ -1,7 +1,8 @@
-//! `starling functions dev`: a node of its own with one function, which follows its file.
+//! `starling functions dev`: a node of its own with one function, which follows its files.
 
 use std::{
     fs::{self, DirBuilder},
+    hash::{DefaultHasher, Hash, Hasher},
     io,
     net::{SocketAddr, TcpListener},
     os::unix::fs::DirBuilderExt,
@@ -18,23 +19,30 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     time::sleep,
 };
+use walkdir::{DirEntry, WalkDir};
 
 use super::{CHANGE_TIMEOUT, Settings, deployment};
 use crate::{
     cli::{
         ClientOptions, DONE, FAILED,
         client::{Client, ClientError},
+        deploy::{Built, is_project},
         logs,
+        push::scan::read_optional,
     },
     output::{complain, print_line},
 };
 
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug)]
 pub struct DevOptions {
-    /// A script, or a WebAssembly component for wasi:http
+    /// A project's directory or Wrangler file, a script, or a WebAssembly component for wasi:http
+    #[arg(default_value = ".")]
     pub file: PathBuf,
+    /// Use this environment of the Wrangler file
+    #[arg(long, value_name = "NAME", env = "CLOUDFLARE_ENV")]
+    pub env: Option<String>,
     /// Serve it at this address
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8787")]
     pub listen: SocketAddr,
@@ -45,8 +53,15 @@ pub struct DevOptions {
     pub settings: Settings,
 }
 
-/// The node's directory, with the cache and the key-value data.
-struct Scratch(PathBuf);
+/// A temporary directory that only this user can read.
+pub struct Scratch(pub PathBuf);
+
+impl Scratch {
+    pub fn create() -> io::Result<Self> {
+        let dir = std::env::temp_dir().join(format!("starling-{:016x}", rand::random::<u64>()));
+        DirBuilder::new().mode(0o700).create(&dir).map(|()| Self(dir))
+    }
+}
 
 impl Drop for Scratch {
     fn drop(&mut self) {
@@ -57,14 +72,15 @@ impl Drop for Scratch {
 
 pub(super) async fn run(options: DevOptions) -> Result<u8, ClientError> {
     let settings = options.settings.to_json()?;
-    deployment(Value::Null, Some(&options.file))?;
+    if options.build()?.is_none() {
+        deployment(Value::Null, Some(&options.file))?;
+    }
     let listen = |kind| signal(kind).map_err(ClientError::Runtime);
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-    let scratch = Scratch(std::env::temp_dir().join(format!("starling-dev-{:016x}", rand::random::<u64>())));
+    let scratch = Scratch::create().map_err(ClientError::Runtime)?;
     let (mut node, admin) = start(&options, &scratch.0).map_err(ClientError::Runtime)?;
     let admin = format!("http://{admin}");
-    let client =
-        Client::new(&ClientOptions { admin: Some(admin.clone()), token: None, ca_file: None, json: false })?;
+    let client = connect(&admin)?;
     let code = tokio::select! {
         () = follow(&client, &options, &settings, &admin) => FAILED,
         // The node has said why it ended.
@@ -90,7 +106,6 @@ fn start(options: &DevOptions, dir: &Path) -> io::Result<(Child, SocketAddr)> {
         Some(origin) => drop(command.args(["--origin", origin])),
         None => config["services"] = json!([{ "name": "default", "hosts": ["*"], "bucket": {} }]),
     }
-    DirBuilder::new().mode(0o700).create(dir)?;
     fs::write(dir.join("node.toml"), toml::to_string(&config).map_err(io::Error::other)?)?;
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"STARLING_"))
     {
@@ -107,27 +122,102 @@ async fn follow(client: &Client, options: &DevOptions, settings: &Value, admin: 
         sleep(CHECK_EVERY).await;
     }
     print_line(format_args!("serving on http://{}, with the dashboard at {admin}", options.listen));
-    let (file, mut known) = (&options.file, None);
+    let mut known = None;
     loop {
-        let state = fs::metadata(file).ok().map(|metadata| (metadata.modified().ok(), metadata.len()));
         // An editor may remove the file for a moment.
-        if state.is_some() && std::mem::replace(&mut known, state) != state {
-            let set = async {
-                client
-                    .put(
-                        "/v1/functions/default/dev",
-                        deployment(settings.clone(), Some(file))?,
-                        CHANGE_TIMEOUT,
-                    )
-                    .await
+        if options.file.exists() && known != Some(fingerprint(options.watched())) {
+            let built = options.build();
+            // What the build has written is no change.
+            known = Some(fingerprint(options.watched()));
+            let load = async {
+                match built? {
+                    Some(built) => {
+                        built
+                            .deploy(
+                                connect(admin)?,
+                                ("default", "dev"),
+                                with_secrets(settings, options.watched())?,
+                            )
+                            .await
+                    }
+                    None => {
+                        client
+                            .put(
+                                "/v1/functions/default/dev",
+                                deployment(settings.clone(), Some(&options.file))?,
+                                CHANGE_TIMEOUT,
+                            )
+                            .await
+                    }
+                }
             };
-            match set.await {
-                Ok(_) => print_line(format_args!("loaded {}", file.display())),
+            match load.await {
+                Ok(_) => print_line(format_args!("loaded {}", options.file.display())),
                 Err(error) => complain(format_args!("starling: {error}")),
             }
         }
         sleep(CHECK_EVERY).await;
     }
+}
+
+impl DevOptions {
+    fn build(&self) -> Result<Option<Built>, ClientError> {
+        is_project(&self.file).then(|| Built::new(&self.file, self.env.as_deref())).transpose()
+    }
+
+    /// The script, or the directory of the project.
+    fn watched(&self) -> PathBuf {
+        if is_project(&self.file) && !self.file.is_dir() {
+            self.file.with_file_name(".")
+        } else {
+            self.file.clone()
+        }
+    }
+}
+
+fn connect(admin: &str) -> Result<Client, ClientError> {
+    Client::new(&ClientOptions { admin: Some(admin.to_owned()), token: None, ca_file: None, json: false })
+}
+
+/// Changes when a file at or below a path does. A log may hold the output of this command.
+fn fingerprint(path: PathBuf) -> u64 {
+    let is_source = |entry: &DirEntry| {
+        !["node_modules", ".git", ".log", ".out"]
+            .iter()
+            .any(|end| entry.file_name().as_encoded_bytes().ends_with(end.as_bytes()))
+    };
+    let mut hasher = DefaultHasher::new();
+    for entry in WalkDir::new(path).into_iter().filter_entry(is_source).flatten() {
+        let file = fs::metadata(entry.path()).ok().filter(fs::Metadata::is_file);
+        file.map(|file| (entry.path(), file.modified().ok(), file.len())).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+/// Adds the lines `NAME=VALUE` of a project's `.dev.vars`.
+fn with_secrets(settings: &Value, dir: PathBuf) -> Result<Value, ClientError> {
+    let (mut settings, text) = (settings.clone(), read_optional(&dir.join(".dev.vars"))?);
+    for (number, line) in
+        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    {
+        let secret =
+            line.split_once('=').and_then(|(name, value)| Some((name.trim(), unquoted(value.trim())?)));
+        let (name, value) = secret.ok_or_else(|| {
+            ClientError::Argument(format!(".dev.vars, line {number}: write NAME=VALUE on one line"))
+        })?;
+        if settings["secrets"].get(name).is_none() {
+            settings["secrets"][name] = value.into();
+        }
+    }
+    Ok(settings)
+}
+
+fn unquoted(value: &str) -> Option<String> {
+    Some(match value.split_at_checked(1) {
+        Some(("\"", rest)) => rest.rsplit_once('"')?.0.replace("\\n", "\n"),
+        Some(("'", rest)) => rest.rsplit_once('\'')?.0.to_owned(),
+        _ => value.split('#').next()?.trim_end().to_owned(),
+    })
 }
 
 async fn print_requests(output: Option<ChildStdout>) {

@@ -13,6 +13,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
+pub(super) use self::dev::Scratch;
 use super::{
     ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
     client::{Body, Client, ClientError, escape, read_file},
@@ -24,7 +25,8 @@ use crate::{
 };
 
 /// The node may take minutes to compile a large component.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(400);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(400);
+pub(super) const CACHE: &str = "STARLING_CACHE";
 const WASM_MAGIC: &[u8] = b"\0asm";
 
 #[derive(Args, Debug)]
@@ -61,7 +63,7 @@ pub enum FunctionsCommand {
     },
     /// Delete a function with its versions and secrets
     Delete(Named),
-    /// Run a function on this machine, and reload it when its file changes
+    /// Run a function or a project on this machine, and reload it when its files change
     Dev(Box<dev::DevOptions>),
     /// Read or change the key-value data of a service's functions
     Kv {
@@ -128,6 +130,9 @@ pub struct Settings {
     /// Let its requests pass the passwords, signatures and bypasses of other URLs than the visitor's [at first: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub skip_guards: Option<bool>,
+    /// Put the cache in front of it, for the responses that say they are public [at first: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub cache: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -170,8 +175,13 @@ pub(super) async fn run(options: FunctionsOptions) -> Result<u8, ClientError> {
             (client.delete(&path, CHANGE_TIMEOUT).await?, function)
         }
     };
-    show::print(&answer, function.service.client.json, show::function_change);
-    Ok(if answer["missing"].as_array().is_some_and(Vec::is_empty) { DONE } else { TIMED_OUT })
+    Ok(report_change(&answer, function.service.client.json))
+}
+
+/// Returns the exit code.
+pub(super) fn report_change(answer: &Value, json: bool) -> u8 {
+    show::print(answer, json, show::function_change);
+    if answer["missing"].as_array().is_some_and(Vec::is_empty) { DONE } else { TIMED_OUT }
 }
 
 async fn show_one(Named { name, service }: &Named) -> Result<u8, ClientError> {
@@ -189,6 +199,12 @@ async fn show_one(Named { name, service }: &Named) -> Result<u8, ClientError> {
 /// Adds the code in a file to the settings.
 fn deployment(mut settings: Value, file: Option<&Path>) -> Result<Body, ClientError> {
     if let Some(file) = file {
+        if super::deploy::is_project(file) {
+            return Err(ClientError::Argument(format!(
+                "{0} is no script: run `starling deploy {0}`",
+                file.display()
+            )));
+        }
         match std::fs::read(file).ok().filter(|code| code.starts_with(WASM_MAGIC)) {
             Some(code) => settings["wasm"] = BASE64_STANDARD.encode(code).into(),
             None => settings["script"] = read_file(file)?.into(),
@@ -200,7 +216,7 @@ fn deployment(mut settings: Value, file: Option<&Path>) -> Result<Body, ClientEr
 }
 
 impl Settings {
-    fn to_json(&self) -> Result<Value, ClientError> {
+    pub(super) fn to_json(&self) -> Result<Value, ClientError> {
         let unset = || self.unset.iter().map(|name| (name.clone(), None)).collect::<BTreeMap<_, _>>();
         let (mut variables, mut secrets, mut kv) = (unset(), unset(), unset());
         variables.extend(self.variables.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
@@ -208,6 +224,7 @@ impl Settings {
             self.skip_guards
                 .map(|skips| (crate::functions::Options::SKIP_GUARDS.to_owned(), Some(skips.to_string()))),
         );
+        variables.extend(self.cache.map(|caches| (CACHE.to_owned(), Some(caches.to_string()))));
         for binding in &self.kv {
             let (name, namespace) = binding.split_once('=').unwrap_or((binding, binding));
             kv.insert(name.to_owned(), Some(namespace.to_owned()));
@@ -246,7 +263,7 @@ impl Named {
 }
 
 impl OfService {
-    async fn locate(&self) -> Result<(Client, String), ClientError> {
+    pub(super) async fn locate(&self) -> Result<(Client, String), ClientError> {
         let client = Client::new(&self.client)?;
         if let Some(service) = &self.service {
             return Ok((client, service.clone()));

@@ -10,29 +10,35 @@ use std::{
 };
 
 use bytes::Bytes;
+use starling_functions::IgnoredFiles;
 use walkdir::{DirEntry, WalkDir};
 
 use super::progress::Progress;
 use crate::{
     bucket::{
-        BLOCK_BYTES, BlockId, BucketError, ManifestFile, RELEASE_FILES_MAX, check_file_length, check_key,
-        check_rules,
+        BLOCK_BYTES, BlockId, BucketError, ManifestFile, RELEASE_FILES_MAX, RULE_FILES, check_file_length,
+        check_key, check_rules,
     },
-    cli::client::ClientError,
+    cli::client::{ClientError, read_file},
     output::complain,
 };
 
 /// The distinct blocks of a directory.
 #[derive(Default)]
-pub(super) struct Blocks {
+pub(in crate::cli) struct Blocks {
+    pub files: usize,
     /// In the order of their files, so that an upload reads the disk in sequence.
     ids: Vec<BlockId>,
     places: HashMap<BlockId, (Rc<Path>, u64)>,
 }
 
-/// Hashes all files under `dir`.
-pub(super) fn scan(dir: &Path, hidden: bool) -> Result<(Vec<ManifestFile>, Blocks), ClientError> {
-    let found = walk(dir, hidden)?;
+/// Hashes the files under `dir`, without server code, ignored files and private paths.
+pub(in crate::cli) fn scan(
+    dir: &Path,
+    hidden: bool,
+    is_private: &dyn Fn(&str) -> bool,
+) -> Result<(Vec<ManifestFile>, Blocks), ClientError> {
+    let found = walk(dir, hidden, is_private)?;
     let mut progress = Progress::new("hashing", found.iter().map(|(.., length)| length).sum());
     let (mut files, mut all, mut buffer) = (Vec::new(), Blocks::default(), Vec::with_capacity(BLOCK_BYTES));
     for (key, path, _) in found {
@@ -51,7 +57,13 @@ pub(super) fn scan(dir: &Path, hidden: bool) -> Result<(Vec<ManifestFile>, Block
         }
         files.push(ManifestFile { path: key, blocks });
     }
+    all.files = files.len();
     Ok((files, all))
+}
+
+/// A missing file counts as empty.
+pub(in crate::cli) fn read_optional(file: &Path) -> Result<String, ClientError> {
+    if file.symlink_metadata().is_ok() { read_file(file) } else { Ok(String::new()) }
 }
 
 impl Blocks {
@@ -74,14 +86,36 @@ impl Blocks {
 }
 
 /// The key, the path and the length of each file.
-fn walk(dir: &Path, hidden: bool) -> Result<Vec<(String, PathBuf, u64)>, ClientError> {
+fn walk(
+    dir: &Path,
+    hidden: bool,
+    is_private: &dyn Fn(&str) -> bool,
+) -> Result<Vec<(String, PathBuf, u64)>, ClientError> {
     fs::read_dir(dir).map_err(unreadable(dir))?;
     let is_hidden = |path: &Path| {
         let name = path.file_name().unwrap_or_default();
         !hidden && name.as_encoded_bytes().starts_with(b".") && name != ".well-known"
     };
+    let ignored = IgnoredFiles::parse(&read_optional(&dir.join(IgnoredFiles::FILE))?).map_err(invalid)?;
+    let is_ignored = |path: &Path, is_dir| {
+        let key = &*path.strip_prefix(dir).unwrap_or(path).to_string_lossy();
+        // Frameworks list the rule files, which are never served and still apply.
+        key == IgnoredFiles::FILE
+            || is_private(key)
+            || (ignored.contains(key, is_dir) && !RULE_FILES.contains(&key))
+    };
     let mut skipped = Vec::new();
     let is_wanted = |entry: &DirEntry| {
+        if is_ignored(entry.path(), entry.file_type().is_dir()) {
+            return false;
+        }
+        if is_server_code(entry.path()) {
+            complain(format_args!(
+                "starling: note: {} is server code, and is not served",
+                entry.path().display()
+            ));
+            return false;
+        }
         let is_skipped = is_hidden(entry.path());
         skipped.extend(is_skipped.then(|| entry.path().to_owned()));
         !is_skipped
@@ -98,7 +132,9 @@ fn walk(dir: &Path, hidden: bool) -> Result<Vec<(String, PathBuf, u64)>, ClientE
             Ok(entry) if entry.file_type().is_dir() => continue,
             Ok(entry) => entry.into_path(),
             // The lock files of editors are links to nothing.
-            Err(error) if error.path().is_some_and(is_hidden) => continue,
+            Err(error) if error.path().is_some_and(|path| is_hidden(path) || is_ignored(path, false)) => {
+                continue;
+            }
             Err(error) => return Err(invalid(error.to_string())),
         };
         let metadata = fs::metadata(&path).map_err(unreadable(&path))?;
@@ -123,10 +159,14 @@ fn walk(dir: &Path, hidden: bool) -> Result<Vec<(String, PathBuf, u64)>, ClientE
             "starling: note: hidden names are left out ({count}, such as {first}); see --hidden"
         ));
     }
-    if files.is_empty() {
-        return Err(invalid(format!("{} has no files: a release of it would empty the site", dir.display())));
-    }
     Ok(files)
+}
+
+/// Where builds for Cloudflare put the script.
+fn is_server_code(path: &Path) -> bool {
+    path.ends_with("_worker.js")
+        || path.ends_with("_worker.js.map")
+        || (path.ends_with("server") && path.join("wrangler.json").exists())
 }
 
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> ClientError {

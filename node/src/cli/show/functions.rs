@@ -1,7 +1,7 @@
 //! Functions, their versions and their changes.
 
 use serde_json::Value;
-use starling_functions::{Status, Usage};
+use starling_functions::{Options, Status, Usage};
 
 use super::{
     read, size,
@@ -19,7 +19,8 @@ use crate::{
 pub fn functions(answer: &Value) -> String {
     read(answer, |FunctionsReport { functions, missing }| {
         if functions.is_empty() {
-            return "there is no function: `starling functions set NAME FILE` makes one".to_owned();
+            return "there is no function: `starling deploy` or `starling functions set NAME FILE` makes one"
+                .to_owned();
         }
         let row = |function: &Status| {
             let current = function.versions.iter().find(|version| version.number == function.version);
@@ -63,7 +64,14 @@ pub fn function(answer: &Value) -> String {
         for version in function.versions.iter().rev() {
             let (options, is_current) = (&version.options, version.number == function.version);
             let number = format!("{}{}", if is_current { "* " } else { "" }, version.number);
-            versions.push([number, version.created_at.clone(), options.file.clone(), size(options.bytes)]);
+            let assets = format!("{:.12}", options.assets().unwrap_or_default());
+            versions.push([
+                number,
+                version.created_at.clone(),
+                options.file.clone(),
+                size(options.bytes),
+                assets,
+            ]);
             if is_current {
                 let (memory, on_failure) =
                     (size(options.memory_bytes), serde_json::json!(options.on_failure));
@@ -77,7 +85,11 @@ pub fn function(answer: &Value) -> String {
                     options.cpu_ms, options.subrequests, options.timeout_ms
                 );
                 text.extend(
-                    options.variables.iter().map(|(name, value)| format!("variable {name} = {value:?}\n")),
+                    options
+                        .variables
+                        .iter()
+                        .filter(|(name, _)| *name != Options::ASSETS)
+                        .map(|(name, value)| format!("variable {name} = {value:?}\n")),
                 );
                 text.extend(function.secrets.iter().map(|name| format!("secret {name}\n")));
                 text.extend(
@@ -99,7 +111,10 @@ pub fn function(answer: &Value) -> String {
             Right("WORKER"),
             Left("PROBLEM"),
         ];
-        let versions = table([Right("VERSION"), Left("CREATED"), Left("FILE"), Right("SIZE")], &versions);
+        let versions = table(
+            [Right("VERSION"), Left("CREATED"), Left("FILE"), Right("SIZE"), Left("ASSETS")],
+            &versions,
+        );
         [text, versions, table(columns, &nodes.collect::<Vec<_>>())].join("\n")
     })
 }

@@ -3,6 +3,7 @@
 mod commands;
 mod examples;
 mod limits;
+mod projects;
 mod requests;
 mod storage;
 mod wasm;

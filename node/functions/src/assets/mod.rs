@@ -1,0 +1,237 @@
+//! The static files of a project, which the node serves as Cloudflare Workers does: before the script, or for its binding.
+
+mod ignored;
+mod memory;
+mod rules;
+mod settings;
+mod site;
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use starling_bucket::{Bucket, BucketError, File, SiteResponse, is_asset};
+use starling_edge::{
+    function::{Call, OFFERED, is_compressible},
+    types::{ClientBody, Request, Response},
+};
+use starling_proto::{
+    Authority, FieldList,
+    cache::encoding::{self, Coding},
+};
+
+pub use self::{ignored::IgnoredFiles, memory::Memory, settings::AssetSettings};
+use self::{
+    memory::{KEPT_BYTES_MAX, body_stream},
+    site::{Found, Site, decode, encode},
+};
+use crate::program::ProgramParts;
+
+const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
+
+/// One request for an asset.
+struct Lookup<'a> {
+    program: &'a ProgramParts,
+    call: &'a Arc<Call>,
+    request: &'a Request,
+    path: &'a str,
+    /// With its `?`.
+    query: &'a str,
+    bucket: Bucket,
+    site: Arc<Site>,
+    is_for_script: bool,
+}
+
+impl ProgramParts {
+    /// The response to a visitor, unless the request is for the script.
+    pub async fn serve_asset(&self, call: &Arc<Call>) -> Result<Option<Response>, BucketError> {
+        let lookup = Lookup::new(self, call, &call.request, false).await?;
+        let Site { rules, settings, .. } = &*lookup.site;
+        match if self.options.is_static() { Some(false) } else { rules.script_goes_first(lookup.path) } {
+            Some(true) => Ok(None),
+            Some(false) => lookup.respond().await.map(Some),
+            None => {
+                let navigates = call.request.fields.get("sec-fetch-mode") == Some(b"navigate");
+                lookup.find(rules.has_routes() || (navigates && settings.navigation_prefers_assets)).await
+            }
+        }
+    }
+
+    /// `env.ASSETS.fetch`.
+    pub async fn fetch_asset(&self, call: &Arc<Call>, request: &Request) -> Result<Response, BucketError> {
+        if request.target != call.request.target
+            && let Some(refusal) = call.refusal(request.target.clone(), false).await
+        {
+            return Ok(refusal);
+        }
+        Lookup::new(self, call, request, true).await?.respond().await
+    }
+}
+
+impl<'a> Lookup<'a> {
+    async fn new(
+        program: &'a ProgramParts,
+        call: &'a Arc<Call>,
+        request: &'a Request,
+        is_for_script: bool,
+    ) -> Result<Self, BucketError> {
+        let (bucket, id) =
+            (program.host.bucket(&program.service), program.options.assets().unwrap_or_default());
+        let site = program.host.assets.site(&bucket, id.parse()?).await?;
+        let (path, query) = split_before(&request.target, &['?']);
+        Ok(Self { program, call, request, path, query, bucket, site, is_for_script })
+    }
+
+    async fn respond(&self) -> Result<Response, BucketError> {
+        Ok(self.find(true).await?.unwrap_or_else(|| self.empty(StatusCode::NOT_FOUND)))
+    }
+
+    async fn find(&self, takes_stand_in: bool) -> Result<Option<Response>, BucketError> {
+        let rule = self.site.rules.redirect(self.path);
+        let written = match &rule {
+            Some((StatusCode::OK, target)) => split_before(target, &['?', '#']).0,
+            Some((status, target)) => return Ok(Some(self.redirect(*status, target))),
+            None => self.path,
+        };
+        let path = decode(written);
+        let mut found = self.site.page(&path).await?;
+        if found.is_none() {
+            found = self.in_other_version(&path).await;
+        }
+        let is_missing = found.is_none();
+        if is_missing && takes_stand_in {
+            found = self.site.stand_in(&path).await?;
+        }
+        Ok(Some(match found {
+            None if rule.is_none() => return Ok(None),
+            None => self.empty(StatusCode::NOT_FOUND),
+            Some(_) if !matches!(self.request.method, Method::GET | Method::HEAD) => {
+                self.empty(StatusCode::METHOD_NOT_ALLOWED)
+            }
+            Some(Found::Elsewhere(address)) => {
+                self.redirect(StatusCode::TEMPORARY_REDIRECT, &encode(&address))
+            }
+            // A file has one spelling, so that no other evades `run_worker_first`.
+            Some(_) if encode(&path) != written => {
+                self.redirect(StatusCode::TEMPORARY_REDIRECT, &encode(&path))
+            }
+            Some(Found::File(status, name, file)) => {
+                for alias in [written.to_owned(), encode(&name)] {
+                    if status == StatusCode::OK
+                        && alias != self.path
+                        && let Some(refusal) = self.call.refusal(alias + self.query, true).await
+                    {
+                        return Ok(Some(refusal));
+                    }
+                }
+                self.file(status, &name, &file, is_missing).await?
+            }
+        }))
+    }
+
+    /// A page may come from a version that this node has left, or that it has not reached yet.
+    async fn in_other_version(&self, path: &str) -> Option<Found> {
+        if !is_versioned(path) || self.site.rules.ignored.contains(path, false) {
+            return None;
+        }
+        let ProgramParts { host, service, name, .. } = self.program;
+        // The damage of another version must not fail this one.
+        for id in host.packages(service, name).await.ok()? {
+            if let Ok(other) = host.assets.site(&self.bucket, id).await
+                && (self.is_for_script || other.rules.script_goes_first(self.path) != Some(true))
+                && let Ok(Some(file)) = other.file(path).await
+            {
+                return Some(Found::File(StatusCode::OK, path.to_owned(), file));
+            }
+        }
+        None
+    }
+
+    async fn file(
+        &self,
+        wanted: StatusCode,
+        name: &str,
+        file: &File,
+        is_stand_in: bool,
+    ) -> Result<Response, BucketError> {
+        let (Request { method, fields: sent, .. }, bytes) = (self.request, file.content.bytes);
+        let asked = if wanted == StatusCode::OK { sent.to_map() } else { HeaderMap::new() };
+        let is_kept = method == Method::GET && bytes <= KEPT_BYTES_MAX && !asked.contains_key(header::RANGE);
+        let method = if is_kept { Method::HEAD } else { method.clone() };
+        let SiteResponse { status, mut headers, body } =
+            self.bucket.respond(name, file, &method, &asked).await?;
+        headers.insert(header::CACHE_CONTROL, REVALIDATE);
+        headers.extend(media_type(name).map(|kind| (header::CONTENT_TYPE, HeaderValue::from_static(kind))));
+        let length =
+            headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let status = if status == StatusCode::OK { wanted } else { status };
+        let mut fields = self.head(status, headers, is_stand_in);
+        let body = if is_kept && status == wanted {
+            let mut coding = Coding::Identity;
+            if is_compressible(&self.call.service, status.as_u16(), &fields, Some(bytes)) {
+                coding = encoding::negotiate(sent, &OFFERED);
+                encoding::mark_encoded(&mut fields, coding);
+            }
+            ClientBody::full(self.program.host.assets.body(&self.bucket, file.content, coding).await?)
+        } else if method == Method::HEAD || length.is_none() {
+            ClientBody::empty()
+        } else {
+            ClientBody::stream(body_stream(body), length)
+        };
+        Ok(Response { status, fields, body })
+    }
+
+    /// The visitor's query is kept unless the target has its own.
+    fn redirect(&self, status: StatusCode, target: &str) -> Response {
+        let (mut response, (url, fragment)) = (self.empty(status), split_before(target, &['#']));
+        response
+            .fields
+            .set("location", [url, if url.contains('?') { "" } else { self.query }, fragment].concat());
+        response
+    }
+
+    fn empty(&self, status: StatusCode) -> Response {
+        let fields = self.head(status, HeaderMap::new(), status == StatusCode::NOT_FOUND);
+        Response { status, fields, body: ClientBody::empty() }
+    }
+
+    /// Applies `_headers`, and counts the response.
+    fn head(&self, status: StatusCode, mut headers: HeaderMap, is_missing: bool) -> FieldList {
+        self.site.rules.edit(Authority::split(&self.request.authority).name(), self.path, &mut headers);
+        if is_missing
+            && is_versioned(self.path)
+            && let Some(lifetime) = headers.get_mut(header::CACHE_CONTROL)
+        {
+            // A lifetime for `/assets/*` is meant for the files, and a browser must not keep their absence.
+            *lifetime = REVALIDATE;
+        }
+        self.program.counters.assets.increment();
+        if !self.is_for_script {
+            self.call.note_asset(status);
+        }
+        FieldList::from(&headers)
+    }
+}
+
+/// Whether a build seems to have named this file by its version, as `/assets/logo-BxQzKLmn.png` or `/app.3.js`. Other files are
+/// gone once a deployment lacks them.
+fn is_versioned(path: &str) -> bool {
+    let Some((stem, extension)) = path.rsplit_once('.') else { return false };
+    let is_bundled = path.starts_with("/_") || path.contains("/assets/");
+    let has_hash = stem.rsplit(['/', '-', '.']).next().is_some_and(|word| word.len() == 8);
+    let has_mark = stem.contains(|c: char| c.is_ascii_digit() || c.is_ascii_uppercase());
+    extension != "html" && if is_bundled { has_mark || has_hash } else { has_mark && is_asset(path) }
+}
+
+/// The types in which Wrangler differs from a bucket.
+fn media_type(name: &str) -> Option<&'static str> {
+    match name.rsplit_once('.')?.1 {
+        "ico" => Some("image/vnd.microsoft.icon"),
+        "map" => Some("application/json"),
+        "xml" => Some("application/xml"),
+        _ => None,
+    }
+}
+
+fn split_before<'a>(text: &'a str, marks: &[char]) -> (&'a str, &'a str) {
+    text.split_at(text.find(marks).unwrap_or(text.len()))
+}
