@@ -2,6 +2,8 @@
 //!
 //! That file consists of all blocks of the tree. Repair, collection and backups therefore treat a package like any other file.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{
     BLOCK_BYTES, BlockId, Bucket, BucketError, Content, File, ManifestFile,
     block::{Block, Kind},
@@ -17,6 +19,8 @@ pub const PACKAGE_FILES_MAX: usize = 50_000;
 pub struct Package {
     bucket: Bucket,
     children: Vec<Child>,
+    /// The sorted hashes of its keys.
+    hashes: Vec<u64>,
 }
 
 impl Bucket {
@@ -47,17 +51,31 @@ impl Bucket {
     pub async fn unpack(&self, id: BlockId) -> Result<(Package, String), BucketError> {
         let (root, note): (Option<BlockId>, String) = codec::decode(&self.load(id).await?.bytes)?;
         // The cache of roots would evict this one, which no head names.
-        let children = match root {
+        let children: Vec<Child> = match root {
             Some(root) => codec::decode(&self.load(root).await?.bytes)?,
             None => Vec::new(),
         };
-        Ok((Package { bucket: self.clone(), children }, note))
+        let mut hashes = Vec::new();
+        for child in &children {
+            hashes.extend(self.leaf(child.id).await?.iter().map(|(key, _)| xxh3_64(key.as_bytes())));
+        }
+        hashes.sort_unstable();
+        Ok((Package { bucket: self.clone(), children, hashes }, note))
     }
 }
 
 impl Package {
+    pub fn file_count(&self) -> usize {
+        self.hashes.len()
+    }
+
+    /// Reads nothing, and errs only if hashes collide.
+    pub fn may_have(&self, key: &str) -> bool {
+        self.hashes.binary_search(&xxh3_64(key.as_bytes())).is_ok()
+    }
+
     #[starling_base::boxed]
     pub async fn get(&self, key: &str) -> Result<Option<File>, BucketError> {
-        self.bucket.find_below(&self.children, key).await
+        if self.may_have(key) { self.bucket.find_below(&self.children, key).await } else { Ok(None) }
     }
 }
