@@ -43,6 +43,7 @@ use super::{
     forward::Forward,
     pipeline::Exchange,
     service::Service,
+    synthetic::FunctionFailure,
     types::Interim,
     upstream::{Asked, Purpose, Reply, Upstream, UpstreamRequest, range_cut},
 };
@@ -241,7 +242,9 @@ impl Fill {
     /// Falls back to the stale object if that is allowed.
     fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
         if !error.is_clients_fault() {
-            self.note(FetchEnd::Failed(error.kind.as_str()));
+            self.note(FetchEnd::Failed(
+                FunctionFailure::of(&error).map_or(error.kind.as_str(), |failure| failure.0),
+            ));
         }
         let failure = if error.is_timeout() { OriginFailure::TimedOut } else { OriginFailure::Disconnected };
         if !error.is_clients_fault()

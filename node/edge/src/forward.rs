@@ -44,6 +44,8 @@ pub struct Forward {
     /// The protocol that the client wants to upgrade to.
     pub upgrade: Option<HeaderValue>,
     pub client: IpAddr,
+    /// A bucket is the only source. It answers all visitors alike, and without effects.
+    pub is_for_bucket: bool,
 }
 
 impl Forward {
@@ -56,6 +58,7 @@ impl Forward {
             headers: origin_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
+            is_for_bucket: is_for_bucket(service, request),
         }
     }
 
@@ -68,6 +71,7 @@ impl Forward {
             headers: storable_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
+            is_for_bucket: is_for_bucket(service, request),
         }
     }
 
@@ -90,8 +94,7 @@ impl Forward {
                 false if name == starling_service::sharing::SHARED_AUTHORIZATION => true,
                 false => values.all(|value| is_operators(name, value)),
             };
-            // A bucket answers all visitors alike.
-            !(is_known || settings.key.headers.contains(name) || settings.pool.origins.is_empty())
+            !(is_known || settings.key.headers.contains(name) || self.is_for_bucket)
         });
         names
     }
@@ -149,6 +152,10 @@ impl Forward {
             interim,
         }
     }
+}
+
+fn is_for_bucket(service: &Service, request: &RoutedRequest) -> bool {
+    service.settings.pool.origins.is_empty() && request.notes.renderer.is_none()
 }
 
 fn origin_fields(

@@ -20,6 +20,7 @@ use starling_proto::{
 use starling_store::{Admission, NewObject, Object};
 
 use super::{
+    Caller,
     cache_result::{CacheResult, Outcome},
     content::{
         Derivation,
@@ -80,8 +81,7 @@ pub async fn pass(
         return PassOutcome::Forwarded(Box::new(reply), result);
     }
     if !ctx.request.method.is_safe() {
-        Box::pin(invalidate(ctx, &reply)).await;
-        Box::pin(invalidate_groups(ctx, &reply)).await;
+        Box::pin(invalidate(ctx, reply.status, &reply.headers)).await;
     }
     if ctx.request.method == Method::POST
         && reply.headers.contains_key(header::CONTENT_LOCATION)
@@ -172,9 +172,15 @@ async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fe
     }
 }
 
+/// Applies the response to an unsafe method.
+pub async fn invalidate(ctx: &RequestContext, status: StatusCode, headers: &HeaderMap) {
+    invalidate_targets(ctx, status, headers).await;
+    invalidate_groups(ctx, status, headers).await;
+}
+
 /// RFC 9875 section 3: a response to an unsafe method may invalidate groups. This is logged as a purge by tag.
-async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
-    let groups = invalidate::groups(&ctx.request.method, reply.status, &reply.headers);
+async fn invalidate_groups(ctx: &RequestContext, status: StatusCode, headers: &HeaderMap) {
+    let groups = invalidate::groups(&ctx.request.method, status, headers);
     for groups in groups.chunks(Purge::SELECTORS_MAX) {
         purge(ctx, groups.iter().cloned().map(Selector::Tag).collect()).await;
     }
@@ -188,13 +194,13 @@ async fn purge(ctx: &RequestContext, selectors: Vec<Selector>) {
 }
 
 /// RFC 9111 section 4.4. In-flight fetches of these targets are invalidated too.
-async fn invalidate(ctx: &RequestContext, reply: &Reply) {
+async fn invalidate_targets(ctx: &RequestContext, status: StatusCode, headers: &HeaderMap) {
     let mut targets = invalidate::targets(
         &ctx.request.method,
-        reply.status,
+        status,
         &ctx.request.authority,
         &ctx.request.target,
-        &reply.headers,
+        headers,
     );
     // Each spelling has its own key, and most clients use the normal one.
     let normal =
@@ -231,7 +237,9 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
         // These are the keys of the writer's next GET, and the plain one. `changes` covers all others.
         let Request { scheme, authority, fields, peer, .. } = &ctx.request.head;
         let reader = Request::get(*scheme, authority.clone(), target, fields.clone(), *peer);
-        keys.extend(trial::key_of(&ctx.shared, reader.clone()));
+        let caller =
+            if ctx.request.notes.is_for_function { Caller::TrustedFunction } else { Caller::Admitted };
+        keys.extend(trial::key_of(&ctx.shared, reader.clone(), caller));
         let plain = reader.into();
         keys.extend(starling_service::key::former(&ctx.service, &plain));
         keys.push(starling_service::key::of(&ctx.service, &plain));

@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http::StatusCode;
 use parking_lot::Mutex;
 use starling_edge::{
-    function::{Call, Function, Refusal},
+    function::{Call, FUNCTION_DEPTH, Function, Refusal},
     types::{Request, RequestBody, Response, Scheme},
 };
 use starling_proto::{cache::fields::delta_seconds, purge::Stamp};
@@ -26,14 +26,13 @@ use crate::{
     OnFailure,
     content::{Content, checked},
     metrics::Outcome,
+    pool::Place,
     program::Program,
     store::SMALL_BYTES_MAX,
     subrequest::{Reply, Subrequest},
     worker::Channel,
 };
 
-/// Counts the functions that a request has passed on its way through the network.
-pub const DEPTH: &str = "starling-function-depth";
 const DEPTH_MAX: u64 = 8;
 /// The operations on the cache and the store in one call.
 const OPERATIONS_MAX: u32 = 1_000;
@@ -50,7 +49,7 @@ pub struct Running {
     pub depth: u64,
     channel: Arc<Channel>,
     state: Mutex<State>,
-    _held: (OwnedSemaphorePermit, TaskTrackerToken),
+    _held: (OwnedSemaphorePermit, TaskTrackerToken, Option<Arc<Place>>),
 }
 
 #[derive(Default)]
@@ -90,6 +89,10 @@ impl Function for Program {
         self.parts.options.skips_guards()
     }
 
+    fn cached_version(&self, _request: &Request) -> Option<Arc<str>> {
+        self.cached_version.clone()
+    }
+
     fn call<'a>(
         self: Arc<Self>,
         call: Arc<Call>,
@@ -120,7 +123,7 @@ impl Program {
             parts.counters.calls[outcome as usize].increment();
             (self.fallback(outcome, false, Some(content)), why)
         };
-        let depth = request.fields.get(DEPTH).and_then(delta_seconds).unwrap_or(0);
+        let depth = request.fields.get(FUNCTION_DEPTH).and_then(delta_seconds).unwrap_or(0);
         if depth >= DEPTH_MAX {
             // The client may have sent the field, so the request must not pass.
             parts.counters.calls[Outcome::Exception as usize].increment();
@@ -132,12 +135,12 @@ impl Program {
         let Ok(permit) = Arc::clone(&parts.slot.calls).try_acquire_owned() else {
             return refuse(
                 Outcome::Overload,
-                "the worker has `functions.calls_max` calls".to_owned(),
+                "the service has `functions.calls_max` calls".to_owned(),
                 content,
             );
         };
-        let worker = match self.worker().await {
-            Ok(worker) => worker,
+        let (worker, further) = match self.worker().await {
+            Ok(first) => self.progress.pool.choose(first),
             Err(why) => return refuse(Outcome::Unavailable, why, content),
         };
         let (channel, (answer, answered)) = (&worker.channel, oneshot::channel());
@@ -153,7 +156,7 @@ impl Program {
             depth,
             channel: Arc::clone(channel),
             state: Mutex::new(state),
-            _held: (permit, parts.host.calls.token()),
+            _held: (permit, parts.host.calls.token(), further),
         });
         let url =
             [request.scheme.as_str(), "://", &request.authority, request.target.trim_start_matches('*')]

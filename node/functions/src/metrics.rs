@@ -99,6 +99,8 @@ impl Collector for Functions {
             gauge starling_function_worker_bytes = budget().used_bytes(Use::Functions);
             /// Workers that crashed or were killed.
             counter starling_function_worker_failures_total = host.worker_failures.get();
+            /// Loads of a function that used its kept compiled code.
+            counter starling_function_precompiled_loads_total = host.compiled_loads.get();
         }
         for program in self.serving() {
             let (program, counters) = (&program.parts, &program.parts.counters);

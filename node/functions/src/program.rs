@@ -1,8 +1,16 @@
 //! One version of a function on this node. A task keeps it loaded in its worker for as long as anything refers to it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use starling_base::{channels::seen, tasks::Tasks};
 use starling_worker::{self as wire, Id, ToWorker};
 use tokio::{
@@ -13,8 +21,10 @@ use tokio_util::sync::DropGuard;
 
 use crate::{
     Options,
+    compiled::Compiled,
     metrics::Counters,
-    record::code_key,
+    pool::Pool,
+    record::{Definition, code_key},
     registry::Host,
     store::read_whole,
     worker::{Slot, Worker},
@@ -24,13 +34,28 @@ use crate::{
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The record may arrive before the head of the bucket, which another region's log or a merge brings.
 const CODE_TIMEOUT: Duration = Duration::from_secs(8);
+/// A node that starts tries this long to get the code from its peers, before it is ready without it.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(15);
+/// This variable is `true` in a version that has the cache in front of it. An earlier release just runs the function.
+const CACHE: &str = "STARLING_CACHE";
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub struct Program {
     pub parts: Arc<ProgramParts>,
+    pub progress: Arc<Progress>,
+    /// Its name in the keys of its pages.
+    pub cached_version: Option<Arc<str>>,
     state: watch::Receiver<State>,
     _unloads: DropGuard,
+}
+
+/// What a program's task keeps up beside its first worker.
+#[derive(Default)]
+pub struct Progress {
+    pub pool: Pool,
+    /// It has been loaded once, or there is no use in waiting for that.
+    pub is_settled: AtomicBool,
 }
 
 pub struct ProgramParts {
@@ -60,12 +85,17 @@ impl Program {
         let (parts, (state, watched)) = (Arc::new(parts), watch::channel(None));
         let (kept, unload) = (Arc::clone(&parts), parts.host.parts.stop.child_token());
         let _unloads = unload.clone().drop_guard();
+        let progress = Arc::<Progress>::default();
+        let reported = Arc::clone(&progress);
         parts.host.parts.tasks.start(async move {
             let mut worker = None;
-            unload.run_until_cancelled(kept.keep_loaded(code, &state, &mut worker)).await;
+            unload.run_until_cancelled(kept.keep_loaded(code, &state, &reported, &mut worker)).await;
             worker.inspect(|worker| worker.channel.send(&ToWorker::Unload(kept.id)));
+            if Definition::of(&kept.host.parts.records.catalog(), &kept.key()).is_none() {
+                OptionFuture::from(kept.compiled().map(Compiled::remove_all)).await;
+            }
         });
-        Self { parts, state: watched, _unloads }
+        Self { cached_version: parts.cached_version(), parts, progress, state: watched, _unloads }
     }
 
     /// There is nothing while it loads, or while its worker restarts.
@@ -93,23 +123,48 @@ fn is_current(state: &Result<Arc<Worker>, String>) -> bool {
 }
 
 impl ProgramParts {
+    fn key(&self) -> String {
+        format!("{}/{}", self.service, self.name)
+    }
+
+    fn cached_version(&self) -> Option<Arc<str>> {
+        self.options.variables.get(CACHE).filter(|value| *value == "true")?;
+        let hash = blake3::hash(serde_json::json!([self.options, self.secrets]).to_string().as_bytes());
+        Some(format!("{} {}", self.name, &hash.to_hex()[..24]).into())
+    }
+
+    fn compiled(&self) -> Option<Compiled> {
+        Compiled::new(
+            self.host.compiled_dir.as_ref()?,
+            &self.key(),
+            &self.options,
+            &self.slot.executable(&self.host)?,
+        )
+    }
+
     async fn keep_loaded(
         &self,
         mut code: Code,
         state: &watch::Sender<State>,
+        progress: &Progress,
         last: &mut Option<Arc<Worker>>,
     ) {
-        let mut pause = PAUSE_MIN;
+        let (mut pause, began) = (PAUSE_MIN, Instant::now());
         loop {
             let loaded = self.load(&mut code, last).await;
             state.send_replace(Some(loaded.clone()));
+            progress
+                .is_settled
+                .store(!matches!(code, Code::Stored) || began.elapsed() > PEERS_TIMEOUT, Relaxed);
             self.host.loads.notify_waiters();
-            match loaded {
-                Ok(worker) => {
-                    worker.channel.closed.cancelled().await;
+            match (loaded, &code) {
+                (Ok(worker), Code::Given(code)) => {
+                    worker.channel.closed.run_until_cancelled(progress.pool.scale(self, code, &worker)).await;
+                    // The first worker may have ended for lack of memory.
+                    progress.pool.clear();
                     pause = PAUSE_MIN;
                 }
-                Err(_) => {
+                _ => {
                     pause = (pause * 4).min(PAUSE_MAX);
                     sleep(pause).await;
                 }
@@ -124,17 +179,34 @@ impl ProgramParts {
             Code::Unusable(why) => return Err(why.clone()),
         };
         *code = Code::Given(bytes.clone());
+        let worker = last.insert(self.slot.worker(&self.host).await?);
+        self.load_into(worker, bytes).await.map(|()| Arc::clone(worker))
+    }
+
+    pub async fn load_into(&self, worker: &Worker, code: Bytes) -> Result<(), String> {
         let Options { file, mut variables, kv, cpu_ms, memory_bytes, .. } = self.options.clone();
         // The engine then ends one call, before the node has to end the worker.
         let memory_bytes = memory_bytes.min(starling_base::memory::budget().use_bytes_max());
         variables.remove(Options::SKIP_GUARDS);
+        variables.remove(CACHE);
         let (variables, stores) =
             (variables.into_iter().chain(self.secrets.clone()).collect(), kv.into_keys().collect());
-        let worker = last.insert(self.slot.worker(&self.host).await?);
-        worker
-            .load(self.id, wire::Program { file, code: bytes, variables, stores, cpu_ms, memory_bytes })
-            .await?;
-        Ok(Arc::clone(worker))
+        let program = wire::Program { file, code, variables, stores, cpu_ms, memory_bytes };
+        let Some(compiled) = self.compiled() else {
+            return worker.load(self.id, program, Bytes::new()).await.map(drop);
+        };
+        let kept = compiled.clone().read().await;
+        let was_kept = !kept.is_empty();
+        match worker.load(self.id, program, kept).await {
+            Ok(new) if new.is_empty() => self.host.compiled_loads.add(was_kept.into()),
+            Ok(new) => compiled.write(new).await,
+            Err(why) => {
+                // The next attempt begins with the source.
+                compiled.remove().await;
+                return Err(why);
+            }
+        }
+        Ok(())
     }
 
     async fn read(&self) -> Result<Bytes, String> {

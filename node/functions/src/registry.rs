@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     hash::Hash,
+    path::PathBuf,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -44,6 +45,9 @@ use crate::{
 /// One node deletes expired keys and unused code this often, once they have been so for as long.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 
+/// A function that never finishes loading keeps a node unready for this long.
+const READY_TIMEOUT_MS: u64 = 150_000;
+
 /// A cheap handle.
 #[derive(Clone)]
 pub struct Functions(pub(crate) Arc<Inner>);
@@ -81,6 +85,8 @@ pub struct Host {
     pub loads: Notify,
     pub workers: Counter,
     pub worker_failures: Counter,
+    pub compiled_loads: Counter,
+    pub compiled_dir: Option<PathBuf>,
     values: Arc<Values>,
     outbound: OnceCell<Outbound>,
 }
@@ -133,7 +139,7 @@ pub struct NodeStatus {
     pub version: u64,
     /// Why the current version does not run.
     pub problem: Option<String>,
-    /// The process of its worker.
+    /// The process of its first worker.
     pub pid: Option<u32>,
     pub worker_bytes: u64,
     pub usage: Usage,
@@ -142,10 +148,25 @@ pub struct NodeStatus {
 impl Functions {
     /// The edge knows all functions when this returns, so that no request passes one that would refuse it.
     pub fn new(parts: Parts, edge: Edge) -> Self {
+        Self::with_dir(parts, edge, None)
+    }
+
+    /// Like [`Self::new`], and keeps compiled code in this directory.
+    pub fn with_dir(parts: Parts, edge: Edge, compiled_dir: Option<PathBuf>) -> Self {
         let follower = Follower::new(Reader::Functions);
         parts.records.register(&follower);
-        let (calls, loads, workers, worker_failures, values, outbound) = Default::default();
-        let host = Arc::new(Host { parts, calls, loads, workers, worker_failures, values, outbound });
+        let (calls, loads, workers, worker_failures, compiled_loads, values, outbound) = Default::default();
+        let host = Arc::new(Host {
+            parts,
+            calls,
+            loads,
+            workers,
+            worker_failures,
+            compiled_loads,
+            compiled_dir,
+            values,
+            outbound,
+        });
         let (table, programs, slots, counters, last_program, writing) = Default::default();
         let functions = Self(Arc::new(Inner {
             host,
@@ -183,6 +204,12 @@ impl Functions {
     /// Whether requests see all functions that the catalog has.
     pub fn is_current(&self) -> bool {
         self.0.follower.is_at(&self.catalog())
+    }
+
+    /// Whether each function of a node that starts has been loaded, or has failed to.
+    pub fn is_ready(&self) -> bool {
+        self.0.host.parts.clock.up_ms() > READY_TIMEOUT_MS
+            || self.serving().iter().all(|program| program.progress.is_settled.load(Relaxed))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -420,7 +447,8 @@ impl Deployed {
             version: self.serving.number,
             problem: self.wanted.program.state().map_or(Some("it is still loading".to_owned()), Result::err),
             pid: worker.as_ref().map(|worker| worker.pid),
-            worker_bytes: worker.map_or(0, |worker| worker.resident_bytes.load(Relaxed)),
+            worker_bytes: worker.map_or(0, |worker| worker.resident_bytes.load(Relaxed))
+                + self.serving.program.progress.pool.resident_bytes(),
             usage: self.serving.program.parts.counters.usage(),
         }
     }

@@ -6,7 +6,7 @@ use http::Uri;
 use ipnet::IpNet;
 
 starling_proto::settings! {
-    /// The node runs [functions](functions.md) in worker processes, one for each service and language.
+    /// The node runs [functions](functions.md) in worker processes, at least one for each service and language.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Settings {
         /// Functions may also reach these networks, beside public addresses and their service's origins.
@@ -16,7 +16,7 @@ starling_proto::settings! {
         gateway: Option<Uri> = parsed("a URL").rule("it has the form `http://host:port`", is_gateway).optional(),
         /// The requests of functions trust these PEM certificates in addition to those of the system.
         ca_file: Option<PathBuf> = file().optional(),
-        /// A worker takes this many calls at once, and further ones fail.
+        /// The workers of a service take this many calls at once, and further ones fail.
         calls_max: usize = number(1..=65_536).default(1024),
         /// The node restarts a worker that uses more memory, or more than the [budget](memory.md) has room for.
         worker_bytes_max: u64 = bytes(16 << 20..).default("1GiB"),

@@ -5,14 +5,17 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http::{Method, StatusCode};
 use starling_base::clock::unix_ms;
 use starling_bucket::BucketError;
-use starling_edge::types::{Request, Response, Scheme};
+use starling_edge::{
+    function::FUNCTION_DEPTH,
+    types::{Request, Response, Scheme},
+};
 use starling_proto::{Authority, FieldList, cache::fields};
 use starling_worker::{Caching, Fields, Stream, Target};
 
 use crate::{
     Entry,
     cache::Cache,
-    call::{DEPTH, Running},
+    call::Running,
     content::{Content, checked},
     store::SMALL_BYTES_MAX,
 };
@@ -114,7 +117,7 @@ impl Running {
             self.call.fetch(request, content.into_request()).await
         } else {
             request.fields.retain(|name| !name.starts_with(b"starling-"));
-            request.fields.set_number(DEPTH, self.depth + 1);
+            request.fields.set_number(FUNCTION_DEPTH, self.depth + 1);
             keep_known_codings(&mut request.fields);
             let permit =
                 parts.slot.connections.clone().acquire_owned().await.map_err(|error| error.to_string())?;

@@ -1,18 +1,19 @@
 //! A worker process: its start, its messages, and the watch over it.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     io,
     os::fd::OwnedFd,
     path::PathBuf,
     process::Stdio,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use starling_base::{
     clock::ticks,
@@ -20,7 +21,9 @@ use starling_base::{
     metrics::usage_percent,
     tasks::Tasks,
 };
-use starling_worker::{self as wire, FRAME_BYTES_MAX, FromWorker, Id, PROTOCOL, ToWorker, receive};
+use starling_worker::{
+    self as wire, COMPILED_BYTES_MAX, FRAME_BYTES_MAX, FromWorker, Id, PROTOCOL, ToWorker, receive,
+};
 use tokio::{
     net::UnixStream,
     process::{Child, Command},
@@ -32,14 +35,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{Language, call::Running, content::Content, metrics::Outcome, registry::Host};
 
 pub type Channel = wire::Channel<ToWorker, Content>;
-type Loaded = oneshot::Sender<Result<(), String>>;
 
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A script takes memory quickly, so a worker with calls is weighed this often.
 const WEIGH_EVERY: Duration = Duration::from_millis(20);
-/// A worker starts only if the budget has this much room.
+/// A worker is busy once calls have waited for it at this many more weighings than not.
+const BUSY_WEIGHINGS: u64 = 4;
+/// A worker counts as this large until it is weighed.
 const START_BYTES: u64 = 4 << 20;
 /// No large worker may grow while the node uses this much of its limit.
 const MEMORY_PERCENT_MAX: u64 = 90;
@@ -51,15 +55,30 @@ const CONNECTIONS_MAX: usize = 512;
 /// The id under which the start of a worker is awaited, like a load.
 const START: Id = 0;
 
-/// The worker of one service and language. Dropping it ends the process.
+/// The workers of one service and language. Dropping it ends their processes.
 pub struct Slot {
     service: String,
     language: Language,
     pub calls: Arc<Semaphore>,
     pub connections: Arc<Semaphore>,
     current: tokio::sync::Mutex<Option<(Arc<Worker>, Instant)>>,
+    further: tokio::sync::Mutex<Vec<Weak<Further>>>,
     stop: CancellationToken,
     _stops: DropGuard,
+}
+
+/// A worker beside the first. Dropping it ends the process.
+pub struct Further {
+    pub worker: Arc<Worker>,
+    pub programs: Mutex<HashSet<Id>>,
+    _stops: DropGuard,
+}
+
+/// A load that a worker has yet to finish.
+struct Load {
+    done: oneshot::Sender<Result<Vec<u8>, String>>,
+    /// What the worker has compiled, unless there was no room for it.
+    compiled: Option<(Vec<u8>, Lease)>,
 }
 
 pub struct Worker {
@@ -67,7 +86,10 @@ pub struct Worker {
     pub pid: u32,
     /// There is none once the process has ended.
     calls: Mutex<Option<HashMap<Id, Arc<Running>>>>,
-    loads: Mutex<HashMap<Id, Loaded>>,
+    loads: Mutex<HashMap<Id, Load>>,
+    /// The calls that began since it was last seen asleep. The others wait for something else than its thread.
+    backlog: Mutex<HashSet<Id>>,
+    busy_weighings: AtomicU64,
     silent_checks: AtomicU64,
     cpu_ms_max: AtomicU64,
     pub resident_bytes: AtomicU64,
@@ -84,12 +106,13 @@ impl Slot {
             calls: Arc::new(Semaphore::new(host.parts.settings.calls_max)),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             current: Default::default(),
+            further: Default::default(),
             _stops: stop.clone().drop_guard(),
             stop,
         }
     }
 
-    /// Starts the process unless it runs.
+    /// Starts the first worker unless it runs. The budget does not refuse that, since the service would be down.
     pub async fn worker(&self, host: &Arc<Host>) -> Result<Arc<Worker>, String> {
         let mut current = self.current.lock().await;
         match &*current {
@@ -97,17 +120,46 @@ impl Slot {
             Some((_, started)) => sleep_until(*started + RESTART_PAUSE).await,
             None => {}
         }
-        let mut lease = budget().lease(Use::Functions);
-        if !lease.grow_to(START_BYTES) {
-            return Err("the node's memory budget has no room for another worker".to_owned());
+        let worker = self.start(host).await?;
+        *current = Some((Arc::clone(&worker), Instant::now()));
+        Ok(worker)
+    }
+
+    /// Takes a place for a program in a further worker that lacks it.
+    pub async fn further(&self, host: &Arc<Host>, program: Id) -> Result<Arc<Further>, String> {
+        let mut all = self.further.lock().await;
+        all.retain(|known| known.upgrade().is_some_and(|known| !known.worker.channel.closed.is_cancelled()));
+        if let Some(known) =
+            all.iter().filter_map(Weak::upgrade).find(|known| known.programs.lock().insert(program))
+        {
+            return Ok(known);
         }
+        let worker = self.start(host).await?;
+        let _stops = worker.channel.closed.clone().drop_guard();
+        let further = Arc::new(Further { worker, programs: Mutex::new([program].into()), _stops });
+        all.push(Arc::downgrade(&further));
+        Ok(further)
+    }
+
+    pub fn executable(&self, host: &Host) -> Option<PathBuf> {
+        match self.language {
+            // This path stays valid when an upgrade replaces the binary.
+            Language::JavaScript => Some("/proc/self/exe".into()),
+            Language::Wasm => host.parts.settings.wasm_program.clone().or_else(find_wasm),
+        }
+    }
+
+    async fn start(&self, host: &Arc<Host>) -> Result<Arc<Worker>, String> {
+        let lease = budget().charge(Use::Functions, START_BYTES);
         let (child, socket) = self.spawn(host)?;
         let (ready, is_ready) = oneshot::channel();
         let worker = Arc::new(Worker {
             channel: Channel::new(host.parts.tasks.clone(), self.stop.child_token()),
             pid: child.id().unwrap_or_default(),
             calls: Mutex::new(Some(HashMap::new())),
-            loads: Mutex::new(HashMap::from([(START, ready)])),
+            loads: Mutex::new(HashMap::from([(START, Load { done: ready, compiled: None })])),
+            backlog: Mutex::default(),
+            busy_weighings: 0.into(),
             silent_checks: 0.into(),
             cpu_ms_max: 0.into(),
             resident_bytes: 0.into(),
@@ -125,19 +177,14 @@ impl Slot {
         let started = timeout(START_TIMEOUT, is_ready).await.ok().and_then(Result::ok);
         started.unwrap_or_else(|| Err("the worker does not start".to_owned()))?;
         unless_ready.disarm();
-        *current = Some((Arc::clone(&worker), Instant::now()));
         Ok(worker)
     }
 
     fn spawn(&self, host: &Host) -> Result<(Child, UnixStream), String> {
-        // This path stays valid when an upgrade replaces the binary.
-        let (program, name, arguments) = match self.language {
-            Language::JavaScript => {
-                (PathBuf::from("/proc/self/exe"), "starling", &["functions", "worker"][..])
-            }
-            Language::Wasm => {
-                (host.parts.settings.wasm_program.clone().or_else(find_wasm).ok_or(NO_WASM)?, WASM, &[][..])
-            }
+        let program = self.executable(host).ok_or(NO_WASM)?;
+        let (name, arguments) = match self.language {
+            Language::JavaScript => ("starling", &["functions", "worker"][..]),
+            Language::Wasm => (WASM, &[][..]),
         };
         let spawn = || -> io::Result<_> {
             let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
@@ -172,20 +219,32 @@ fn find_wasm() -> Option<PathBuf> {
 }
 
 impl Worker {
-    pub async fn load(&self, id: Id, program: wire::Program) -> Result<(), String> {
-        let (loaded, is_loaded) = oneshot::channel();
+    /// Returns the code that the worker has compiled, if `compiled` was of no use.
+    pub async fn load(&self, id: Id, program: wire::Program, compiled: Bytes) -> Result<Vec<u8>, String> {
+        let (done, is_loaded) = oneshot::channel();
         self.cpu_ms_max.fetch_max(program.cpu_ms, Relaxed);
-        self.loads.lock().insert(id, loaded);
-        self.channel.send(&ToWorker::Load(id, Box::new(program)));
+        self.loads
+            .lock()
+            .insert(id, Load { done, compiled: Some((Vec::new(), budget().lease(Use::Functions))) });
+        self.channel.send(&ToWorker::Load(id, Box::new(program), compiled));
         self.activity.notify_one();
         let loaded = self.channel.closed.run_until_cancelled(is_loaded).await.and_then(Result::ok);
         loaded.unwrap_or_else(|| Err("the worker has ended while it loaded the function".to_owned()))
+    }
+
+    pub fn backlog(&self) -> usize {
+        self.backlog.lock().len()
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.busy_weighings.load(Relaxed) >= BUSY_WEIGHINGS
     }
 
     pub fn begin(&self, running: Arc<Running>, call: Box<wire::Call>) {
         let mut calls = self.calls.lock();
         let Some(calls) = &mut *calls else { return abandon(&running, "it has just ended") };
         calls.insert(call.id, running);
+        self.backlog.lock().insert(call.id);
         self.channel.send(&ToWorker::Call(call));
         self.activity.notify_one();
     }
@@ -231,6 +290,7 @@ impl Worker {
         match message {
             FromWorker::Ready { protocol, sandbox } => self.loaded(START, admit(host, protocol, sandbox)),
             FromWorker::Loaded(id, loaded) => self.loaded(id, loaded),
+            FromWorker::Compiled(id, chunk) => self.compiled(id, &chunk),
             FromWorker::Respond(id, response) if let Some(running) = running(id) => running.respond(response),
             FromWorker::Pass(id) if let Some(running) = running(id) => running.pass(),
             FromWorker::Failed(id, failure, why) if let Some(running) = running(id) => {
@@ -244,6 +304,7 @@ impl Worker {
                 running.start_fetch(id, target, request);
             }
             FromWorker::Done { call, cpu_us } => {
+                self.backlog.lock().remove(&call);
                 let running = self.calls.lock().as_mut().and_then(|calls| calls.remove(&call));
                 running.inspect(|running| running.finish(cpu_us));
             }
@@ -252,10 +313,19 @@ impl Worker {
         }
     }
 
+    fn compiled(&self, id: Id, chunk: &[u8]) {
+        if let Some(Load { compiled, .. }) = self.loads.lock().get_mut(&id) {
+            compiled.take_if(|(code, lease)| {
+                code.extend_from_slice(chunk);
+                code.len() > COMPILED_BYTES_MAX || !lease.grow_to(code.len() as u64)
+            });
+        }
+    }
+
     fn loaded(&self, id: Id, result: Result<(), String>) {
-        if let Some(waiter) = self.loads.lock().remove(&id) {
+        if let Some(Load { done, compiled }) = self.loads.lock().remove(&id) {
             // The program may have been replaced meanwhile.
-            let _ = waiter.send(result);
+            let _ = done.send(result.map(|()| compiled.map(|(code, _)| code).unwrap_or_default()));
         }
     }
 
@@ -284,16 +354,27 @@ impl Worker {
         }
     }
 
+    fn note_state(&self, is_asleep: bool) {
+        let (mut backlog, count) = (self.backlog.lock(), self.busy_weighings.load(Relaxed));
+        if is_asleep {
+            backlog.clear();
+        }
+        let count = if backlog.len() > 1 { count + 1 } else { count.saturating_sub(1) };
+        self.busy_weighings.store(count.min(2 * BUSY_WEIGHINGS), Relaxed);
+    }
+
     /// Keeps the lease at the worker's size, and returns why the worker must end.
     async fn weigh(&self, host: &Host, lease: &mut Lease) -> String {
         let (budget, bytes_max) = (budget(), host.parts.settings.worker_bytes_max);
         loop {
             let is_idle = self.loads.lock().is_empty() && self.calls.lock().iter().all(HashMap::is_empty);
             if is_idle {
+                self.busy_weighings.store(0, Relaxed);
                 self.activity.notified().await;
             }
             sleep(WEIGH_EVERY).await;
-            let bytes = resident_bytes(self.pid).unwrap_or(0);
+            let (bytes, is_asleep) = size_and_state(self.pid).unwrap_or((0, true));
+            self.note_state(is_asleep);
             let has_grown = self.resident_bytes.swap(bytes, Relaxed) < bytes;
             lease.set(bytes);
             if bytes > bytes_max {
@@ -336,11 +417,11 @@ fn abandon(running: &Running, why: &str) {
     running.finish(0);
 }
 
-/// Without the pages of its program, which it shares with the node.
-fn resident_bytes(pid: u32) -> Option<u64> {
+/// Its resident bytes without the pages of its program, which it shares with the node, and whether its main thread sleeps.
+fn size_and_state(pid: u32) -> Option<(u64, bool)> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let kib = |name| status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
-    Some((kib("RssAnon:")? + kib("RssShmem:")?) << 10)
+    Some(((kib("RssAnon:")? + kib("RssShmem:")?) << 10, status.contains("State:\tS")))
 }
 
 /// Whether its main thread is runnable, and the CPU time of that thread, which the kernel counts in hundredths of a second.

@@ -7,12 +7,12 @@ use std::{
 };
 
 use rquickjs::{
-    Coerced, Context, Ctx, Error, FromJs, Function, Module, Object, Persistent, Runtime, Value,
-    context::EvalOptions, function::Rest,
+    Coerced, Context, Ctx, Error, FromJs, Function, Object, Persistent, Runtime, Value, context::EvalOptions,
+    function::Rest,
 };
 use starling_worker::{Failure, Program, sandbox::cpu_time};
 
-use crate::{calls::Calls, host, lazy};
+use crate::{bytecode, calls::Calls, host, lazy};
 
 /// The name of the API in stack traces.
 pub const API_FILE: &str = "<starling>";
@@ -71,7 +71,11 @@ pub struct Turn {
 
 impl Instance {
     /// The error is for the script's author, and has the line.
-    pub fn load(program: &Program, calls: &Rc<RefCell<Calls>>) -> Result<Self, String> {
+    pub fn load(
+        program: &Program,
+        compiled: &mut Vec<u8>,
+        calls: &Rc<RefCell<Calls>>,
+    ) -> Result<Self, String> {
         let runtime = Runtime::new().map_err(|error| error.to_string())?;
         let context = Context::full(&runtime).map_err(|error| error.to_string())?;
         let watch = Rc::new(Watch { deadline: Cell::new(cpu_time() + LOAD_CPU), ..Watch::default() });
@@ -79,7 +83,7 @@ impl Instance {
         runtime.set_memory_limit(program.memory_bytes as usize);
         let watched = Rc::clone(&watch);
         runtime.set_interrupt_handler(Some(Box::new(move || watched.is_late())));
-        let entry = context.with(|ctx| match evaluate(&ctx, program, calls, &watch) {
+        let entry = context.with(|ctx| match evaluate(&ctx, program, compiled, calls, &watch) {
             _ if watch.is_interrupted.get() => {
                 Err(format!("the script uses more than {LOAD_CPU:?} of CPU to load"))
             }
@@ -162,6 +166,7 @@ impl Drop for Instance {
 fn evaluate<'js>(
     ctx: &Ctx<'js>,
     program: &Program,
+    compiled: &mut Vec<u8>,
     calls: &Rc<RefCell<Calls>>,
     watch: &Rc<Watch>,
 ) -> rquickjs::Result<Function<'js>> {
@@ -177,7 +182,7 @@ fn evaluate<'js>(
     let is_module: bool = entry.call(("prepare", &*source, variables, program.stores.clone()))?;
     let exports = if is_module {
         lazy::declare_modules(ctx, &entry, &source)?;
-        let (module, evaluated) = Module::declare(ctx.clone(), &*program.file, &*source)?.eval()?;
+        let (module, evaluated) = bytecode::declare(ctx, program, compiled)?.eval()?;
         evaluated.finish::<()>()?;
         module.namespace()?
     } else {

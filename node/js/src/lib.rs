@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod arguments;
+mod bytecode;
 mod calls;
 mod crypto;
 mod host;

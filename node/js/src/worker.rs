@@ -11,7 +11,8 @@ use std::{
 
 use rquickjs::{Ctx, IntoJs, Value};
 use starling_worker::{
-    BodyMessage, CONSOLE_BYTES_MAX, Call, Failure, FromWorker, Id, Program, QUEUE_TIMEOUT, ToWorker, decode,
+    BodyMessage, CONSOLE_BYTES_MAX, Call, FRAME_BYTES_MAX, Failure, FromWorker, Id, Program, QUEUE_TIMEOUT,
+    ToWorker, decode,
     sandbox::{self, cpu_time},
 };
 
@@ -39,8 +40,8 @@ type MakeArguments<'a> = &'a dyn for<'js> Fn(&Ctx<'js>) -> rquickjs::Result<Vec<
 #[derive(Default)]
 struct Worker {
     calls: Rc<RefCell<Calls>>,
-    /// A program has no instance after it has hit a limit. Its next call loads a new one.
-    programs: HashMap<Id, (Program, Option<Rc<Instance>>)>,
+    /// A program has no instance after it has hit a limit. Its next call loads a new one from the bytecode.
+    programs: HashMap<Id, (Program, Vec<u8>, Option<Rc<Instance>>)>,
     instances: HashMap<Id, Rc<Instance>>,
     /// The thread's CPU time at the end of the last turn, and at the last write.
     cpu: Duration,
@@ -72,6 +73,9 @@ impl Worker {
                 self.write_if_due(&socket)?;
             }
             input.drain(..used);
+            if used > FRAME_BYTES_MAX {
+                input.shrink_to_fit();
+            }
             let now = Instant::now();
             while let Some((_, id)) = self.next_timer().filter(|(at, _)| *at <= now) {
                 self.wake(id, arguments!(ctx: "wake", id));
@@ -115,9 +119,14 @@ impl Worker {
 
     fn handle(&mut self, message: ToWorker) {
         match message {
-            ToWorker::Load(id, program) => {
-                self.programs.insert(id, (*program, None));
+            ToWorker::Load(id, program, compiled) => {
+                let is_new = compiled.is_empty();
+                self.programs.insert(id, (*program, compiled.into(), None));
                 let loaded = self.instance(id).map(drop);
+                if is_new && loaded.is_ok() {
+                    FromWorker::compiled(id, &self.programs[&id].1.clone().into())
+                        .for_each(|message| self.send(&message));
+                }
                 self.send(&FromWorker::Loaded(id, loaded));
             }
             ToWorker::Unload(id) => drop(self.programs.remove(&id)),
@@ -165,11 +174,12 @@ impl Worker {
     }
 
     fn instance(&mut self, program: Id) -> Result<Rc<Instance>, String> {
-        let (program, instance) = self.programs.get_mut(&program).ok_or("the function is not loaded")?;
+        let (program, compiled, instance) =
+            self.programs.get_mut(&program).ok_or("the function is not loaded")?;
         if let Some(instance) = instance {
             return Ok(Rc::clone(instance));
         }
-        let loaded = Instance::load(program, &self.calls);
+        let loaded = Instance::load(program, compiled, &self.calls);
         self.cpu = cpu_time();
         Ok(Rc::clone(instance.insert(Rc::new(loaded.map_err(shortened)?))))
     }
@@ -250,7 +260,7 @@ impl Worker {
 
     /// Its calls go on, and later ones get a new instance.
     fn retire(&mut self, instance: &Rc<Instance>) {
-        for (_, current) in self.programs.values_mut() {
+        for (_, _, current) in self.programs.values_mut() {
             current.take_if(|current| Rc::ptr_eq(current, instance));
         }
     }

@@ -8,7 +8,9 @@ use starling_proto::{
     },
 };
 
-use crate::{RoutedRequest, Service, ServiceSettings, content::settings::HtmlSettings};
+use crate::{
+    RoutedRequest, Service, ServiceSettings, content::settings::HtmlSettings, request::FUNCTION_DEPTH,
+};
 
 #[inline]
 pub fn of(service: &Service, request: &RoutedRequest) -> PrimaryKey {
@@ -52,6 +54,11 @@ fn with_mark(
     }
     if let Some(recipe) = &notes.recipe {
         key.extend([('d', recipe.as_bytes())]);
+    }
+    if let Some(renderer) = &notes.renderer {
+        // A function sees the port too. With the depth, a request that comes back through the network does not wait for itself.
+        let depth = head.fields.get(FUNCTION_DEPTH).unwrap_or_default();
+        key.extend([('p', renderer.as_bytes()), ('a', head.authority.as_bytes()), ('l', depth)]);
     }
     if let Some(html) = html {
         key.extend([('h', html.as_bytes())]);

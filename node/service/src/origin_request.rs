@@ -14,6 +14,10 @@ use crate::{
 impl Service {
     /// `Vary` selects by the result.
     pub fn edit_origin_request(&self, request: &RoutedRequest, fields: &mut FieldList, is_bypassed: bool) {
+        // They apply to the requests of the function.
+        if request.notes.renderer.is_some() {
+            return;
+        }
         if self.settings.device_classes && !is_bypassed {
             fields.set("user-agent", devices::class_of(fields.get("user-agent").unwrap_or_default()));
         }

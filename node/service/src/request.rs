@@ -25,6 +25,8 @@ use crate::{
 
 /// Tells the origin how deep a fragment lies in its page.
 pub const ESI_DEPTH: &str = "starling-esi-depth";
+/// Counts the functions that a request has passed on its way through the network.
+pub const FUNCTION_DEPTH: &str = "starling-function-depth";
 const TARGET: &str = "starling-target";
 const KEY: &str = "starling-key";
 const VALUE: &str = "starling-value";
@@ -34,6 +36,8 @@ const FOR_FUNCTION: &str = "starling-function";
 const NOTE: &str = "starling-note";
 /// Ends the service's name if the request has [`NOTE`]. An earlier release knows no such service, and refuses the request.
 const HAS_NOTES: &[u8] = b"!";
+/// Ends it instead if a function is the source, which a node that ignored that note would replace by the origin.
+const HAS_RENDERER: &[u8] = b"!!";
 /// A peer is asked for this path followed by the original's. An earlier release forwards a client's copy of [`RECIPE`], and
 /// would otherwise store a variant as its original.
 const DERIVED_PATH: &str = "/cdn-cgi/derived";
@@ -66,6 +70,8 @@ pub struct Notes {
     pub is_refresh: bool,
     /// The response keeps its tags, so that a copy which the function stores has them.
     pub is_for_function: bool,
+    /// The function that is the source, as `NAME VERSION`.
+    pub renderer: Option<Arc<str>>,
 }
 
 impl RoutedRequest {
@@ -106,6 +112,7 @@ impl RoutedRequest {
             || notes.target.is_some()
             || notes.recipe.is_some()
             || notes.is_for_function
+            || notes.renderer.is_some()
             || memchr::memchr(b'%', self.target.as_bytes()).is_some()
     }
 
@@ -135,7 +142,12 @@ impl RoutedRequest {
         notes.fetched.iter().for_each(|target| note(b"t", target.as_bytes()));
         notes.named_parts.iter().for_each(|part| note(b"k", part));
         notes.urls.iter().for_each(|url| note(b"u", url.as_bytes()));
-        let mark = if fields.has(NOTE) { HAS_NOTES } else { b"" };
+        notes.renderer.iter().for_each(|renderer| note(b"f", renderer.as_bytes()));
+        let mark = match notes.renderer {
+            Some(_) => HAS_RENDERER,
+            None if fields.has(NOTE) => HAS_NOTES,
+            None => b"",
+        };
         fields.set(SERVICE_FIELD, [service.name_for_peers.as_bytes(), mark].concat());
         fields
     }
@@ -144,7 +156,9 @@ impl RoutedRequest {
     pub(crate) fn from_peer(mut head: Request) -> (Self, Option<Vec<u8>>) {
         let fields = &head.fields;
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        let marked = fields.get(SERVICE_FIELD).and_then(|name| name.strip_suffix(HAS_NOTES));
+        let marked = fields
+            .get(SERVICE_FIELD)
+            .and_then(|name| name.strip_suffix(HAS_RENDERER).or(name.strip_suffix(HAS_NOTES)));
         let noted = |kind: &'static [u8]| {
             fields.all(NOTE).filter_map(move |note| marked.and(note.strip_prefix(kind)))
         };
@@ -160,6 +174,7 @@ impl RoutedRequest {
             recipe: fields.get(RECIPE).filter(|_| is_derived).map(|recipe| text(recipe).into()),
             is_refresh: fields.has(REFRESH),
             is_for_function: fields.has(FOR_FUNCTION),
+            renderer: noted(b"f").next().map(|renderer| text(renderer).into()),
         };
         let name = marked.or(fields.get(SERVICE_FIELD)).map(Vec::from);
         if notes.recipe.is_some() {
@@ -173,6 +188,15 @@ impl RoutedRequest {
 }
 
 impl Notes {
+    pub fn renderer_name(&self) -> Option<&str> {
+        self.renderer.as_ref()?.split(' ').next()
+    }
+
+    /// Whether `target` is the result of a rewrite, and no more than that.
+    pub fn is_rewritten(&self) -> bool {
+        self.target.is_some() && self.fetched.is_none()
+    }
+
     /// Forgets what rules have noted.
     pub(crate) fn forget_rules(&mut self) {
         let Self { urls, recipe, is_refresh, is_for_function, .. } = std::mem::take(self);
@@ -283,6 +307,11 @@ mod tests {
                 .iter()
                 .eq(request("/", &LINK).fields.iter())
         );
+
+        let page = request("/", &[("starling-note", "fmain 0a1b"), ("starling-service", "site!!")]);
+        let (read, name) = RoutedRequest::from_peer(page.clone());
+        assert_eq!((read.notes.renderer_name(), name.as_deref()), (Some("main"), Some(&b"site"[..])));
+        assert!(read.fields_for_peers(services.by_name("site").unwrap()).iter().eq(page.fields.iter()));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use starling_origin::forwarding::reads_as;
 use starling_proto::{
     UnixMs,
     cache::{
-        key::{PrimaryKey, split_query},
+        key::{PrimaryKey, keyed_target, split_query},
         path::{self, Readings},
         reuse::FetchReason,
     },
@@ -51,6 +51,8 @@ pub enum Caller {
     Admitted,
     /// A peer has admitted the request, and has chosen its recipe.
     Peer,
+    /// An admitted request has missed the cache in front of a function, which needs the checks that it has passed.
+    Renderer,
 }
 
 /// The table of the steps that apply to each caller.
@@ -70,7 +72,7 @@ impl Caller {
 
     /// Whether it may set the fields that an authenticating server vouches for.
     fn may_vouch(self) -> bool {
-        self.is_function() || matches!(self, Self::Draft | Self::Admitted | Self::Peer)
+        self.is_function() || matches!(self, Self::Draft | Self::Admitted | Self::Peer | Self::Renderer)
     }
 
     /// Whether guards and functions apply.
@@ -80,7 +82,7 @@ impl Caller {
     }
 
     pub(crate) fn can_identify(self) -> bool {
-        !matches!(self, Self::Draft | Self::Replay)
+        !matches!(self, Self::Draft | Self::Replay | Self::Renderer)
     }
 
     #[inline]
@@ -113,7 +115,11 @@ pub struct Trigger {
     pub when: Option<Condition>,
     /// Its condition judges only the visitor's own URL.
     pub skips_guards: bool,
+    pub renderer: Box<RendererOf>,
 }
+
+/// The [note](crate::request::Notes::renderer) for a request, if the cache stands in front of the function.
+pub type RendererOf = dyn Fn(&Request) -> Option<Arc<str>> + Send + Sync;
 
 pub struct Routed<'a> {
     /// The service with the overrides of the request's rules.
@@ -166,8 +172,15 @@ pub fn route<'a>(
     if !service.rules.is_empty() || (service.has_aliases && !cx.protection.functions.is_empty()) {
         action = decision.decide(service, cx, request, action);
     }
-    if action.is_none() && !cx.protection.functions.is_empty() && cx.caller.is_guarded() {
-        action = function(service, cx, request, decision).map(Action::Function);
+    if action.is_none()
+        && !cx.protection.functions.is_empty()
+        && (cx.caller.is_guarded() || cx.caller == Caller::Admitted)
+        && let Some((index, trigger)) = function(service, cx, request, decision)
+    {
+        action = match note_renderer(service, cx, trigger, request, decision) {
+            Some(()) => Some(Action::Cache),
+            None => cx.caller.is_guarded().then_some(Action::Function(index)),
+        };
     }
     let mut routed = conclude(
         service.with_parts(&decision.parts),
@@ -206,12 +219,26 @@ pub fn route_for_peer<'a>(
     let is_staged = named.as_ref().is_some_and(|name| name.starts_with(service.name_for_peers.as_bytes()));
     let service = service.unstaged.as_ref().filter(|_| !is_staged).unwrap_or(service);
     recipe::can_make(&service.settings, &request).then_some(())?;
+    if request.notes.renderer.is_some() {
+        let triggers = protection.functions.get(&*service.name)?;
+        triggers.iter().find(|trigger| (trigger.renderer)(&request) == request.notes.renderer)?;
+    }
     let routed = if service.rules.has_written {
         conclude(service.named_by(&named?)?, &request, None, false)
     } else {
         named.is_none_or(|name| name == service.name_for_peers.as_bytes()).then_some(())?;
-        request.notes.forget_rules();
-        route(service, &Context::new(protection, Caller::Peer), &mut request, &mut Decision::default())
+        let (cx, decision) = (Context::new(protection, Caller::Peer), &mut Decision::default());
+        if request.notes.renderer.is_some() {
+            conclude(
+                route(service, &cx, &mut request.head.clone().into(), decision).service,
+                &request,
+                None,
+                false,
+            )
+        } else {
+            request.notes.forget_rules();
+            route(service, &cx, &mut request, decision)
+        }
     };
     matches!(routed.action, Action::Cache | Action::Pass(_)).then_some((request, routed))
 }
@@ -224,22 +251,29 @@ pub(crate) fn conclude<'a>(
     is_bypassed: bool,
 ) -> Routed<'a> {
     let action = action.unwrap_or_else(|| {
-        if service.only_answers {
+        if service.only_answers && request.notes.renderer.is_none() {
             Action::Answer(Box::new(Synthetic::of_missing_source()))
         } else if service.has_origin_prefix && leaves_root(request.origin_target()) {
             Action::Answer(Box::new(Synthetic::of_dot_segments()))
-        } else if !matches!(request.method, Method::GET | Method::HEAD) {
-            Action::Pass(FetchReason::Method.as_fwd())
-        } else if request.options.upgrade.is_some() || request.body_bytes != Some(0) {
-            // The body is not part of the key, so the response cannot be shared.
-            Action::Pass("request")
-        } else if is_bypassed || is_logged_in(&service, request) || may_be_challenge(&request.target) {
-            Action::Pass(FetchReason::Bypass.as_fwd())
         } else {
-            Action::Cache
+            bypass(&service, request, is_bypassed).map_or(Action::Cache, Action::Pass)
         }
     });
     Routed { key: key::of(&service, request), service, action }
+}
+
+#[inline(always)]
+fn bypass(service: &Service, request: &Request, is_bypassed: bool) -> Option<&'static str> {
+    if !matches!(request.method, Method::GET | Method::HEAD) {
+        Some(FetchReason::Method.as_fwd())
+    } else if request.options.upgrade.is_some() || request.body_bytes != Some(0) {
+        // The body is not part of the key, so the response cannot be shared.
+        Some("request")
+    } else if is_bypassed || is_logged_in(service, request) || may_be_challenge(&request.target) {
+        Some(FetchReason::Bypass.as_fwd())
+    } else {
+        None
+    }
 }
 
 /// Replaces the claims of a request by what its authenticating servers have vouched for.
@@ -281,12 +315,12 @@ fn note_recipe(
 
 /// A function may protect, so its condition needs to hold in only one reading of one name.
 #[inline(never)]
-fn function(
+fn function<'a>(
     service: &Service,
-    cx: &Context<'_>,
+    cx: &Context<'a>,
     request: &RoutedRequest,
     decision: &Decision,
-) -> Option<usize> {
+) -> Option<(usize, &'a Trigger)> {
     let triggers = cx.protection.functions.get(&*service.name)?;
     let scene = readings::Scene::new(service, cx.protection, Some(cx.now.unwrap_or_else(unix_ms)));
     let arrived = if decision.is_edited() { &decision.arrived(request) } else { &request.head };
@@ -302,7 +336,43 @@ fn function(
                 holds(when, &name.target) && !(name.keeps_exceptions && holds(when, readings::ANY_PATH))
             })
     };
-    triggers.iter().position(takes_client).or_else(|| triggers.iter().position(takes_other_name))
+    let index =
+        triggers.iter().position(takes_client).or_else(|| triggers.iter().position(takes_other_name))?;
+    Some((index, &triggers[index]))
+}
+
+/// Makes the function the source of a request, if the cache may stand in front of it. That never holds for an inner request,
+/// so no function waits for its own page.
+#[inline(never)]
+fn note_renderer(
+    service: &Service,
+    cx: &Context<'_>,
+    trigger: &Trigger,
+    request: &mut RoutedRequest,
+    decision: &mut Decision,
+) -> Option<()> {
+    let renderer = (trigger.renderer)(request)?;
+    let is_direct = cx.visitor.is_some()
+        || matches!(cx.caller, Caller::Check | Caller::Renderer | Caller::Dictionary)
+        || request.notes.recipe.is_some()
+        || decision.with_options.is_some()
+        || decision.source_name().is_some();
+    if is_direct || bypass(service, request, decision.bypassed_by.is_some()).is_some() {
+        return None;
+    }
+    let RoutedRequest { head, notes } = request;
+    let (asked, keyed) = (decision.asked_target(head), keyed_target(&head.target, &service.settings.key));
+    if asked != keyed || notes.fetched.is_some() {
+        // A stored page is made for the keyed target, and rules may have read what that lacks.
+        if notes.is_rewritten() || !notes.bare_parts.is_empty() || !notes.named_parts.is_empty() {
+            return None;
+        }
+        (notes.target, notes.fetched) = (Some(asked.to_owned()), Some(keyed));
+    }
+    // `Vary` must select by what the function sees.
+    decision.restore_cookies(head);
+    (notes.renderer, decision.has_renderer) = (Some(renderer), true);
+    Some(())
 }
 
 /// Whether the origin knows this client by a connection that only this node has.

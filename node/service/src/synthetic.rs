@@ -9,6 +9,29 @@ use super::cache_result::CacheResult;
 /// Names a bucket where logs and errors name an origin.
 pub const BUCKET: &str = "bucket";
 
+/// A function has no response, for this reason.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct FunctionFailure(pub &'static str);
+
+impl FunctionFailure {
+    pub fn of(error: &FetchError) -> Option<Self> {
+        error.source.as_ref()?.downcast_ref().copied()
+    }
+}
+
+impl From<FunctionFailure> for FetchError {
+    fn from(failure: FunctionFailure) -> Self {
+        Self { kind: FetchErrorKind::Reset, origin: "function".into(), source: Some(failure.into()) }
+    }
+}
+
+impl From<FunctionFailure> for Synthetic {
+    fn from(FunctionFailure(reason): FunctionFailure) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, reason, "the function has failed")
+    }
+}
+
 /// A generated response and its reason.
 pub struct Synthetic {
     pub status: StatusCode,
@@ -42,6 +65,9 @@ impl Synthetic {
 
     /// No origin could give the content (RFC 9110 sections 15.6.3 to 15.6.5).
     pub fn of_failure(error: &FetchError) -> Self {
+        if let Some(failure) = FunctionFailure::of(error) {
+            return failure.into();
+        }
         if &*error.origin == BUCKET {
             let text = "bucket: the content cannot be read at present".to_owned();
             return Self::new(StatusCode::SERVICE_UNAVAILABLE, "bucket-unavailable", text);

@@ -17,6 +17,8 @@ pub struct Visitor {
     pub functions: Vec<String>,
     /// The rules by which its response depends on the visitor.
     pub depends_on: Vec<u32>,
+    /// It has missed the cache in front of its function, and has thus passed the checks of misses.
+    pub has_missed: bool,
     /// Each target that it has had.
     pub(crate) names: Vec<String>,
     /// The URLs by which purges name it.
@@ -40,6 +42,7 @@ impl Visitor {
         Self {
             functions: outer.clone().flat_map(|outer| &outer.functions).cloned().collect(),
             depends_on: decision.dependence.rules.to_vec(),
+            has_missed: false,
             names: names.chain(outer.clone().flat_map(|outer| &outer.names)).cloned().collect(),
             urls: request.notes.urls.iter().cloned().chain([url.to_owned()]).chain(written).collect(),
             checks: decision.checks.iter().chain(outer.flat_map(|outer| &outer.checks)).cloned().collect(),

@@ -247,7 +247,8 @@ mod tests {
     #[test]
     fn the_manual_names_every_field() {
         let page =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/logs.md")).unwrap();
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/logs.md"))
+                .unwrap();
         for (name, _) in Field::own().into_iter().chain(Field::of_table(CLOUDFLARE)) {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

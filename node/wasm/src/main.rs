@@ -30,8 +30,8 @@ const PROBE: &[u8] =
     b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x07\x05\x01\x01f\0\0\x0a\x04\x01\x02\0\x0b";
 
 type Channel = wire::Channel<FromWorker, Stream>;
-/// A program to load, or none to unload.
-type Load = (Id, Option<Box<Program>>);
+/// A program to load with its compiled code, or none to unload.
+type Load = (Id, Option<(Box<Program>, Vec<u8>)>);
 
 struct Worker {
     channel: Arc<Channel>,
@@ -102,8 +102,8 @@ fn engine() -> Result<Engine> {
 impl Worker {
     fn handle(self: &Arc<Self>, message: ToWorker, loads: &mpsc::SyncSender<Load>, ticker: &Thread) {
         match message {
-            ToWorker::Load(id, program) => {
-                if loads.try_send((id, Some(program))).is_err() {
+            ToWorker::Load(id, program, compiled) => {
+                if loads.try_send((id, Some((program, compiled.into())))).is_err() {
                     self.channel.send(&FromWorker::Loaded(
                         id,
                         Err("too many components wait to be compiled".to_owned()),
@@ -131,14 +131,30 @@ impl Worker {
 
     fn compile(&self, engine: &Engine, loads: mpsc::Receiver<Load>) {
         for (id, program) in loads {
-            let Some(program) = program else {
+            let Some((mut program, compiled)) = program else {
                 self.programs.lock().remove(&id);
                 continue;
             };
-            let loaded =
-                load(engine, *program).map(|loaded| drop(self.programs.lock().insert(id, Arc::new(loaded))));
+            let loaded = self
+                .component(engine, id, &std::mem::take(&mut program.code), compiled)
+                .and_then(|component| link(engine, &component, *program))
+                .map(|loaded| drop(self.programs.lock().insert(id, Arc::new(loaded))));
             self.channel.send(&FromWorker::Loaded(id, loaded.map_err(|error| call::describe(&error))));
         }
+    }
+
+    fn component(&self, engine: &Engine, id: Id, code: &[u8], compiled: Vec<u8>) -> Result<Component> {
+        // SAFETY: the node returns only what `serialize` below has made, under a checksum. Wasmtime refuses
+        // code of another version, configuration or processor.
+        if !compiled.is_empty()
+            && let Ok(component) = unsafe { Component::deserialize(engine, compiled) }
+        {
+            return Ok(component);
+        }
+        let component = Component::from_binary(engine, code)?;
+        FromWorker::compiled(id, &component.serialize()?.into())
+            .for_each(|message| self.channel.send(&message));
+        Ok(component)
     }
 
     fn tick(&self, engine: &Engine) {
@@ -152,10 +168,9 @@ impl Worker {
     }
 }
 
-fn load(engine: &Engine, mut program: Program) -> Result<Loaded> {
-    let component = Component::from_binary(engine, &std::mem::take(&mut program.code))?;
+fn link(engine: &Engine, component: &Component, program: Program) -> Result<Loaded> {
     let mut linker = Linker::new(engine);
     wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
     wasmtime_wasi_http::p2::add_only_http_to_linker_async(&mut linker)?;
-    Ok(Loaded { program, proxy: ProxyPre::new(linker.instantiate_pre(&component)?)? })
+    Ok(Loaded { program, proxy: ProxyPre::new(linker.instantiate_pre(component)?)? })
 }

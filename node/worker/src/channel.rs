@@ -23,7 +23,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{BodyMessage, CHUNK_BYTES_MAX, Id, decode, encode};
+use crate::{BodyMessage, CHUNK_BYTES_MAX, FRAME_BYTES_MAX, Id, decode, encode};
 
 pub type Stream = BoxStream<'static, Result<Bytes, String>>;
 type Chunk = Result<Option<Bytes>, String>;
@@ -213,6 +213,10 @@ pub async fn receive<T: DeserializeOwned>(
             Err(why) => return why,
             Ok(Some((message, length))) => {
                 input.advance(length);
+                if length > FRAME_BYTES_MAX {
+                    // The buffer would keep the size of a program.
+                    input = BytesMut::from(&input[..]);
+                }
                 handle(message);
                 tokio::task::coop::consume_budget().await;
             }

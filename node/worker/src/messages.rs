@@ -6,11 +6,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// The node refuses a worker of another version, which an upgrade of the package may have installed.
-pub const PROTOCOL: u32 = 1;
+pub const PROTOCOL: u32 = 2;
 /// The longest chunk, and the longest body inside a message.
 pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The longest frame that the node accepts.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
+/// The longest compiled code. One message holds it together with its source.
+pub const COMPILED_BYTES_MAX: usize = 94 << 20;
 /// The longest fields of one head.
 pub const FIELDS_BYTES_MAX: usize = 128 << 10;
 /// What one call may print.
@@ -23,7 +25,8 @@ pub type Id = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ToWorker {
-    Load(Id, Box<Program>),
+    /// With what a worker of the same executable has [compiled](FromWorker::Compiled) from its code, or with no bytes.
+    Load(Id, Box<Program>, Bytes),
     /// The program has no calls left.
     Unload(Id),
     Call(Box<Call>),
@@ -66,6 +69,16 @@ pub enum FromWorker {
     },
     Body(BodyMessage),
     Pong,
+    /// The next bytes of a program's compiled code. All of them precede `Loaded`.
+    Compiled(Id, Bytes),
+}
+
+impl FromWorker {
+    /// The messages that give compiled code to the node, unless it is too long to come back.
+    pub fn compiled(id: Id, code: &Bytes) -> impl Iterator<Item = Self> {
+        let chunks = code.chunks(CHUNK_BYTES_MAX).filter(|_| code.len() <= COMPILED_BYTES_MAX);
+        chunks.map(move |chunk| Self::Compiled(id, code.slice_ref(chunk)))
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,6 +1,9 @@
 //! Functions in a mesh: deployments under load, shared values, and a new machine.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use serde_json::json;
 use starling_tests::{Mesh, Node, Reply, Request, TestOrigin, starling, until};
@@ -111,4 +114,40 @@ async fn a_tag_of_the_origin_purges_the_copies_that_a_function_has_stored_at_any
         origin.last("/a").and_then(|request| request.header("starling-function").map(str::to_owned)),
         None
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_public_page_is_rendered_once_for_all_nodes_until_a_purge_or_a_new_version() {
+    let origin = TestOrigin::start(|_| Reply::new(200).body("data")).await;
+    let builder = Mesh::builder().patient().pop("eu", "lon", 2).node("ams-1", "eu", "ams");
+    let mesh = builder.origin(origin.url()).start().await;
+    mesh.converged().await;
+    let script = r#"export default { async fetch(request, env) {
+        const page = `${env.VERSION} ${await (await fetch(request)).text()} ${crypto.randomUUID()}`;
+        const control = request.url.endsWith("/me") ? "max-age=600" : "public, max-age=600";
+        return new Response(page, { headers: { "cache-control": control, "cache-tag": "page" } });
+    } };"#;
+    let (first, mut renders) = (mesh.node("lon-1"), 0);
+    let pages = async |target: &str| {
+        let nodes = mesh.running().flat_map(|node| [node; 4]);
+        let responses =
+            futures_util::future::join_all(nodes.map(|node| node.send(Request::get(target).host(HOST))));
+        BTreeSet::from_iter(responses.await.into_iter().map(|response| response.expect_status(200).text()))
+    };
+    for version in ["1", "2"] {
+        let variables = json!({ "STARLING_CACHE": "true", "VERSION": version });
+        set(first, json!({ "script": script, "cpu_ms": 30_000, "variables": variables })).await;
+        for purge in [None, Some(("tags", "page")), Some(("prefixes", "www.example.org/"))] {
+            if let Some((kind, selector)) = purge {
+                first.purge(json!({ kind: [selector], "wait": "applied" })).await;
+            }
+            renders += 1;
+            for target in ["/a", "/b", "/c", "/d"] {
+                let pages = pages(target).await;
+                assert!(pages.iter().all(|page| page.starts_with(&format!("{version} data"))), "{pages:?}");
+                assert_eq!((pages.len(), origin.count(target)), (1, renders), "{target} after {purge:?}");
+            }
+        }
+    }
+    assert_eq!((pages("/me").await.len(), origin.count("/me")), (12, 12));
 }

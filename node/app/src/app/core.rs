@@ -220,7 +220,8 @@ impl Core {
             tasks: tasks.clone(),
             stop: stop.child_token(),
         };
-        let functions = Functions::new(parts_of_functions, edge.clone());
+        let functions =
+            Functions::with_dir(parts_of_functions, edge.clone(), Some(node.data.join("compiled")));
         let (draining, ending) = Default::default();
         let core = Self {
             clock,

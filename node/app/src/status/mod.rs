@@ -168,10 +168,10 @@ impl Reporter {
         }
     }
 
-    /// Whether the node has had all services and certificates of the mesh. Losing the mesh later does not undo that, or a
+    /// Whether the node has had all services, functions and certificates of the mesh. Losing the mesh later does not undo that, or a
     /// partition would take all nodes out of their load balancers.
     pub(crate) fn has_started(&self) -> bool {
-        let is_ready = self.was_ready.load(Relaxed) || self.is_ready();
+        let is_ready = self.was_ready.load(Relaxed) || (self.is_ready() && self.functions.is_ready());
         self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
     }
 

@@ -97,6 +97,10 @@ impl Fill {
         fetched: Fetched<'_>,
         credentials: &[HeaderName],
     ) -> Result<(StoredHead, Option<Range<u64>>), NoStoreReason> {
+        // No other request is worth a try.
+        if self.request.notes.renderer.is_some() && reply.is_private() && !reply.is_of_peer() {
+            return Err(NoStoreReason::Private);
+        }
         let policy = &self.service.settings.policy;
         let whole = |status| {
             storing::admit_with(&Fetched { status, ..fetched }, policy, credentials).map(|head| (head, None))

@@ -49,7 +49,7 @@ impl Fill {
                     || self.forward.other_target(&self.request).is_none()
             };
             Expected {
-                is_storable: stored.is_some_and(is_reused) || !self.has_origins(),
+                is_storable: stored.is_some_and(is_reused) || self.forward.is_for_bucket,
                 ..Expected::default()
             }
         });
@@ -89,11 +89,6 @@ impl Fill {
         expected.refused_until_ms <= self.shared.clock.now_ms()
             && !self.forward.headers.contains_key(header::AUTHORIZATION)
             && !self.forward.credentials(&self.service).is_empty()
-    }
-
-    /// A bucket answers all visitors alike, and without effects.
-    fn has_origins(&self) -> bool {
-        !self.service.settings.pool.origins.is_empty()
     }
 
     /// The client's request, if `fetch` asks for something else.

@@ -132,6 +132,7 @@ impl Exit<'_> {
                     decision.waf_rule.take().or_else(|| Some(service.rules.name(decision.logged?)))
                 });
             }
+            request.notes.renderer_name().inspect(|name| entry.note_function(name, ""));
             decision.dependence.limit(service, &mut fields);
             // It is never sent over cleartext (RFC 6797 section 7.2).
             if let (Some(hsts), Scheme::Https) = (&service.settings.hsts, request.scheme) {

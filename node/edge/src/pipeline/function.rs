@@ -2,7 +2,7 @@
 //!
 //! A function sees the request as it came, with the proven identity. Its own requests are [subrequests](super::subrequest).
 
-use std::{collections::HashMap, sync::Arc, time::Instant};
+use std::{borrow::Cow, collections::HashMap, sync::Arc, time::Instant};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
@@ -16,7 +16,7 @@ use starling_proto::{
     },
 };
 use starling_rules::Condition;
-use starling_service::{Caller, route::Trigger};
+use starling_service::{Action, Caller, Routed, route::Trigger};
 use starling_store::Object;
 use tokio::sync::mpsc;
 
@@ -24,18 +24,26 @@ pub use super::function_cache::CacheSlot;
 use super::{
     Delivery, Exchange,
     function_cache::VisitorsKey,
-    receive::{self, Received, Recipient, Site},
-    subrequest::Parent,
+    receive::{self, Received, Recipient, Sender, Site},
+    subrequest::{Gathered, Parent},
 };
 use crate::{
     Edge, Outcome, Protection, Service,
     cache_result::CacheResult,
-    compress,
+    compress, pass,
     protection::Current,
+    request::RequestContext,
     request_log::Labels,
-    synthetic::Synthetic,
+    rules::Decision,
+    synthetic::{FunctionFailure, Synthetic},
     types::{Begun, ClientBody, Request, RequestBody, Response},
     upstream::Requester,
+};
+
+#[doc(hidden)]
+pub use {
+    crate::compress::{OFFERED, encoded, is_compressible},
+    starling_service::request::FUNCTION_DEPTH,
 };
 
 /// The reason of a function's own response in `Cache-Status`.
@@ -51,6 +59,12 @@ pub trait Function: Send + Sync {
     /// default keeps the behaviour of 0.3.0.
     fn skips_guards(&self) -> bool {
         true
+    }
+
+    /// Puts the cache in front of the function for this request. The text is its name, a space, and a word that differs
+    /// between all versions and is the same on all nodes.
+    fn cached_version(&self, _request: &Request) -> Option<Arc<str>> {
+        None
     }
 
     /// It appends what the function prints to `console`. A call whose future is dropped ends within seconds.
@@ -82,6 +96,11 @@ impl Edge {
             name: function.name().to_owned(),
             when: when.clone(),
             skips_guards: function.skips_guards(),
+            renderer: {
+                // A copy of the rules' state must not keep an old version loaded.
+                let function = Arc::downgrade(function);
+                Box::new(move |request| function.upgrade()?.cached_version(request))
+            },
         };
         let triggers = Arc::new(
             functions
@@ -106,17 +125,8 @@ pub(super) fn begin(
 ) -> Begun {
     let Received { request, requester, mut decision, mut sender, .. } = received;
     let function = Arc::clone(&current.functions[&*service.name][index].1);
-    let caller = if function.skips_guards() { Caller::TrustedFunction } else { Caller::Function };
     let exchange = Exchange::new(shared, service, &request, &key);
-    let mut parent = Parent::new(exchange, Arc::clone(service), &requester, &decision, &sender, caller);
-    parent.visitor.functions.push(function.name().to_owned());
-    let call = Arc::new(Call {
-        request: parent.visitor.request.clone(),
-        service: Arc::clone(service),
-        function,
-        parent: Arc::new(parent),
-        key: VisitorsKey::new(&request, &decision),
-    });
+    let call = Arc::new(Call::new(function, exchange, service, &requester, &decision, Some(&sender)));
     Begun::later(move |body, _| async move {
         let mut console = String::new();
         let called = Arc::clone(&call.function).call(Arc::clone(&call), body, &mut console).await;
@@ -128,15 +138,51 @@ pub(super) fn begin(
         let exchange = Exchange::new(&call.parent.shared, &call.service, &request, &key);
         let delivery = match called {
             Ok(response) => call.delivery(exchange, response),
-            Err(Refusal { reason }) => {
-                Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, reason, "the function has failed").into()
-            }
+            Err(Refusal { reason }) => Synthetic::from(FunctionFailure(reason)).into(),
         };
+        if !request.method.is_safe() && call.function.cached_version(&request).is_some() {
+            let routed = Routed {
+                service: Cow::Borrowed(&call.service),
+                action: Action::Function(index),
+                key: key.clone(),
+            };
+            let mut ctx = Box::new(RequestContext::new(
+                Arc::clone(exchange.shared),
+                routed,
+                request.clone(),
+                requester.clone(),
+            ));
+            ctx.decision = decision;
+            Box::pin(pass::invalidate(&ctx, delivery.status, &delivery.fields.to_map())).await;
+            decision = std::mem::take(&mut ctx.decision);
+        }
         exchange.exit(&requester).finish(delivery, &mut decision, &mut sender)
     })
 }
 
 impl Call {
+    /// Without a `sender`, the cache is the caller.
+    pub(super) fn new(
+        function: Arc<dyn Function>,
+        exchange: Exchange<'_>,
+        service: &Arc<Service>,
+        requester: &Requester,
+        decision: &Decision,
+        sender: Option<&Sender>,
+    ) -> Self {
+        let caller = if function.skips_guards() { Caller::TrustedFunction } else { Caller::Function };
+        let mut parent = Parent::new(exchange, Arc::clone(service), requester, decision, sender, caller);
+        parent.visitor.functions.push(function.name().to_owned());
+        parent.visitor.has_missed = sender.is_none();
+        Self {
+            request: parent.visitor.request.clone(),
+            service: Arc::clone(service),
+            function,
+            parent: Arc::new(parent),
+            key: VisitorsKey::new(exchange.request, decision),
+        }
+    }
+
     fn delivery(
         &self,
         exchange: Exchange<'_>,
@@ -153,17 +199,31 @@ impl Call {
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return Delivery { status, fields, body, result, ttl_s };
         }
-        fields::remove_hop_by_hop(&mut fields);
         fields.retain(|name| !fields::is_for_this_cache(name));
+        body = self.frame(status, &mut fields, body, |fields, body| {
+            compress::encode(exchange, status, fields, body)
+        });
+        Delivery { status, fields, body, result, ttl_s }
+    }
+
+    /// Makes the head of the function's response agree with its body after `encode`.
+    pub(super) fn frame(
+        &self,
+        status: StatusCode,
+        fields: &mut FieldList,
+        mut body: ClientBody,
+        encode: impl FnOnce(&mut FieldList, ClientBody) -> ClientBody,
+    ) -> ClientBody {
+        fields::remove_hop_by_hop(fields);
         if matches!(status.as_u16(), 204 | 304) {
             fields.remove("content-length");
             body = ClientBody::empty();
         } else if self.request.method != Method::HEAD || body.bytes() != Some(0) {
             fields.remove("content-length");
-            body = compress::encode(exchange, status, &mut fields, body);
+            body = encode(fields, body);
             body.bytes().into_iter().for_each(|bytes| fields.set_number("content-length", bytes));
         }
-        Delivery { status, fields, body, result, ttl_s }
+        body
     }
 
     /// Whether requests for this host stay inside the service. A service for all hosts owns only the client's.
@@ -186,7 +246,8 @@ impl Call {
 
     /// The function's response has a body of its own, which no error page replaces.
     pub fn note_own_body(&self) {
-        let last = &mut self.parent.gathered.lock().last;
+        let Gathered { last, ingredients, .. } = &mut *self.parent.gathered.lock();
+        ingredients.has_own_body = true;
         last.take_if(|last| last.1.outcome == Outcome::Answered);
         last.iter_mut().for_each(|last| last.1.has_own_body = true);
     }
@@ -202,11 +263,15 @@ impl Call {
 
     /// Logs what the function printed after its response, in a line of its own.
     pub fn log_late(&self, status: u16, console: &str) {
+        self.log("after-response", status, console);
+    }
+
+    pub(super) fn log(&self, reason: &'static str, status: u16, console: &str) {
         let (recorder, started) = (&self.parent.shared.recorder, Instant::now());
         let requester = Requester::client(self.parent.requester.request_id, None);
         let request = Request { fields: FieldList::default(), ..self.request.clone() };
         let Some(mut record) = recorder.begin(&request, &requester) else { return };
-        let result = CacheResult { detail: Some("after-response"), ..CacheResult::new(Outcome::Answered) };
+        let result = CacheResult { detail: Some(reason), ..CacheResult::new(Outcome::Answered) };
         let labels = Labels { service: Some(&self.service), ..Labels::default() };
         crate::recorder::decided(&mut record, started.elapsed(), status, &result, labels);
         // The query may hold a signature.

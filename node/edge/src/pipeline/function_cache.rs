@@ -96,6 +96,8 @@ impl Call {
     /// Whether the visitor may get an object of this slot.
     pub fn may_read(&self, slot: &CacheSlot, object: &Object) -> bool {
         let exchange = Exchange::new(&self.parent.shared, &slot.service, &slot.request, &slot.key);
+        self.parent.gathered.lock().ingredients.is_guarded |=
+            slot.rules.iter().any(|rule| !self.parent.visitor.depends_on.contains(rule));
         slot.is_open && exchange.invalidated(|| &object.stamp, object.head.request_ms) == Purged::No
     }
 

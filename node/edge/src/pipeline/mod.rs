@@ -7,6 +7,7 @@
 //! | [`subrequest`] | at the client's node | lets the requests of a function or a page begin again |
 //! | [`select`] | at every hop | chooses the variant |
 //! | [`source`] | where the origin is asked | asks the bucket or the origin |
+//! | [`render`] | there too | asks a function that has the cache in front of it |
 //! | [`body`] | at the client's node | applies preconditions, content coding and ranges to a stored response |
 //! | [`deliver`] | for every response | edits the head, and attaches the log entry |
 
@@ -16,10 +17,12 @@ pub mod deliver;
 mod error_page;
 pub mod function;
 mod function_cache;
+mod function_files;
 mod loops;
 mod purge;
 pub mod receive;
 mod redirect;
+mod render;
 pub mod select;
 pub mod source;
 pub mod subrequest;

@@ -177,7 +177,8 @@ impl Sender {
         // A page assembles the templates among its fragments itself.
         if esi::is_template(&delivery.fields) && (self.parent().is_none() || self.caller.is_function()) {
             let caller = if self.caller == Caller::Operator { self.caller } else { Caller::Fragment };
-            let parent = Parent::new(ctx.exchange(), service, &ctx.requester, &ctx.decision, &self, caller);
+            let parent =
+                Parent::new(ctx.exchange(), service, &ctx.requester, &ctx.decision, Some(&self), caller);
             delivery = Box::pin(esi::assemble(ctx, Arc::new(parent), delivery)).await;
         }
         let RequestContext { shared, service, request, key, requester, decision, .. } = ctx;

@@ -11,6 +11,7 @@ use starling_service::{Caller, RoutedRequest, Visitor};
 use super::{
     Delivery, Exchange,
     receive::{Received, Recipient, Sender, Site},
+    render::Ingredients,
 };
 use crate::{
     Outcome, Service, Shared,
@@ -41,6 +42,8 @@ pub(crate) struct Gathered {
     waf_rule: Option<String>,
     /// For a function: how the cache answered its latest request.
     pub last: Option<(StatusCode, CacheResult, Option<i64>)>,
+    /// For a function that has the cache in front of it.
+    pub ingredients: Ingredients,
     /// The rest is for a page.
     pub lifetime: Lifetime,
     pub cached_bytes: u64,
@@ -54,17 +57,17 @@ impl Parent {
         service: Arc<Service>,
         requester: &Requester,
         decision: &Decision,
-        sender: &Sender,
+        sender: Option<&Sender>,
         caller: Caller,
     ) -> Self {
         let visitor = Visitor::new(
             outer.request,
             &outer.key.url,
             decision,
-            sender.parent().map(|parent| &parent.visitor),
+            sender.and_then(Sender::parent).map(|parent| &parent.visitor),
         );
         let (shared, requester, has_shortcuts) =
-            (Arc::clone(outer.shared), requester.clone(), sender.has_shortcuts);
+            (Arc::clone(outer.shared), requester.clone(), sender.is_none_or(|sender| sender.has_shortcuts));
         Self { shared, service, requester, visitor, caller, gathered: Mutex::default(), has_shortcuts }
     }
 
@@ -106,6 +109,9 @@ impl Parent {
         gathered.logged = decision.logged.or(gathered.logged);
         gathered.waf_rule = decision.waf_rule.take().or(gathered.waf_rule.take());
         if self.caller.is_function() {
+            if self.visitor.has_missed {
+                gathered.ingredients.add(&fields, &result, decision.limits_reuse(&self.service, &fields));
+            }
             gathered.last = Some((status, result, ttl_s));
             return Response { status, fields, body };
         }

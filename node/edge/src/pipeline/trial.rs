@@ -28,17 +28,15 @@ impl Edge {
 
     /// The key that a request has once it is admitted.
     pub fn key_of(&self, request: Request) -> Option<PrimaryKey> {
-        key_of(&self.0, request)
+        key_of(&self.0, request, Caller::Admitted)
     }
 }
 
-pub fn key_of(shared: &Shared, request: Request) -> Option<PrimaryKey> {
+pub fn key_of(shared: &Shared, request: Request, caller: Caller) -> Option<PrimaryKey> {
     let (current, services) = (shared.protection.load(), shared.services.load());
     let service = services.for_authority(&request.authority)?;
     let mut request = RoutedRequest::clean(request, &current);
-    Some(
-        route(service, &Context::new(&current, Caller::Admitted), &mut request, &mut Decision::default()).key,
-    )
+    Some(route(service, &Context::new(&current, caller), &mut request, &mut Decision::default()).key)
 }
 
 impl Trial {

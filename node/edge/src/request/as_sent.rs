@@ -65,8 +65,14 @@ impl RequestContext {
 
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {
         let Self { shared, service, requester, .. } = self;
-        let request = Forward::of(shared, service, &self.request, true).request(self.interim.clone());
-        let reply = match shared.ask_source(requester, service, request, shared.store.stamp(), false).await {
+        let forward = Forward::of(shared, service, &self.request, true);
+        let asked = if self.request.notes.renderer.is_some() {
+            shared.render(requester, service, &self.request, &forward).await
+        } else {
+            let request = forward.request(self.interim.clone());
+            shared.ask_source(requester, service, request, shared.store.stamp(), false).await
+        };
+        let reply = match asked {
             Ok(reply) => reply,
             Err(error) => return Step::Synthetic(Synthetic::of_failure(&error)),
         };

@@ -212,6 +212,10 @@ impl RequestContext {
                 self.missing(reason)
             }
             Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
+            // A function may have failed for the leader's request alone.
+            Some(FetchOutcome::Failed(_)) if self.request.notes.renderer.is_some() => {
+                Step::FetchAlone(stored, reason)
+            }
             Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
             // The leader found it in the store, or was lost.
             Some(FetchOutcome::Pending) | None if self.lookups < LOOKUPS_MAX => Step::Lookup,

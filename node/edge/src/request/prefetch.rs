@@ -132,7 +132,9 @@ impl Wanted {
             && (fields.has("cookie")
                 || decision.is_edited()
                 || computed(service).any(|name| name == "cookie" || is_credential(name.as_bytes())));
-        let may_refresh = !(has_secret || lacks_fields || (lacks_cookies && needs_cookies()));
+        // The guards of a function's requests need a visitor.
+        let may_refresh = visitor.notes.renderer.is_none()
+            && !(has_secret || lacks_fields || (lacks_cookies && needs_cookies()));
         // Removed lines keep their text in a list.
         request.fields = request.fields.iter().collect();
         let fits = request.fields.size() <= FIELDS_BYTES_MAX;

@@ -114,6 +114,7 @@ fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward 
         headers: fields.to_map(),
         upgrade: None,
         client: peer.ip(),
+        is_for_bucket: false,
     }
 }
 

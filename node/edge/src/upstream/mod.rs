@@ -312,6 +312,9 @@ impl Upstream {
             let derivation = Derivation { shared, service, requester, request, forward, bypass: None };
             return Box::pin(derivation.answer(recipe)).await;
         }
+        if request.notes.renderer.is_some() {
+            return self.shared.render(&self.requester, &self.service, request, forward).await;
+        }
         let counters = self.shared.mesh.as_ref().map(|mesh| mesh.counters.to(UpstreamKind::Origin));
         if let Some(counters) = counters {
             counters.asked.increment();

@@ -149,3 +149,7 @@ pub fn has_directive(head: &FieldList, wanted: &str) -> bool {
         .flat_map(list)
         .any(|directive| directive.eq_ignore_ascii_case(wanted.as_bytes()))
 }
+
+pub fn varies_by(head: &FieldList, name: &str) -> bool {
+    head.all("vary").flat_map(list).any(|known| known.eq_ignore_ascii_case(name.as_bytes()))
+}

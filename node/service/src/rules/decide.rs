@@ -13,7 +13,7 @@ use super::{
     names::Name,
     overrides::Part,
     pass::{Pass, Role},
-    query,
+    query, varies_by,
 };
 use crate::{
     Action, Caller, Context, RoutedRequest, Service, Visitor, content::replace, synthetic::Synthetic,
@@ -64,6 +64,8 @@ pub struct Decision {
     pub(crate) names: Vec<Name>,
     /// The client's target, if it names a variant of an image.
     pub(crate) with_options: Option<String>,
+    /// A function is the source, and the guards have judged the names of what it fetched.
+    pub(crate) has_renderer: bool,
     pub(super) answer: Option<Box<Synthetic>>,
     /// The target and the cookies as they came, if rules have edited them.
     pub(super) target: Option<String>,
@@ -192,8 +194,21 @@ impl Decision {
     pub fn arrived(&self, request: &Request) -> Request {
         let mut request = request.clone();
         self.target.iter().for_each(|target| request.target.clone_from(target));
-        self.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
+        self.restore_cookies(&mut request);
         request
+    }
+
+    pub(crate) fn restore_cookies(&self, request: &mut Request) {
+        self.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
+    }
+
+    /// Whether rules forbid the reuse of this response, or have computed a field that it varies by.
+    pub fn limits_reuse(&self, service: &Service, response: &FieldList) -> bool {
+        self.parts.iter().map(|part| service.rules.get(part.position)).any(|compiled| {
+            let mut edits = compiled.rule.request_headers.iter();
+            compiled.forbids_reuse
+                || edits.any(|edit| edit.expression.is_some() && varies_by(response, edit.name().as_str()))
+        })
     }
 
     /// The client's own target.
@@ -259,7 +274,7 @@ impl Decision {
         pass.decision.answer.take().map(Action::Answer)
     }
 
-    pub(super) fn source_name(&self) -> Option<&String> {
+    pub(crate) fn source_name(&self) -> Option<&String> {
         self.learned.as_ref()?.source_name.as_ref()
     }
 
@@ -281,7 +296,7 @@ impl Decision {
             // A fragment has only the identity that is proven for it.
             let is_asked_again = cx.caller == Caller::Fragment && matches!(check.kind, Kind::Forward(_));
             check.is_inherited = !is_asked_again && visitor.checks.iter().any(|known| known.is(&check));
-            check.is_passed = check.is_inherited && !is_of_miss;
+            check.is_passed = check.is_inherited && (!is_of_miss || visitor.has_missed);
         }
         check.is_passed |=
             self.learned.as_ref().is_some_and(|learned| learned.passed.iter().any(|known| known.is(&check)));

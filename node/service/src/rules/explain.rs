@@ -208,6 +208,7 @@ pub fn describe(
             Action::Function(index) => {
                 vec![format!("function {}", protection.functions[&*service.name][*index].name)]
             }
+            _ if let Some(name) = request.notes.renderer_name() => vec![format!("function {name}")],
             _ => bucket
                 .into_iter()
                 .chain(settings.pool.origins.iter().map(|origin| origin.url.clone()))

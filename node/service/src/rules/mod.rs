@@ -35,7 +35,7 @@ use starling_rules::{challenge::Passes, facts::Environment, geo};
 
 pub use self::{
     actions::{BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
-    audience::{Dependence, has_directive},
+    audience::{Dependence, has_directive, varies_by},
     decide::{Check, Decision, Kind},
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
     pass::field_value,

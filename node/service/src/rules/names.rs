@@ -105,6 +105,17 @@ impl Decision {
             && service.judges_names(protection)
             && response.get("content-location").is_some_and(|name| name.starts_with(b"/"))
             && self.source_name().is_none()
+            && !self.has_renderer
+    }
+
+    /// Gives a request that is yet to be routed another name of the same file.
+    pub fn add_alias(&mut self, target: &str) {
+        self.names.push(Name { is_alias: true, keeps_exceptions: true, ..Name::new(target, 0) });
+    }
+
+    /// Whether a guard has made the answer of this request.
+    pub fn is_refused(&self, service: &Service) -> bool {
+        self.answered_by.is_some_and(|position| service.rules.get(position).guards)
     }
 
     pub fn other_names(&self) -> impl Iterator<Item = &str> {

@@ -204,7 +204,8 @@ mod with_stayrtr {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_route_server_of_the_manual_passes_on_valid_routes_and_blackholes_within_its_limit() {
-        let page = std::fs::read_to_string(workspace().join("docs/reference/peering.md")).expect("the page is there");
+        let page = std::fs::read_to_string(workspace().join("docs/reference/peering.md"))
+            .expect("the page is there");
         let (_, section) = page.split_once("## An exchange's route server").expect("the section is there");
         let (rtr, port) = (free_port(), free_port());
         let block = |fence: &str| {

@@ -97,8 +97,10 @@ impl Fixture {
             self.exchange("127.0.0.1", self.node(0).admin(), &upload).await.expect_status(200);
         }
         if let Some((script, when)) = service.function() {
-            let version =
-                json!({"script": script, "when": when, "cpu_ms": 30_000, "secrets": {"JWT_KEY": SECRET}});
+            let variables = json!({"STARLING_CACHE": service.has(Mark::Renders).then_some("true")});
+            let version = json!({
+                "script": script, "when": when, "cpu_ms": 30_000, "variables": variables, "secrets": {"JWT_KEY": SECRET}
+            });
             self.admin(0, "PUT", &format!("/v1/functions/s{id}/main"), &version).await;
         }
     }

@@ -86,6 +86,8 @@ pub enum Mark {
     HidesErrors,
     /// The function must change nothing.
     Transparent,
+    /// The cache stands in front of the function.
+    Renders,
     /// Visitors need the cookie of an A/B test, which would otherwise choose by chance.
     Groups,
 }

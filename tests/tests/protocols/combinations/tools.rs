@@ -55,7 +55,13 @@ impl Prediction {
         }
         // The tools run no function and no firewall, and count nothing.
         if log["function"].is_string() {
-            check("6: why names the function", why, why["reason"] == "function");
+            let is_source = site.service.has(super::service::Mark::Renders);
+            check("6: why names the function", why, is_source || why["reason"] == "function");
+            check(
+                "6: why predicts the key",
+                why,
+                why["reason"] == "function" || key.is_empty() || why["key"] == key,
+            );
             return check("6: explain names the function", explain, explain["origins"][0] == "function main");
         }
         if matches!(detail, "waf" | "challenge") || response.status == 429 {

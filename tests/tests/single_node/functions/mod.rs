@@ -3,9 +3,11 @@
 mod commands;
 mod examples;
 mod limits;
+mod pages;
 mod requests;
 mod storage;
 mod wasm;
+mod workers;
 
 use std::path::{Path, PathBuf};
 

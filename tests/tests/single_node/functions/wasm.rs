@@ -12,7 +12,7 @@ async fn a_component_answers_fetches_and_has_limits_with_and_without_executable_
         format!("[functions]\nwasm_program = {:?}", workspace().join("target/wasm/debug/starling-wasm"));
     for builder in [builder(&origin, &keys), builder(&origin, &keys).under(&restricted("executable memory"))]
     {
-        let node = builder.start().await;
+        let mut node = builder.start().await;
         let broken = functions(
             &node,
             &["set", "main", &write(&node, "a.wasm", "\0asm\x01\0\0\0").display().to_string()],
@@ -20,6 +20,8 @@ async fn a_component_answers_fetches_and_has_limits_with_and_without_executable_
         .await;
         assert!(broken.code == Some(1) && broken.stderr.contains("component"), "{broken:?}");
         set_file(&node, &fixture("component.wasm"), &["--cpu", "500ms", "--memory", "32MiB"]).await;
+        node.restart().await;
+        assert_eq!(workers::precompiled_when_ready(&node).await, Some(1.0));
         for (target, reason) in [
             ("/loop", "function-cpu"),
             ("/memory", "function-memory"),

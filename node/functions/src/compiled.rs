@@ -1,0 +1,86 @@
+//! Compiled code on the node's disk, for further workers, rollbacks and restarts. A file that is lost costs only time.
+//!
+//! Engines trust this code. So a file begins with its checksum, its name stands for the source and the worker's executable, and
+//! it goes only to workers of the service that made it. The node never runs it.
+
+use std::{
+    cmp::Reverse,
+    fs::{self, DirBuilder, File},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, MetadataExt},
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use bytes::Bytes;
+use starling_base::tasks::spawn_blocking;
+
+use crate::Options;
+
+/// A function keeps the files that it has used last.
+const FILES_MAX: usize = 3;
+
+/// The file for one version of a function.
+#[derive(Clone)]
+pub struct Compiled {
+    dir: PathBuf,
+    file: PathBuf,
+}
+
+impl Compiled {
+    /// `key` is `SERVICE/NAME`.
+    pub fn new(root: &Path, key: &str, options: &Options, executable: &Path) -> Option<Self> {
+        let built = fs::metadata(executable).ok()?;
+        let identity =
+            (&options.hash, &options.file, built.len(), built.mtime(), built.ctime(), built.ctime_nsec());
+        let name = |text: &str| blake3::hash(text.as_bytes()).to_string();
+        let dir = root.join(name(key));
+        Some(Self { file: dir.join(name(&format!("{identity:?}"))), dir })
+    }
+
+    /// A missing or damaged file has no bytes.
+    pub async fn read(self) -> Bytes {
+        let read = move || {
+            let all = Bytes::from(fs::read(&self.file).ok()?);
+            let (checksum, code) = all.split_first_chunk::<{ blake3::OUT_LEN }>()?;
+            // The time only orders the files.
+            let _ = File::open(&self.file).and_then(|file| file.set_modified(SystemTime::now()));
+            (blake3::hash(code) == *checksum).then(|| all.slice_ref(code))
+        };
+        spawn_blocking(read).await.ok().flatten().unwrap_or_default()
+    }
+
+    pub async fn write(self, code: Vec<u8>) {
+        self.change(move |Self { dir, file }| {
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            let mut others: Vec<_> =
+                fs::read_dir(dir)?.flatten().filter(|other| other.path() != *file).collect();
+            others.sort_by_cached_key(|other| {
+                Reverse(other.metadata().and_then(|about| about.modified()).ok())
+            });
+            others.iter().skip(FILES_MAX - 1).try_for_each(|other| fs::remove_file(other.path()))?;
+            let mut out = File::create(file)?;
+            let written = out.write_all(blake3::hash(&code).as_bytes()).and_then(|()| out.write_all(&code));
+            written.inspect_err(|_| drop(fs::remove_file(file)))
+        })
+        .await;
+    }
+
+    pub async fn remove(self) {
+        self.change(|compiled| fs::remove_file(&compiled.file)).await;
+    }
+
+    /// Removes the files of all versions.
+    pub async fn remove_all(self) {
+        self.change(|compiled| fs::remove_dir_all(&compiled.dir)).await;
+    }
+
+    async fn change(self, change: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) {
+        let dir = self.dir.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || change(&self)).await
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, dir = %dir.display(), "the compiled code of a function cannot be updated");
+        }
+    }
+}
