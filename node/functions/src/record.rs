@@ -100,6 +100,9 @@ impl Options {
     /// record.
     #[doc(hidden)]
     pub const SKIP_GUARDS: &str = "STARLING_SKIP_GUARDS";
+    /// This variable is `true` in a version that has the cache in front of it. An earlier release just runs the function.
+    #[doc(hidden)]
+    pub const CACHE: &str = "STARLING_CACHE";
     /// Only a project sets this variable and the next.
     #[doc(hidden)]
     pub const ASSETS: &str = "STARLING_ASSETS";

@@ -64,7 +64,9 @@ impl Default for Memory {
 
 impl Weighter<BlockId, Arc<Site>> for BySize {
     fn weight(&self, id: &BlockId, site: &Arc<Site>) -> u64 {
-        4 * id.bytes() + (site.rules.wildcards as u64 + 1) * WILDCARD_BYTES
+        4 * id.bytes()
+            + 10 * site.package.file_count() as u64
+            + (site.rules.wildcards as u64 + 1) * WILDCARD_BYTES
     }
 }
 

@@ -19,10 +19,10 @@ use starling_proto::{
     cache::encoding::{self, Coding},
 };
 
-pub use self::{ignored::IgnoredFiles, memory::Memory, settings::AssetSettings};
+pub use self::{ignored::IgnoredFiles, memory::Memory, settings::AssetSettings, site::Site};
 use self::{
     memory::{KEPT_BYTES_MAX, body_stream},
-    site::{Found, Site, decode, encode},
+    site::{Found, decode, encode},
 };
 use crate::program::ProgramParts;
 
@@ -37,22 +37,47 @@ struct Lookup<'a> {
     /// With its `?`.
     query: &'a str,
     bucket: Bucket,
-    site: Arc<Site>,
+    site: &'a Site,
     is_for_script: bool,
 }
 
+/// Who answers a visitor.
+enum Route {
+    Script,
+    Assets,
+    /// The assets, and the script for what they lack.
+    Both {
+        takes_stand_in: bool,
+    },
+}
+
 impl ProgramParts {
+    pub async fn site(&self) -> Result<&Arc<Site>, BucketError> {
+        let id = self.options.assets().unwrap_or_default();
+        self.site
+            .get_or_try_init(|| async {
+                self.host.assets.site(&self.host.bucket(&self.service), id.parse()?).await
+            })
+            .await
+    }
+
+    /// Whether assets will probably answer. Each node serves those by itself, without the cache in front of the script.
+    pub fn is_for_assets(&self, request: &Request) -> bool {
+        let path = split_before(&request.target, &['?']).0;
+        self.site.get().is_some_and(|site| match self.route(site, request, path) {
+            Route::Script => false,
+            Route::Assets => true,
+            Route::Both { takes_stand_in } => site.may_answer(path, takes_stand_in),
+        })
+    }
+
     /// The response to a visitor, unless the request is for the script.
     pub async fn serve_asset(&self, call: &Arc<Call>) -> Result<Option<Response>, BucketError> {
         let lookup = Lookup::new(self, call, &call.request, false).await?;
-        let Site { rules, settings, .. } = &*lookup.site;
-        match if self.options.is_static() { Some(false) } else { rules.script_goes_first(lookup.path) } {
-            Some(true) => Ok(None),
-            Some(false) => lookup.respond().await.map(Some),
-            None => {
-                let navigates = call.request.fields.get("sec-fetch-mode") == Some(b"navigate");
-                lookup.find(rules.has_routes() || (navigates && settings.navigation_prefers_assets)).await
-            }
+        match self.route(lookup.site, &call.request, lookup.path) {
+            Route::Script => Ok(None),
+            Route::Assets => lookup.respond().await.map(Some),
+            Route::Both { takes_stand_in } => lookup.find(takes_stand_in).await,
         }
     }
 
@@ -65,6 +90,18 @@ impl ProgramParts {
         }
         Lookup::new(self, call, request, true).await?.respond().await
     }
+
+    fn route(&self, Site { rules, settings, .. }: &Site, request: &Request, path: &str) -> Route {
+        let navigates = || {
+            settings.navigation_prefers_assets && request.fields.get("sec-fetch-mode") == Some(b"navigate")
+        };
+        match rules.script_goes_first(path) {
+            _ if self.options.is_static() => Route::Assets,
+            Some(true) => Route::Script,
+            Some(false) => Route::Assets,
+            None => Route::Both { takes_stand_in: rules.has_routes() || navigates() },
+        }
+    }
 }
 
 impl<'a> Lookup<'a> {
@@ -74,9 +111,7 @@ impl<'a> Lookup<'a> {
         request: &'a Request,
         is_for_script: bool,
     ) -> Result<Self, BucketError> {
-        let (bucket, id) =
-            (program.host.bucket(&program.service), program.options.assets().unwrap_or_default());
-        let site = program.host.assets.site(&bucket, id.parse()?).await?;
+        let (bucket, site) = (program.host.bucket(&program.service), program.site().await?);
         let (path, query) = split_before(&request.target, &['?']);
         Ok(Self { program, call, request, path, query, bucket, site, is_for_script })
     }

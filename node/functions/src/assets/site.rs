@@ -25,7 +25,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 const DEPTH_MAX: usize = 32;
 
 pub struct Site {
-    package: Package,
+    pub package: Package,
     pub settings: AssetSettings,
     pub rules: Rules,
 }
@@ -65,18 +65,32 @@ impl Site {
 
     /// Applies `not_found_handling`.
     pub async fn stand_in(&self, path: &str) -> Result<Option<Found>, BucketError> {
-        let (status, name, depth) = match self.settings.not_found_handling {
-            NotFoundHandling::None => return Ok(None),
-            NotFoundHandling::SinglePageApplication => (StatusCode::OK, "index.html", 1),
-            NotFoundHandling::Page => (StatusCode::NOT_FOUND, "404.html", DEPTH_MAX),
-        };
-        for (slash, _) in Vec::from_iter(path.match_indices('/').take(depth)).into_iter().rev() {
-            let name = [&path[..=slash], name].concat();
+        for (status, name) in self.stand_ins(path) {
             if let Some(file) = self.file(&name).await? {
                 return Ok(Some(Found::File(status, name, file)));
             }
         }
         Ok(None)
+    }
+
+    /// Judges an encoded path without I/O.
+    pub fn may_answer(&self, path: &str, takes_stand_in: bool) -> bool {
+        let decoded = decode(path);
+        let exists = |name: &str| name.strip_prefix('/').is_some_and(|key| self.package.may_have(key));
+        self.rules.redirect(path).is_some()
+            || candidates(self.settings.html_handling, &decoded).iter().any(|(name, _)| exists(name))
+            || (takes_stand_in && self.stand_ins(&decoded).iter().any(|(_, name)| exists(name)))
+    }
+
+    /// The nearest first.
+    fn stand_ins(&self, path: &str) -> Vec<(StatusCode, String)> {
+        let (status, name, depth) = match self.settings.not_found_handling {
+            NotFoundHandling::None => return Vec::new(),
+            NotFoundHandling::SinglePageApplication => (StatusCode::OK, "index.html", 1),
+            NotFoundHandling::Page => (StatusCode::NOT_FOUND, "404.html", DEPTH_MAX),
+        };
+        let slashes = Vec::from_iter(path.match_indices('/').take(depth));
+        slashes.iter().rev().map(|(slash, _)| (status, [&path[..=*slash], name].concat())).collect()
     }
 
     /// Whether no other file has taken the address of a page.

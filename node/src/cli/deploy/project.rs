@@ -17,10 +17,7 @@ use super::{
 };
 use crate::{
     bucket::PACKAGE_FILES_MAX,
-    cli::{
-        functions::CACHE,
-        push::scan::{Blocks, read_optional, scan},
-    },
+    cli::push::scan::{Blocks, read_optional, scan},
     config::is_name,
 };
 
@@ -86,7 +83,7 @@ impl Project {
             bind("kv", &namespace.binding, name.clone());
         }
         if let Some(is_enabled) = config.cache["enabled"].as_bool() {
-            bind("variables", CACHE, is_enabled.to_string());
+            bind("variables", Options::CACHE, is_enabled.to_string());
         }
         self.request["json_variables"] = json!(parsed);
     }

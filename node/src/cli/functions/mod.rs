@@ -21,12 +21,12 @@ use super::{
 };
 use crate::{
     config::{parse_bytes, parse_duration},
+    functions::Options,
     output::complain,
 };
 
 /// The node may take minutes to compile a large component.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(400);
-pub(super) const CACHE: &str = "STARLING_CACHE";
 const WASM_MAGIC: &[u8] = b"\0asm";
 
 #[derive(Args, Debug)]
@@ -220,11 +220,9 @@ impl Settings {
         let unset = || self.unset.iter().map(|name| (name.clone(), None)).collect::<BTreeMap<_, _>>();
         let (mut variables, mut secrets, mut kv) = (unset(), unset(), unset());
         variables.extend(self.variables.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
-        variables.extend(
-            self.skip_guards
-                .map(|skips| (crate::functions::Options::SKIP_GUARDS.to_owned(), Some(skips.to_string()))),
-        );
-        variables.extend(self.cache.map(|caches| (CACHE.to_owned(), Some(caches.to_string()))));
+        variables
+            .extend(self.skip_guards.map(|skips| (Options::SKIP_GUARDS.to_owned(), Some(skips.to_string()))));
+        variables.extend(self.cache.map(|caches| (Options::CACHE.to_owned(), Some(caches.to_string()))));
         for binding in &self.kv {
             let (name, namespace) = binding.split_once('=').unwrap_or((binding, binding));
             kv.insert(name.to_owned(), Some(namespace.to_owned()));

@@ -3,10 +3,12 @@
 mod commands;
 mod examples;
 mod limits;
+mod pages;
 mod projects;
 mod requests;
 mod storage;
 mod wasm;
+mod workers;
 
 use std::path::{Path, PathBuf};
 

@@ -41,7 +41,7 @@ async fn expect(node: &Node, cases: &str) {
         let target = case.split(' ').next().unwrap();
         let response = get(node, target).await;
         let rest = response.header("location").map_or_else(|| response.text(), str::to_owned);
-        assert_eq!(format!("{target} {} {rest}", u16::from(response.status)).trim(), case);
+        assert_eq!(format!("{target} {} {rest}", response.status).trim(), case);
     }
 }
 
