@@ -89,6 +89,6 @@ async fn guarded_content_that_is_fetched_after_a_public_head_reaches_no_other_vi
     let mut staff = node.connect().await;
     let head = staff.begin(&Request::get("/").host(HOST).header("cookie", "staff")).await.unwrap();
     latch.open();
-    assert!(staff.read_body(&head, "GET", |_| {}).await.is_err());
+    assert!(staff.read_body("GET", &head, |_| {}).await.is_err());
     assert!(!get(&node, "/").await.text().contains("secret"));
 }
