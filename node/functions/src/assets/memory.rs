@@ -19,8 +19,11 @@ const SITES_BYTES: u64 = 32 << 20;
 /// About what a compiled pattern takes.
 const WILDCARD_BYTES: u64 = 16 << 10;
 
+/// A site reads the bucket of its service, so two services do not share an equal one.
+type SiteKey = (String, BlockId);
+
 pub struct Memory {
-    sites: Cache<BlockId, Arc<Site>, BySize>,
+    sites: Cache<SiteKey, Arc<Site>, BySize>,
     bodies: Cache<(Content, &'static str), Bytes, BySize>,
 }
 
@@ -28,8 +31,8 @@ pub struct Memory {
 struct BySize;
 
 impl Memory {
-    pub(super) async fn site(&self, bucket: &Bucket, id: BlockId) -> Result<Arc<Site>, BucketError> {
-        self.sites.get_or_insert_async(&id, async { Site::open(bucket, id).await.map(Arc::new) }).await
+    pub(super) async fn site(&self, bucket: &Bucket, key: &SiteKey) -> Result<Arc<Site>, BucketError> {
+        self.sites.get_or_insert_async(key, async { Site::open(bucket, key.1).await.map(Arc::new) }).await
     }
 
     pub(super) async fn body(
@@ -62,8 +65,8 @@ impl Default for Memory {
     }
 }
 
-impl Weighter<BlockId, Arc<Site>> for BySize {
-    fn weight(&self, id: &BlockId, site: &Arc<Site>) -> u64 {
+impl Weighter<SiteKey, Arc<Site>> for BySize {
+    fn weight(&self, (_, id): &SiteKey, site: &Arc<Site>) -> u64 {
         4 * id.bytes()
             + 10 * site.package.file_count() as u64
             + (site.rules.wildcards as u64 + 1) * WILDCARD_BYTES

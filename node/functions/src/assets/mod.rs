@@ -6,17 +6,20 @@ mod rules;
 mod settings;
 mod site;
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use starling_bucket::{Bucket, BucketError, File, SiteResponse, is_asset};
+use starling_bucket::{BlockId, Bucket, BucketError, File, SiteResponse, is_asset};
 use starling_edge::{
     function::{Call, OFFERED, is_compressible},
     types::{ClientBody, Request, Response},
 };
 use starling_proto::{
     Authority, FieldList,
-    cache::encoding::{self, Coding},
+    cache::{
+        encoding::{self, Coding},
+        precondition,
+    },
 };
 
 pub use self::{ignored::IgnoredFiles, memory::Memory, settings::AssetSettings, site::Site};
@@ -54,11 +57,7 @@ enum Route {
 impl ProgramParts {
     pub async fn site(&self) -> Result<&Arc<Site>, BucketError> {
         let id = self.options.assets().unwrap_or_default();
-        self.site
-            .get_or_try_init(|| async {
-                self.host.assets.site(&self.host.bucket(&self.service), id.parse()?).await
-            })
-            .await
+        self.site.get_or_try_init(|| async { self.open_site(id.parse()?).await }).await
     }
 
     /// Whether assets will probably answer. Each node serves those by itself, without the cache in front of the script.
@@ -89,6 +88,10 @@ impl ProgramParts {
             return Ok(refusal);
         }
         Lookup::new(self, call, request, true).await?.respond().await
+    }
+
+    async fn open_site(&self, id: BlockId) -> Result<Arc<Site>, BucketError> {
+        self.host.assets.site(&self.host.bucket(&self.service), &(self.service.clone(), id)).await
     }
 
     fn route(&self, Site { rules, settings, .. }: &Site, request: &Request, path: &str) -> Route {
@@ -133,7 +136,7 @@ impl<'a> Lookup<'a> {
             found = self.in_other_version(&path).await;
         }
         let is_missing = found.is_none();
-        if is_missing && takes_stand_in {
+        if is_missing && (takes_stand_in || rule.is_some()) {
             found = self.site.stand_in(&path).await?;
         }
         Ok(Some(match found {
@@ -171,7 +174,7 @@ impl<'a> Lookup<'a> {
         let ProgramParts { host, service, name, .. } = self.program;
         // The damage of another version must not fail this one.
         for id in host.packages(service, name).await.ok()? {
-            if let Ok(other) = host.assets.site(&self.bucket, id).await
+            if let Ok(other) = self.program.open_site(id).await
                 && (self.is_for_script || other.rules.script_goes_first(self.path) != Some(true))
                 && let Ok(Some(file)) = other.file(path).await
             {
@@ -189,25 +192,34 @@ impl<'a> Lookup<'a> {
         is_stand_in: bool,
     ) -> Result<Response, BucketError> {
         let (Request { method, fields: sent, .. }, bytes) = (self.request, file.content.bytes);
-        let asked = if wanted == StatusCode::OK { sent.to_map() } else { HeaderMap::new() };
-        let is_kept = method == Method::GET && bytes <= KEPT_BYTES_MAX && !asked.contains_key(header::RANGE);
+        let mut asked = if wanted == StatusCode::OK { sent.clone() } else { FieldList::default() };
+        precondition::restore_etags(&mut asked);
+        let is_kept = method == Method::GET && bytes <= KEPT_BYTES_MAX && !asked.has("range");
         let method = if is_kept { Method::HEAD } else { method.clone() };
         let SiteResponse { status, mut headers, body } =
-            self.bucket.respond(name, file, &method, &asked).await?;
+            self.bucket.respond(name, file, &method, &asked.to_map()).await?;
         headers.insert(header::CACHE_CONTROL, REVALIDATE);
-        headers.extend(media_type(name).map(|kind| (header::CONTENT_TYPE, HeaderValue::from_static(kind))));
+        if status.is_success() {
+            correct_type(name, &mut headers);
+        }
         let length =
             headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let status = if status == StatusCode::OK { wanted } else { status };
         let mut fields = self.head(status, headers, is_stand_in);
-        let body = if is_kept && status == wanted {
-            let mut coding = Coding::Identity;
-            if is_compressible(&self.call.service, status.as_u16(), &fields, Some(bytes)) {
-                coding = encoding::negotiate(sent, &OFFERED);
-                encoding::mark_encoded(&mut fields, coding);
-            }
+        let (is_whole, is_unchanged) = (is_kept && status == wanted, status == StatusCode::NOT_MODIFIED);
+        let mut coding = Coding::Identity;
+        if (is_whole || is_unchanged)
+            && is_compressible(&self.call.service, wanted.as_u16(), &fields, Some(bytes))
+        {
+            coding = encoding::negotiate(sent, &OFFERED);
+            encoding::mark_encoded(&mut fields, coding);
+        }
+        if is_unchanged {
+            precondition::reduce_to_not_modified(&mut fields);
+        }
+        let body = if is_whole {
             ClientBody::full(self.program.host.assets.body(&self.bucket, file.content, coding).await?)
-        } else if method == Method::HEAD || length.is_none() {
+        } else if method == Method::HEAD || is_unchanged {
             ClientBody::empty()
         } else {
             ClientBody::stream(body_stream(body), length)
@@ -257,14 +269,18 @@ fn is_versioned(path: &str) -> bool {
     extension != "html" && if is_bundled { has_mark || has_hash } else { has_mark && is_asset(path) }
 }
 
-/// The types in which Wrangler differs from a bucket.
-fn media_type(name: &str) -> Option<&'static str> {
-    match name.rsplit_once('.')?.1 {
-        "ico" => Some("image/vnd.microsoft.icon"),
-        "map" => Some("application/json"),
-        "xml" => Some("application/xml"),
-        _ => None,
-    }
+/// Wrangler gives some files another type than a bucket does, and none to a name without an extension.
+fn correct_type(path: &str, headers: &mut HeaderMap) {
+    let kind = match Path::new(path).extension().and_then(|extension| extension.to_str()) {
+        Some("ico") => "image/vnd.microsoft.icon",
+        Some("map") => "application/json",
+        Some("mjs") => "text/javascript; charset=utf-8",
+        Some("xml") => "application/xml",
+        Some("yaml" | "yml") => "text/yaml; charset=utf-8",
+        Some(_) => return,
+        None => return drop(headers.remove(header::CONTENT_TYPE)),
+    };
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
 }
 
 fn split_before<'a>(text: &'a str, marks: &[char]) -> (&'a str, &'a str) {

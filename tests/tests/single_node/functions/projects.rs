@@ -77,7 +77,7 @@ async fn a_static_site_handles_pages_as_its_file_says_and_runs_no_script() {
             ("_headers", "/:name.txt\n X-Name: :name"),
             ("long.txt", &text),
         ];
-        deploy(&node, &project(&files, "index.html a.html b/index.html b/404.html")).await;
+        deploy(&node, &project(&files, "index.html a.html b/index.html b/404.html a.xml")).await;
         expect(&node, cases).await;
     }
     let with = async |name: &str, value: &str| {
@@ -87,6 +87,7 @@ async fn a_static_site_handles_pages_as_its_file_says_and_runs_no_script() {
     assert_eq!((packed.header("content-encoding"), packed.header("x-name")), (Some("gzip"), Some("long")));
     with("if-none-match", packed.header("etag").unwrap()).await.expect_status(304);
     assert_eq!(with("range", "bytes=1-3").await.expect_status(206).text(), "ext");
+    assert_eq!(get(&node, "/a.xml").await.header("content-type"), Some("application/xml"));
     node.send(Request::new("POST", "/a.html").host(HOST)).await.expect_status(405);
     assert_eq!(status(&node).await["usage"]["calls"], 0);
 }
