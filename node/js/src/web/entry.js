@@ -149,7 +149,17 @@ function entry(operation, a, b, c, d, e, f) {
   return operations[operation](a, b, c, d, e, f);
 }
 
+/** Workers reject compilation too, and some frameworks begin one while they load, without ever using its result. */
+async function refuseWebAssembly() {
+  throw new Error('WebAssembly is not supported in a script.');
+}
+
 expose({
+  WebAssembly: {
+    compile: refuseWebAssembly,
+    instantiate: refuseWebAssembly,
+    ...missing('WebAssembly', 'Instance Memory Module Table validate'),
+  },
   FetchEvent,
   addEventListener: (type, listener) => void (type === 'fetch' && fetchListeners.push(listener)),
 });

@@ -5,7 +5,9 @@ use tempfile::TempDir;
 
 use super::*;
 
-const SCRIPT: &str = r#"export default { fetch(request, env) {
+const SCRIPT: &str = r#"// Astro 5 does this while it loads.
+WebAssembly.compile(new Uint8Array()).then(WebAssembly.instantiate);
+export default { fetch(request, env) {
     const file = new URL(request.url).searchParams.get("file");
     return file ? env.ASSETS.fetch(new URL(file, request.url)) : new Response(`script ${JSON.stringify(env.A)}`);
 } };"#;
