@@ -7,27 +7,31 @@ import './style/base.css';
 import './style/layout.css';
 import './style/parts.css';
 import './style/site.css';
-import { hasToken, refresh, request, setToken, usePoll, useWarnings } from './api.js';
+import { refresh, usePoll, useWarnings } from './api.js';
 import { moment, plural } from './format.js';
 import { failingOrigins, popsOf, problemsOf } from './mesh.js';
 import { Audit } from './pages/audit.jsx';
 import { Cache } from './pages/cache.jsx';
 import { Certificates } from './pages/certificates.jsx';
+import { Doctor } from './pages/doctor.jsx';
 import { Functions } from './pages/functions.jsx';
 import { Logs } from './pages/logs.jsx';
 import { Network } from './pages/network.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Plan } from './pages/plan.jsx';
 import { Purges } from './pages/purges.jsx';
+import { Requests } from './pages/requests.jsx';
 import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
 import { Settings } from './pages/settings.jsx';
+import { Join, SignIn, signOut } from './pages/sign-in.jsx';
+import { Team } from './pages/team.jsx';
 import { Tokens } from './pages/tokens.jsx';
 import { Traffic } from './pages/traffic.jsx';
 import { Visitors } from './pages/visitors.jsx';
 import { Waf } from './pages/waf.jsx';
 import { Failure } from './parts/basics.jsx';
-import { Field, Form } from './parts/forms.jsx';
+import { May } from './parts/forms.jsx';
 import { Icon } from './parts/icon.jsx';
 import { RangePicker } from './parts/range.jsx';
 import { link, useRoute } from './route.js';
@@ -35,58 +39,46 @@ import { link, useRoute } from './route.js';
 /** A token that is limited to some services cannot read the pages with `needsAll`. */
 const PAGES = [
   { id: 'overview', title: 'Overview', View: Overview, hasRange: true },
-  { id: 'traffic', title: 'Traffic', View: Traffic, hasRange: true },
+  { id: 'services', title: 'Sites', View: Services, hasRange: true },
+  { id: 'purges', title: 'Purges', View: Purges },
+  { id: 'traffic', title: 'Traffic', View: Traffic, beginsGroup: true, hasRange: true },
   { id: 'visitors', title: 'Visitors', View: Visitors, hasRange: true },
   { id: 'cache', title: 'Cache', View: Cache, hasRange: true },
+  { id: 'requests', title: 'Requests', View: Requests },
   { id: 'logs', title: 'Logs', View: Logs },
-  { id: 'services', title: 'Sites', View: Services, hasRange: true },
-  { id: 'rules', title: 'Rules', View: Rules },
+  { id: 'rules', title: 'Rules', View: Rules, beginsGroup: true },
   { id: 'waf', title: 'Firewall', View: Waf },
   { id: 'functions', title: 'Functions', View: Functions },
-  { id: 'purges', title: 'Purges', View: Purges },
-  { id: 'network', title: 'Network', View: Network, needsAll: true },
+  { id: 'network', title: 'Network', View: Network, beginsGroup: true, needsAll: true },
+  { id: 'doctor', title: 'Doctor', View: Doctor, needsAll: true },
   { id: 'plan', title: 'Plan', View: Plan, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
   { id: 'settings', title: 'Settings', View: Settings, needsAll: true },
-  { id: 'tokens', title: 'Tokens', View: Tokens, needsAll: true },
-  { id: 'audit', title: 'Audit', View: Audit, needsAll: true },
+  { id: 'team', title: 'Team', View: Team, beginsGroup: true },
+  { id: 'tokens', title: 'Tokens', View: Tokens, needsAdmin: true },
+  { id: 'audit', title: 'Audit', View: Audit, needsAdmin: true },
 ];
 
 function App() {
-  const status = usePoll('v1/status', 10_000);
-  if ([401, 403].includes(status.error?.status)) return <SignIn />;
-  return status.data ? <Dashboard status={status.data} /> : <Failure error={status.error} />;
+  const { page, code } = useRoute();
+  return page === 'join' ? <Join code={code} /> : <Session />;
 }
 
-function SignIn() {
-  async function signIn({ token }) {
-    setToken(token.trim());
-    await request('GET', 'v1/status').catch((error) => {
-      setToken('');
-      throw error;
-    });
-  }
-  return (
-    <main class="card sign-in">
-      <h1 class="brand">
-        <Icon name="logo" /> Starling
-      </h1>
-      <Form action="Sign in" onSubmit={signIn}>
-        <Field
-          label="Token"
-          name="token"
-          type="password"
-          required
-          autofocus
-          hint="It needs the scope read, and stays in this tab only."
-        />
-      </Form>
-    </main>
+function Session() {
+  const caller = usePoll('v1/session', 10_000);
+  const isRefused = [401, 403, 429].includes(caller.error?.status);
+  const status = usePoll(caller.data && !isRefused && 'v1/status', 10_000);
+  if (isRefused) return <SignIn />;
+  return status.data ? (
+    <Dashboard status={status.data} caller={caller.data} />
+  ) : (
+    <Failure error={caller.error ?? status.error} />
   );
 }
 
-function useMesh(status) {
-  const { data, error } = usePoll('v1/mesh', 3000);
+function useMesh(status, caller) {
+  const isLimited = Boolean(caller.services);
+  const { data, error } = usePoll(!isLimited && 'v1/mesh', 3000);
   const recent = usePoll('v1/analytics?last=1m', 5000).data;
   const services = usePoll('v1/services', 15_000).data?.services;
   const nodes = data?.nodes ?? [];
@@ -94,7 +86,6 @@ function useMesh(status) {
   const replicated = usePoll(data && 'v1/analytics?last=1h&step=5m&limit=0', 15_000).data?.coverage.from_replicas ?? [];
   const gone = replicated.filter((name) => !nodes.some(({ node }) => node === name));
   const statuses = data ? nodes.flatMap((node) => node.report?.status ?? []) : [status];
-  const isLimited = error?.status === 403;
   const mesh = {
     nodes,
     gone,
@@ -109,16 +100,18 @@ function useMesh(status) {
     problems: problemsOf(mesh),
     isLimited,
     isLoaded: Boolean(data) || isLimited,
-    error: !isLimited && error,
+    error,
+    caller,
+    may: (scope) => caller.scopes.includes(scope) || caller.scopes.includes('admin'),
   };
 }
 
-function Dashboard({ status }) {
+function Dashboard({ status, caller }) {
   const route = useRoute();
-  const mesh = useMesh(status);
+  const mesh = useMesh(status, caller);
   const health = usePoll('healthz', 2000, 5000);
   const heading = useRef();
-  const pages = PAGES.filter((page) => !(page.needsAll && mesh.isLimited));
+  const pages = PAGES.filter((page) => !(page.needsAll && mesh.isLimited) && (!page.needsAdmin || mesh.may('admin')));
   const { id, title, View, hasRange } = pages.find((page) => page.id === route.page) ?? pages[0];
   const problems = mesh.problems.filter(({ tone }) => tone !== 'info').length;
   const warnings = useWarnings(id);
@@ -129,7 +122,7 @@ function Dashboard({ status }) {
   }, [title, problems]);
   useEffect(() => {
     if (location.hash) heading.current.focus();
-    document.querySelector('nav [aria-current]').scrollIntoView({ inline: 'center' });
+    document.querySelector('nav [aria-current]').scrollIntoView({ block: 'nearest', inline: 'center' });
     scrollTo(0, 0);
   }, [id, subject]);
   useEffect(() => (isGone ? refresh : undefined), [isGone]);
@@ -141,7 +134,11 @@ function Dashboard({ status }) {
         </span>
         <nav aria-label="Pages">
           {pages.map((page) => (
-            <a href={link(page.id)} aria-current={page.id === id ? 'page' : undefined}>
+            <a
+              href={link(page.id)}
+              class={page.beginsGroup && 'apart'}
+              aria-current={page.id === id ? 'page' : undefined}
+            >
               <Icon name={page.id} /> {page.title}
               {page.id === 'overview' && problems > 0 && (
                 <b class="alarm" title={plural(problems, 'problem')}>
@@ -156,8 +153,8 @@ function Dashboard({ status }) {
             {status.node}
           </span>
           <ThemeButton />
-          {hasToken() && (
-            <button class="plain" title="Sign out" onClick={signOut}>
+          {caller.name && (
+            <button class="plain" title="Sign out" onClick={() => signOut(caller)}>
               <Icon name="exit" />
             </button>
           )}
@@ -189,16 +186,13 @@ function Dashboard({ status }) {
               <b>Saved with a warning:</b> {warning}
             </p>
           ))}
-          <View route={route} mesh={mesh} />
+          <May.Provider value={mesh.may}>
+            <View route={route} mesh={mesh} />
+          </May.Provider>
         </div>
       </main>
     </div>
   );
-}
-
-function signOut() {
-  setToken('');
-  location.reload();
 }
 
 function ThemeButton() {

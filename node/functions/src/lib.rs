@@ -21,6 +21,8 @@ mod store;
 mod subrequest;
 mod worker;
 
+#[doc(hidden)]
+pub use self::addresses::is_remote;
 pub use self::{
     assets::{AssetSettings, IgnoredFiles},
     deploy::{Changed, Deployment, Edit, FunctionError},

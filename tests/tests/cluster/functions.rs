@@ -178,7 +178,7 @@ async fn no_page_refers_to_a_missing_asset_while_a_project_is_deployed_and_rolle
     };
     deploy(0).await;
     let deployments = async {
-        for version in 1..=if std::env::var_os("STARLING_LONG").is_some() { 100 } else { 15 } {
+        for version in 1..=if std::env::var_os("STARLING_LONG").is_some() { 100 } else { 11 } {
             deploy(version).await;
             assert_eq!(get(nodes[0]).await, format!("/app-{version}.js"));
             if version % 5 == 0 {

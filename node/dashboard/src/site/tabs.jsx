@@ -53,10 +53,10 @@ function Status({ site, mesh, route, isStaging }) {
   );
 }
 
-function DomainsTab({ site, mesh }) {
+function DomainsTab({ site }) {
   return (
     <>
-      <Domains site={site} actions={!mesh.isLimited && <UploadButton name={site.name} />} />
+      <Domains site={site} actions={<UploadButton name={site.name} />} />
       {site.config && (
         <Section
           site={site}
@@ -138,14 +138,20 @@ function Caching({ site }) {
 }
 
 function Rules({ site }) {
+  const others = ['routes', 'bypass', 'request_headers', 'response_headers'].filter((name) => site.config[name]);
   return (
-    <SiteRules
-      site={site}
-      title="Rules and redirects"
-      note="They run from top to bottom."
-      kinds={['redirect', 'header', 'rewrite', 'other']}
-      empty="The site has no rule yet."
-    />
+    <>
+      <SiteRules
+        site={site}
+        title="Rules and redirects"
+        note="They run from top to bottom."
+        kinds={['redirect', 'header', 'rewrite', 'other']}
+        empty="The site has no rule yet."
+      />
+      {others.length > 0 && (
+        <Section site={site} title="Routes and headers" names={others} about="These apply beside the rules." />
+      )}
+    </>
   );
 }
 

@@ -26,12 +26,12 @@ function update(text, path, before, after) {
     // A table of dotted keys vanishes with its last one.
     return below(updated, path).length ? updated : add(updated, path, {});
   }
-  if (Array.isArray(before) && Array.isArray(after) && after.length > 0) {
+  const value = find(text, path)?.value;
+  if (Array.isArray(before) && (value ? Array.isArray(after) : areTables(after))) {
     const splice = spliceOf(before, after);
     const isOneItem = before.length === after.length && splice.added.length === 1;
     return isOneItem ? updateAll([splice.start]) : updateList(text, path, before, splice);
   }
-  const value = find(text, path)?.value;
   return value ? replace(text, value.range, inline(after)) : add(remove(text, path), path, after);
 }
 
@@ -54,8 +54,7 @@ function updateList(original, path, before, { start, end, added }) {
 }
 
 function add(text, path, value) {
-  if (path.length === 1 && Array.isArray(value) && value.length > 0 && value.every(isTable))
-    return [text, ...value.map((item) => section(path, item))].join('\n');
+  if (path.length === 1 && areTables(value)) return [text, ...value.map((item) => section(path, item))].join('\n');
   const parents = partsOf(text).filter((part) => startsWith(path, part.path));
   const parent = parents.sort((a, b) => a.path.length - b.path.length).at(-1);
   const line = pair(path.slice(parent.path.length), value);
@@ -81,7 +80,7 @@ function remove(text, path) {
   return below(text, path).length > 1 ? remove(rest, path) : rest;
 }
 
-/** Inserts into an array or an inline table. If its items have their own lines, so does the new one. */
+/** Inserts into an array or an inline table. A table begins a line, and so does an item whose neighbour does. */
 function insertItem(text, container, at, item) {
   const items = container.elements ?? container.body;
   if (!items.length) return insert(text, container.range[0] + 1, container.body ? ` ${item} ` : item);
@@ -89,9 +88,10 @@ function insertItem(text, container, at, item) {
   const [start, end] = neighbour.range;
   const indent = text.slice(lineStart(text, start), start);
   const [top, bottom] = linesOf(text, neighbour);
-  if (items[at]) return indent.trim() ? insert(text, start, `${item}, `) : insert(text, top, `${indent}${item},\n`);
+  const comma = item.startsWith('{') ? ',\n  ' : ', ';
+  if (items[at]) return indent.trim() ? insert(text, start, item + comma) : insert(text, top, `${indent}${item},\n`);
   const isOwnLine = !indent.trim() && text[end] === ',' && bottom < container.range[1];
-  return isOwnLine ? insert(text, bottom, `${indent}${item},\n`) : insert(text, end, `, ${item}`);
+  return isOwnLine ? insert(text, bottom, `${indent}${item},\n`) : insert(text, end, comma + item);
 }
 
 /** All tables, pairs and items with their paths, in the order of the text. A table with a header has no `value`. */
@@ -106,6 +106,7 @@ function partsOf(text) {
   return visit(treeOf(text).body[0], []);
 }
 
+const areTables = (value) => Array.isArray(value) && value.length > 0 && value.every(isTable);
 const startsWith = (path, prefix) => prefix.every((step, at) => path[at] === step);
 const find = (text, path) => partsOf(text).find((part) => isSame(part.path, path));
 
