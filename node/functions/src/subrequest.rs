@@ -5,14 +5,17 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http::{Method, StatusCode};
 use starling_base::clock::unix_ms;
 use starling_bucket::BucketError;
-use starling_edge::types::{Request, Response, Scheme};
+use starling_edge::{
+    function::FUNCTION_DEPTH,
+    types::{Request, Response, Scheme},
+};
 use starling_proto::{Authority, FieldList, cache::fields};
 use starling_worker::{Caching, Fields, Stream, Target};
 
 use crate::{
     Entry,
     cache::Cache,
-    call::{DEPTH, Running},
+    call::Running,
     content::{Content, checked},
     store::SMALL_BYTES_MAX,
 };
@@ -38,6 +41,11 @@ impl Running {
             Target::Store(binding) => {
                 let reply = self.use_store(&binding, (&method, &url), &fields, content).await;
                 return reply.map_err(|error| format!("KV {method} failed: {error}"));
+            }
+            Target::Assets => {
+                let asset =
+                    self.program.parts.fetch_asset(&self.call, &self.request(&method, &url, &fields)?).await;
+                return asset.map(reply).map_err(|error| format!("the assets cannot be read: {error}"));
             }
             Target::Network => return self.send(self.request(&method, &url, &fields)?, content).await,
             Target::Cached(caching) => {
@@ -107,14 +115,14 @@ impl Running {
         if let Some(bytes) = request.body_bytes.filter(|bytes| *bytes > 0 || !request.method.is_safe()) {
             request.fields.set_number("content-length", bytes);
         }
-        let Response { status, mut fields, body } = if self.call.owns(&request.authority) {
+        let response = if self.call.owns(&request.authority) {
             client.fields.all("cdn-loop").for_each(|line| request.fields.add("cdn-loop", line));
             request.options.trailers = client.options.trailers;
             request.options.upgrade = client.options.upgrade.clone().filter(|_| upgrades);
             self.call.fetch(request, content.into_request()).await
         } else {
             request.fields.retain(|name| !name.starts_with(b"starling-"));
-            request.fields.set_number(DEPTH, self.depth + 1);
+            request.fields.set_number(FUNCTION_DEPTH, self.depth + 1);
             keep_known_codings(&mut request.fields);
             let permit =
                 parts.slot.connections.clone().acquire_owned().await.map_err(|error| error.to_string())?;
@@ -125,8 +133,7 @@ impl Running {
                 .fetch(&self.call.service, (request, content.into_request()), permit)
                 .await?
         };
-        let content = Content::of_response(&mut fields, body);
-        Ok((status.as_u16(), fields, content))
+        Ok(reply(response))
     }
 
     async fn use_store(
@@ -181,6 +188,11 @@ impl Running {
             }
         }
     }
+}
+
+fn reply(Response { status, mut fields, body }: Response) -> Reply {
+    let content = Content::of_response(&mut fields, body);
+    (status.as_u16(), fields, content)
 }
 
 fn empty(status: u16) -> Reply {
