@@ -1,7 +1,10 @@
 //! The further workers of a busy function. The functions of a service share them, as they share the first.
 
 use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -12,10 +15,7 @@ use starling_base::{
     memory::{Use, budget},
 };
 use starling_worker::{Id, ToWorker};
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     program::ProgramParts,
@@ -34,8 +34,8 @@ const KEEP_PERCENT: u64 = 85;
 #[derive(Default)]
 pub struct Pool {
     places: RwLock<Vec<Arc<Place>>>,
-    /// A call was given to a busy worker.
-    shortage: Notify,
+    /// Since the last review. Otherwise other functions keep its workers busy.
+    was_called: AtomicBool,
 }
 
 /// A program in a further worker. Each of its calls holds it, so the worker ends only after them.
@@ -52,9 +52,7 @@ impl Pool {
             places.iter().filter(|place| place.is_alive()).min_by_key(|place| place.worker().backlog());
         let place = best.filter(|place| place.worker().backlog() < first.backlog());
         let worker = place.map_or(first, |place| Arc::clone(place.worker()));
-        if worker.is_busy() {
-            self.shortage.notify_one();
-        }
+        self.was_called.store(true, Relaxed);
         (worker, place.cloned())
     }
 
@@ -68,13 +66,13 @@ impl Pool {
 
     /// Follows the load until it is dropped.
     pub async fn scale(&self, program: &ProgramParts, code: &Bytes, first: &Worker) {
-        let (cores, mut busy_at) = (machine::cores(), Instant::now());
+        let (cores, mut busy_at, mut called_at) = (machine::cores(), Instant::now(), None);
         loop {
             if self.places.read().is_empty() {
-                self.shortage.notified().await;
+                first.seen_busy.notified().await;
             } else {
                 // The workers show their load either way.
-                let _ = timeout(REVIEW_EVERY, self.shortage.notified()).await;
+                let _ = timeout(REVIEW_EVERY, first.seen_busy.notified()).await;
             }
             let (workers, busy) = {
                 let mut places = self.places.write();
@@ -82,6 +80,8 @@ impl Pool {
                 let busy = places.iter().filter(|place| place.worker().is_busy()).count();
                 (places.len() + 1, busy + usize::from(first.is_busy()))
             };
+            called_at = self.was_called.swap(false, Relaxed).then(Instant::now).or(called_at);
+            let busy = if called_at.is_some_and(|at| at.elapsed() < REVIEW_EVERY) { busy } else { 0 };
             if busy > 0 {
                 busy_at = Instant::now();
             }

@@ -90,6 +90,7 @@ pub struct Worker {
     /// The calls that began since it was last seen asleep. The others wait for something else than its thread.
     backlog: Mutex<HashSet<Id>>,
     busy_weighings: AtomicU64,
+    pub seen_busy: Notify,
     silent_checks: AtomicU64,
     cpu_ms_max: AtomicU64,
     pub resident_bytes: AtomicU64,
@@ -160,6 +161,7 @@ impl Slot {
             loads: Mutex::new(HashMap::from([(START, Load { done: ready, compiled: None })])),
             backlog: Mutex::default(),
             busy_weighings: 0.into(),
+            seen_busy: Notify::new(),
             silent_checks: 0.into(),
             cpu_ms_max: 0.into(),
             resident_bytes: 0.into(),
@@ -361,6 +363,9 @@ impl Worker {
         }
         let count = if backlog.len() > 1 { count + 1 } else { count.saturating_sub(1) };
         self.busy_weighings.store(count.min(2 * BUSY_WEIGHINGS), Relaxed);
+        if self.is_busy() {
+            self.seen_busy.notify_waiters();
+        }
     }
 
     /// Keeps the lease at the worker's size, and returns why the worker must end.

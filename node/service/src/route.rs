@@ -328,7 +328,7 @@ fn function<'a>(
     let takes_client = |trigger: &Trigger| {
         cx.visitor.is_none() && trigger.when.as_ref().is_none_or(|when| holds(when, &arrived.target))
     };
-    let takes_other_name = |Trigger { name, when, skips_guards }: &Trigger| {
+    let takes_other_name = |Trigger { name, when, skips_guards, .. }: &Trigger| {
         let has_run = cx.visitor.is_some_and(|visitor| visitor.functions.contains(name));
         let Some(when) = when.as_ref().filter(|_| !skips_guards && !has_run) else { return false };
         (cx.visitor.is_some() && holds(when, &arrived.target))

@@ -116,9 +116,11 @@ async fn render(
     let response = called.map_err(|refusal| FunctionFailure(refusal.reason))?;
     let (mut reply, is_shared) = call.reply(service, response).await;
     reply.source = format!("function {}", function.name()).into();
+    // A bare 304 is not public, and yet renews a stored page.
+    (reply.stamp, reply.request_ms) = (stamp, request_ms);
     // Another version may have taken over since the request got its key.
     if is_shared && function.cached_version(request) == request.notes.renderer {
-        reply.make_shared(stamp, request_ms, &shared.clock);
+        reply.make_shared(&shared.clock);
     }
     Ok(reply)
 }

@@ -221,8 +221,8 @@ impl Reply {
     }
 
     /// Lets a response of this node count as an origin's.
-    pub fn make_shared(&mut self, stamp: Stamp, request_ms: UnixMs, clock: &Clock) {
-        (self.stamp, self.request_ms, self.given) = (stamp, request_ms, ReplySource::Origin(clock.step_ms()));
+    pub fn make_shared(&mut self, clock: &Clock) {
+        self.given = ReplySource::Origin(clock.step_ms());
     }
 
     /// Keeps the response out of the store, whatever the service's policy says.
