@@ -8,7 +8,7 @@ use starling_base::access_log::timestamp;
 use starling_proto::{
     FieldList, UnixMs,
     cache::{
-        Decision,
+        Decision, NoStoreReason,
         encoding::Coding,
         reuse::{self, Reuse},
         storing::LifetimeSource,
@@ -117,8 +117,20 @@ impl Edge {
             (None, Some((_, FetchEnd::Stored(stamp)))) => describe_purge(shared, untagged, stamp).await,
             (None, _) => None,
         };
-        let last_fetch =
-            last_fetch.map(|(at_ms, end)| (describe_fetch(&end, purge.is_some()), now.saturating_sub(at_ms)));
+        let finding = |end| match (end, request.notes.renderer_name()) {
+            (FetchEnd::NotStored(status, NoStoreReason::Private), Some(function)) => Finding::new(
+                "private",
+                format!(
+                    "The {status} of the function {function} was not stored. The function does not call it public, \
+                     or has made it from private or guarded content."
+                ),
+                Some(
+                    "If it is the same for all visitors, let the function set `Cache-Control: public, s-maxage=600`.",
+                ),
+            ),
+            (end, _) => describe_fetch(&end, purge.is_some()),
+        };
+        let last_fetch = last_fetch.map(|(at_ms, end)| (finding(end), now.saturating_sub(at_ms)));
         let (service, key) = (service.name.to_string(), key.key.to_string());
         Ok(Some(Inspection { service, key, obstacle, copies, last_fetch, purge }))
     }

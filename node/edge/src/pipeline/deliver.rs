@@ -24,7 +24,7 @@ use crate::{
     upstream::Requester,
 };
 
-const STARLING_DEBUG: &str = "starling-debug";
+pub(super) const STARLING_DEBUG: &str = "starling-debug";
 
 /// A response on its way to the exit.
 pub struct Delivery {

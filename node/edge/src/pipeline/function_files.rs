@@ -64,7 +64,7 @@ impl Call {
                     );
                 }
                 _ => {
-                    parent.gathered.lock().dependence.include(&decision.dependence);
+                    parent.note_guards(&decision);
                     return None;
                 }
             }

@@ -21,7 +21,7 @@ use starling_rules::geo::COUNTRY;
 use starling_service::{Action, Caller, Context, RoutedRequest, route, rules::varies_by};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Delivery, Exchange, allow_second_pass, function::Call};
+use super::{Delivery, Exchange, allow_second_pass, deliver::STARLING_DEBUG, function::Call};
 use crate::{
     Outcome, Service, Shared,
     cache_result::CacheResult,
@@ -42,7 +42,7 @@ const HELD_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Ingredients {
     pub has_own_body: bool,
-    /// It has read a copy that other rules guard than those of its page.
+    /// Some of it has other guards than its page.
     pub is_guarded: bool,
     /// A response was private or stale, or it is a file that each node has anyway.
     pub is_unfit: bool,
@@ -131,6 +131,7 @@ impl Call {
         let (shared, Response { status, mut fields, body }) = (&self.parent.shared, response);
         let mut body = chunks(self.frame(status, &mut fields, body, |_, body| body));
         fields.remove(esi::MARK);
+        fields.remove(STARLING_DEBUG);
         // A 304 without the field keeps the stored tags.
         if !service.settings.tags.is_empty() && (status != 304 || fields.has(SURROGATE_KEY.as_str())) {
             fields.add(SURROGATE_KEY.as_str(), service.settings.tags.join(" "));
@@ -172,7 +173,6 @@ impl Call {
         let (gathered, own) = (self.parent.gathered.lock(), &self.parent.visitor.depends_on);
         gathered.is_unshared
             || gathered.ingredients.is_guarded
-            || gathered.dependence.is_private
             || gathered.dependence.rules.iter().any(|rule| !own.contains(rule))
     }
 }

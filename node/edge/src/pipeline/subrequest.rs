@@ -100,11 +100,17 @@ impl Parent {
         outer.waf_rule = gathered.waf_rule.take();
     }
 
+    pub(super) fn note_guards(&self, inner: &Decision) {
+        let mut gathered = self.gathered.lock();
+        gathered.dependence.include(&inner.dependence);
+        gathered.ingredients.is_guarded |= inner.needs_more_than(&self.visitor);
+    }
+
     /// `is_own` says that the node has made the body.
     pub(super) fn receive(&self, delivery: Delivery, decision: &mut Decision, is_own: bool) -> Response {
         let Delivery { status, fields, mut body, result, ttl_s } = delivery;
+        self.note_guards(decision);
         let gathered = &mut *self.gathered.lock();
-        gathered.dependence.include(&decision.dependence);
         gathered.is_unshared |= decision.bypassed_by.is_some();
         gathered.logged = decision.logged.or(gathered.logged);
         gathered.waf_rule = decision.waf_rule.take().or(gathered.waf_rule.take());

@@ -202,6 +202,13 @@ impl Decision {
         self.cookies.iter().for_each(|cookies| request.fields.set("cookie", cookies));
     }
 
+    /// Whether an inner request needs a proof that its visitor has not given for the outer one.
+    pub fn needs_more_than(&self, visitor: &Visitor) -> bool {
+        self.checked_by.is_some()
+            || self.checks.iter().any(|check| check.authenticates() && !check.is_inherited)
+            || self.verified.iter().any(|rule| !visitor.verified.contains(rule))
+    }
+
     /// Whether rules forbid the reuse of this response, or have computed a field that it varies by.
     pub fn limits_reuse(&self, service: &Service, response: &FieldList) -> bool {
         self.parts.iter().map(|part| service.rules.get(part.position)).any(|compiled| {
