@@ -36,12 +36,14 @@ macro_rules! arguments {
 }
 
 type MakeArguments<'a> = &'a dyn for<'js> Fn(&Ctx<'js>) -> rquickjs::Result<Vec<Value<'js>>>;
+/// A program, its bytecode and its instance.
+type Loaded = (Program, Vec<u8>, Option<Rc<Instance>>);
 
 #[derive(Default)]
 struct Worker {
     calls: Rc<RefCell<Calls>>,
     /// A program has no instance after it has hit a limit. Its next call loads a new one from the bytecode.
-    programs: HashMap<Id, (Program, Vec<u8>, Option<Rc<Instance>>)>,
+    programs: HashMap<Id, Loaded>,
     instances: HashMap<Id, Rc<Instance>>,
     /// The thread's CPU time at the end of the last turn, and at the last write.
     cpu: Duration,
