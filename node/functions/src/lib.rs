@@ -2,14 +2,18 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod addresses;
+mod assets;
 mod cache;
 mod call;
 mod code;
+mod compiled;
 mod content;
 mod deploy;
 mod metrics;
 mod outbound;
+mod pool;
 mod program;
+mod project;
 mod record;
 mod registry;
 mod settings;
@@ -20,8 +24,10 @@ mod worker;
 #[doc(hidden)]
 pub use self::addresses::is_remote;
 pub use self::{
+    assets::{AssetSettings, IgnoredFiles},
     deploy::{Changed, Deployment, Edit, FunctionError},
     metrics::Usage,
+    project::Project,
     record::{Language, OnFailure, Options, Version, bucket_settings},
     registry::{Functions, NodeStatus, Parts, Status},
     settings::Settings,

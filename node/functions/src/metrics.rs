@@ -38,6 +38,7 @@ pub struct Counters {
     pub calls: [Counter; REASONS.len()],
     pub cpu_us: Counter,
     pub subrequests: Counter,
+    pub assets: Counter,
 }
 
 /// What a function has done since its nodes started.
@@ -99,6 +100,8 @@ impl Collector for Functions {
             gauge starling_function_worker_bytes = budget().used_bytes(Use::Functions);
             /// Workers that crashed or were killed.
             counter starling_function_worker_failures_total = host.worker_failures.get();
+            /// Loads of a function that used its kept compiled code.
+            counter starling_function_precompiled_loads_total = host.compiled_loads.get();
         }
         for program in self.serving() {
             let (program, counters) = (&program.parts, &program.parts.counters);
@@ -110,6 +113,8 @@ impl Collector for Functions {
                     counter starling_function_cpu_seconds_total = counters.cpu_us.get() as f64 / 1e6;
                     /// Their requests to the service and to other hosts.
                     counter starling_function_subrequests_total = counters.subrequests.get();
+                    /// Responses from the assets of a project, to visitors and to its script.
+                    counter starling_function_assets_total = counters.assets.get();
                 }
             };
             out.with_label("service", &program.service, |out| {
