@@ -238,6 +238,11 @@ async function inviteAColleague(page) {
   await review(page, 'Rules', 'Add redirect', { 'Path is': '/sale', 'Redirect to': '/news/' });
   await page.getByLabel('Where').selectOption('eu/lon');
   await save(page, '/sale', 'Stage on eu/lon');
+  // Another change does not end the staged one unasked.
+  await button(page, 'Remove redirect-old').click();
+  await page.getByLabel('Discard the change that is staged on lon').waitFor();
+  await button(page, 'Save on all nodes').click();
+  await button(page, 'Cancel').click();
   await button(page, 'Promote').click();
   const statuses = await Promise.all(given.nodes.map(async (node) => (await send(node, '/sale')).status));
   assert.deepEqual(statuses, [301, 200, 200]);
