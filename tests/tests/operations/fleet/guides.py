@@ -18,10 +18,10 @@ import transcript
 from machines import ADDRESSES, BINARY, CERT, DIR, HOME, INTERNET, KEY, LOGS, SITE, Host, shell, until
 from origin import FILES, Origin
 
-# page.py follows three-machines.md.
+# The slowest come first. page.py follows three-machines.md.
 GUIDES = {
     f"{folder}/{page.stem}": page.read_text()
-    for folder in ["start", "site", "features", "operate", "network"]
+    for folder in ["network", "operate", "features", "start", "site"]
     for page in sorted(pathlib.Path("docs", folder).glob("*.md"))
     if page.stem != "three-machines"
 }
