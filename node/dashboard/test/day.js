@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { get } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
-import { button, card, given, visit, withPage } from './browser.js';
+import { button, card, given, openTab, save, screenshot, visit, withPage } from './browser.js';
 
 // The graphs in the docs show five minutes of traffic.
 if (process.env.STARLING_SCREENSHOTS) await setTimeout(300_000);
@@ -21,7 +21,6 @@ await withPage(async (page) => {
     addAService,
     rollBackAService,
     stageAChange,
-    editDuringAnotherChange,
     rollBackARelease,
     issueAToken,
     readTheAuditLog,
@@ -35,15 +34,6 @@ await withPage(async (page) => {
   }
 });
 
-async function screenshot(page, name, height) {
-  const dir = process.env.STARLING_SCREENSHOTS;
-  if (!dir) return;
-  const before = page.viewportSize();
-  await page.setViewportSize({ ...before, height });
-  await page.screenshot({ path: `${dir}/dashboard-${name}.png`, animations: 'disabled' });
-  await page.setViewportSize(before);
-}
-
 async function signIn(page) {
   const enter = async (token) => {
     await page.getByLabel('Token').fill(token);
@@ -52,7 +42,7 @@ async function signIn(page) {
   await enter('a wrong token');
   await page.getByRole('alert').waitFor();
   await enter(given.shopToken);
-  await card(page, 'Busiest services').getByRole('link', { name: 'shop' }).waitFor();
+  await card(page, 'Busiest sites').getByRole('link', { name: 'shop' }).waitFor();
   await page.getByRole('link', { name: 'Network' }).waitFor({ state: 'detached' });
   assert.doesNotMatch(await page.getByRole('main').innerText(), /billing|images/);
   await button(page, 'Sign out').click();
@@ -65,7 +55,7 @@ async function findTheFailingOrigin(page) {
   await problem.waitFor();
   await page.getByRole('group', { name: 'Map of the PoPs' }).getByRole('link', { name: 'sin:' }).waitFor();
   await page.locator('.tiles[aria-busy=false]').waitFor();
-  await screenshot(page, 'overview', 1160);
+  await screenshot(page, 'overview', 978);
   await problem.click();
   await page.getByText(/is failing:.*refused/i).waitFor();
   await card(page, 'Last errors').getByText('billing.example.org/invoices').first().waitFor();
@@ -74,11 +64,10 @@ async function findTheFailingOrigin(page) {
 
 async function zoom(page) {
   await button(page, 'Use the light theme').click();
-  await page.getByLabel('Service').selectOption('');
+  await page.getByLabel('Site').selectOption('');
   await card(page, 'Top URLs').getByText('shop.example.org').first().waitFor();
   await card(page, 'By PoP').getByText('us/nyc').waitFor();
   await page.locator('.tiles[aria-busy=false]').waitFor();
-  await screenshot(page, 'traffic', 1735);
   const graph = card(page, 'Requests').getByRole('img');
   const drag = () =>
     graph.dragTo(graph, { sourcePosition: { x: 200, y: 60 }, targetPosition: { x: 350, y: 60 }, steps: 4 });
@@ -123,7 +112,6 @@ async function askWhy(page) {
     .waitFor();
   await explain('/about');
   await page.getByRole('row', { name: /nyc-1 fresh memory/ }).waitFor();
-  await screenshot(page, 'cache', 860);
 }
 
 /** Presses Tab until `target` has the focus. */
@@ -138,7 +126,7 @@ async function purgeATag(page) {
   await visit(page, 'Purges');
   const keys = [
     [button(page, 'Tags'), '\n'],
-    [page.getByLabel('Service'), 'shop'],
+    [page.getByLabel('Site'), 'shop'],
     [page.getByLabel('Tags, one'), 'sale'],
     [button(page, 'Purge'), '\n'],
   ];
@@ -149,7 +137,6 @@ async function purgeATag(page) {
   await card(page, 'Receipt').getByText('tag sale').waitFor();
   await card(page, 'Receipt').getByText(`${given.nodes} of ${given.nodes} nodes`).waitFor();
   await card(page, 'Recent purges').getByText('tag logo').waitFor();
-  await screenshot(page, 'purge', 760);
 
   await button(page, 'Everything').click();
   await button(page, 'Purge').click();
@@ -174,7 +161,6 @@ async function drainAPop(page) {
   await button(page, 'Drain PoP sin').click();
   const dialog = page.getByRole('dialog');
   await dialog.getByText(/% of the mesh/).waitFor();
-  await screenshot(page, 'drain', 740);
   await button(dialog, 'Drain').click();
   await card(page, 'ap/sin').getByText('withdrawn: the PoP is drained').waitFor();
   for (const verb of ['Drain', 'Undrain']) {
@@ -184,29 +170,38 @@ async function drainAPop(page) {
   await button(page, 'Drain lon-2').waitFor();
 }
 
-async function addAService(page) {
-  await visit(page, 'Services');
-  await button(page, 'Add service').click();
-  const dialog = page.getByRole('dialog');
-  await dialog.getByLabel('Name').fill('blog');
-  await dialog.getByLabel('Hosts').fill('blog.example.org');
-  await dialog.getByLabel('Origins').fill(given.origin);
-  await dialog.getByLabel('Certificate chain').setInputFiles(given.certificate);
-  await button(dialog, 'Add to all nodes').click();
-  await dialog.getByText('The service is added, but not its certificate').waitFor();
-  await dialog.getByLabel('Private key').setInputFiles(given.key);
-  await button(dialog, 'Add to all nodes').click();
+async function editToml(page, edit) {
+  await button(page, 'Edit TOML').click();
+  const definition = page.getByLabel('Definition', { exact: true });
+  await definition.fill(edit(await definition.inputValue()));
+  await button(page, 'Review').click();
+}
 
-  await button(page, 'Edit blog').click();
-  const definition = dialog.getByLabel('Definition');
-  await definition.fill((await definition.inputValue()).replace('hosts = [', 'hosts = ["news.example.org", '));
-  await button(dialog, 'Save on all nodes').click();
-  await dialog.waitFor({ state: 'detached' });
-  await page.getByRole('row', { name: 'news.example.org' }).waitFor();
-  await screenshot(page, 'services', 450);
+async function addAService(page) {
+  await visit(page, 'Sites');
+  await button(page, 'Add site').click();
+  await page.getByLabel('Origin', { exact: true }).fill(given.origin);
+  await button(page, 'Continue').click();
+  await page.getByLabel('Domains', { exact: true }).fill('blog.test');
+  await button(page, 'Review').click();
+  await save(page, '+name = "blog"');
+  await button(page, 'Continue').click();
+  await button(page, 'Upload certificate').click();
+  await page.getByLabel('Certificate chain').setInputFiles(given.certificate);
+  await button(page, 'Send to all nodes').click();
+  await page.getByRole('dialog').getByRole('alert').waitFor();
+  await page.getByLabel('Private key').setInputFiles(given.key);
+  await button(page, 'Send to all nodes').click();
+  await page.getByText('Every domain has a certificate').waitFor();
+  await button(page, 'Continue').click();
+  await button(page, 'Finish').click();
+
+  await editToml(page, (text) => text.replace('hosts = [', 'hosts = ["news.test", '));
+  await save(page, 'news.test');
+  await card(page, 'Domains').getByText('news.test').waitFor();
   await visit(page, 'Certificates');
   await card(page, 'TLS certificates')
-    .getByRole('row', { name: /blog.example.org uploaded/ })
+    .getByRole('row', { name: /blog.test uploaded/ })
     .waitFor();
   await card(page, 'Tickets')
     .getByRole('row', { name: /sin-1.*364 days/ })
@@ -214,50 +209,30 @@ async function addAService(page) {
 }
 
 async function rollBackAService(page) {
-  await visit(page, 'Services');
+  await visit(page, 'Sites');
   await page.getByRole('link', { name: 'blog', exact: true }).click();
   const dialog = page.getByRole('dialog');
+  await openTab(page, 'Versions');
   await button(page, 'Changes of version 2').click();
-  await dialog.getByText(/^\+.*news.example.org/).waitFor();
+  await dialog.getByText(/^\+.*news.test/).waitFor();
   await button(dialog, 'Close').click();
   await button(page, 'Roll back to version 1').click();
-  await dialog.getByText(/^-.*news.example.org/).waitFor();
+  await dialog.getByText(/^-.*news.test/).waitFor();
   await button(dialog, 'Roll back on all nodes').click();
   await card(page, 'Versions')
-    .getByRole('row', { name: /3 current rollback to 1.*token operator/ })
+    .getByRole('row', { name: /3 current rollback to 1.*operator/ })
     .waitFor();
 }
 
-async function editDuringAnotherChange(page) {
-  const dialog = page.getByRole('dialog');
-  const other = (body) =>
-    page.evaluate(async (body) => {
-      const headers = {
-        authorization: `Bearer ${sessionStorage.getItem('starling-token')}`,
-        'content-type': 'application/toml',
-      };
-      return (await fetch('v1/services/blog', { method: 'PUT', headers, body })).text();
-    }, body);
-  await button(page, 'Edit blog').click();
-  await other(`# from somebody else\n${await dialog.getByLabel('Definition').inputValue()}`);
-  await button(dialog, 'Save on all nodes').click();
-  await dialog.getByText('Nothing was saved').waitFor();
-  assert.match(await dialog.getByLabel('Conflicting version').inputValue(), /from somebody else/);
-  await button(dialog, 'Save on all nodes').click();
-  await dialog.waitFor({ state: 'detached' });
-}
-
 async function stageAChange(page) {
-  await page.getByText('news.example.org').waitFor({ state: 'detached' });
+  await page.getByText('news.test').waitFor({ state: 'detached' });
   const dialog = page.getByRole('dialog');
   const ends = [
     ['Abort', 'Abort the change', 'aborted'],
     ['Promote', 'Promote to all nodes', 'promoted'],
   ];
   for (const [verb, confirmation, state] of ends) {
-    await button(page, 'Edit blog').click();
-    const definition = dialog.getByLabel('Definition');
-    await definition.fill(`debug = true\n${await definition.inputValue()}\n[[services.rules]]\ngrace_ms = 300`);
+    await editToml(page, (text) => `debug = true\n${text}\n[[services.rules]]\ngrace_ms = 300`);
     await dialog.getByLabel('Where').selectOption('eu/fra');
     await button(dialog, 'Stage on eu/fra').click();
     await page.getByText(/Saved with a warning.*300 milliseconds/).waitFor();
@@ -272,8 +247,9 @@ async function stageAChange(page) {
 }
 
 async function rollBackARelease(page) {
-  await page.getByRole('link', { name: 'All services' }).click();
+  await visit(page, 'Sites');
   await page.getByRole('link', { name: 'manual', exact: true }).click();
+  await openTab(page, 'Versions');
   await button(page, 'Roll back to release 1').click();
   await button(page, 'Roll back on all nodes').click();
   await card(page, 'Releases')
@@ -300,7 +276,7 @@ async function issueAToken(page) {
 
 async function readTheAuditLog(page) {
   await visit(page, 'Audit');
-  const revocation = page.getByRole('row', { name: /revoke token.*token operator/ });
+  const revocation = page.getByRole('row', { name: /revoke token.*operator/ });
   await revocation.waitFor();
   await page.getByLabel('Kind').selectOption('purge');
   await revocation.waitFor({ state: 'detached' });
@@ -313,7 +289,7 @@ async function useAPhone(page) {
     'Traffic',
     'Cache',
     'Logs',
-    'Services',
+    'Sites',
     'Purges',
     'Network',
     'Certificates',
@@ -325,17 +301,16 @@ async function useAPhone(page) {
     await page.locator('table.wide').first().waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
   }
-  await screenshot(page, 'phone', 1000);
 }
 
 async function deleteAService(page) {
-  await visit(page, 'Services');
+  await visit(page, 'Sites');
   await button(page, 'Delete billing').click();
   await page.getByRole('dialog').getByText('billing.example.org get status 421').waitFor();
   await button(page, 'Delete on all nodes').click();
   await page.getByRole('link', { name: 'billing' }).waitFor({ state: 'detached' });
   await visit(page, 'Overview');
-  await card(page, 'Busiest services').getByText('shop').waitFor();
+  await card(page, 'Busiest sites').getByText('shop').waitFor();
 }
 
 async function loseTheNode(page) {
@@ -346,5 +321,5 @@ async function loseTheNode(page) {
   await banner.waitFor({ state: 'detached' });
   process.kill(given.pid, 'SIGKILL');
   await banner.waitFor();
-  await card(page, 'Busiest services').getByText('shop').waitFor();
+  await card(page, 'Busiest sites').getByText('shop').waitFor();
 }

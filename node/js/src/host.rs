@@ -17,7 +17,7 @@ use crate::{
     calls::{Calls, Wait},
     crypto,
     instance::Watch,
-    lazy, text,
+    lazy, promises, text,
 };
 
 const TEXT_BYTES_MAX: usize = 32 << 10;
@@ -73,7 +73,7 @@ pub fn object<'js>(ctx: &Ctx<'js>, calls: &Rc<RefCell<Calls>>, watch: &Rc<Watch>
         };
         host.set(name, function(ctx, Box::new(native))?)?;
     }
-    for &(name, pure) in text::FUNCTIONS.iter().chain(lazy::FUNCTIONS) {
+    for &(name, pure) in text::FUNCTIONS.iter().chain(lazy::FUNCTIONS).chain(promises::FUNCTIONS) {
         host.set(name, function(ctx, Box::new(pure))?)?;
     }
     for &(name, slow) in crypto::FUNCTIONS {
@@ -84,6 +84,8 @@ pub fn object<'js>(ctx: &Ctx<'js>, calls: &Rc<RefCell<Calls>>, watch: &Rc<Watch>
         };
         host.set(name, function(ctx, Box::new(native))?)?;
     }
+    let watch = Rc::clone(watch);
+    host.set("load", function(ctx, Box::new(move |given| watch.spare(|| lazy::load(given))))?)?;
     Ok(host)
 }
 
@@ -147,6 +149,7 @@ fn fetch(calls: &mut Calls, given: &Arguments<'_>) -> Result<Option<Id>> {
             let lifetimes_s = (0..rows.len().min(LIFETIMES_MAX)).map(lifetime).collect::<Result<_>>()?;
             Target::Cached(Caching { key: text(1)?, tags: text(2)?, lifetimes_s })
         }
+        "assets" => Target::Assets,
         "store" => Target::Store(name()?),
         _ => Target::Network,
     };

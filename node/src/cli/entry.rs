@@ -8,9 +8,9 @@ use super::{
     Cli, ClusterCommand, Command,
     access_logs::Layout,
     client::IF_MATCH,
-    compare, dns,
+    compare, deploy, dns,
     import::{self, cloudflare},
-    invites, records, restore, rules, settings,
+    invites, login, records, requests, restore, rules, settings, team,
 };
 
 /// Parses the arguments of the process, and runs their command to its end.
@@ -18,6 +18,9 @@ pub fn main() -> ExitCode {
     let matches = arguments();
     if let Some(("compare", options)) = matches.subcommand() {
         return super::finish(compare::run(parsed(options)));
+    }
+    if let Some(("deploy", options)) = matches.subcommand() {
+        return super::finish(deploy::run(parsed(options)));
     }
     if let Some(("dns", options)) = matches.subcommand() {
         return super::finish(dns::run(parsed(options)));
@@ -27,8 +30,18 @@ pub fn main() -> ExitCode {
     {
         return super::finish(async { Ok(cloudflare::run(&parsed(options))) });
     }
+    match matches.subcommand() {
+        Some(("dashboard", options)) => return super::finish(team::publish(parsed(options))),
+        Some(("team", options)) => return super::finish(team::run(parsed(options))),
+        Some(("login", options)) => return super::finish(login::login(parsed(options))),
+        Some(("logout", _)) => return super::finish(login::logout()),
+        _ => {}
+    }
     if let Some(("records", options)) = matches.subcommand() {
         return super::finish(records::run(parsed(options)));
+    }
+    if let Some(("requests", options)) = matches.subcommand() {
+        return super::finish(requests::run(parsed(options)));
     }
     if let Some(("settings", options)) = matches.subcommand() {
         let command = settings::run(parsed(options));
@@ -60,8 +73,12 @@ pub(super) fn command() -> clap::Command {
     Cli::command()
         .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("invite", invites::Admits::augment_args))
         .subcommand(compare::CompareOptions::command())
+        .subcommand(deploy::DeployOptions::command())
         .subcommand(dns::DnsOptions::command())
+        .subcommands([team::DashboardCommand::command(), team::TeamOptions::command()])
+        .subcommands([login::LoginOptions::command(), login::LogoutOptions::command()])
         .subcommand(records::RecordsOptions::command())
+        .subcommand(requests::RequestsOptions::command())
         .subcommand(records::with_if_match(settings::SettingsOptions::command()))
         .mut_subcommand("import", |import| import.subcommand(cloudflare::CloudflareOptions::command()))
         .mut_subcommand("import", |import| import.mut_subcommand("nginx", import::NginxFlags::augment_args))

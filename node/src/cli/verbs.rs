@@ -8,7 +8,7 @@ use clap::Command;
 const SYNONYMS: [&[&str]; 3] = [&["show", "get"], &["set", "put"], &["delete", "remove", "revoke"]];
 
 /// Verbs that no subcommand stands for: the noun, the verb and what replaces it.
-const REPLACEMENTS: [(&str, &str, Option<&str>); 10] = [
+const REPLACEMENTS: [(&str, &str, Option<&str>); 11] = [
     ("audit", "list", None),
     ("blackhole", "add", None),
     ("blackhole", "delete", Some("--end")),
@@ -17,6 +17,7 @@ const REPLACEMENTS: [(&str, &str, Option<&str>); 10] = [
     ("functions", "history", Some("show")),
     ("receipts", "list", None),
     ("receipts", "show", None),
+    ("requests", "list", None),
     ("routes", "list", None),
     ("steering", "list", None),
 ];

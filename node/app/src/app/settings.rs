@@ -76,6 +76,7 @@ struct Inner {
     state: Mutex<State>,
     /// Those of the last change of `state`.
     departures: Mutex<Vec<Departure>>,
+    requires_token: Mutex<bool>,
     geo_source: watch::Sender<GeoSource>,
     /// The source of the last round of downloads, and its errors.
     downloaded: watch::Sender<(GeoSource, Vec<String>)>,
@@ -103,7 +104,7 @@ impl Settings {
     ) -> Self {
         let membership = Membership::of(&config.node.data);
         let first_acme = membership.first_acme();
-        let mut due = BTreeSet::from([Part::Dns]);
+        let mut due = BTreeSet::from([Part::Dns, Part::Requests]);
         due.extend((!config.outline.added.geo.urls.is_empty()).then_some(Part::Geo));
         let this = Self(Arc::new(Inner {
             node: config.node.name.clone(),
@@ -126,6 +127,7 @@ impl Settings {
                 first_acme: first_acme.clone(),
             }),
             departures: Mutex::default(),
+            requires_token: config.outline.added.require_token.into(),
             geo_source: watch::Sender::default(),
             downloaded: watch::Sender::default(),
         }));
@@ -251,6 +253,7 @@ impl Settings {
         let (Inner { lists, routes, acme, telemetry, forwarder, geo_source, .. }, added) =
             (&*self.0, &config.outline.added);
         match part {
+            Part::Access => *self.0.requires_token.lock() = added.require_token,
             Part::Geo => {
                 geo_source
                     .send_if_modified(|source| std::mem::replace(source, added.geo.clone()) != added.geo);
@@ -267,6 +270,9 @@ impl Settings {
                 .configure(config.acme.clone(), &added.acme)
                 .map_err(|error| format!("`acme.ca_file` {error}"))?,
             Part::Telemetry => telemetry.configure(&config.telemetry),
+            Part::Requests => {
+                telemetry.recent().configure(added.requests.keep.then_some(added.requests.memory_bytes_max))
+            }
             Part::Forwarding => forwarder.configure(&config.purge_forward),
         }
         Ok(())

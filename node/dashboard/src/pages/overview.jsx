@@ -1,15 +1,12 @@
-import { useState } from 'preact/hooks';
 import { percent, plural, rate } from '../format.js';
 import { sum } from '../mesh.js';
 import { Badge, Card, Table } from '../parts/basics.jsx';
 import { Chart } from '../parts/chart.jsx';
 import { FIGURE_COLUMNS, GRAPHS, Savings, Totals } from '../parts/figures.jsx';
-import { Icon } from '../parts/icon.jsx';
 import { WorldMap } from '../parts/map.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link } from '../route.js';
-
-const PROBLEMS_SHOWN = 5;
+import { Problems } from './problems.jsx';
 
 const POP_COLUMNS = [
   {
@@ -30,10 +27,15 @@ const POP_COLUMNS = [
 
 export function Overview({ route, mesh }) {
   const traffic = useAnalytics(route);
-  const service = { title: 'Service', cell: ({ name }) => <a href={link('traffic', { service: name })}>{name}</a> };
+  const service = { title: 'Site', cell: ({ name }) => <a href={link('traffic', { service: name })}>{name}</a> };
   return (
     <>
       <Problems {...mesh} />
+      {mesh.services?.length === 0 && mesh.may('admin') && (
+        <p class="notice info">
+          The mesh has no site yet. <a href={link('services', { step: 'origin' })}>Add the first one</a>
+        </p>
+      )}
       <Totals poll={traffic} />
       {mesh.pops.length > 0 && (
         <Card
@@ -52,7 +54,7 @@ export function Overview({ route, mesh }) {
         <Chart {...GRAPHS.requests} report={traffic.data} />
         <Chart {...GRAPHS.hits} report={traffic.data} />
       </div>
-      <Card title="Busiest services">
+      <Card title="Busiest sites">
         <Table
           columns={[service, ...FIGURE_COLUMNS]}
           rows={traffic.data?.services}
@@ -62,35 +64,5 @@ export function Overview({ route, mesh }) {
       </Card>
       <Savings report={traffic.data} />
     </>
-  );
-}
-
-function Problems({ problems, isLoaded, error }) {
-  const [shown, setShown] = useState(PROBLEMS_SHOWN);
-  if (!problems.length) {
-    return (
-      !error && (
-        <p class={`notice dot ${isLoaded ? 'good' : 'idle'}`}>
-          {isLoaded ? 'No problems are reported.' : 'Asking the nodes…'}
-        </p>
-      )
-    );
-  }
-  return (
-    <section class="problems" aria-label="Problems">
-      {problems.slice(0, shown).map(({ tone, title, detail, href }) => (
-        <a key={title} class={`notice dot ${tone}`} href={href}>
-          <span>
-            <b>{title}</b> <span class="muted">{detail}</span>
-          </span>
-          <Icon name="next" />
-        </a>
-      ))}
-      {problems.length > shown && (
-        <button class="plain more" onClick={() => setShown(Infinity)}>
-          Show all {problems.length} problems
-        </button>
-      )}
-    </section>
   );
 }

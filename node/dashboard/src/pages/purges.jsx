@@ -28,7 +28,7 @@ const COLUMNS = [
       </a>
     ),
   },
-  { title: 'Service', cell: (purge) => purge.service },
+  { title: 'Site', cell: (purge) => purge.service },
   { title: 'Mode', cell: (purge) => (purge.soft ? 'soft' : 'hard') },
   { title: 'Region', cell: (purge) => purge.id.split('/')[0] },
   { title: 'Time', kind: 'number', cell: (purge) => moment(purge.committed_at) },
@@ -41,7 +41,11 @@ export function Purges({ route, mesh }) {
     <>
       <div class="columns">
         <Card title="New purge">
-          <NewPurge {...mesh} />
+          {mesh.may('purge') ? (
+            <NewPurge services={mesh.services} chosen={route.service} />
+          ) : (
+            <p class="empty">Your role does not allow purges.</p>
+          )}
         </Card>
         <Receipt key={id} pops={mesh.pops} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
       </div>
@@ -67,8 +71,9 @@ async function send(purge) {
   navigate({ id });
 }
 
-function NewPurge({ services = [] }) {
+function NewPurge({ services = [], chosen = '' }) {
   const [kind, setKind] = useState('urls');
+  const [service, setService] = useState(chosen);
   const [unconfirmed, setUnconfirmed] = useState();
   const { label, example, isBroad } = KINDS[kind];
   async function submit({ service, names, soft, preview }) {
@@ -85,12 +90,20 @@ function NewPurge({ services = [] }) {
             </button>
           ))}
         </div>
-        <Field label="Service" as="select" name="service" required={kind !== 'urls'}>
+        <Field
+          label="Site"
+          as="select"
+          name="service"
+          onChange={({ target }) => setService(target.value)}
+          required={kind !== 'urls'}
+        >
           {services.length !== 1 && (
-            <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a service'}</option>
+            <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a site'}</option>
           )}
           {services.map(({ name }) => (
-            <option key={name}>{name}</option>
+            <option key={name} selected={name === service}>
+              {name}
+            </option>
           ))}
         </Field>
         {example && (

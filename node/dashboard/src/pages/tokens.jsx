@@ -10,6 +10,7 @@ const SCOPES = {
   read: 'status, analytics and logs',
   purge: 'purges',
   upload: 'files and releases of buckets',
+  edit: 'all of these, and changes of sites',
   admin: 'everything',
 };
 const LIFETIMES = { '1 day': 1, '7 days': 7, '30 days': 30, '90 days': 90, '1 year': 365, Never: '' };
@@ -20,7 +21,7 @@ export function Tokens() {
   const columns = [
     { title: 'Token', cell: ({ name }) => <b>{name}</b> },
     { title: 'Scopes', cell: ({ scopes }) => scopes.join(', ') },
-    { title: 'Services', cell: ({ services }) => (services ? some(services) : 'all') },
+    { title: 'Sites', cell: ({ services }) => (services ? some(services) : 'all') },
     { title: 'Created', cell: ({ created_at }) => (created_at ? date(created_at) : 'in the node’s file') },
     { title: 'Time left', cell: ({ expires_at }) => (expires_at ? <TimeLeft ends_at={expires_at} /> : 'no expiry') },
     {
@@ -80,7 +81,7 @@ function Create({ onDone, onClose }) {
           </Check>
         ))}
       </div>
-      <Field label="Services" name="services" placeholder="all" />
+      <Field label="Sites" name="services" placeholder="all" />
       <Field label="Expires after" as="select" name="days">
         {Object.entries(LIFETIMES).map(([label, days]) => (
           <option value={days} defaultSelected={days === 90}>

@@ -80,7 +80,10 @@ function dispatchFetch(call, request) {
 const operations = {
   /** Returns whether the source is a module. Other scripts find their variables as globals. */
   prepare(source, variables, stores) {
-    for (const [name, value] of variables) env[name] = value;
+    const { STARLING_ASSETS, STARLING_BINDINGS = '{}', ...texts } = Object.fromEntries(variables);
+    Object.assign(env, texts);
+    for (const [name, kind] of Object.entries(JSON.parse(STARLING_BINDINGS)))
+      env[name] = kind === 'assets' ? { fetch: fetchFrom.bind(null, ['assets']) } : JSON.parse(env[name]);
     for (const name of stores) env[name] = new KvNamespace(name);
     if (source.includes('RegExp.$')) rememberMatches();
     try {
@@ -92,10 +95,7 @@ const operations = {
     return false;
   },
 
-  exportsOf(module) {
-    const waitUntil = (promise) => new ExecutionContext(host.current()).waitUntil(promise);
-    return part('modules')[module]({ env, waitUntil });
-  },
+  exportsOf: (module) => part('modules').imported(module),
 
   start(exports) {
     Error.prepareStackTrace ??= prepareStackTrace;
@@ -149,7 +149,17 @@ function entry(operation, a, b, c, d, e, f) {
   return operations[operation](a, b, c, d, e, f);
 }
 
+/** Workers reject compilation too, and some frameworks begin one while they load, without ever using its result. */
+async function refuseWebAssembly() {
+  throw new Error('WebAssembly is not supported in a script.');
+}
+
 expose({
+  WebAssembly: {
+    compile: refuseWebAssembly,
+    instantiate: refuseWebAssembly,
+    ...missing('WebAssembly', 'Instance Memory Module Table validate'),
+  },
   FetchEvent,
   addEventListener: (type, listener) => void (type === 'fetch' && fetchListeners.push(listener)),
 });

@@ -4,9 +4,11 @@ const TOKEN = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 const REDIRECTS = [301, 302, 303, 307, 308];
 const TEXT_LINES = 'content-type:text/plain;charset=UTF-8\n';
 const UNCACHED = ['no-store', 'no-cache'];
+const CACHE_MODES = [undefined, 'default', 'reload', 'force-cache', ...UNCACHED];
 const NETWORK = ['network'];
 const REDIRECTS_MAX = 20;
 const WITHOUT_BODY = [101, 204, 205, 304];
+const BODY_FORBIDDEN = 'Response with null body status (101, 204, 205, or 304) cannot have a body.';
 /** A longer body is served in chunks of this size. As UTF-8, a text of this length still fits into a message. */
 const CHUNK_LENGTH = 64 << 10;
 /** Stands for the first argument of a constructor when the node supplies the rest. */
@@ -43,7 +45,7 @@ class Headers {
       this.#call = source.#call;
     } else if (source === null || (typeof source !== 'object' && source !== undefined)) {
       throw new TypeError('Headers can be made from Headers, pairs or an object.');
-    } else if (source && Symbol.iterator in source) {
+    } else if (source?.[Symbol.iterator]) {
       for (const [name, value] of pairsOf(source)) this.append(name, value);
     } else if (source) {
       const names = Object.keys(source);
@@ -138,27 +140,28 @@ function headerName(name) {
 }
 
 function headerValue(value) {
-  const text = `${value}`.trim();
+  let text = `${value}`;
+  if (text.trim() !== text) text = text.replace(/^[\t\n\r ]+|(?<![\t\n\r ])[\t\n\r ]+$/g, '');
   if (text.includes('\n') || text.includes('\r') || text.includes('\0')) throw new TypeError('Invalid header value.');
   return text;
 }
+
+/** The id of each stream that is a body of the node. */
+const nodeBodies = new WeakMap();
 
 /** Takes nothing, bytes, or the id and length of a body that the node serves. */
 function contentFromNode(body, signal) {
   if (!Array.isArray(body)) return body;
   const [id, length] = body;
-  const pull = async (controller) => {
-    const [chunk] = await waitFor(host.read(id));
-    if (source.state !== 'readable') return;
-    if (chunk) controller.enqueue(chunk);
-    else controller.close();
-  };
-  const stream = pulled({ pull, cancel: () => host.cancel(id) }, length);
-  const source = sourceOf(stream);
-  source.held = id;
+  const stream = byteStream(
+    async () => (await waitFor(host.read(id)))[0],
+    () => host.cancel(id),
+    length,
+  );
+  nodeBodies.set(stream, id);
   signal?.addEventListener('abort', () => {
     host.cancel(id);
-    source.fail(signal.reason);
+    failStream(stream, signal.reason);
   });
   return stream;
 }
@@ -173,23 +176,21 @@ function contentForNode(content, call) {
     if (content.length <= CHUNK_LENGTH) return ['bytes', content.toBase64()];
     content = streamOfBytes(content);
   }
-  const source = sourceOf(content).lock();
-  const isUnread = source.held !== null && !source.isDisturbed;
-  const length = source.isDisturbed ? undefined : source.length;
-  source.isDisturbed = true;
-  return isUnread ? ['returned', source.held] : ['served', serve(source, call), length];
+  const [isWhole, reader] = [!isDisturbed(content), consume(content)];
+  if (isWhole && nodeBodies.has(content)) return ['returned', nodeBodies.get(content)];
+  return ['served', serve(reader, call), isWhole ? lengths.get(content) : undefined];
 }
 
 /** Lets the node pull a stream. The callback gets a message if the node cancels. */
-function serve(source, call) {
+function serve(reader, call) {
   const id = host.serve(call);
   let rest = new Uint8Array();
   const end = (error) => waits.delete(id) && host.chunk(id, null, error);
   waits.set(id, async (cancelled) => {
-    if (cancelled) return source.cancel(new Error(cancelled)).catch(ignore);
+    if (cancelled) return reader.cancel(new Error(cancelled)).catch(ignore);
     try {
       while (rest.length === 0) {
-        const { value, done } = await source.read();
+        const { value, done } = await reader.read();
         if (done) return end();
         rest = chunkBytes(value);
       }
@@ -198,7 +199,7 @@ function serve(source, call) {
     } catch (error) {
       if (waits.has(id)) console.error('A body has failed:', error);
       end(String(error));
-      source.cancel(error).catch(ignore);
+      reader.cancel(error).catch(ignore);
     }
   });
   return id;
@@ -213,17 +214,17 @@ function chunkBytes(chunk) {
 async function readAll(content) {
   if (!(content instanceof ReadableStream))
     return typeof content === 'string' ? host.encode(content) : (content?.slice() ?? new Uint8Array());
-  const [source, chunks] = [sourceOf(content).lock(), []];
-  for (let next = await source.read(); !next.done; next = await source.read()) chunks.push(chunkBytes(next.value));
+  const [reader, chunks] = [consume(content), []];
+  for (let next = await reader.read(); !next.done; next = await reader.read()) chunks.push(chunkBytes(next.value));
   return joinBytes(chunks);
 }
 
 async function readText(content) {
   if (!(content instanceof ReadableStream))
     return content instanceof Uint8Array ? decodeUtf8(content) : (content ?? '');
-  const [source, decoder] = [sourceOf(content).lock(), new TextDecoder('utf-8', { ignoreBOM: true })];
+  const [reader, decoder] = [consume(content), new TextDecoder('utf-8', { ignoreBOM: true })];
   let text = '';
-  for (let next = await source.read(); !next.done; next = await source.read()) {
+  for (let next = await reader.read(); !next.done; next = await reader.read()) {
     text += decoder.decode(chunkBytes(next.value), { stream: true });
   }
   return text + decoder.decode();
@@ -259,13 +260,14 @@ class Body {
 
   get body() {
     if (this.#content === null || this.#content instanceof ReadableStream) return this.#content;
-    const bytes = typeof this.#content === 'string' ? host.encode(this.#content) : this.#content.slice();
+    const bytes = typeof this.#content === 'string' ? host.encode(this.#content) : this.#content;
     this.#content = streamOfBytes(this.#isUsed ? new Uint8Array() : bytes);
+    if (this.#isUsed) consume(this.#content);
     return this.#content;
   }
 
   get bodyUsed() {
-    return this.#isUsed || (this.#content instanceof ReadableStream && sourceOf(this.#content).isDisturbed);
+    return this.#isUsed || (this.#content instanceof ReadableStream && isDisturbed(this.#content));
   }
 
   async bytes() {
@@ -302,11 +304,11 @@ function adoptBody(target, body) {
     setContent(target, body);
     type = 'text/plain;charset=UTF-8';
   } else if (body instanceof ReadableStream) {
-    if (sourceOf(body).isDisturbed)
+    if (isDisturbed(body))
       throw new TypeError(
         'This ReadableStream is disturbed (has already been read from), and cannot be used as a body.',
       );
-    setContent(target, body);
+    setContent(target, unlocked(body));
   } else if (body instanceof Blob) {
     setContent(target, bytesOfBlob(body));
     type = body.type;
@@ -355,7 +357,8 @@ class Request extends Body {
     if (!this.#url) throw new TypeError(`Invalid URL: ${input}`);
     const method = options?.method ?? base?.#method;
     if (method !== undefined && method !== 'GET') {
-      if (!TOKEN.test(method)) throw new TypeError(`Invalid HTTP method string: ${method}`);
+      if (!TOKEN.test(method) || /^(CONNECT|TRACK)$/i.test(method))
+        throw new TypeError(`Invalid HTTP method string: ${method}`);
       this.#method = String(method).toUpperCase();
     }
     this.#headers = new Headers(options?.headers ?? base?.#headers);
@@ -365,12 +368,13 @@ class Request extends Body {
     this.#signal = options instanceof Request ? options.#signal : (options?.signal ?? base?.#signal);
     this.#cf = options instanceof Request ? options.#cf : (options?.cf ?? base?.#cf);
     this.#cache = options?.cache ?? base?.#cache;
+    if (!CACHE_MODES.includes(this.#cache)) throw new TypeError(`Unsupported cache mode: ${this.#cache}`);
     const isBodiless = this.#method === 'GET' || this.#method === 'HEAD';
     if (options instanceof Request) setContent(this, takeContent(options, true));
     else if (options?.body !== undefined && options.body !== null) {
       if (isBodiless) throw new TypeError('Request with a GET or HEAD method cannot have a body.');
       adoptBody(this, options.body);
-    } else if (base && options?.body !== null && !isBodiless) setContent(this, takeContent(base));
+    } else if (base && options?.body !== null && !isBodiless) setContent(this, unlocked(takeContent(base)));
   }
 
   get url() {
@@ -391,6 +395,14 @@ class Request extends Body {
 
   get cache() {
     return this.#cache;
+  }
+
+  get integrity() {
+    return '';
+  }
+
+  get keepalive() {
+    return false;
   }
 
   get signal() {
@@ -449,6 +461,7 @@ class Response extends Body {
       this.#status = Math.trunc(options.status ?? 200);
       this.#statusText = options instanceof Response ? options.#statusText : String(options.statusText ?? '');
       this.#isEncoded = options instanceof Response ? options.#isEncoded : options.encodeBody === 'manual';
+      if (this.#statusText && /[\0\r\n]/.test(this.#statusText)) throw new TypeError('Invalid statusText');
       if (options.webSocket) throw unsupported('A WebSocket of the function itself');
       if (!(this.#status >= 200 && this.#status <= 599) && !(options instanceof Response)) {
         throw new RangeError('Responses may only be constructed with status codes in the range 200 to 599, inclusive.');
@@ -456,12 +469,12 @@ class Response extends Body {
     }
     if (body === null) return;
     if (this.#status === 200 || !WITHOUT_BODY.includes(this.#status) || this.#status === 101) adoptBody(this, body);
-    else if (body !== '' && (body.byteLength ?? body.size) !== 0)
-      throw new TypeError('Response with null body status (101, 204, 205, or 304) cannot have a body.');
+    else if (body !== '' && (body.byteLength ?? body.size) !== 0) throw new TypeError(BODY_FORBIDDEN);
   }
 
   static json(value, options) {
     const response = new Response(null, options);
+    if (WITHOUT_BODY.includes(response.status)) throw new TypeError(BODY_FORBIDDEN);
     if (!response.headers.has('content-type')) response.headers.append('content-type', 'application/json');
     setContent(response, JSON.stringify(value) ?? 'undefined');
     return response;
@@ -569,7 +582,12 @@ function responseOfData(url) {
   return responseFromNode(200, lines, Uint8Array.fromBase64(isBase64 ? data : btoa(data)), url);
 }
 
-async function fetch(input, options) {
+function fetch(input, options) {
+  return fetchFrom(null, input, options);
+}
+
+/** A `fixed` target gets the request and all its redirects. */
+async function fetchFrom(fixed, input, options) {
   const request = new Request(input, options);
   const { headers, redirect, signal } = request;
   let { method, url } = request;
@@ -582,7 +600,7 @@ async function fetch(input, options) {
     if (!url.startsWith('http')) throw new TypeError(`Fetch API cannot load: ${url}`);
     if (url.includes('@') || url.includes('#')) url = url.replace(/^(\w+:\/\/)[^/]*@|#.*/g, '$1');
     const sent = { method, url, lines: linesOf(headers), content, call: callOf(headers), signal };
-    const [status, lines, body] = await exchange(target, sent);
+    const [status, lines, body] = await exchange(fixed ?? target, sent);
     const empty = method === 'HEAD' || WITHOUT_BODY.includes(status) ? null : new Uint8Array();
     const response = responseFromNode(status, lines, contentFromNode(body, signal) ?? empty, url, redirects > 0);
     const location = redirect !== 'manual' && REDIRECTS.includes(status) && response.headers.get('location');
