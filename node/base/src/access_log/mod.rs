@@ -39,7 +39,10 @@ pub use self::{
     time::timestamp,
     value::Value,
 };
-use crate::metrics::{Collector, Scrape, expose};
+use crate::{
+    metrics::{Collector, Scrape, expose},
+    per_core::PerCore,
+};
 
 starling_proto::settings! {
     /// The keys of `[log]` that concern the access log.
@@ -86,9 +89,18 @@ struct Shared {
     file: Option<LogFile>,
     sampler: Sampler,
     peers: bool,
-    subscribers: RwLock<Vec<Arc<dyn Subscriber>>>,
+    subscribers: Subscribers,
     /// Spares requests the lock while the list is empty.
     has_subscribers: AtomicBool,
+}
+
+/// Each core has its own copy of the list, since even a read lock writes to its cache line.
+struct Subscribers(PerCore<RwLock<Vec<Arc<dyn Subscriber>>>>);
+
+impl Default for Subscribers {
+    fn default() -> Self {
+        Self(PerCore::new(RwLock::default))
+    }
 }
 
 /// The log could not be opened.
@@ -111,7 +123,7 @@ impl AccessLog {
             file,
             sampler: Sampler::new(percent),
             peers: settings.peers,
-            subscribers: RwLock::default(),
+            subscribers: Subscribers::default(),
             has_subscribers: AtomicBool::new(false),
         })))
     }
@@ -139,7 +151,7 @@ impl AccessLog {
             file.push(&line);
         }
         if self.0.has_subscribers.load(Relaxed) {
-            for subscriber in self.0.subscribers.read().iter() {
+            for subscriber in self.0.subscribers.0.local().read().iter() {
                 line.clear();
                 subscriber.offer(record, &mut line);
             }
@@ -149,10 +161,12 @@ impl AccessLog {
 
     /// Removes one subscriber and adds another in one step, so that each request reaches exactly one of the two.
     pub fn replace_subscriber(&self, old: Option<&dyn Subscriber>, new: Option<Arc<dyn Subscriber>>) {
-        let mut subscribers = self.0.subscribers.write();
-        subscribers.retain(|one| old.is_none_or(|old| !std::ptr::addr_eq(Arc::as_ptr(one), old)));
-        subscribers.extend(new);
-        self.0.has_subscribers.store(!subscribers.is_empty(), Relaxed);
+        let mut copies = Vec::from_iter(self.0.subscribers.0.iter().map(RwLock::write));
+        for subscribers in &mut copies {
+            subscribers.retain(|one| old.is_none_or(|old| !std::ptr::addr_eq(Arc::as_ptr(one), old)));
+            subscribers.extend(new.clone());
+        }
+        self.0.has_subscribers.store(!copies[0].is_empty(), Relaxed);
     }
 
     /// Reopens the file after rotation. Later lines go to the new file.
