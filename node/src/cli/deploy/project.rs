@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// These are no assets, even if the directory of assets is that of the project.
-const PRIVATE: &str = "/_headers\n/_redirects\n/wrangler.json*\n/wrangler.toml\n/node_modules\n.wrangler\n.git\n.env\n.env.*\n.dev.vars*";
+const PRIVATE: &str = "/_headers\n/_redirects\n/wrangler.json*\n/wrangler.toml\n/node_modules\n.wrangler\n.git\n.env\n.env.*\n.envrc\n.npmrc\n.dev.vars*";
 const CODE_ENDINGS: [&str; 8] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "cts", "tsx"];
 
 pub struct Project {
