@@ -102,3 +102,10 @@ String.prototype.localeCompare = function (other, locales, options) {
   if (locales) part('intl').checkOrder(String(locales));
   return part('intl').compare(`${this}`, `${other}`, options);
 };
+
+for (const kind of ['Lower', 'Upper']) {
+  String.prototype[`toLocale${kind}Case`] = function (locales = []) {
+    const language = /^(az|lt|tr)\b/.exec(`${[locales].flat()[0]}`.toLowerCase())?.[0];
+    return (language ? part('intl').withLocalI(`${this}`, kind, language) : `${this}`)[`to${kind}Case`]();
+  };
+}

@@ -221,6 +221,15 @@ function localizedClass(name) {
   return Object.assign(Class, { supportedLocalesOf });
 }
 
+/** Changes the case of the letter I where Azerbaijani, Lithuanian or Turkish differ from other languages. */
+function withLocalI(text, kind, language) {
+  const isLower = kind === 'Lower';
+  if (language !== 'lt' && !isLower) return text.replaceAll('i', 'İ');
+  const accented = language !== 'lt' ? /I\p{M}+\u0307/u : isLower ? /[ÌÍĨ]|[IJĮ]\p{M}/u : /\p{SD}\p{M}*\u0307/u;
+  if (accented.test(text)) throw unsupported(`toLocale${kind}Case of an accented I or J in ${language}`);
+  return language === 'lt' ? text : text.replace(/İ|I\u0307/g, 'i').replaceAll('I', 'ı');
+}
+
 const Intl = {
   ...constructorOf('Collator', collator, 'resolvedOptions formatToParts'),
   ...constructorOf(
@@ -238,4 +247,4 @@ const Intl = {
   ...missing('Intl', 'DisplayNames DurationFormat supportedValuesOf'),
 };
 
-return { Intl, compare, checkOrder, localeOf, formatter, remembering };
+return { Intl, compare, checkOrder, localeOf, formatter, remembering, withLocalI };
