@@ -128,6 +128,16 @@ impl Client {
         })
     }
 
+    /// For a command that changes the node that answers. The address of a session may lead to any node.
+    pub fn of_one_node(options: &ClientOptions) -> Result<Self, ClientError> {
+        Self::new(&ClientOptions {
+            admin: Some(options.admin.as_deref().unwrap_or(ADMIN).to_owned()),
+            token: options.token.clone(),
+            ca_file: options.ca_file.clone(),
+            json: options.json,
+        })
+    }
+
     pub fn without_login(options: &ClientOptions) -> Result<Self, ClientError> {
         let admin = options.admin.as_deref().unwrap_or(ADMIN);
         let given = admin.trim_end_matches('/');

@@ -344,7 +344,7 @@ impl Machine {
             "the machine is a member, but its node did not start: see `journalctl -u starling`"
         );
         let Ok(admin) = config::load_admin(&sources(Some(&self.file))) else { return Ok(DONE) };
-        let client = Client::new(&ClientOptions {
+        let client = Client::without_login(&ClientOptions {
             admin: Some(admin.to_string()),
             token: None,
             ca_file: None,

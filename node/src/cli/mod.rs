@@ -419,8 +419,9 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Undrain(options) => routes::undrain(options).await,
         Command::Blackhole(options) => blackhole::run(options).await,
         Command::Reload(options) => {
-            let answer =
-                Client::new(&options)?.post("/v1/reload", &serde_json::json!({}), NETWORK_TIMEOUT).await?;
+            let answer = Client::of_one_node(&options)?
+                .post("/v1/reload", &serde_json::json!({}), NETWORK_TIMEOUT)
+                .await?;
             show::print(&answer, options.json, show::reloaded);
             Ok(DONE)
         }

@@ -89,7 +89,7 @@ pub struct UndrainOptions {
 }
 
 pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
-    let client = Client::new(&options.client)?;
+    let client = Client::of_one_node(&options.client)?;
     let body = json!({ "pop": options.pop, "force": options.force });
     let mut answer = client.post("/v1/drain", &body, NETWORK_TIMEOUT).await?;
     let begun = Instant::now();
@@ -169,7 +169,7 @@ async fn await_removable(client: &Client, deadline: Instant) -> Result<bool, Cli
 
 pub(super) async fn undrain(options: UndrainOptions) -> Result<u8, ClientError> {
     let body = json!({ "pop": options.pop });
-    let answer = Client::new(&options.client)?.post("/v1/undrain", &body, NETWORK_TIMEOUT).await?;
+    let answer = Client::of_one_node(&options.client)?.post("/v1/undrain", &body, NETWORK_TIMEOUT).await?;
     show::print(&answer, options.client.json, |answer| show::drain(answer, options.pop));
     Ok(DONE)
 }

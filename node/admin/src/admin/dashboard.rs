@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use starling_edge::ServiceSettings;
 use starling_proto::settings::formats::is_dns_name;
 
-use super::{Answer, Api, ApiError, conditions::IfMatch, extract::JsonBody, rules::demand_level, services};
+use super::{
+    Answer, Api, ApiError, ServiceView, conditions::IfMatch, extract::JsonBody, rules::demand_level, services,
+};
 use crate::services::definition::as_written;
 
 pub(super) const SERVICE: &str = "dashboard";
@@ -70,9 +72,13 @@ pub(super) fn is_own(definition: &str) -> bool {
     definition.contains(ORIGIN) && definition.parse().is_ok_and(has_origin)
 }
 
+pub(super) fn is_served_by(service: &ServiceView) -> bool {
+    service.definition.as_deref().is_some_and(is_own)
+}
+
 /// The address of the published dashboard.
 pub(super) fn url(api: &Api) -> Option<String> {
-    let service = services::find(api, SERVICE).filter(|one| one.definition.as_deref().is_some_and(is_own))?;
+    let service = services::find(api, SERVICE).filter(is_served_by)?;
     Some(url_of(api, service.hosts.first()?))
 }
 

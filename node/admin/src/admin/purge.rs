@@ -310,7 +310,7 @@ fn service_of<'a>(
     }
     let only = || {
         let mut covered = permit.covered(services);
-        covered.retain(|service| !service.definition.as_deref().is_some_and(super::dashboard::is_own));
+        covered.retain(|service| !super::dashboard::is_served_by(service));
         if let [only] = covered[..] { Some(only) } else { None }
     };
     found.or_else(|| services.get("default").filter(|_| permit.covers("default"))).or_else(only).ok_or_else(

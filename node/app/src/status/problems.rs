@@ -105,7 +105,12 @@ impl Reporter {
         });
         let remedy = "check the feeds in `starling lists`, and `geo.files`";
         add("ListUnavailable", self.lists.problems(), remedy, |one| {
-            one.quoting("a list or a database of places is not current")
+            if one.text.starts_with("no crawler") {
+                let mut one = one.quoting("no crawler counts as verified");
+                one.remedy = "fill the list verified_crawlers with `starling lists follow`".into();
+                return one;
+            }
+            one.quoting("a list or a database of places is missing or not current")
         });
         let remedy = "see `starling functions`; set a corrected version, or roll back";
         add("FunctionFailing", self.functions.problems(), remedy, |one| {

@@ -176,7 +176,12 @@ impl DevOptions {
 }
 
 fn connect(admin: &str) -> Result<Client, ClientError> {
-    Client::new(&ClientOptions { admin: Some(admin.to_owned()), token: None, ca_file: None, json: false })
+    Client::without_login(&ClientOptions {
+        admin: Some(admin.to_owned()),
+        token: None,
+        ca_file: None,
+        json: false,
+    })
 }
 
 /// Changes when a file at or below a path does. A log may hold the output of this command.

@@ -271,6 +271,10 @@ impl OfService {
             .as_array()
             .into_iter()
             .flatten()
+            // The published dashboard is never meant.
+            .filter(|one| {
+                !one["definition"].as_str().is_some_and(|text| text.contains("starling-admin.invalid"))
+            })
             .filter_map(|one| one["name"].as_str())
             .collect();
         match names[..] {

@@ -136,6 +136,12 @@ async fn a_person_logs_in_at_the_published_host_and_the_audit_log_names_them() {
     let audit = run(&format!("audit --author ann {local}")).await;
     assert!(["signIn", "tag news", "signOut"].iter().all(|action| audit.contains(action)), "{audit}");
     assert!(!(audit + &node.stderr() + &node.stdout()).contains("stl_"));
+
+    // The shop remains the only service for those who name none.
+    run(&format!("dashboard publish cdn.test {local}")).await;
+    run(&format!("functions kv list notes {local}")).await;
+    let zones = call(&node, "", "GET", "/client/v4/zones?name=test", Value::Null).await;
+    assert!(zones.text().contains(r#""total_count":1"#), "{}", zones.text());
 }
 
 #[tokio::test]

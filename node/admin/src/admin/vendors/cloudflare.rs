@@ -88,7 +88,9 @@ fn zone_called(name: &str, services: &ServiceViews, permit: &Permit) -> Option<V
     let name = name.to_ascii_lowercase();
     let below = format!(".{name}");
     let covered = || services.iter().filter(|service| permit.covers(&service.name));
-    let mut under = covered().filter(|service| service.hosts.iter().any(|host| host.ends_with(&below)));
+    let mut under = covered()
+        .filter(|service| service.hosts.iter().any(|host| host.ends_with(&below)))
+        .filter(|service| !crate::admin::dashboard::is_served_by(service));
     let only = under.next().filter(|_| under.next().is_none());
     let service = covered().find(|service| service.hosts.contains(&name)).or(only);
     let service = service.or_else(|| services.for_host(&name));
