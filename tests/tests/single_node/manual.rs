@@ -263,7 +263,11 @@ async fn read_by_all(node: &Node, block: &str) -> Vec<String> {
 /// A block is a node's file, a part of one without a service, or the definition of one service.
 fn complete(block: &str) -> Result<Table, toml::de::Error> {
     let table: Table = block.parse()?;
-    if table.contains_key("hosts") || table.get("services").is_some_and(Value::is_array) {
+    // As a setting of the mesh, `[acme]` has no listener beside it.
+    if table.keys().eq(["acme"])
+        || table.contains_key("hosts")
+        || table.get("services").is_some_and(Value::is_array)
+    {
         Ok(table)
     } else {
         format!("{SERVICE}{block}").parse()
