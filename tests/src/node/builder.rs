@@ -113,6 +113,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Makes resident memory follow what the node has allocated. Unused parts of huge pages, and freed pages that wait for their
+    /// return, otherwise add up to 40 MiB by chance.
+    pub fn without_allocator_slack(self) -> Self {
+        self.env("MIMALLOC_ALLOW_THP", "0").env("MIMALLOC_PURGE_DELAY", "0")
+    }
+
     /// Preloads this fault library, which reads the file `fault` in the node's directory.
     pub fn faulty(mut self, library: &Path) -> Self {
         self.fault_library = Some(library.to_owned());

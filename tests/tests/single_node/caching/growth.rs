@@ -26,7 +26,8 @@ async fn problems(node: &Node) -> String {
 async fn a_service_with_an_https_origin_takes_a_few_kilobytes() {
     let peak_bytes = async |count: u64| {
         let service = |n| format!("[[services]]\nname = 's{n}'\nhosts = 's{n}.test'\norigins = '{ORIGIN}'\n");
-        let node = Node::builder().toml((0..count).map(service).collect::<String>()).start().await;
+        let services: String = (0..count).map(service).collect();
+        let node = Node::builder().without_allocator_slack().toml(services).start().await;
         node.purge(json!({ "hosts": [format!("s{}.test", count - 1)] })).await;
         node.rss_peak_bytes()
     };

@@ -9,7 +9,7 @@ mod readers;
 
 use std::sync::Arc;
 
-use starling_tests::{Check, Latch, Node, Reply, Request, TestOrigin, content, long_mode};
+use starling_tests::{Check, Latch, Node, NodeBuilder, Reply, Request, TestOrigin, content, long_mode};
 
 use crowd::{Crowd, Seen};
 
@@ -29,8 +29,12 @@ async fn paused_origin(body: &bytes::Bytes) -> (TestOrigin, Node, Latch) {
     let (whole, latch) = (body.clone(), Latch::new());
     let closed = latch.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
-    let node = Node::before(&origin).await;
+    let node = measured(&origin).start().await;
     (origin, node, latch)
+}
+
+fn measured(origin: &TestOrigin) -> NodeBuilder {
+    Node::builder().origin(origin.url()).without_allocator_slack()
 }
 
 fn assert_bounded(node: &Node) {
@@ -61,7 +65,7 @@ async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
     let origin =
         TestOrigin::start(move |_| Reply::cacheable(whole.clone()).chunked().body_waits_at(MB, &closed))
             .await;
-    let node = Node::before(&origin).await;
+    let node = measured(&origin).start().await;
     let crowd = Crowd::begin(&node, "/big", CLIENTS, body).await;
     latch.open();
     assert_eq!(crowd.finish().await, Seen { whole: CLIENTS, ..Seen::default() });
@@ -79,7 +83,7 @@ async fn without_a_disk_the_first_client_gets_all_of_a_body_that_has_no_ranges()
     })
     .await;
     let small = "[store]\ndisk_bytes_max = 0\nmemory_bytes_max = \"16MiB\"\n";
-    let node = Node::builder().origin(origin.url()).toml(small).start().await;
+    let node = measured(&origin).toml(small).start().await;
     for target in ["/sized", "/chunked"] {
         let mut connection = node.connect().await;
         let head = connection.begin(&Request::get(target)).await.unwrap();
@@ -125,7 +129,7 @@ async fn a_client_that_does_not_read_holds_up_nobody() {
     let body = content(9, 50 * MB);
     let whole = body.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone())).await;
-    let node = Node::before(&origin).await;
+    let node = measured(&origin).start().await;
     let leader = Crowd::begin(&node, "/big", 1, body.clone()).await;
     let others = Crowd::begin(&node, "/big", 20, body.clone()).await;
     assert_eq!(others.finish().await, Seen { whole: 20, ..Seen::default() });
@@ -147,7 +151,7 @@ async fn an_origin_that_dies_midway_is_never_passed_off_as_the_end() {
             if chunked { reply.chunked() } else { reply }
         })
         .await;
-        let node = Node::before(&origin).await;
+        let node = measured(&origin).start().await;
         let crowd = Crowd::begin(&node, "/big", 300, body.clone()).await;
         latch.open();
         let seen = crowd.finish().await;
@@ -175,7 +179,7 @@ async fn an_uncacheable_answer_is_each_clients_own() {
         Reply::new(200).header("cache-control", "no-store").body(body).body_waits_at(1000, &closed)
     })
     .await;
-    let node = Node::before(&origin).await;
+    let node = measured(&origin).start().await;
     let own = |who: usize| {
         let request = Request::get("/own").header("x-who", &who.to_string());
         (request, base.slice(8 * who..8 * who + length))
@@ -199,7 +203,7 @@ async fn late_followers_and_ranges_are_served_while_a_large_object_arrives() {
         if request.header("range").is_some() { file } else { file.body_waits_at(30 * MB, &closed) }
     })
     .await;
-    let node = Node::before(&origin).await;
+    let node = measured(&origin).start().await;
     let first = tokio::spawn(Crowd::begin(&node, "/big", 1, body.clone()).await.finish());
     latch.reached(1).await;
     let late = Crowd::begin(&node, "/big", 20, body.clone()).await;
@@ -226,7 +230,7 @@ async fn an_object_larger_than_memory_comes_back_from_disk() {
     let whole = Arc::new(body.clone());
     let origin =
         TestOrigin::start(move |request| Reply::file(request, whole.as_ref().clone(), "\"1\"")).await;
-    let node = Node::before(&origin).await;
+    let node = measured(&origin).start().await;
     for _ in 0..2 {
         let seen = Crowd::begin(&node, "/big", 4, body.clone()).await.finish().await;
         assert_eq!(seen, Seen { whole: 4, ..Seen::default() });
