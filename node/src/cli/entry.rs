@@ -16,32 +16,22 @@ use super::{
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
     let matches = arguments();
-    if let Some(("compare", options)) = matches.subcommand() {
-        return super::finish(compare::run(parsed(options)));
-    }
-    if let Some(("deploy", options)) = matches.subcommand() {
-        return super::finish(deploy::run(parsed(options)));
-    }
-    if let Some(("dns", options)) = matches.subcommand() {
-        return super::finish(dns::run(parsed(options)));
-    }
     if let Some(options) =
         matches.subcommand_matches("import").and_then(|import| import.subcommand_matches("cloudflare"))
     {
         return super::finish(async { Ok(cloudflare::run(&parsed(options))) });
     }
     match matches.subcommand() {
+        Some(("compare", options)) => return super::finish(compare::run(parsed(options))),
+        Some(("deploy", options)) => return super::finish(deploy::run(parsed(options))),
+        Some(("dns", options)) => return super::finish(dns::run(parsed(options))),
+        Some(("records", options)) => return super::finish(records::run(parsed(options))),
+        Some(("requests", options)) => return super::finish(requests::run(parsed(options))),
         Some(("dashboard", options)) => return super::finish(team::publish(parsed(options))),
         Some(("team", options)) => return super::finish(team::run(parsed(options))),
         Some(("login", options)) => return super::finish(login::login(parsed(options))),
         Some(("logout", _)) => return super::finish(login::logout()),
         _ => {}
-    }
-    if let Some(("records", options)) = matches.subcommand() {
-        return super::finish(records::run(parsed(options)));
-    }
-    if let Some(("requests", options)) = matches.subcommand() {
-        return super::finish(requests::run(parsed(options)));
     }
     if let Some(("settings", options)) = matches.subcommand() {
         let command = settings::run(parsed(options));
