@@ -1,4 +1,4 @@
-//! Compiles RocksDB once, for every profile and target directory of this workspace.
+//! Compiles RocksDB once for the quick profiles of this workspace, and with full optimisation for `dist`.
 //!
 //! `librocksdb-sys` brings the sources, and would compile each of its 342 files by itself, in each profile: most of
 //! that time goes into reading the same headers again. Here fifty files or more are one translation unit, a
@@ -65,10 +65,16 @@ fn main() -> Result<()> {
     if directory != workspace.join("target/rocksdb") {
         return Ok(()); // Somebody's own library.
     }
+    let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
+    let scratch = PathBuf::from(env::var("OUT_DIR")?);
+    if is_optimised() {
+        // As a whole, so that the linker takes nothing from the library of the quick profiles.
+        println!("cargo::rustc-link-lib=static:+whole-archive=rocksdb");
+        println!("cargo::rustc-link-search=native={}", scratch.display());
+        return build(&sources, &scratch);
+    }
     let library = directory.join("librocksdb.a");
     println!("cargo::rerun-if-changed={}", library.display());
-
-    let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let recipe = recipe(&sources)?;
 
     fs::create_dir_all(&directory)?;
@@ -79,7 +85,6 @@ fn main() -> Result<()> {
     if library.exists() && fs::read_to_string(&recipe_file).is_ok_and(|made| made == recipe) {
         return Ok(());
     }
-    let scratch = PathBuf::from(env::var("OUT_DIR")?);
     build(&sources, &scratch)?;
     fs::rename(scratch.join("librocksdb.a"), &library).or_else(|_| {
         // The target directory may be on another file system.
@@ -92,7 +97,11 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// What the library depends on, and is the same for every profile.
+fn is_optimised() -> bool {
+    env::var("OPT_LEVEL").is_ok_and(|level| level == "3")
+}
+
+/// What the library depends on, and is the same for every quick profile.
 fn recipe(sources: &Path) -> Result<String> {
     let mut recipe = format!("{} without {UNUSED:?}, {QUICKER_GCC:?}", sources.display());
     for setting in ["TARGET", "CARGO_CFG_TARGET_FEATURE", "CXX", "CXXFLAGS"] {
@@ -109,8 +118,8 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
         .std("c++20")
         .warnings(false)
         .cargo_metadata(false)
-        // It holds only indexes and logs, where its time is that of the disk.
-        .opt_level(1)
+        // RocksDB's own releases have level 2.
+        .opt_level(if is_optimised() { 2 } else { 1 })
         .debug(false)
         .include(sources.join("rocksdb/include"))
         .include(sources.join("rocksdb"))
@@ -126,8 +135,11 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
         .flag("-include")
         .flag("cstdint");
     if build.try_get_compiler()?.is_like_gnu() {
-        // It also runs faster on huge pages.
-        build.flags(QUICKER_GCC).env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1");
+        // GCC runs faster on huge pages.
+        build.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1");
+        if !is_optimised() {
+            build.flags(QUICKER_GCC);
+        }
     }
     match env::var("CARGO_CFG_TARGET_OS")?.as_str() {
         "linux" => {
