@@ -166,13 +166,16 @@ impl AcmeClient {
             })
             .await
             .map_err(|why| Failure { why, kind: FailureKind::Invalid })?;
-            question.set_ready().await.map_err(failure)?;
+            if let Err(error) = question.set_ready().await {
+                // A CA that has validated already replies with the error of the challenge.
+                return Err(self.failed_validation(&mut order).await.unwrap_or_else(|| failure(error)));
+            }
         }
         let polled = order.poll_ready(&POLLING).await;
         // Some authorities put the error of the challenge on the order, which makes the poll fail.
-        if order.state().status == OrderStatus::Invalid {
-            let (why, kind) = why_invalid(&mut order, name).await;
-            return Err(self.refused(why, kind));
+        if order.state().status == OrderStatus::Invalid || order.state().error.is_some() {
+            let unexplained = || self.refused(format!("{name} was not proved"), FailureKind::Invalid);
+            return Err(self.failed_validation(&mut order).await.unwrap_or_else(unexplained));
         }
         polled.map_err(failure)?;
         let key = order.finalize().await.map_err(failure)?;
@@ -212,6 +215,22 @@ impl AcmeClient {
             return Ok(order);
         }
         account.new_order(&new()).await
+    }
+
+    /// Returns the CA's validation error, if it has one.
+    async fn failed_validation(&self, order: &mut Order) -> Option<Failure> {
+        let mut error = order.state().error.clone();
+        let mut authorizations = order.authorizations();
+        while let Some(Ok(mut authorization)) = authorizations.next().await {
+            let Ok(state) = authorization.refresh().await else { continue };
+            error = state.challenges.iter().find_map(|challenge| challenge.error.clone()).or(error);
+        }
+        let error = error?;
+        let why = error.detail.clone().unwrap_or_else(|| error.to_string());
+        // Pebble does not use the type of RFC 8555 section 6.7.
+        let is_unresolved = error.r#type.is_some_and(|kind| kind.ends_with(":dns"))
+            || ["not resolve ", "while resolving "].iter().any(|words| why.contains(words));
+        Some(self.refused(why, if is_unresolved { FailureKind::Unresolved } else { FailureKind::Invalid }))
     }
 
     fn contact(&self) -> String {
@@ -277,22 +296,6 @@ fn root_cause<'a>(mut error: &'a (dyn std::error::Error + 'static)) -> &'a dyn s
     error
 }
 
-/// Returns the CA's validation error.
-async fn why_invalid(order: &mut Order, name: &str) -> (String, FailureKind) {
-    let mut error = order.state().error.clone();
-    let mut authorizations = order.authorizations();
-    while let Some(Ok(mut authorization)) = authorizations.next().await {
-        let Ok(state) = authorization.refresh().await else { continue };
-        error = state.challenges.iter().find_map(|challenge| challenge.error.clone()).or(error);
-    }
-    let Some(error) = error else { return (format!("{name} was not proved"), FailureKind::Invalid) };
-    let why = error.detail.clone().unwrap_or_else(|| error.to_string());
-    // Pebble does not use the type of RFC 8555 section 6.7.
-    let is_unresolved = error.r#type.is_some_and(|kind| kind.ends_with(":dns"))
-        || ["not resolve ", "while resolving "].iter().any(|words| why.contains(words));
-    (why, if is_unresolved { FailureKind::Unresolved } else { FailureKind::Invalid })
-}
-
 /// The ACME library's HTTP client, with time and size limits.
 struct Http(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
 
@@ -321,7 +324,48 @@ impl HttpClient for Http {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    /// A CA whose validation has failed before it replies to the request for it.
+    struct QuickAuthority;
+
+    impl HttpClient for QuickAuthority {
+        fn request(
+            &self,
+            request: Request<BodyWrapper<Bytes>>,
+        ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+            let error = json!({"type": "urn:ietf:params:acme:error:dns", "detail": "no such name"});
+            let challenge = json!({"type": "http-01", "url": "/challenge", "token": "t", "status": "invalid", "error": error});
+            let name = json!({"type": "dns", "value": "site.test"});
+            let body = match request.uri().path() {
+                "/order" => {
+                    json!({"status": "pending", "authorizations": ["/authorization"], "finalize": "/end"})
+                }
+                "/authorization" => {
+                    json!({"identifier": name, "status": "pending", "challenges": [challenge]})
+                }
+                "/challenge" => challenge,
+                _ => json!({"newNonce": "/nonce", "newAccount": "/account", "newOrder": "/order"}),
+            };
+            let head =
+                Response::builder().header("replay-nonce", "n").header("location", request.uri().path());
+            let response = head.body(Full::new(Bytes::from(body.to_string()))).unwrap();
+            Box::pin(async move { Ok(response.into()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_validation_that_fails_at_once_is_a_failed_challenge() {
+        let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
+        let builder = Account::builder_with_http(Box::new(QuickAuthority));
+        let (account, _) = builder.create(&new, "/directory".to_owned(), None).await.unwrap();
+        let client = AcmeClient::new(Settings::default()).unwrap();
+        let order = client.order(&account, "site.test", None, Challenge::Http01, |_| async { Ok(()) });
+        let Failure { why, kind } = order.await.err().unwrap();
+        assert_eq!(kind, FailureKind::Unresolved, "{why}");
+    }
 
     #[test]
     fn a_rate_limit_has_its_reason_and_its_time() {
