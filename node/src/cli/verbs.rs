@@ -4,8 +4,13 @@ use std::ffi::OsString;
 
 use clap::Command;
 
-/// A verb that a noun lacks stands for the first one of its row that the noun has.
-const SYNONYMS: [&[&str]; 3] = [&["show", "get"], &["set", "put"], &["delete", "remove", "revoke"]];
+/// A verb that a noun lacks stands for the first of its synonyms that the noun has.
+const SYNONYMS: [(&str, &[&str]); 4] = [
+    ("show", &["get"]),
+    ("set", &["put"]),
+    ("delete", &["remove", "revoke"]),
+    ("remove", &["delete", "revoke"]),
+];
 
 /// Verbs that no subcommand stands for: the noun, the verb and what replaces it.
 const REPLACEMENTS: [(&str, &str, Option<&str>); 11] = [
@@ -31,8 +36,8 @@ pub(super) fn translate(program: &Command, words: &mut Vec<OsString>) {
     let word = words.get(at).map(|word| word.to_string_lossy().into_owned()).unwrap_or_default();
     let synonym = SYNONYMS
         .into_iter()
-        .filter(|row| row.contains(&word.as_str()))
-        .flatten()
+        .filter(|(verb, _)| *verb == word)
+        .flat_map(|(_, synonyms)| synonyms)
         .find(|verb| noun.find_subcommand(verb).is_some());
     if word.is_empty() || word.starts_with('-') {
         if noun.is_subcommand_required_set()
@@ -76,5 +81,13 @@ mod tests {
             assert_eq!(words[1..], Vec::from_iter(parsed.split(' ')));
             program.clone().try_get_matches_from(words).expect(typed);
         }
+    }
+
+    #[test]
+    fn the_special_verb_of_one_noun_does_nothing_to_another() {
+        let program = crate::cli::entry::command();
+        let mut words = ["starling", "services", "revoke", "shop"].map(Into::into).into();
+        translate(&program, &mut words);
+        assert!(program.try_get_matches_from(words).is_err());
     }
 }
