@@ -117,6 +117,7 @@ impl<T: Transport> Connection<T> {
     async fn run(&mut self) -> io::Result<()> {
         let mut drain = pin!(self.shared.client.graceful_close.clone().cancelled_owned());
         let mut is_drain_watched = false;
+        let mut has_waited = false;
         let mut timer = Timer::default();
         timer.set(CHECK_INTERVAL.min(self.shared.client.shared.limits.head_timeout));
         poll_fn(|cx| {
@@ -131,6 +132,12 @@ impl<T: Transport> Connection<T> {
                     return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                 }
                 timer.set(CHECK_INTERVAL);
+            }
+            // A stream that wakes this task makes it the next to run. If the others go first, one write serves them all.
+            has_waited = !has_waited && self.tasks.len() > 1 && self.shared.session.lock().has_output();
+            if has_waited {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
             }
             self.poll_io(cx)
         })
