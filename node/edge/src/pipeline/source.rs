@@ -15,11 +15,11 @@ use starling_proto::{
 
 use crate::{
     Freshness, RoutedRequest, Shared,
-    content::pages::PageRequest,
+    content::{Derivation, pages::PageRequest, recipe::Recipe},
     forward::Forward,
     service::Service,
     synthetic::BUCKET,
-    upstream::{Reply, Requester},
+    upstream::{Reply, Requester, UpstreamKind, UpstreamRequest},
 };
 
 /// An entry that a peer has applied arrives within this time, unless this node has a problem.
@@ -28,6 +28,37 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 const LOOKUPS_MAX: usize = 4;
 
 impl Shared {
+    /// Gets the response from whatever makes it: a recipe, a function or the source.
+    pub(crate) async fn produce(
+        self: &Arc<Self>,
+        requester: &Requester,
+        service: &Arc<Service>,
+        asked: &UpstreamRequest<'_>,
+        is_cacheable: bool,
+    ) -> Result<Reply, FetchError> {
+        let UpstreamRequest { request, forward, interim, .. } = asked;
+        if let Some(recipe) = Recipe::of(request) {
+            let derivation = Derivation { shared: self, service, requester, request, forward, bypass: None };
+            return Box::pin(derivation.answer(recipe)).await;
+        }
+        if request.notes.renderer.is_some() {
+            return self.render(requester, service, request, forward).await;
+        }
+        let mesh = self.mesh.as_ref().filter(|_| is_cacheable);
+        let counters = mesh.map(|mesh| mesh.counters.to(UpstreamKind::Origin));
+        if let Some(counters) = counters {
+            counters.asked.increment();
+        }
+        // Stamp before sending, so that a later purge is not mistaken for an earlier one.
+        let stamp = requester.stamped(self.store.stamp());
+        let fetched =
+            self.ask_source(requester, service, forward.request(interim.clone()), stamp, is_cacheable).await;
+        if let Some(counters) = counters {
+            if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
+        }
+        fetched
+    }
+
     /// Asks the source. `stamp` was taken before this call.
     pub(crate) async fn ask_source(
         &self,

@@ -20,7 +20,7 @@ use crate::{
     fetch_history::FetchEnd,
     forward::{CONDITIONS, Forward},
     synthetic::Synthetic,
-    upstream::{Asked, Reply, Sent},
+    upstream::{Asked, Purpose, Reply, Sent, UpstreamRequest},
 };
 
 impl RequestContext {
@@ -64,15 +64,10 @@ impl RequestContext {
     }
 
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {
-        let Self { shared, service, requester, .. } = self;
-        let forward = Forward::of(shared, service, &self.request, true);
-        let asked = if self.request.notes.renderer.is_some() {
-            shared.render(requester, service, &self.request, &forward).await
-        } else {
-            let request = forward.request(self.interim.clone());
-            shared.ask_source(requester, service, request, shared.store.stamp(), false).await
-        };
-        let reply = match asked {
+        let Self { shared, service, requester, request, interim, .. } = self;
+        let forward = &Forward::of(shared, service, request, true);
+        let asked = UpstreamRequest { request, forward, purpose: Purpose::Pass, interim: interim.clone() };
+        let reply = match shared.produce(requester, service, &asked, false).await {
             Ok(reply) => reply,
             Err(error) => return Step::Synthetic(Synthetic::of_failure(&error)),
         };

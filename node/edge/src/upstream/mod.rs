@@ -43,10 +43,7 @@ pub use self::{
 };
 use super::{
     Shared,
-    content::{
-        DERIVED, Derivation,
-        recipe::{self, Recipe},
-    },
+    content::{DERIVED, recipe},
     mesh::Mesh,
     service::Service,
 };
@@ -305,28 +302,8 @@ impl Upstream {
         }
     }
 
-    pub async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
-        let UpstreamRequest { request, forward, .. } = upstream_request;
-        if let Some(recipe) = Recipe::of(request) {
-            let Self { shared, service, requester, .. } = self;
-            let derivation = Derivation { shared, service, requester, request, forward, bypass: None };
-            return Box::pin(derivation.answer(recipe)).await;
-        }
-        if request.notes.renderer.is_some() {
-            return self.shared.render(&self.requester, &self.service, request, forward).await;
-        }
-        let counters = self.shared.mesh.as_ref().map(|mesh| mesh.counters.to(UpstreamKind::Origin));
-        if let Some(counters) = counters {
-            counters.asked.increment();
-        }
-        // Stamp before sending, so that a later purge is not mistaken for an earlier one.
-        let stamp = self.requester.stamped(self.shared.store.stamp());
-        let request = upstream_request.forward.request(upstream_request.interim.clone());
-        let fetched = self.shared.ask_source(&self.requester, &self.service, request, stamp, true).await;
-        if let Some(counters) = counters {
-            if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
-        }
-        fetched
+    pub fn ask_origin(&self, asked: &UpstreamRequest<'_>) -> impl Future<Output = Result<Reply, FetchError>> {
+        self.shared.produce(&self.requester, &self.service, asked, true)
     }
 
     async fn ask_peer(
@@ -550,7 +527,7 @@ pub struct Target<'a> {
 
 impl Requester {
     /// Merges the requesting peer's versions into the stamp. The peer applied those purges before it sent the request.
-    fn stamped(&self, own: Stamp) -> Stamp {
+    pub fn stamped(&self, own: Stamp) -> Stamp {
         let Some(theirs) = &self.versions else { return own };
         let mut both = Versions::clone(&own);
         for (region, theirs) in theirs.iter() {
