@@ -7,7 +7,10 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::{cache::packed::Lines, http3::fields::FIELD_OVERHEAD};
+use crate::{
+    cache::packed::{AllLines, Lines},
+    http3::fields::FIELD_OVERHEAD,
+};
 
 /// The limit of the `http` crate.
 const NAME_BYTES_MAX: usize = u16::MAX as usize;
@@ -96,6 +99,15 @@ impl FieldList {
         Ok(fields)
     }
 
+    /// A copy with room for so many more lines and bytes.
+    pub fn with_room(&self, lines: usize, bytes: usize) -> Self {
+        let mut copy = Self::with_capacity(self.lines.len() + lines, self.text.len() + bytes);
+        copy.text.extend_from_slice(&self.text);
+        copy.lines.extend_from_slice(&self.lines);
+        copy.names = self.names;
+        copy
+    }
+
     pub fn clear(&mut self) {
         self.text.clear();
         self.lines.clear();
@@ -147,6 +159,17 @@ impl FieldList {
         self.append(name.as_ref(), value.as_ref());
     }
 
+    /// Appends a line whose name is in any letter case. It fails if the name is too long for a map.
+    #[inline]
+    pub fn add_any_case(&mut self, name: &[u8], value: &[u8]) -> Result<(), LineError> {
+        if name.len() > NAME_BYTES_MAX {
+            return Err(LineError::Field);
+        }
+        self.text.extend(name.iter().map(|byte| TOKEN[usize::from(*byte)]));
+        self.end_line(name.len(), value);
+        Ok(())
+    }
+
     /// Appends a line whose value is the concatenation of `parts`.
     #[inline]
     pub fn push(&mut self, name: &[u8], parts: &[&[u8]]) {
@@ -182,6 +205,19 @@ impl FieldList {
         if self.may_have(name.as_ref()) {
             self.remove_named(name.as_ref());
         }
+    }
+
+    /// Removes a field, and returns its first value.
+    #[inline(always)]
+    pub fn take(&mut self, name: impl AsRef<[u8]>) -> Option<Vec<u8>> {
+        let value = self.get(name.as_ref())?.to_vec();
+        self.remove_named(name.as_ref());
+        Some(value)
+    }
+
+    /// Removes the lines whose values fail [`is_value`].
+    pub fn remove_invalid_values(&mut self) {
+        self.lines.retain(|line| is_value(&self.text[line.value.start as usize..line.value.end as usize]));
     }
 
     /// Keeps the lines whose names pass.
@@ -252,8 +288,14 @@ impl FieldList {
     /// Writes the line as HTTP/1.1 does, so that [`Self::write_http1`] can copy many lines at once.
     #[inline]
     fn append(&mut self, name: &[u8], value: &[u8]) {
-        let (start, colon) = (self.text.len(), self.text.len() + name.len());
         self.text.extend_from_slice(name);
+        self.end_line(name.len(), value);
+    }
+
+    /// Completes the line whose name ends the text.
+    #[inline(always)]
+    fn end_line(&mut self, name_bytes: usize, value: &[u8]) {
+        let (start, colon) = (self.text.len() - name_bytes, self.text.len());
         self.text.extend_from_slice(b": ");
         self.text.extend_from_slice(value);
         self.text.extend_from_slice(b"\r\n");
@@ -278,6 +320,13 @@ impl FieldList {
     }
 }
 
+impl<N: AsRef<[u8]>, V: AsRef<[u8]>> Extend<(N, V)> for FieldList {
+    #[inline]
+    fn extend<I: IntoIterator<Item = (N, V)>>(&mut self, lines: I) {
+        lines.into_iter().for_each(|(name, value)| self.add(name, value));
+    }
+}
+
 impl From<&HeaderMap> for FieldList {
     fn from(headers: &HeaderMap) -> Self {
         headers.iter().collect()
@@ -289,7 +338,7 @@ impl<N: AsRef<[u8]>, V: AsRef<[u8]>> FromIterator<(N, V)> for FieldList {
     #[inline]
     fn from_iter<I: IntoIterator<Item = (N, V)>>(lines: I) -> Self {
         let mut fields = Self::with_capacity(24, 896);
-        lines.into_iter().for_each(|(name, value)| fields.add(name, value));
+        fields.extend(lines);
         fields
     }
 }
@@ -303,6 +352,17 @@ impl Lines for FieldList {
     #[inline(always)]
     fn first<'a>(&'a self, name: &'a HeaderName) -> Option<&'a [u8]> {
         self.get(name.as_str())
+    }
+}
+
+impl AllLines for FieldList {
+    #[inline]
+    fn all_lines(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.iter()
+    }
+
+    fn to_list(&self) -> Self {
+        self.clone()
     }
 }
 

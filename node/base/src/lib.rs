@@ -22,6 +22,7 @@ pub mod sigv4;
 pub mod tasks;
 pub mod tcp;
 pub mod text;
+pub mod timer;
 pub mod tokens;
 pub mod tracer;
 pub mod trust;

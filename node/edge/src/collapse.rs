@@ -24,7 +24,7 @@ use quick_cache::sync::Cache;
 use starling_base::{channels::seen, per_core::Sharded};
 use starling_origin::FetchError;
 use starling_proto::{
-    Key, UnixMs,
+    FieldList, Key, UnixMs,
     cache::{NoStoreReason, reuse::StaleReason, vary},
     ring::Hop,
 };
@@ -37,6 +37,7 @@ use super::{
 };
 
 const UNSHAREABLE_MS: u64 = 2_000;
+const RENEWAL_MS: u64 = 250;
 /// For this much longer, the `Vary` of an unshareable response keeps the fetches of its key apart.
 const VARY_MS: u64 = 60_000;
 const UNSHAREABLE_KEYS_MAX: usize = 65_536;
@@ -142,7 +143,7 @@ pub enum Joined {
 }
 
 /// The fields in `Vary`, and a hash of one request's values, which may be long.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct Variant {
     names: Arc<[HeaderName]>,
     values: u64,
@@ -152,7 +153,7 @@ type ByKey = HashMap<Key, Vec<Arc<InFlightFetch>>>;
 
 pub struct InFlightFetches {
     fetches: Sharded<Mutex<ByKey>>,
-    unshareable: Cache<Key, (UnixMs, Variant)>,
+    unshareable: Cache<Key, (UnixMs, Option<Variant>)>,
     /// What the origin's latest responses suggest about its next ones.
     pub expected: Cache<Key, Expected>,
     /// The number of fetches started.
@@ -249,29 +250,36 @@ impl InFlightFetches {
     }
 
     /// Notes that the response to `request` was unshareable, and has these fields in `Vary`.
-    pub fn remember_unshareable(&self, key: Key, vary: Selecting, request: &HeaderMap, now: UnixMs) {
-        let names: Arc<[HeaderName]> = vary.iter().filter_map(|(name, _)| name.parse().ok()).collect();
-        let values = hash_of(&names, request);
-        self.unshareable.insert(key, (now + UNSHAREABLE_MS, Variant { names, values }));
+    pub fn remember_unshareable(&self, key: Key, vary: Selecting, request: &FieldList, now: UnixMs) {
+        let variant = (!vary.is_empty()).then(|| {
+            let names: Arc<[HeaderName]> = vary.iter().filter_map(|(name, _)| name.parse().ok()).collect();
+            Variant { values: hash_of(&names, request), names }
+        });
+        // A busy key is renewed only now and then, since that locks out its readers.
+        let is_renewed =
+            |(until, known): (UnixMs, _)| until + RENEWAL_MS > now + UNSHAREABLE_MS && known == variant;
+        if !self.unshareable.get(&key).is_some_and(is_renewed) {
+            self.unshareable.insert(key, (now + UNSHAREABLE_MS, variant));
+        }
     }
 
     /// Whether the request should skip collapsing.
     pub fn is_unshareable<'r>(
         &self,
         key: &Key,
-        request: impl FnOnce() -> &'r HeaderMap,
+        request: impl FnOnce() -> &'r FieldList,
         now: UnixMs,
     ) -> bool {
         let known = self.unshareable.get(key);
         known.is_some_and(|(until, variant)| {
-            now < until && variant.values == hash_of(&variant.names, request())
+            now < until && variant.is_none_or(|variant| variant.values == hash_of(&variant.names, request()))
         })
     }
 
     /// The request's values of the fields that a recent unshareable response varied by.
-    pub fn selecting(&self, key: &Key, request: &HeaderMap, now: UnixMs) -> Option<Selecting> {
-        let (until, Variant { names, .. }) = self.unshareable.get(key)?;
-        (now < until + VARY_MS && !names.is_empty()).then(|| values_of(&names, request))
+    pub fn selecting(&self, key: &Key, request: &FieldList, now: UnixMs) -> Option<Selecting> {
+        let (until, variant) = self.unshareable.get(key)?;
+        variant.filter(|_| now < until + VARY_MS).map(|variant| values_of(&variant.names, request))
     }
 
     /// The number of keys with an in-flight fetch.
@@ -297,12 +305,12 @@ impl InFlightFetch {
 }
 
 /// What the request would select if a response varied by these fields.
-pub fn values_of(names: &[HeaderName], request: &HeaderMap) -> Selecting {
+pub fn values_of(names: &[HeaderName], request: &FieldList) -> Selecting {
     let response: HeaderMap = names.iter().map(|name| (VARY, name.clone().into())).collect();
     vary::selecting(&response, request).unwrap_or_default()
 }
 
-fn hash_of(names: &[HeaderName], request: &HeaderMap) -> u64 {
+fn hash_of(names: &[HeaderName], request: &FieldList) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(values_of(names, request))
 }
 
@@ -383,7 +391,7 @@ mod tests {
     fn an_unshareable_key_is_remembered_for_a_moment() {
         let fills = InFlightFetches::default();
         let key = Key::of("k");
-        let request = HeaderMap::new();
+        let request = FieldList::default();
         fills.remember_unshareable(key, Vec::new(), &request, 1_000);
         assert!(fills.is_unshareable(&key, || &request, 1_500));
         assert!(!fills.is_unshareable(&key, || &request, 1_000 + UNSHAREABLE_MS));

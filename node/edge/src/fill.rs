@@ -22,6 +22,7 @@ use std::{borrow::Cow, sync::Arc};
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_proto::{
+    FieldList,
     cache::{
         NoStoreReason,
         key::PrimaryKey,
@@ -186,13 +187,13 @@ impl Fill {
             let condition = stored.as_ref().filter(|object| {
                 (object.body.is_intact() || blocks::is_resumable(&self.service, object))
                     && self.may_validate(&object.head)
-                    && validate::add_validators(&object.head, &mut forward.to_mut().headers)
+                    && validate::set_validators(&object.head, &mut forward.to_mut().headers)
             });
             let mut is_cut = false;
             if let Part::Range(range) = &self.part {
                 let cut = range_cut(range, upstream.shard_end());
                 is_cut = cut.is_some();
-                forward.to_mut().headers.insert(header::RANGE, cut.unwrap_or_else(|| range.clone()));
+                forward.to_mut().headers.set(header::RANGE, cut.as_ref().unwrap_or(range));
             }
             let upstream_request = UpstreamRequest {
                 request: &self.request,
@@ -393,8 +394,8 @@ fn shared(outcome: FetchOutcome) -> FillResult {
     FillResult::Shared(outcome, HeaderMap::new())
 }
 
-pub fn content_length(headers: &HeaderMap) -> Option<u64> {
-    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
+pub fn content_length(headers: &FieldList) -> Option<u64> {
+    str::from_utf8(headers.get("content-length")?.trim_ascii()).ok()?.parse().ok()
 }
 
 /// Whether an unstored response invalidates the stored one. An error does so only if it says that the resource is gone.

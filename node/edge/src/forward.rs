@@ -6,11 +6,9 @@
 
 use std::net::IpAddr;
 
-use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header::COOKIE};
-use http_body_util::{BodyExt, Empty};
+use http::{HeaderName, HeaderValue, Method, Version, header::COOKIE};
 pub use starling_origin::forwarding::{Vias, is_untrusted, overrides_method, reads_as, spelled};
-use starling_origin::{self as origin, forwarding::METHOD_OVERRIDES};
+use starling_origin::{forwarding::METHOD_OVERRIDES, parsed::Request};
 use starling_proto::{
     FieldList,
     cache::{StoredHead, credentials, encoding, fields, key, precondition},
@@ -18,11 +16,7 @@ use starling_proto::{
 use starling_rules::{facts::retain_cookies, geo};
 use tokio::sync::mpsc;
 
-use super::{
-    HeaderEdit, RoutedRequest, Shared,
-    service::Service,
-    types::{Interim, RequestBody},
-};
+use super::{HeaderEdit, RoutedRequest, Shared, service::Service, types::Interim};
 
 /// Fields that this node sets per client. A response that varies by one of them is not shared.
 const PER_CLIENT: [&str; 3] = ["x-forwarded-for", "via", "cdn-loop"];
@@ -40,7 +34,7 @@ pub struct Forward {
     /// The host, in the form that the cache key saw.
     pub host: String,
     /// End-to-end fields, ready to go.
-    pub headers: HeaderMap,
+    pub headers: FieldList,
     /// The protocol that the client wants to upgrade to.
     pub upgrade: Option<HeaderValue>,
     pub client: IpAddr,
@@ -55,7 +49,7 @@ impl Forward {
             method: request.method.clone(),
             path_and_query: spelled(request.origin_target()),
             host: key::normalise_host(&request.authority),
-            headers: origin_fields(shared, service, request, is_bypassed).to_map(),
+            headers: origin_fields(shared, service, request, is_bypassed),
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
             is_for_bucket: is_for_bucket(service, request),
@@ -68,7 +62,7 @@ impl Forward {
             method: Method::GET,
             path_and_query: spelled(&request.storable_target(service)),
             host: key::normalise_host(&request.authority),
-            headers: storable_fields(shared, service, request, is_bypassed).to_map(),
+            headers: storable_fields(shared, service, request, is_bypassed),
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
             is_for_bucket: is_for_bucket(service, request),
@@ -78,7 +72,7 @@ impl Forward {
     /// The fields that may identify the visitor. Those of the key select the object, and the operator's are the same for all.
     pub fn credentials(&self, service: &Service) -> Vec<HeaderName> {
         let settings = &service.settings;
-        let is_operators = |name: &HeaderName, value: &HeaderValue| {
+        let is_operators = |name: &HeaderName, value: &[u8]| {
             settings.origin_edits.iter().any(|edit| match &edit.edit {
                 HeaderEdit::Set(own, set) | HeaderEdit::Add(own, set) => {
                     edit.expression.is_none() && own == name && set == value
@@ -88,9 +82,11 @@ impl Forward {
         };
         let mut names = credentials::named_in(&self.headers);
         names.retain(|name| {
-            let mut values = self.headers.get_all(name).iter();
+            let mut values = self.headers.all(name);
             let is_known = match *name == COOKIE {
-                true => values.map(HeaderValue::as_bytes).eq(self.keyed_cookies(service).all("cookie")),
+                true => {
+                    !settings.key.cookies.is_empty() && values.eq(self.keyed_cookies(service).all("cookie"))
+                }
                 false if name == starling_service::sharing::SHARED_AUTHORIZATION => true,
                 false => values.all(|value| is_operators(name, value)),
             };
@@ -105,15 +101,14 @@ impl Forward {
         for name in self.credentials(service) {
             anonymous.headers.remove(&name);
             if name == COOKIE {
-                anonymous.headers.extend(self.keyed_cookies(service).to_map());
+                anonymous.headers.extend(self.keyed_cookies(service).iter());
             }
         }
         anonymous
     }
 
     fn keyed_cookies(&self, service: &Service) -> FieldList {
-        let mut fields: FieldList =
-            self.headers.get_all(COOKIE).iter().map(|line| ("cookie", line)).collect();
+        let mut fields: FieldList = self.headers.all(COOKIE).map(|line| ("cookie", line)).collect();
         retain_cookies(&mut fields, |name| {
             service.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
         });
@@ -129,28 +124,14 @@ impl Forward {
     }
 
     /// The request, without a body.
-    pub fn request(&self, interim: Option<mpsc::Sender<Interim>>) -> origin::Request {
-        let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
-        self.clone().request_with(body, Some(0), interim)
-    }
-
-    pub fn request_with(
-        self,
-        body: RequestBody,
-        body_bytes: Option<u64>,
-        interim: Option<mpsc::Sender<Interim>>,
-    ) -> origin::Request {
-        origin::Request {
-            method: self.method,
-            path_and_query: self.path_and_query,
-            host: self.host,
-            headers: self.headers,
-            body,
-            body_bytes,
-            client: self.client,
-            upgrade: self.upgrade,
-            interim,
-        }
+    pub fn request(&self, interim: Option<mpsc::Sender<Interim>>) -> Box<Request> {
+        let Self { method, path_and_query, host, headers, upgrade, client, .. } = self;
+        // The room is for the request's id.
+        let headers = headers.with_room(1, 48);
+        let mut request =
+            Request::new(method.clone(), path_and_query.clone(), host.clone(), headers, *client);
+        (request.upgrade, request.interim) = (upgrade.clone(), interim);
+        request
     }
 }
 
@@ -174,17 +155,15 @@ fn origin_fields(
         _ if name.contains(&b'_') => is_look_alike(name, service, is_safe),
         _ => is_untrusted(name) || (is_safe && METHOD_OVERRIDES.iter().any(|known| known.as_bytes() == name)),
     };
-    let mut fields = FieldList::with_capacity(request.fields.len() + 12, request.fields.size() + 256);
-    request
-        .fields
-        .iter()
-        .filter(|(name, _)| !is_dropped(name))
-        .for_each(|(name, value)| fields.add(name, value));
+    let mut fields = request.fields.with_room(8, 320);
+    fields.retain(|name| !is_dropped(name));
     precondition::restore_etags(&mut fields);
     if let Some(referer) = unsigned_referer(service, request) {
         fields.set("referer", referer);
     }
-    fields.add("x-forwarded-for", request.peer.ip().to_string());
+    let mut address = Vec::with_capacity(40);
+    starling_base::access_log::write_ip(request.peer.ip(), &mut address);
+    fields.add("x-forwarded-for", address);
     fields.add("x-forwarded-host", key::normalise_host(&request.authority));
     fields.add("x-forwarded-proto", request.scheme.as_str());
     mark(shared, request.version, &mut fields);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::FetchError;
 use starling_proto::{
+    FieldList,
     cache::{
         encoding::Coding,
         invalidate, key, personal,
@@ -59,7 +60,7 @@ pub async fn pass(
         // The response updates the stored object, so request its keyed target.
         forward.path_and_query = ctx.forwarded().path_and_query.clone();
     }
-    let reply = match ask(ctx, body, forward).await {
+    let reply = match ask(ctx, body, &forward).await {
         Ok(reply) => reply,
         Err(error) => return PassOutcome::Failed(Synthetic::of_failure(&error)),
     };
@@ -84,7 +85,7 @@ pub async fn pass(
         Box::pin(invalidate(ctx, reply.status, &reply.headers)).await;
     }
     if ctx.request.method == Method::POST
-        && reply.headers.contains_key(header::CONTENT_LOCATION)
+        && reply.headers.has(header::CONTENT_LOCATION)
         && is_keyed_whole(ctx)
         && !ctx.service.forbids_storing(
             &ctx.shared.protection.load(),
@@ -113,7 +114,7 @@ pub async fn pass(
         });
         writer.pace_by_first_reader();
         writer.set_admission(Admission::Popular, false);
-        ctx.shared.store.commit(&object).await;
+        Box::pin(ctx.shared.store.commit(&object)).await;
         ctx.shared.spawn(fill::pump(reply.body, writer, ctx.requester.request_id));
         result.stored = true;
         return PassOutcome::Stored(object, result, own);
@@ -121,23 +122,26 @@ pub async fn pass(
     PassOutcome::Forwarded(Box::new(reply), result)
 }
 
-async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) -> Result<Reply, FetchError> {
+async fn ask(
+    ctx: &RequestContext,
+    body: Option<RequestBody>,
+    forward: &Forward,
+) -> Result<Reply, FetchError> {
     let interim = ctx.interim.clone();
     if ctx.bypass.is_none() {
         let upstream_request =
-            UpstreamRequest { request: &ctx.request, forward: &forward, purpose: Purpose::Pass, interim };
+            UpstreamRequest { request: &ctx.request, forward, purpose: Purpose::Pass, interim };
         return Box::pin(ctx.upstream(ctx.offset()).ask(&upstream_request)).await;
     }
     if let Some(recipe @ Recipe::Image(..)) = Recipe::of(&ctx.request) {
         let RequestContext { shared, service, requester, request, bypass, .. } = ctx;
-        let derivation =
-            Derivation { shared, service, requester, request, forward: &forward, bypass: *bypass };
+        let derivation = Derivation { shared, service, requester, request, forward, bypass: *bypass };
         return Box::pin(derivation.answer(recipe)).await;
     }
-    let request = match body {
-        Some(body) => forward.request_with(body, ctx.request.body_bytes, interim),
-        None => forward.request(interim),
-    };
+    let mut request = forward.request(interim);
+    if let Some(body) = body {
+        (request.body, request.body_bytes) = (body, ctx.request.body_bytes);
+    }
     ctx.shared.ask_source(&ctx.requester, &ctx.service, request, ctx.shared.store.stamp(), false).await
 }
 
@@ -151,7 +155,12 @@ fn is_keyed_whole(ctx: &RequestContext) -> bool {
 }
 
 /// RFC 9111 section 4.3.5: a HEAD response freshens or invalidates the stored GET.
-async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fetched<'_>, stamp: Stamp) {
+async fn update_by_head(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    fetched: &Fetched<'_, FieldList>,
+    stamp: Stamp,
+) {
     if fetched.status != StatusCode::OK {
         return;
     }
@@ -173,13 +182,13 @@ async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fe
 }
 
 /// Applies the response to an unsafe method.
-pub async fn invalidate(ctx: &RequestContext, status: StatusCode, headers: &HeaderMap) {
+pub async fn invalidate(ctx: &RequestContext, status: StatusCode, headers: &FieldList) {
     invalidate_targets(ctx, status, headers).await;
     invalidate_groups(ctx, status, headers).await;
 }
 
 /// RFC 9875 section 3: a response to an unsafe method may invalidate groups. This is logged as a purge by tag.
-async fn invalidate_groups(ctx: &RequestContext, status: StatusCode, headers: &HeaderMap) {
+async fn invalidate_groups(ctx: &RequestContext, status: StatusCode, headers: &FieldList) {
     let groups = invalidate::groups(&ctx.request.method, status, headers);
     for groups in groups.chunks(Purge::SELECTORS_MAX) {
         purge(ctx, groups.iter().cloned().map(Selector::Tag).collect()).await;
@@ -194,7 +203,7 @@ async fn purge(ctx: &RequestContext, selectors: Vec<Selector>) {
 }
 
 /// RFC 9111 section 4.4. In-flight fetches of these targets are invalidated too.
-async fn invalidate_targets(ctx: &RequestContext, status: StatusCode, headers: &HeaderMap) {
+async fn invalidate_targets(ctx: &RequestContext, status: StatusCode, headers: &FieldList) {
     let mut targets = invalidate::targets(
         &ctx.request.method,
         status,

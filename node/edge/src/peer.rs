@@ -350,7 +350,7 @@ async fn read(
 fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> PeerReply {
     result.fwd_status = Some(reply.status.as_u16());
     result.upper = reply.upper.clone();
-    let mut headers = reply.headers;
+    let mut headers = reply.headers.to_map();
     fields::strip_hop_by_hop(&mut headers);
     let is_bodiless = ctx.request.method == Method::HEAD || matches!(reply.status.as_u16(), 204 | 304);
     let part = headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);

@@ -5,13 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{HeaderMap, HeaderName};
+use http::HeaderMap;
 use starling_base::{
     access_log::{self, AccessLog, End, HEADERS, Record, Response, Text},
     clock::unix_now,
     tracer::{Span, SpanContext, Tracer},
 };
-use starling_origin::{self as origin, FetchError};
+use starling_origin::{FetchError, parsed as origin};
 use starling_proto::{Authority, ring::Hop};
 
 use super::{
@@ -22,7 +22,7 @@ use super::{
     upstream::Requester,
 };
 
-const STARLING_REQUEST_ID: HeaderName = HeaderName::from_static("starling-request-id");
+const STARLING_REQUEST_ID: &str = "starling-request-id";
 
 /// Fills in records, and hands them to the log and to the tracer.
 #[derive(Default)]
@@ -83,24 +83,26 @@ impl Recorder {
         &self,
         requester: &Requester,
         service: &Service,
-        mut request: origin::Request,
+        mut request: Box<origin::Request>,
         mesh: Option<&crate::Mesh>,
         is_cacheable: bool,
     ) -> Result<origin::Response, FetchError> {
         let is_edited = |name: &str| service.settings.origin_edits.iter().any(|edit| edit.name() == name);
-        if !is_edited(STARLING_REQUEST_ID.as_str()) {
-            request.headers.insert(STARLING_REQUEST_ID, requester.request_id.into());
+        if !is_edited(STARLING_REQUEST_ID) {
+            request.headers.set_number(STARLING_REQUEST_ID, requester.request_id);
         }
         let traced = requester.span.map(|parent| {
             let context = parent.child(requester.request_id);
             if !is_edited("traceparent") {
-                context.inject(&mut request.headers);
+                let mut headers = request.headers.to_map();
+                context.inject(&mut headers);
+                request.headers = (&headers).into();
             }
             Box::new((client_span(context, &request), Instant::now()))
         });
         let fetched = match mesh.filter(|_| service.pool.is_remote()) {
-            Some(mesh) => mesh.peers.ask_origin(service, request, is_cacheable).await,
-            None => service.pool.fetch(request).await,
+            Some(mesh) => mesh.peers.send_to_origin(service, request, is_cacheable).await,
+            None => service.pool.send(request).await,
         };
         if let Err(error) = &fetched {
             tracing::debug!(%error, request_id = requester.request_id, "the origin did not answer");

@@ -196,13 +196,13 @@ impl RequestContext {
                 admitted.end(&self.service, status);
             }
             step = match step {
-                Step::Lookup => self.lookup().await,
+                Step::Lookup => Box::pin(self.lookup()).await,
                 Step::Evaluate(object) if self.invalidated(&object) == Purged::Hard => {
                     Box::pin(self.shared.store.remove(&object)).await;
                     self.missing(FetchReason::UriMiss)
                 }
                 Step::Evaluate(object) | Step::Inspect(object) => self.evaluate(object),
-                Step::Fetch(stored, reason) => self.fetch(stored, reason).await,
+                Step::Fetch(stored, reason) => Box::pin(self.fetch(stored, reason)).await,
                 Step::FetchAlone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
                 Step::Pass(reason, stored) => {
                     match Box::pin(pass::pass(self, body.take(), reason, stored)).await {

@@ -154,15 +154,16 @@ fn filling(ctx: &RequestContext, object: &Arc<Object>, range: Range<u64>) -> Fil
 /// Builds a response that is for this client only.
 pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> Delivery {
     let age_ms = reply.shared().map(|_| reply.age_ms(ctx.shared.clock.now_ms()));
-    let Reply { status, headers, mut body, source, upper, response_ms, .. } = reply;
+    let Reply { status, headers: mut fields, mut body, source, upper, response_ms, .. } = reply;
     (result.fwd_status, result.origin, result.upper) = (Some(status.as_u16()), Some(source), upper);
-    let mut fields: FieldList =
-        headers.iter().filter(|(name, _)| is_shown(name.as_ref(), &ctx.request)).collect();
+    let bytes = fill::content_length(&fields);
+    fields.retain(|name| is_shown(name, &ctx.request));
     if let Some(age_ms) = age_ms {
         // A peer sends all stored fields and no `Age`.
         if status == StatusCode::NOT_MODIFIED {
+            let cookies: FieldList = fields.iter().filter(|(name, _)| *name == b"set-cookie").collect();
             precondition::reduce_to_not_modified(&mut fields);
-            headers.get_all("set-cookie").iter().for_each(|cookie| fields.add("set-cookie", cookie));
+            fields.extend(cookies.iter());
         }
         fields.set_number("age", age_ms / 1_000);
     }
@@ -172,7 +173,6 @@ pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) 
         precondition::weaken_etag(&mut fields);
     }
     fields::remove_hop_by_hop(&mut fields);
-    let bytes = fill::content_length(&headers);
     // A failed gRPC call has no length and no body, and its client expects the head to end the stream.
     let is_over = bytes.is_none() && body.is_over();
     let body = if let Some(tunnel) = body.take_tunnel() {
@@ -182,6 +182,8 @@ pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) 
             encoding::vary_by_coding(&mut fields);
         }
         ClientBody::empty()
+    } else if let Some(whole) = bytes.and_then(|_| body.take_whole()) {
+        compress::encode(ctx.exchange(), status, &mut fields, ClientBody::full(whole))
     } else {
         let (trailers, receiver) = ctx.request.options.trailers.then(oneshot::channel).unzip();
         let body = ClientBody::stream(body_stream(body, trailers), bytes);

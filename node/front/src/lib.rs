@@ -41,12 +41,12 @@ mod target;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
-mod timer;
 pub mod tls;
 mod transport;
 
 use std::{io, net::SocketAddr, os::fd::BorrowedFd, sync::Arc};
 
+use starling_base::timer;
 use starling_base::{handler::Handler, machine::Machine};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;

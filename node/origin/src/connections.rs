@@ -142,7 +142,7 @@ impl Connections {
             return Ok(stream);
         }
         self.connecting.notify_one();
-        match timeout(self.connect_timeout, self.make(name, after, need)).await {
+        match Box::pin(timeout(self.connect_timeout, self.make(name, after, need))).await {
             Ok(made) => made,
             Err(_) => Err((FetchErrorKind::ConnectTimeout, None)),
         }

@@ -2,7 +2,8 @@
 
 use aws_lc_rs::digest::{Context, SHA256, SHA512};
 use base64::{Engine, prelude::BASE64_STANDARD};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderName, StatusCode, header};
+use starling_proto::cache::packed::Lines;
 
 pub(super) struct DigestCheck {
     context: Context,
@@ -13,11 +14,11 @@ pub(super) struct DigestCheck {
 
 impl DigestCheck {
     /// `None` if the head has no digest of this body by a known algorithm.
-    pub(super) fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
-        let of_whole =
-            headers.get_all("repr-digest").iter().filter(|_| status != StatusCode::PARTIAL_CONTENT);
-        let lines =
-            headers.get_all("content-digest").iter().chain(of_whole).filter_map(|line| line.to_str().ok());
+    pub(super) fn of(status: StatusCode, headers: &impl Lines) -> Option<Self> {
+        static REPR: HeaderName = HeaderName::from_static("repr-digest");
+        static CONTENT: HeaderName = HeaderName::from_static("content-digest");
+        let of_whole = headers.lines(&REPR).filter(|_| status != StatusCode::PARTIAL_CONTENT);
+        let lines = headers.lines(&CONTENT).chain(of_whole).flat_map(str::from_utf8);
         lines.flat_map(|line| line.split(',')).find_map(|member| {
             let (name, value) = member.trim().split_once("=:")?;
             let algorithm = match name {
@@ -26,8 +27,9 @@ impl DigestCheck {
                 _ => return None,
             };
             let expected = BASE64_STANDARD.decode(value.split_once(':')?.0).ok()?;
-            let left =
-                headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+            let left = headers
+                .first(&header::CONTENT_LENGTH)
+                .and_then(|length| str::from_utf8(length).ok()?.parse().ok());
             Some(Self { context: Context::new(algorithm), expected, left })
         })
     }

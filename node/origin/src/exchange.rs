@@ -3,22 +3,31 @@
 use super::{
     BoxError, Interim, RequestBody,
     error::{BadResponse, FetchErrorKind},
-    http1::{BodyDecoder, Http1},
+    http1::{BodyDecoder, Failure, Http1},
     http2::{FailureKind, Http2},
     request::TrackedBody,
     target::Outgoing,
     window::Reader,
 };
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, StatusCode, Version};
 use http_body::Frame;
-use std::future::poll_fn;
+use starling_base::timer::Timer;
+use starling_proto::FieldList;
+use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
 /// A connection or stream for one request.
 pub(super) enum Connection {
     Http1(Box<Http1>),
     Http2(Http2),
+}
+
+/// The head of a response.
+pub(super) struct Head {
+    pub(super) status: StatusCode,
+    pub(super) version: Version,
+    pub(super) headers: FieldList,
 }
 
 /// How much of a failed request may have reached the origin, and what came of it.
@@ -65,13 +74,21 @@ impl Connection {
         }
     }
 
+    /// It lasts as long as the connection, so most requests need not register one with the runtime.
+    pub(super) fn timer(&mut self) -> &mut Timer {
+        match self {
+            Self::Http1(connection) => &mut connection.timer,
+            Self::Http2(stream) => &mut stream.timer,
+        }
+    }
+
     /// Sends a request and waits for the head of its answer.
     pub(super) async fn send(
         &mut self,
         outgoing: &Outgoing,
         body: TrackedBody,
         interim: Option<&mpsc::Sender<Interim>>,
-    ) -> Result<http::Response<Incoming>, ExchangeError> {
+    ) -> Result<(Head, Incoming), ExchangeError> {
         let inform = move |status: StatusCode, headers: HeaderMap| {
             if let Some(interim) = interim
                 && status != StatusCode::CONTINUE
@@ -82,12 +99,20 @@ impl Connection {
         };
         match self {
             Self::Http1(connection) => {
-                Ok(connection.send(outgoing, body, inform).await?.map(Incoming::Http1))
+                let (head, body) = connection.send(outgoing, body, inform).await?;
+                Ok((head, Incoming::Http1(body)))
             }
             Self::Http2(stream) => {
                 let progress = body.progress();
                 let lost = match Box::pin(stream.send(outgoing.http2(body, stream.is_tls()), inform)).await {
-                    Ok(response) => return Ok(response.map(Incoming::Http2)),
+                    Ok(response) => {
+                        let (status, version, headers) =
+                            (response.status(), response.version(), response.headers().into());
+                        return Ok((
+                            Head { status, version, headers },
+                            Incoming::Http2(response.into_body()),
+                        ));
+                    }
                     Err(lost) => lost,
                 };
                 if progress.failed() {
@@ -122,25 +147,23 @@ impl Connection {
 pub(super) enum Incoming {
     Http1(BodyDecoder),
     Http2(Reader),
-    /// Another node has the connection.
-    Relayed,
 }
 
 impl Incoming {
-    /// The next bytes or the trailers; `None` at the end. Cancel-safe.
-    pub(super) async fn frame(
+    /// The next bytes or the trailers; `None` at the end.
+    pub(super) fn poll_frame(
         &mut self,
+        cx: &mut Context<'_>,
         connection: &mut Connection,
-    ) -> Option<Result<Frame<Bytes>, (FetchErrorKind, BoxError)>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
         match self {
             Self::Http1(body) => {
                 let Connection::Http1(connection) = connection else {
                     unreachable!("a body stays with its connection")
                 };
-                poll_fn(|cx| connection.poll_frame(cx, body)).await.transpose()
+                connection.poll_frame(cx, body).map(Result::transpose)
             }
-            Self::Http2(body) => body.frame().await.map(|f| f.map_err(|e| (kind_of_stream(&e), e.into()))),
-            Self::Relayed => None,
+            Self::Http2(body) => body.poll_frame(cx).map_err(|error| (kind_of_stream(&error), error.into())),
         }
     }
 
@@ -148,7 +171,6 @@ impl Incoming {
         match self {
             Self::Http1(body) => body.is_over(),
             Self::Http2(body) => body.is_end_stream(),
-            Self::Relayed => true,
         }
     }
 }

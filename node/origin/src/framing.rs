@@ -4,7 +4,8 @@
 //! bytes become another client's response.
 
 use super::error::BadResponse;
-use http::{HeaderMap, Method, StatusCode, Version, header};
+use http::{Method, StatusCode, Version};
+use starling_proto::FieldList;
 use std::time::Duration;
 
 /// Header fields accepted in a response.
@@ -30,7 +31,7 @@ pub(super) fn check(
     method: &Method,
     status: StatusCode,
     version: Version,
-    headers: &HeaderMap,
+    headers: &FieldList,
 ) -> Result<Framing, BadResponse> {
     if status.is_informational() {
         return Err(BadResponse::Upgrade);
@@ -55,18 +56,18 @@ pub(super) fn check(
 }
 
 /// Whether the message is chunked; any other coding, list or version is refused.
-fn transfer_coding(version: Version, headers: &HeaderMap) -> Result<bool, BadResponse> {
-    let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
+fn transfer_coding(version: Version, headers: &FieldList) -> Result<bool, BadResponse> {
+    let mut codings = headers.all("transfer-encoding");
     let Some(coding) = codings.next() else { return Ok(false) };
-    let only_chunked = coding.as_bytes().eq_ignore_ascii_case(b"chunked") && codings.next().is_none();
+    let only_chunked = coding.eq_ignore_ascii_case(b"chunked") && codings.next().is_none();
     if only_chunked && version == Version::HTTP_11 { Ok(true) } else { Err(BadResponse::TransferCoding) }
 }
 
 /// The length, if given; repeated values must agree (RFC 9110 section 8.6).
-fn content_length(headers: &HeaderMap) -> Result<Option<u64>, BadResponse> {
+fn content_length(headers: &FieldList) -> Result<Option<u64>, BadResponse> {
     let mut length = None;
-    for line in headers.get_all(header::CONTENT_LENGTH) {
-        for value in line.as_bytes().split(|b| *b == b',') {
+    for line in headers.all("content-length") {
+        for value in line.split(|b| *b == b',') {
             let value = value.trim_ascii();
             // `u64::from_str` would take a leading plus.
             let digits = !value.is_empty() && value.iter().all(u8::is_ascii_digit);
@@ -82,8 +83,8 @@ fn content_length(headers: &HeaderMap) -> Result<Option<u64>, BadResponse> {
 
 /// How long a connection that carried this response may idle before it is no longer used: `own_max`, or what
 /// the origin grants with `Keep-Alive: timeout=N` less a margin, whichever is shorter.
-pub(super) fn keep_alive(headers: &HeaderMap, own_max: Duration) -> Duration {
-    let parameters = headers.get_all("keep-alive").iter().filter_map(|v| v.to_str().ok());
+pub(super) fn keep_alive(headers: &FieldList, own_max: Duration) -> Duration {
+    let parameters = headers.all("keep-alive").flat_map(str::from_utf8);
     let mut idle_max = own_max;
     for parameter in parameters.flat_map(|v| v.split([',', ';'])) {
         let Some((name, value)) = parameter.split_once('=') else { continue };
@@ -104,14 +105,9 @@ pub(super) fn keep_alive(headers: &HeaderMap, own_max: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use http::HeaderValue;
 
-    fn fields(lines: &[(&'static str, &'static str)]) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        for (name, value) in lines {
-            headers.append(*name, HeaderValue::from_static(value));
-        }
-        headers
+    fn fields(lines: &[(&'static str, &'static str)]) -> FieldList {
+        lines.iter().copied().collect()
     }
 
     fn checked(lines: &[(&'static str, &'static str)]) -> Result<Framing, BadResponse> {

@@ -65,7 +65,7 @@ pub(super) async fn check(
             .map_err(|(kind, source)| failed(kind, source))?;
         let body = TrackedBody::new(empty(), Some(0));
         let answered = connection.send(outgoing, body, None).await;
-        answered.map(|response| response.status()).map_err(|lost| failed(lost.kind, lost.source))
+        answered.map(|(head, _)| head.status).map_err(|lost| failed(lost.kind, lost.source))
     };
     let (low, high) = (settings.status_min, settings.status_max);
     match timeout(settings.timeout, asked).await {

@@ -20,6 +20,7 @@ use http::{
 use http_body::Body;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use starling_base::timer::Timer;
 use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
@@ -78,6 +79,7 @@ pub(super) struct Shared {
 pub(super) struct Http2 {
     shared: Arc<Shared>,
     pub(super) reused: bool,
+    pub(super) timer: Timer,
     /// Sends what was left of the request when the head came.
     upload: Option<Driver>,
     size: Size,
@@ -179,7 +181,7 @@ impl Shared {
         if self.readers.streams.fetch_add(1, Relaxed) == 0 {
             self.is_reserved.store(!may_share, Relaxed);
         }
-        Http2 { shared: self.clone(), reused, upload: None, size: Size::NoDownload }
+        Http2 { shared: self.clone(), reused, timer: Timer::default(), upload: None, size: Size::NoDownload }
     }
 
     /// Orders idle connections, of which the greatest is best. `None` while the connection is in use.

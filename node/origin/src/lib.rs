@@ -4,7 +4,7 @@
 //!
 //! A request takes these steps:
 //!
-//! 1. [`Pool::fetch`] picks an origin: the lowest priority with a healthy member, by weight and load
+//! 1. [`Pool::send`] picks an origin: the lowest priority with a healthy member, by weight and load
 //!    (`selection`), among those whose circuit lets it through (`breaker`).
 //! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded. A download
 //!    loses its permit when its reader pauses (`paused`).
@@ -56,6 +56,7 @@ mod health_check;
 mod http1;
 mod http2;
 mod last_error;
+mod maps;
 mod member;
 mod metrics;
 mod owner;
@@ -81,10 +82,15 @@ pub mod visitor;
 mod window;
 
 pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};
+pub use maps::{Request, Response};
 pub use metrics::{Usage, UsageMeter};
 pub use pool::{OriginHealth, Pool};
-pub use request::Request;
-pub use response::{Response, ResponseBody};
+pub use response::ResponseBody;
 pub use s3::S3Credentials;
 pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};
 pub use starling_base::handler::{BoxError, Interim, RequestBody, Tunnel};
+
+/// Requests and responses with their fields as they were parsed.
+pub mod parsed {
+    pub use crate::{request::Request, response::Response};
+}

@@ -6,7 +6,7 @@ use super::{
     budget::Budget,
     connections::Connections,
     error::{BadResponse, FetchError, FetchErrorKind},
-    exchange::{Connection, ExchangeError, Incoming, SendState},
+    exchange::{Connection, ExchangeError, Head, Incoming, SendState},
     framing::{self, Framing},
     health_check::HealthState,
     http1::Http1,
@@ -20,14 +20,19 @@ use super::{
     s3::{self, S3Credentials},
     target::Outgoing,
 };
-use http::{StatusCode, header};
+use http::{HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
-use starling_base::handler::login;
-use std::{borrow::Cow, net::IpAddr, pin::pin, sync::Arc, time::Duration};
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout_at},
+use starling_base::{handler::login, timer::Timer};
+use std::{
+    borrow::Cow,
+    future::poll_fn,
+    net::IpAddr,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
 };
+use tokio::{sync::mpsc, time::Instant};
 
 /// How often an unprocessed request is resent to an origin. The last try uses a new connection.
 const UNSENT_MAX: u32 = 4;
@@ -88,17 +93,17 @@ impl ActiveRequest {
         &self.member.url
     }
 
-    pub(super) fn received(&mut self, bytes: usize) {
+    pub(super) fn received(&mut self, bytes: usize, is_end: bool) {
         self.member.counters.received(bytes as u64);
         self.bytes = self.bytes.saturating_add(bytes);
-        if let Some(place) = self.place.take_if(|_| self.bytes >= WATCHED_BYTES) {
+        if let Some(place) = self.place.take_if(|_| !is_end && self.bytes >= WATCHED_BYTES) {
             self.download = Some(self.member.downloads.watch(place));
         }
     }
 
     /// Notes that the reader waits for the origin, until the result is dropped.
-    pub(super) fn waiting(&self) -> Option<Waiting<'_>> {
-        self.download.as_deref().map(Download::waiting)
+    pub(super) fn waiting(&self) -> Option<Waiting> {
+        self.download.clone().map(Download::waiting)
     }
 
     /// Returns the connection and releases the permit after a complete response.
@@ -134,7 +139,7 @@ impl ActiveRequest {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        if !self.reported {
+        if !self.reported && self.admission == Admission::Probe {
             self.member.breaker.lock().abandoned(self.admission, Instant::now());
         }
     }
@@ -162,7 +167,7 @@ impl Member {
         }
         // A store may take the bucket from `Host`, which visitors must not choose.
         if !self.has_host_header {
-            outgoing.to_mut().authority = place.authority.clone();
+            outgoing.to_mut().authority = place.authority.to_string();
         }
         let unix_s = starling_base::clock::unix_now().as_secs().cast_signed();
         Ok(credentials.sign(&outgoing, unix_s).map_or(outgoing, Cow::Owned))
@@ -186,7 +191,7 @@ impl Member {
         let upgrades = outgoing.upgrade.is_some();
         let credentials =
             outgoing.headers.get(header::AUTHORIZATION).filter(|_| !self.connections.place.is_h2c);
-        let is_alone = upgrades || credentials.is_some_and(|value| login::needs_http1(value.as_bytes()));
+        let is_alone = upgrades || credentials.is_some_and(login::needs_http1);
         loop {
             let mut connection = match self.connections.take(&outgoing, after, is_alone).await {
                 Ok(connection) => connection,
@@ -203,14 +208,14 @@ impl Member {
             };
             let started = Instant::now();
             let lost = match self.ask(&mut connection, &outgoing, attempt).await {
-                Ok(response) if upgrades && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                Ok(response) if upgrades && response.0.status == StatusCode::SWITCHING_PROTOCOLS => {
                     visit.answered(started.elapsed(), false);
-                    return self.switch(response, connection, visit);
+                    return self.switch(response.0, connection, visit);
                 }
                 Ok(response) => {
                     visit.answered(
                         started.elapsed(),
-                        attempt.has_alternative && is_unavailable(response.status()),
+                        attempt.has_alternative && is_unavailable(response.0.status),
                     );
                     return self.accept(response, &outgoing, connection, visit);
                 }
@@ -276,30 +281,47 @@ impl Member {
         connection: &mut Connection,
         outgoing: &Outgoing,
         attempt: &mut Attempt<'_>,
-    ) -> Result<http::Response<Incoming>, ExchangeError> {
+    ) -> Result<(Head, Incoming), ExchangeError> {
         let body = TrackedBody::new(attempt.body.take().unwrap_or_else(empty), attempt.body_bytes);
         let progress = body.progress();
-        let sent = pin!(connection.send(outgoing, body, attempt.interim.as_ref()));
-        match head_in_time(sent, &progress, self.head_timeout).await {
-            Ok(answered) => answered,
-            Err(kind) => Err(ExchangeError { kind, source: None, reach: SendState::Sent, body: None }),
-        }
+        let mut timer = std::mem::take(connection.timer());
+        let answered = {
+            let mut sent = pin!(connection.send(outgoing, body, attempt.interim.as_ref()));
+            poll_fn(|cx| match sent.as_mut().poll(cx) {
+                Poll::Pending => self.poll_timeout(cx, &mut timer, &progress).map(Err),
+                answered => answered,
+            })
+            .await
+        };
+        *connection.timer() = timer;
+        answered
+    }
+
+    /// `head_timeout` counts from the origin's last progress.
+    fn poll_timeout(
+        &self,
+        cx: &mut Context<'_>,
+        timer: &mut Timer,
+        progress: &Progress,
+    ) -> Poll<ExchangeError> {
+        timer.set_at(progress.moved() + self.head_timeout);
+        ready!(timer.poll_expired(cx));
+        let kind = if progress.waits_for_client() {
+            FetchErrorKind::RequestBody
+        } else {
+            FetchErrorKind::HeadTimeout
+        };
+        Poll::Ready(ExchangeError { kind, source: None, reach: SendState::Sent, body: None })
     }
 
     /// Switches to the agreed protocol, which ends the request.
-    fn switch(
-        &self,
-        response: http::Response<Incoming>,
-        connection: Connection,
-        visit: ActiveRequest,
-    ) -> Result<Response, Failed> {
-        let (head, incoming) = response.into_parts();
-        let protocol = head.headers.get(header::UPGRADE).cloned();
+    fn switch(&self, head: Head, connection: Connection, visit: ActiveRequest) -> Result<Response, Failed> {
+        let protocol = head.headers.get(header::UPGRADE).and_then(|name| HeaderValue::from_bytes(name).ok());
         match (connection, protocol) {
             (Connection::Http1(connection), Some(protocol)) => Ok(Response {
                 status: head.status,
                 headers: head.headers,
-                body: ResponseBody::switched(incoming, self.url.clone(), connection.into_tunnel(protocol)),
+                body: ResponseBody::switched(self.url.clone(), connection.into_tunnel(protocol)),
                 origin: self.url.clone(),
                 complete_by_close: false,
             }),
@@ -315,12 +337,11 @@ impl Member {
     /// Validates a response head.
     fn accept(
         &self,
-        response: http::Response<Incoming>,
+        (mut head, mut incoming): (Head, Incoming),
         outgoing: &Outgoing,
         connection: Connection,
         visit: ActiveRequest,
     ) -> Result<Response, Failed> {
-        let (mut head, mut incoming) = response.into_parts();
         let framing = match framing::check(&outgoing.method, head.status, head.version, &head.headers) {
             Ok(framing) => framing,
             Err(bad) => {
@@ -339,11 +360,11 @@ impl Member {
             true => Duration::ZERO,
             false => framing::keep_alive(&head.headers, self.keep_alive),
         };
-        let open = Open { connection, idle_max, visit };
+        let open = Open { incoming, idle_timeout: self.body_idle_timeout, connection, idle_max, visit };
         Ok(Response {
             status: head.status,
+            body: ResponseBody::new(open, &head.headers),
             headers: head.headers,
-            body: ResponseBody::new(incoming, self.body_idle_timeout, open),
             origin: self.url.clone(),
             complete_by_close: framing == Framing::Close,
         })
@@ -353,21 +374,4 @@ impl Member {
 /// Whether a web server says that the application behind it does not work.
 pub(super) fn is_unavailable(status: StatusCode) -> bool {
     matches!(status.as_u16(), 502..=504)
-}
-
-/// Waits for the response head. `head_timeout` counts from the origin's last progress.
-async fn head_in_time<T>(
-    mut response: impl Future<Output = T> + Unpin,
-    progress: &Progress,
-    head_timeout: Duration,
-) -> Result<T, FetchErrorKind> {
-    loop {
-        let moved = progress.moved();
-        match timeout_at(moved + head_timeout, &mut response).await {
-            Ok(sent) => return Ok(sent),
-            Err(_) if progress.moved() > moved => {}
-            Err(_) if progress.waits_for_client() => return Err(FetchErrorKind::RequestBody),
-            Err(_) => return Err(FetchErrorKind::HeadTimeout),
-        }
-    }
 }

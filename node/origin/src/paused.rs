@@ -60,16 +60,16 @@ impl Downloads {
 }
 
 /// A reader's wait for the origin, which is no pause.
-pub(super) struct Waiting<'a>(&'a Download);
+pub(super) struct Waiting(Arc<Download>);
 
 impl Download {
-    pub(super) fn waiting(&self) -> Waiting<'_> {
+    pub(super) fn waiting(self: Arc<Self>) -> Waiting {
         self.is_waiting.store(true, Relaxed);
         Waiting(self)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for Waiting {
     fn drop(&mut self) {
         self.0.has_read.store(true, Relaxed);
         self.0.is_waiting.store(false, Relaxed);

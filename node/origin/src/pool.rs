@@ -21,7 +21,7 @@ use super::{
     target::{self, OriginUrl, Outgoing},
     tls::{Tls, Trust},
 };
-use http::{HeaderMap, HeaderValue, Method, header, uri::Authority};
+use http::{Method, uri::Authority};
 use parking_lot::Mutex;
 use rand::Rng;
 use starling_base::{handler::CDN_ID, listen, tasks::Tasks};
@@ -127,33 +127,34 @@ impl Pool {
     /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
     /// the future cancels the request.
     #[starling_base::boxed]
-    pub async fn fetch(&self, mut request: Request) -> Result<Response, FetchError> {
-        let (client, kept) = (request.client, request.headers.remove(crate::redirects::KEEP));
-        let (response, outgoing) = self.ask(request).await?;
-        match &self.0.redirects {
-            Some(redirects) => Box::pin(redirects.follow(response, &outgoing, client, kept)).await,
+    pub async fn send(&self, mut request: Box<Request>) -> Result<Response, FetchError> {
+        let (client, kept) = (request.client, request.headers.take(crate::redirects::KEEP));
+        // Whatever was edited or left out, a server that trusts this machine must see that the request is not its own.
+        if !request.headers.has("via") && !request.headers.has("cdn-loop") {
+            request.headers.add("cdn-loop", CDN_ID);
+        }
+        let mut outgoing = Outgoing::new(&mut request, self.0.host_header.as_ref())
+            .map_err(|kind| FetchError::new(kind, &Arc::default()))?;
+        outgoing.owner = Owner::take(&mut outgoing.headers, |owner| self.0.logged_in_at(owner).is_some());
+        let response = self.ask(&outgoing, request).await?;
+        match self.0.redirects.as_ref().filter(|_| response.status.is_redirection()) {
+            Some(redirects) => {
+                Ok(Box::pin(redirects.follow(response.into(), &outgoing, client, kept)).await?.into())
+            }
             None => Ok(response),
         }
     }
 
-    /// The same without following redirects. It also returns what was sent.
-    pub(super) async fn ask(&self, mut request: Request) -> Result<(Response, Outgoing), FetchError> {
-        let inner = &*self.0;
-        let nobody = Arc::<str>::default;
-        // Whatever was edited or left out, a server that trusts this machine must see that the request is not its own.
-        if !request.headers.contains_key(header::VIA) {
-            request.headers.entry("cdn-loop").or_insert(HeaderValue::from_static(CDN_ID));
-        }
-        let mut outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
-            .map_err(|kind| FetchError::new(kind, &nobody()))?;
-        outgoing.owner = Owner::take(&mut outgoing.headers, |owner| inner.logged_in_at(owner).is_some());
+    /// Tries the origins in turn.
+    async fn ask(&self, outgoing: &Outgoing, request: Box<Request>) -> Result<Response, FetchError> {
+        let (inner, nobody) = (&*self.0, Arc::<str>::default);
         let mut logged_in_at = inner.logged_in_at(&outgoing.owner);
         let body = take_in(request.body, request.body_bytes).await.map_err(|source| {
             let kind = FetchErrorKind::RequestBody;
             FetchError { kind, origin: nobody(), source: Some(source) }
         })?;
         let mut attempt = Attempt {
-            outgoing: &outgoing,
+            outgoing,
             body: Some(body),
             body_bytes: request.body_bytes,
             client: listen::client(request.client),
@@ -162,7 +163,7 @@ impl Pool {
             has_alternative: false,
         };
         inner.budget.lock().earn();
-        let mut tried = vec![false; inner.members.len()];
+        let mut tried = Vec::new();
         let mut last: Option<Result<Response, Failed>> = None;
         while let Some(chosen) = logged_in_at.take().or_else(|| inner.choose(&tried)) {
             if let Some(last) = &last {
@@ -174,17 +175,18 @@ impl Pool {
                 }
                 inner.members[chosen].counters.retries.increment();
             }
-            tried[chosen] = true;
+
             attempt.has_alternative = inner.has_alternative(chosen);
             match inner.members[chosen].visit(&mut attempt).await {
-                Ok(response) if !is_unavailable(response.status) => return Ok((response, outgoing)),
+                Ok(response) if !is_unavailable(response.status) => return Ok(response),
                 // An origin's own error page is better than none.
                 Err(_) if matches!(last, Some(Ok(_))) => {}
                 visited => last = Some(visited),
             }
+            tried.push(chosen);
         }
         match last {
-            Some(Ok(response)) => Ok((response, outgoing)),
+            Some(Ok(response)) => Ok(response),
             Some(Err(failed)) => Err(failed.error),
             None if inner.members.is_empty() => {
                 Err(FetchError::new(FetchErrorKind::NoHealthyOrigin, &nobody()))
@@ -305,16 +307,21 @@ impl Inner {
         self.members.iter().position(|member| member.connections.has_one_of(owner))
     }
 
-    fn choose(&self, tried: &[bool]) -> Option<usize> {
+    fn choose(&self, tried: &[usize]) -> Option<usize> {
         let now = Instant::now();
-        let candidate = |(member, tried): (&Arc<Member>, &bool)| Candidate {
+        let is_usable =
+            |index: usize| !tried.contains(&index) && self.members[index].breaker.lock().would_admit(now);
+        if self.members.len() == 1 {
+            return is_usable(0).then_some(0);
+        }
+        let candidate = |(index, member): (usize, &Arc<Member>)| Candidate {
             priority: member.priority,
             weight: member.weight,
             healthy: member.health_state.lock().healthy(),
-            usable: !tried && member.breaker.lock().would_admit(now),
+            usable: is_usable(index),
             load: member.load(),
         };
-        let candidates: Vec<_> = self.members.iter().zip(tried).map(candidate).collect();
+        let candidates: Vec<_> = self.members.iter().enumerate().map(candidate).collect();
         selection::choose(&candidates, |below| rand::rng().random_range(0..below))
     }
 }
@@ -371,17 +378,9 @@ async fn watch(member: Arc<Member>, host: Option<String>, settings: HealthSettin
 }
 
 fn check_request(path: &str, host: &str) -> Option<Outgoing> {
-    let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION"), " (health check)"));
-    let mut request = Request {
-        method: Method::GET,
-        path_and_query: path.to_owned(),
-        host: host.to_owned(),
-        headers: HeaderMap::from_iter([(header::USER_AGENT, agent)]),
-        body: empty(),
-        body_bytes: Some(0),
-        client: Ipv4Addr::UNSPECIFIED.into(),
-        upgrade: None,
-        interim: None,
-    };
+    let agent = concat!("starling/", env!("CARGO_PKG_VERSION"), " (health check)");
+    let headers = [("user-agent", agent)].into_iter().collect();
+    let mut request =
+        Request::new(Method::GET, path.into(), host.into(), headers, Ipv4Addr::UNSPECIFIED.into());
     Outgoing::new(&mut request, None).ok()
 }

@@ -86,7 +86,7 @@ impl FairQueue {
             state.wait(client).ok_or(FetchErrorKind::QueueFull)?
         };
         let _waiting = Waiting { queue: self, client, turn };
-        match timeout(self.wait_max, admitted).await {
+        match Box::pin(timeout(self.wait_max, admitted)).await {
             Ok(place) => Ok(place.expect("who waits is let in, or leaves by itself")),
             Err(_) => Err(FetchErrorKind::QueueTimeout),
         }

@@ -60,17 +60,18 @@ impl Redirects {
         mut response: Response,
         outgoing: &Outgoing,
         client: IpAddr,
-        kept: Option<HeaderValue>,
+        kept: Option<Vec<u8>>,
     ) -> Result<Response, FetchError> {
         if !matches!(outgoing.method, Method::GET | Method::HEAD) || !outgoing.is_safe_and_bodyless() {
             return Ok(response);
         }
-        let kept = kept.as_ref().and_then(|names| names.to_str().ok()).unwrap_or_default().split(' ');
+        let kept = kept.as_ref().and_then(|names| str::from_utf8(names).ok()).unwrap_or_default().split(' ');
         let [is_check, is_checked] = [CHECK, CHECKED].map(|word| kept.clone().any(|one| one == word));
         let (mut first, mut is_private) = (None, false);
         for _ in 0..REDIRECTS_MAX {
             let Some((pool, host, path_and_query)) = self.target_of(&response) else { break };
-            let sent_on = || outgoing.headers.iter().filter(|(name, _)| SENT_ON.contains(name));
+            let sent = outgoing.headers.to_map();
+            let sent_on = || sent.iter().filter(|(name, _)| SENT_ON.contains(name));
             let request = |method| Request {
                 method,
                 path_and_query: path_and_query.clone(),
@@ -86,7 +87,7 @@ impl Redirects {
             drop(response);
             response = match is_check || outgoing.method == Method::HEAD {
                 true => head_at(&pool, request(Method::HEAD), request(Method::GET)).await?,
-                false => pool.ask(request(Method::GET)).await?.0,
+                false => pool.fetch(request(Method::GET)).await?,
             };
             inherit(&redirect, &mut response.headers);
             response.headers.extend(self.own_path(&redirect).map(|path| (header::CONTENT_LOCATION, path)));
@@ -174,13 +175,13 @@ impl Redirects {
 
 /// The head of a file, also if its URL is signed only for GET.
 async fn head_at(pool: &Pool, head: Request, mut get: Request) -> Result<Response, FetchError> {
-    let mut response = pool.ask(head).await?.0;
+    let mut response = pool.fetch(head).await?;
     if !matches!(response.status.as_u16(), 400 | 401 | 403 | 405 | 501) {
         return Ok(response);
     }
     get.headers.remove(header::IF_RANGE);
     get.headers.insert(header::RANGE, HeaderValue::from_static(FIRST_BYTE));
-    Response { status: response.status, headers: response.headers, .. } = pool.ask(get).await?.0;
+    Response { status: response.status, headers: response.headers, .. } = pool.fetch(get).await?;
     let range = response.headers.remove(header::CONTENT_RANGE);
     let total = match response.status.as_u16() {
         206 => range.and_then(|range| ContentRange::parse(&range)?.total),

@@ -1,7 +1,6 @@
 //! Takes the origin's own name and base path, which clients cannot use, out of redirects and cookies.
 
-use http::{HeaderMap, HeaderValue, header};
-use starling_proto::Authority;
+use starling_proto::{Authority, FieldList, field_list::is_value};
 
 use super::target::{OriginUrl, Outgoing};
 
@@ -23,17 +22,13 @@ impl<'a> Names<'a> {
     }
 
     /// The operator's `pairs` go first.
-    pub(super) fn relocate(&self, headers: &mut HeaderMap, pairs: &[(String, String)]) {
-        for name in [header::LOCATION, header::CONTENT_LOCATION] {
-            if let Some(value) = headers.get_mut(name) {
-                replace(value, |location| paired(location, pairs).or_else(|| self.public_location(location)));
-            }
+    pub(super) fn relocate(&self, headers: &mut FieldList, pairs: &[(String, String)]) {
+        for name in ["location", "content-location"] {
+            replace(headers, name, |location| {
+                paired(location, pairs).or_else(|| self.public_location(location))
+            });
         }
-        if headers.contains_key(header::SET_COOKIE)
-            && let header::Entry::Occupied(mut cookies) = headers.entry(header::SET_COOKIE)
-        {
-            cookies.iter_mut().for_each(|value| replace(value, |cookie| self.public_cookie(cookie)));
-        }
+        replace(headers, "set-cookie", |cookie| self.public_cookie(cookie));
     }
 
     /// `None` if the location is relative, points elsewhere, or lies outside the base path.
@@ -110,28 +105,35 @@ fn paired(location: &str, pairs: &[(String, String)]) -> Option<String> {
     (to != "/" || !rest.starts_with(['/', '\\'])).then(|| [to, rest].concat())
 }
 
-fn replace(value: &mut HeaderValue, map: impl FnOnce(&str) -> Option<String>) {
-    if let Some(mapped) = value.to_str().ok().and_then(map).and_then(|text| text.parse().ok()) {
-        *value = mapped;
+fn replace(headers: &mut FieldList, name: &str, map: impl Fn(&str) -> Option<String>) {
+    let mapped = |value: &[u8]| {
+        let text = str::from_utf8(value).ok().filter(|text| text.is_ascii())?;
+        map(text).map(String::into_bytes).filter(|mapped| is_value(mapped))
+    };
+    if headers.all(name).any(|value| mapped(value).is_some()) {
+        let lines: Vec<_> =
+            headers.all(name).map(|value| (name, mapped(value).unwrap_or_else(|| value.into()))).collect();
+        headers.remove(name);
+        headers.extend(lines);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderName;
+    use http::{HeaderName, header};
 
     use super::*;
 
     /// What a client of `www.example.org` gets of a field.
     fn seen(origin: &str, sent: &str, name: HeaderName, value: &str) -> String {
         let place = OriginUrl::parse(origin).expect("it is valid");
-        let mut headers = HeaderMap::from_iter([(name.clone(), value.parse().expect("it is valid"))]);
+        let mut headers = FieldList::from_iter([(&name, value)]);
         Names { place: &place, sent: Authority::split(sent), public: Authority::split("www.example.org") }
             .relocate(
                 &mut headers,
                 &["http://paired/v2/ /app/", "http://paired/ /"].map(|text| pair(text).unwrap()),
             );
-        headers[name].to_str().expect("it is text").to_owned()
+        str::from_utf8(headers.get(name).expect("it stays")).expect("it is text").to_owned()
     }
 
     #[test]

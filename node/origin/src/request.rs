@@ -2,10 +2,11 @@
 
 use super::{BoxError, Interim, RequestBody};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderValue, Method};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Empty};
 use parking_lot::Mutex;
+use starling_proto::FieldList;
 use std::{
     collections::VecDeque,
     net::IpAddr,
@@ -19,6 +20,7 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 
 /// A request to the origins of a service.
+#[non_exhaustive]
 pub struct Request {
     /// Any method but CONNECT.
     pub method: Method,
@@ -27,7 +29,7 @@ pub struct Request {
     /// The client's Host; sent unless the pool sets `host_header`.
     pub host: String,
     /// End-to-end fields. `Host` and the framing fields are set here.
-    pub headers: HeaderMap,
+    pub headers: FieldList,
     pub body: RequestBody,
     /// Its length: `Some(0)` is no content, `None` is unknown.
     pub body_bytes: Option<u64>,
@@ -37,6 +39,26 @@ pub struct Request {
     pub upgrade: Option<HeaderValue>,
     /// Where interim responses go; one that does not fit is dropped, as RFC 9110 section 15.2 allows.
     pub interim: Option<mpsc::Sender<Interim>>,
+}
+
+impl Request {
+    /// A request without a body. It is boxed, because each future on its way would hold a copy.
+    pub fn new(
+        method: Method,
+        path_and_query: String,
+        host: String,
+        headers: FieldList,
+        client: IpAddr,
+    ) -> Box<Self> {
+        let (body, body_bytes, upgrade, interim) = (empty(), Some(0), None, None);
+        Box::new(Self { method, path_and_query, host, headers, body, body_bytes, client, upgrade, interim })
+    }
+
+    /// A copy without the body, the upgrade and the channel.
+    pub fn head(&self) -> Box<Self> {
+        let Self { method, path_and_query, host, headers, client, .. } = self;
+        Self::new(method.clone(), path_and_query.clone(), host.clone(), headers.clone(), *client)
+    }
 }
 
 pub(super) fn empty() -> RequestBody {

@@ -9,18 +9,26 @@ use super::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
-use http_body_util::BodyExt;
+use http_body::{Body, Frame};
 use parking_lot::Mutex;
-use std::{fmt, sync::Arc, time::Duration};
-use tokio::time::timeout;
+use starling_proto::{FieldList, cache::packed::Lines};
+use std::{
+    fmt,
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 /// A response with a validated head.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Response {
     /// Never 1xx but for a 101 that was asked for, whose body is a [`Tunnel`].
     pub status: StatusCode,
     /// As received, including hop-by-hop fields. The framing is unambiguous.
-    pub headers: HeaderMap,
+    pub headers: FieldList,
     pub body: ResponseBody,
     /// The origin's URL.
     pub origin: Arc<str>,
@@ -30,16 +38,18 @@ pub struct Response {
 
 /// A response body. Dropping it early resets the connection or HTTP/2 stream, and releases the permit.
 pub struct ResponseBody {
-    incoming: Incoming,
-    idle_timeout: Duration,
     origin: Arc<str>,
-    trailers: Option<HeaderMap>,
+    trailers: Option<Box<HeaderMap>>,
     digest: Option<Box<DigestCheck>>,
     state: State,
 }
 
+type Failure = (FetchErrorKind, Option<BoxError>);
+
 enum State {
     Open(Box<Open>),
+    /// All of it came with the head.
+    Whole(Bytes),
     Ended,
     /// An upgraded connection. The mutex only makes it `Sync`.
     Switched(Box<Mutex<Tunnel>>),
@@ -50,10 +60,51 @@ enum State {
 
 /// Resources held until the body ends.
 pub(super) struct Open {
+    pub(super) incoming: Incoming,
+    pub(super) idle_timeout: Duration,
     /// Dropped before the permit, so that the next request can find the connection.
     pub(super) connection: Connection,
     pub(super) idle_max: Duration,
     pub(super) visit: ActiveRequest,
+}
+
+impl Open {
+    /// The next bytes, which may be none, and whether they are the last.
+    fn poll_data(
+        &mut self,
+        cx: &mut Context<'_>,
+        trailers: &mut Option<Box<HeaderMap>>,
+    ) -> Poll<Result<(Bytes, bool), Failure>> {
+        let polled = self.incoming.poll_frame(cx, &mut self.connection);
+        let Poll::Ready(frame) = polled.map_err(|(kind, error)| (kind, Some(error)))? else {
+            let timer = self.connection.timer();
+            timer.set_if_clear(self.idle_timeout);
+            return timer.poll_expired(cx).map(|()| Err((FetchErrorKind::BodyIdleTimeout, None)));
+        };
+        self.connection.timer().clear();
+        Poll::Ready(Ok(match frame.map(Frame::into_data) {
+            None => (Bytes::new(), true),
+            Some(Ok(bytes)) => {
+                let is_end = self.incoming.is_end_stream();
+                self.visit.received(bytes.len(), is_end);
+                if let Connection::Http2(stream) = &mut self.connection {
+                    stream.received(bytes.len());
+                }
+                (bytes, is_end)
+            }
+            Some(Err(frame)) => {
+                *trailers = frame.into_trailers().ok().map(Box::new);
+                (Bytes::new(), false)
+            }
+        }))
+    }
+
+    fn finish(self) {
+        match self.connection {
+            Connection::Http1(connection) => self.visit.put_back(connection, self.idle_max),
+            Connection::Http2(stream) => stream.finish(),
+        }
+    }
 }
 
 impl fmt::Debug for ResponseBody {
@@ -63,27 +114,47 @@ impl fmt::Debug for ResponseBody {
 }
 
 impl ResponseBody {
-    pub(super) fn new(incoming: Incoming, idle_timeout: Duration, open: Open) -> Self {
+    pub(super) fn new(mut open: Open, headers: &FieldList) -> Self {
         let origin = open.visit.origin().clone();
-        let state = State::Open(Box::new(open));
-        let mut body = Self { incoming, idle_timeout, origin, trailers: None, digest: None, state };
-        body.end_if_over();
-        body
+        let state = if open.incoming.is_end_stream() {
+            State::Ended
+        } else if let (Connection::Http1(connection), Incoming::Http1(body)) = (&mut open.connection, &open.incoming)
+// A wrong digest counts against the origin, so its request stays open.
+&& !(headers.has("content-digest") || headers.has("repr-digest"))
+&& let Some(whole) = connection.take_whole(body)
+        {
+            open.visit.received(whole.len(), true);
+            State::Whole(whole)
+        } else {
+            return Self::of(State::Open(Box::new(open)), origin);
+        };
+        open.finish();
+        Self::of(state, origin)
     }
 
-    pub(super) fn switched(incoming: Incoming, origin: Arc<str>, tunnel: Tunnel) -> Self {
-        let state = State::Switched(Box::new(Mutex::new(tunnel)));
-        Self { incoming, idle_timeout: Duration::ZERO, origin, trailers: None, digest: None, state }
+    pub(super) fn switched(origin: Arc<str>, tunnel: Tunnel) -> Self {
+        Self::of(State::Switched(Box::new(Mutex::new(tunnel))), origin)
     }
 
     /// A body that another node receives from `origin`.
     pub fn relayed(body: RequestBody, origin: Arc<str>) -> Self {
-        let (incoming, state) = (Incoming::Relayed, State::Relayed(Mutex::new(body)));
-        Self { incoming, idle_timeout: Duration::ZERO, origin, trailers: None, digest: None, state }
+        Self::of(State::Relayed(Mutex::new(body)), origin)
+    }
+
+    fn of(state: State, origin: Arc<str>) -> Self {
+        Self { origin, trailers: None, digest: None, state }
+    }
+
+    /// Takes the body if it came with its head, and has no digest to be checked.
+    pub fn take_whole(&mut self) -> Option<Bytes> {
+        let (State::Whole(whole), None) = (&mut self.state, &self.digest) else { return None };
+        let whole = std::mem::take(whole);
+        self.state = State::Ended;
+        Some(whole)
     }
 
     /// Makes the body end in an error, instead of its last bytes, if it differs from a digest in its head.
-    pub fn verify_digest(&mut self, status: StatusCode, headers: &HeaderMap) {
+    pub fn verify_digest(&mut self, status: StatusCode, headers: &impl Lines) {
         self.digest = DigestCheck::of(status, headers).map(Box::new);
     }
 
@@ -105,76 +176,59 @@ impl ResponseBody {
 
     /// The next bytes; `None` at the end, and also after an error. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, FetchError>> {
-        if let State::Relayed(body) = &mut self.state {
-            return match body.get_mut().frame().await? {
-                Ok(frame) => frame.into_data().ok().map(Ok),
-                Err(error) => Some(Err(self.fail(FetchErrorKind::Reset, Some(error)))),
-            };
+        let mut waiting = None;
+        if let State::Open(open) = &mut self.state {
+            open.connection.timer().clear();
+            waiting = open.visit.waiting();
         }
-        while let State::Open(open) = &mut self.state {
-            let waiting = open.visit.waiting();
-            let frame = timeout(self.idle_timeout, self.incoming.frame(&mut open.connection)).await;
-            drop(waiting);
-            match frame {
-                Err(_) => return Some(Err(self.fail(FetchErrorKind::BodyIdleTimeout, None))),
-                Ok(Some(Err((kind, error)))) => return Some(Err(self.fail(kind, Some(error)))),
-                Ok(None) => {
-                    if let Err(error) = self.check(&[], true) {
-                        return Some(Err(error));
-                    }
-                    self.end();
+        let next = poll_fn(|cx| self.poll_next(cx)).await;
+        drop(waiting);
+        next
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, FetchError>>> {
+        loop {
+            let (bytes, is_end) = match &mut self.state {
+                State::Ended | State::Switched(_) | State::Failed => return Poll::Ready(None),
+                State::Relayed(body) => {
+                    let frame = ready!(Pin::new(body.get_mut()).poll_frame(cx)).transpose();
+                    let frame = frame.map_err(|error| self.fail(FetchErrorKind::Reset, Some(error)))?;
+                    return Poll::Ready(frame.and_then(|frame| frame.into_data().ok()).map(Ok));
                 }
-                Ok(Some(Ok(frame))) => match frame.into_data() {
-                    Ok(bytes) => {
-                        open.visit.received(bytes.len());
-                        if let Connection::Http2(stream) = &mut open.connection {
-                            stream.received(bytes.len());
-                        }
-                        if let Err(error) = self.check(&bytes, self.incoming.is_end_stream()) {
-                            return Some(Err(error));
-                        }
-                        self.end_if_over();
-                        if !bytes.is_empty() {
-                            return Some(Ok(bytes));
-                        }
-                    }
-                    Err(frame) => self.trailers = frame.into_trailers().ok(),
-                },
+                State::Whole(whole) => (std::mem::take(whole), true),
+                State::Open(open) => ready!(open.poll_data(cx, &mut self.trailers))
+                    .map_err(|(kind, error)| self.fail(kind, error))?,
+            };
+            self.check(&bytes, is_end)?;
+            if is_end && let State::Open(open) = std::mem::replace(&mut self.state, State::Ended) {
+                open.finish();
+            }
+            if !bytes.is_empty() {
+                return Poll::Ready(Some(Ok(bytes)));
             }
         }
-        None
     }
 
     /// The trailer fields, once the body has ended.
     pub fn trailers(&mut self) -> Option<HeaderMap> {
-        self.trailers.take()
+        self.trailers.take().map(|trailers| *trailers)
     }
 
     #[cfg(test)]
     pub(super) fn unread(&self) -> usize {
-        if let Incoming::Http2(reader) = &self.incoming { reader.unread() } else { 0 }
+        if let State::Open(open) = &self.state
+            && let Incoming::Http2(reader) = &open.incoming
+        {
+            reader.unread()
+        } else {
+            0
+        }
     }
 
     fn check(&mut self, bytes: &[u8], is_end: bool) -> Result<(), FetchError> {
         match self.digest.as_mut().is_none_or(|digest| digest.accepts(bytes, is_end)) {
             true => Ok(()),
             false => Err(self.fail(FetchErrorKind::BadResponse(BadResponse::Digest), None)),
-        }
-    }
-
-    fn end_if_over(&mut self) {
-        if self.incoming.is_end_stream() {
-            self.end();
-        }
-    }
-
-    fn end(&mut self) {
-        if let State::Open(open) = std::mem::replace(&mut self.state, State::Ended) {
-            let Open { connection, idle_max, visit } = *open;
-            match connection {
-                Connection::Http1(connection) => visit.put_back(connection, idle_max),
-                Connection::Http2(stream) => stream.finish(),
-            }
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use http::{HeaderName, HeaderValue, Method, header};
+use http::{HeaderValue, Method, header};
 use percent_encoding::{percent_decode_str, percent_encode};
 use starling_base::sigv4::{self, ALGORITHM, Covered};
 
@@ -79,20 +79,16 @@ impl S3Credentials {
             (percent_encode(&path, sigv4::PATH).to_string(), sigv4::time(unix_s), sigv4::sha256(b""));
         let mut signed = outgoing.clone();
         signed.target = path.parse().ok()?;
-        for name in outgoing.headers.keys().filter(|name| name.as_str().starts_with("x-amz-")) {
-            signed.headers.remove(name);
-        }
         let headers = &mut signed.headers;
-        for (name, value) in SIGNED.split(';').zip([outgoing.authority.as_str(), &body_hash, &time]) {
-            headers.insert(HeaderName::from_static(name), value.parse().ok()?);
-        }
+        headers.retain(|name| !name.starts_with(b"x-amz-"));
+        headers.extend(SIGNED.split(';').zip([&outgoing.authority, &body_hash, &time]));
         let scope =
             [&time[..8], self.region.trim_end_matches(LITERAL_PLUS), "s3", "aws4_request"].map(str::to_owned);
         let target = &format!("{path}\n");
         let covered = Covered {
             method: &outgoing.method,
             target,
-            headers,
+            headers: &headers.to_map(),
             names: SIGNED,
             body_hash: &body_hash,
             time: &time,
@@ -101,9 +97,7 @@ impl S3Credentials {
         let credential = format!("{}/{}", self.access_key_id, scope.join("/"));
         let value =
             format!("{ALGORITHM} Credential={credential}, SignedHeaders={SIGNED}, Signature={signature}");
-        let mut value = HeaderValue::try_from(value).ok()?;
-        value.set_sensitive(true);
-        headers.insert(header::AUTHORIZATION, value);
+        headers.set(header::AUTHORIZATION, HeaderValue::try_from(value).ok()?);
         headers.remove(header::HOST);
         Some(signed)
     }

@@ -18,7 +18,7 @@ pub(super) struct Sharing(AtomicU64);
 
 impl Sharing {
     pub(super) fn allows(&self, request: &Outgoing) -> bool {
-        request.method != Method::GET || (self.is_on() && !request.headers.contains_key(RANGE))
+        request.method != Method::GET || (self.is_on() && !request.headers.has(RANGE))
     }
 
     pub(super) fn is_on(&self) -> bool {

@@ -8,10 +8,10 @@ use super::{
 };
 use bytes::BytesMut;
 use http::{
-    HeaderMap, HeaderValue, Method, Uri, header,
+    HeaderValue, Method, Uri, header,
     uri::{self, PathAndQuery, Scheme},
 };
-use starling_proto::Authority;
+use starling_proto::{Authority, FieldList};
 use std::{borrow::Cow, path::PathBuf};
 
 /// An origin's address, parsed from `scheme://host[:port][/path]` or `unix:/path`.
@@ -86,10 +86,11 @@ fn is_host(authority: &uri::Authority) -> bool {
 pub(super) struct Outgoing {
     pub(super) method: Method,
     pub(super) target: PathAndQuery,
-    pub(super) authority: uri::Authority,
+    /// A valid [`host`].
+    pub(super) authority: String,
     /// The host that the client asked for.
     pub(super) public_host: String,
-    pub(super) headers: HeaderMap,
+    pub(super) headers: FieldList,
     body_bytes: Option<u64>,
     /// The protocol to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
@@ -104,19 +105,25 @@ impl Outgoing {
     ) -> Result<Self, FetchErrorKind> {
         let target = target(&request.method, &request.path_and_query).ok_or(FetchErrorKind::BadRequest)?;
         let authority = match host_header {
-            Some(authority) => authority.clone(),
-            None => host(&request.host).ok_or(FetchErrorKind::BadRequest)?,
+            Some(authority) => authority.as_str().to_owned(),
+            None => match Authority::parse(&request.host) {
+                Some(usual) => usual.as_str().to_owned(),
+                None => host(&request.host).ok_or(FetchErrorKind::BadRequest)?.as_str().to_owned(),
+            },
         };
         if request.method == Method::CONNECT {
             return Err(FetchErrorKind::BadRequest);
         }
         let mut headers = std::mem::take(&mut request.headers);
-        for name in [header::HOST, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION] {
-            headers.remove(name);
-        }
         // Upgrade fields are set per connection, and the body is sent without waiting for a 100.
-        headers.remove(header::UPGRADE);
-        headers.remove(header::EXPECT);
+        headers.retain(|name| {
+            !matches!(
+                name,
+                b"host" | b"content-length" | b"transfer-encoding" | b"connection" | b"upgrade" | b"expect"
+            )
+        });
+        // Whoever wrote a value, it must not end its line.
+        headers.remove_invalid_values();
         Ok(Self {
             method: request.method.clone(),
             target,
@@ -147,12 +154,14 @@ impl Outgoing {
 
     /// Writes the head for HTTP/1.1: origin-form, `Host` and explicit framing.
     pub(super) fn write_http1(&self, output: &mut BytesMut) {
-        output.reserve(1 << 10);
-        let mut write = |parts: &[&[u8]]| parts.iter().for_each(|part| output.extend_from_slice(part));
-        write(&[self.method.as_str().as_bytes(), b" ", self.target.as_str().as_bytes(), b" HTTP/1.1\r\n"]);
-        let mut field = |name: &str, value: &[u8]| write(&[name.as_bytes(), b": ", value, b"\r\n"]);
-        field("host", self.authority.as_str().as_bytes());
-        self.headers.iter().for_each(|(name, value)| field(name.as_str(), value.as_bytes()));
+        output.reserve(self.target.as_str().len() + self.headers.size());
+        let line =
+            [self.method.as_str(), " ", self.target.as_str(), " HTTP/1.1\r\nhost: ", &self.authority, "\r\n"];
+        line.iter().for_each(|part| output.extend_from_slice(part.as_bytes()));
+        self.headers.write_http1(output);
+        let mut field = |name: &str, value: &[u8]| {
+            [name.as_bytes(), b": ", value, b"\r\n"].iter().for_each(|part| output.extend_from_slice(part));
+        };
         match self.body_bytes {
             Some(0) if !self.expects_body() => {}
             Some(bytes) => field("content-length", bytes.to_string().as_bytes()),
@@ -163,7 +172,7 @@ impl Outgoing {
             field("connection", b"upgrade");
             field("upgrade", protocol.as_bytes());
         }
-        if self.headers.contains_key(header::TE) {
+        if self.headers.has("te") {
             field("connection", b"te");
         }
         output.extend_from_slice(b"\r\n");
@@ -174,10 +183,11 @@ impl Outgoing {
         let mut request = http::Request::new(body);
         let mut parts = http::uri::Parts::default();
         parts.scheme = Some(if is_tls { Scheme::HTTPS } else { Scheme::HTTP });
-        parts.authority = Some(self.authority.clone());
+        parts.authority = self.authority.parse().ok();
         parts.path_and_query = Some(self.target.clone());
-        *request.uri_mut() = Uri::from_parts(parts).expect("scheme, authority and path make an absolute URI");
-        *request.headers_mut() = self.headers.clone();
+        // `h2` refuses a request without an authority.
+        *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
+        *request.headers_mut() = self.headers.to_map();
         for name in ["keep-alive", "proxy-connection"] {
             request.headers_mut().remove(name);
         }

@@ -144,12 +144,12 @@ impl Tls {
     }
 
     /// The SNI name for a request with this `Host`.
-    pub(super) fn name(&self, host: &uri::Authority) -> ServerName<'static> {
+    pub(super) fn name(&self, host: &str) -> ServerName<'static> {
         if let Some(fixed) = &self.fixed {
             return fixed.clone();
         }
         // SNI does not allow IP addresses (RFC 6066 section 3).
-        let host = Authority::split(host.host()).unbracketed_host();
+        let host = Authority::split(host).unbracketed_host();
         let named = if host.parse::<IpAddr>().is_ok() { None } else { name(host) };
         named.unwrap_or_else(|| self.own.clone())
     }

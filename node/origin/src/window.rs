@@ -12,12 +12,11 @@ use http_body::Frame;
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
-    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    task::{Context, Waker},
+    task::{Context, Poll, Waker, ready},
 };
 
 /// The window of a stream.
@@ -126,8 +125,11 @@ impl Windows {
 
 impl Reader {
     /// The next bytes or the trailers; `None` at the end. Cancel-safe.
-    pub(super) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, h2::Error>> {
-        match poll_fn(|cx| self.stream.poll_data(cx)).await {
+    pub(super) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        Poll::Ready(match ready!(self.stream.poll_data(cx)) {
             Some(Ok(bytes)) => {
                 // This fails only if the stream has ended, which the next read reports.
                 drop(self.stream.flow_control().release_capacity(bytes.len()));
@@ -137,11 +139,11 @@ impl Reader {
                 Some(Ok(Frame::data(bytes)))
             }
             Some(Err(error)) => Some(Err(error)),
-            None => match poll_fn(|cx| self.stream.poll_trailers(cx)).await {
+            None => match ready!(self.stream.poll_trailers(cx)) {
                 Ok(trailers) => trailers.map(|trailers| Ok(Frame::trailers(trailers))),
                 Err(error) => Some(Err(error)),
             },
-        }
+        })
     }
 
     #[cfg(test)]

@@ -19,7 +19,10 @@ use starling_base::{
 };
 use starling_edge::{Accepted, Edge, Peers, Service};
 use starling_link::{AskError, AskErrorKind, Carrier, Incoming, Link, Peer};
-use starling_origin::{BoxError, FetchError, FetchErrorKind, Pool, Request, Response, ResponseBody};
+use starling_origin::{
+    BoxError, FetchError, FetchErrorKind, Pool, ResponseBody,
+    parsed::{Request, Response},
+};
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -157,10 +160,10 @@ impl Peers for Relays {
         self.0.with_relays.load_full()
     }
 
-    fn ask_origin<'a>(
+    fn send_to_origin<'a>(
         &'a self,
         service: &'a Service,
-        request: Request,
+        request: Box<Request>,
         is_cacheable: bool,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
         let may_repeat = matches!(request.method, Method::GET | Method::HEAD)
@@ -171,7 +174,7 @@ impl Peers for Relays {
             && !self.0.parts.view.borrow().pops.others.is_empty()
         {
             true => self.0.ask_origin(service, request, is_cacheable).boxed(),
-            false => service.pool.fetch(request).boxed(),
+            false => service.pool.send(request),
         }
     }
 
@@ -206,26 +209,18 @@ impl Inner {
     async fn ask_origin(
         self: &Arc<Self>,
         service: &Service,
-        request: Request,
+        request: Box<Request>,
         is_cacheable: bool,
     ) -> Result<Response, FetchError> {
-        let head = RequestParts {
-            method: request.method.clone(),
-            is_https: false,
-            authority: request.host.clone(),
-            path_and_query: request.path_and_query.clone(),
-            version: Version::HTTP_11,
-            headers: request.headers.clone(),
-            client: (request.client, 0).into(),
-        };
+        let head = request.head();
         let has_detours = !self.detours.read().is_empty();
         if let Some(relayed) = has_detours.then(|| self.relay_to(&Target::origins_of(service))).flatten() {
             return match Box::pin(self.ask_through(relayed, service, head)).await {
                 Some(fetched) => fetched,
-                None => Box::pin(service.pool.fetch(request)).await,
+                None => service.pool.send(request).await,
             };
         }
-        let mut direct = pin!(service.pool.fetch(request));
+        let mut direct = pin!(service.pool.send(request));
         let early =
             if is_cacheable { timeout(DOUBT_AFTER, &mut direct).await } else { Ok((&mut direct).await) };
         let is_of_path = |error: &FetchError| {
@@ -255,7 +250,7 @@ impl Inner {
     async fn ask_around(
         self: &Arc<Self>,
         service: &Service,
-        head: RequestParts,
+        head: Box<Request>,
         is_hanging: bool,
     ) -> Option<Result<Response, FetchError>> {
         let (detour, mut state) = self.doubt(Target::origins_of(service), Some(&service.pool))?;
@@ -277,8 +272,17 @@ impl Inner {
         &self,
         (detour, relay): (Arc<Detour>, Peer),
         service: &Service,
-        head: RequestParts,
+        head: Box<Request>,
     ) -> Option<Result<Response, FetchError>> {
+        let head = RequestParts {
+            method: head.method,
+            is_https: false,
+            authority: head.host,
+            path_and_query: head.path_and_query,
+            version: Version::HTTP_11,
+            headers: head.headers.to_map(),
+            client: (head.client, 0).into(),
+        };
         let pool = &service.settings.pool;
         let fetch =
             plain_fetch(HttpRequest::of(head), pool.connect_timeout.saturating_add(pool.head_timeout));
@@ -300,13 +304,8 @@ impl Inner {
         let (origin, frames) =
             (Arc::<str>::from(head.source), answer.body.map_ok(Frame::data).map_err(BoxError::from));
         let body = ResponseBody::relayed(StreamBody::new(frames).boxed_unsync(), Arc::clone(&origin));
-        Some(Ok(Response {
-            status: head.status,
-            headers: head.headers,
-            body,
-            origin,
-            complete_by_close: false,
-        }))
+        let (status, headers) = (head.status, head.headers);
+        Some(Ok(starling_origin::Response { status, headers, body, origin, complete_by_close: false }.into()))
     }
 
     fn relay_to(&self, target: &Target) -> Option<(Arc<Detour>, Peer)> {

@@ -1,6 +1,6 @@
 //! A service's edits of the request to the origin.
 
-use http::{HeaderMap, HeaderValue, header};
+use http::header;
 use starling_origin::redirects;
 use starling_proto::FieldList;
 
@@ -33,42 +33,38 @@ impl Service {
         }
         if self.fetching.sharing.is_some()
             && !is_bypassed
-            && let Some(value) = fields.get("authorization").map(Vec::from)
+            && let Some(value) = fields.take("authorization")
         {
-            fields.remove("authorization");
             fields.set(SHARED_AUTHORIZATION, value);
         }
     }
 
     /// Adds what the cache must not see: shared credentials, and what to keep of a redirect.
-    pub fn complete_origin_request(&self, headers: &mut HeaderMap, is_cacheable: bool) {
+    pub fn complete_origin_request(&self, headers: &mut FieldList, is_cacheable: bool) {
         if self.fetching.sharing.is_some()
-            && let Some(value) = headers.remove(SHARED_AUTHORIZATION)
+            && let Some(value) = headers.take(SHARED_AUTHORIZATION)
         {
-            headers.insert(header::AUTHORIZATION, value);
+            headers.set(header::AUTHORIZATION, value);
         }
         let purpose = match self.fetching.sharing {
             Some(Sharing::Checked) if is_cacheable => redirects::CHECKED,
-            Some(Sharing::Checked) if headers.contains_key(redirects::KEEP) => redirects::CHECK,
+            Some(Sharing::Checked) if headers.has(redirects::KEEP) => redirects::CHECK,
             _ => "",
         };
         if self.settings.pool.follows_redirects() && !(purpose.is_empty() && self.fetching.kept.is_empty()) {
             let words = [&*self.fetching.kept, " ", purpose].concat();
-            headers.insert(
-                redirects::KEEP,
-                HeaderValue::from_str(words.trim()).expect("names are valid values"),
-            );
+            headers.set(redirects::KEEP, words.trim());
         }
         self.add_credentials(headers);
     }
 
     /// Adds the operator's credentials. The cache never sees them, so it cannot take them for a visitor's.
-    fn add_credentials(&self, headers: &mut HeaderMap) {
+    fn add_credentials(&self, headers: &mut FieldList) {
         for edit in self.settings.origin_edits.iter().filter(|edit| is_credential(edit)) {
             match &edit.edit {
-                HeaderEdit::Set(name, value) => drop(headers.insert(name, value.clone())),
-                HeaderEdit::Add(name, value) => _ = headers.append(name, value.clone()),
-                HeaderEdit::Remove(name) => drop(headers.remove(name)),
+                HeaderEdit::Set(name, value) => headers.set(name, value),
+                HeaderEdit::Add(name, value) => headers.add(name, value),
+                HeaderEdit::Remove(name) => headers.remove(name),
             }
         }
     }

@@ -6,9 +6,12 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use http::{HeaderMap, Method, StatusCode, header};
+use http::{Method, StatusCode, header};
 use starling_origin::redirects::FOLLOWED;
-use starling_proto::cache::{key::PrimaryKey, range::ContentRange};
+use starling_proto::{
+    FieldList,
+    cache::{key::PrimaryKey, range::ContentRange},
+};
 
 use crate::{
     Action, RoutedRequest, Service, key,
@@ -83,14 +86,14 @@ impl Service {
         &self,
         request: &mut RoutedRequest,
         status: StatusCode,
-        headers: &HeaderMap,
+        headers: &FieldList,
     ) -> Option<PrimaryKey> {
         let version = Version::of(headers);
         let [digest, commit, tag, date, bytes, _] = version.0.each_ref().map(Option::is_some);
         // Pages for different visitors easily agree in date and length.
         let is_page = headers
             .get(header::CONTENT_TYPE)
-            .is_some_and(|value| value.as_bytes().to_ascii_lowercase().starts_with(b"text/html"));
+            .is_some_and(|value| value.to_ascii_lowercase().starts_with(b"text/html"));
         let is_named = digest || commit || tag || (bytes && !is_page && (date || self.is_immutable));
         (is_named && matches!(status.as_u16(), 200 | 206)).then_some(())?;
         let parts = CHECKED_PARTS.iter().zip(version.0);
@@ -103,7 +106,7 @@ impl Service {
 
     /// Whether a response may be a refusal of its visitor, or is another than the one that the origin has admitted it to. A 304
     /// brings no body, and a derived object is judged by its original.
-    pub fn forbids_sharing(&self, request: &RoutedRequest, status: u16, headers: &HeaderMap) -> bool {
+    pub fn forbids_sharing(&self, request: &RoutedRequest, status: u16, headers: &FieldList) -> bool {
         match (self.fetching.sharing, status) {
             (None, _) | (_, 304) | (Some(Sharing::Everybody), 200..300) => false,
             (Some(Sharing::Checked), 200 | 206) => {
@@ -120,17 +123,15 @@ struct Version([Option<Vec<u8>>; 6]);
 
 impl Version {
     /// It leaves out what may change while a better name of the body stays.
-    fn of(headers: &HeaderMap) -> Self {
-        let get = |name: &str| {
-            headers.get(name).filter(|value| !value.is_empty()).map(|value| value.as_bytes().to_vec())
-        };
+    fn of(headers: &FieldList) -> Self {
+        let get = |name: &str| headers.get(name).filter(|value| !value.is_empty()).map(Vec::from);
         let (digest, followed) =
             (get("docker-content-digest").or_else(|| get("x-linked-etag")), get(FOLLOWED));
         let commit = get("x-repo-commit").filter(|_| digest.is_none());
         let tag = get("etag").filter(|_| digest.is_none() || followed.is_none());
         let date = get("last-modified").filter(|_| digest.is_none() && tag.is_none());
         let bytes = match headers.get(header::CONTENT_RANGE) {
-            _ if headers.contains_key(header::CONTENT_ENCODING) => None,
+            _ if headers.has(header::CONTENT_ENCODING) => None,
             Some(range) => ContentRange::parse(range).and_then(|range| Some(range.total?.to_string().into())),
             // Some servers give this length to each HEAD.
             None => get("content-length").filter(|bytes| bytes != b"0"),

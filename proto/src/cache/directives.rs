@@ -10,8 +10,10 @@
 //! Where a sender contradicts itself, the more restrictive reading holds: the shorter of two lifetimes, the
 //! whole of a field named twice, zero for a lifetime that is not a number (RFC 9111 section 4.2.1).
 
+use std::borrow::Cow;
+
 use http::{
-    HeaderMap, HeaderName,
+    HeaderName,
     header::{CACHE_CONTROL, PRAGMA},
 };
 use sfv::{BareItem, Dictionary, ListEntry, Parser};
@@ -107,7 +109,7 @@ pub enum Source {
 
 impl Directives {
     /// The directives that govern a response, and the field they come from.
-    pub fn governing(headers: &HeaderMap, read_surrogate_control: bool) -> (Self, Source) {
+    pub fn governing(headers: &impl Lines, read_surrogate_control: bool) -> (Self, Source) {
         if let Some(directives) = Self::targeted(headers) {
             return (directives, Source::Targeted);
         }
@@ -118,10 +120,10 @@ impl Directives {
     }
 
     /// Reads `Cache-Control`.
-    pub fn cache_control(headers: &HeaderMap) -> Self {
+    pub fn cache_control(headers: &impl Lines) -> Self {
         let mut directives = Self::default();
-        for line in headers.get_all(CACHE_CONTROL) {
-            for member in fields::list(line.as_bytes()) {
+        for line in headers.lines(&CACHE_CONTROL) {
+            for member in fields::list(line) {
                 directives.take(&Member::parse(member));
             }
         }
@@ -130,7 +132,7 @@ impl Directives {
 
     /// Reads `CDN-Cache-Control`; `None` when it is absent, empty, no valid Dictionary, or gives a known
     /// directive a value of the wrong type (RFC 9213 section 2.1).
-    pub fn targeted(headers: &HeaderMap) -> Option<Self> {
+    pub fn targeted(headers: &impl Lines) -> Option<Self> {
         let value = fields::joined(headers, &CDN_CACHE_CONTROL)?;
         let dictionary: Dictionary = Parser::new(&value).parse().ok()?;
         if dictionary.is_empty() {
@@ -147,7 +149,7 @@ impl Directives {
     ///
     /// A directive with a target (`max-age=60;device`) is for that device alone and outdoes the same
     /// directive without one.
-    pub fn surrogate_control(headers: &HeaderMap) -> Option<Self> {
+    pub fn surrogate_control(headers: &impl Lines) -> Option<Self> {
         let value = fields::joined(headers, &SURROGATE_CONTROL)?;
         let (mut general, mut own) = (Self::default(), Self::default());
         for member in fields::list(&value) {
@@ -165,8 +167,8 @@ impl Directives {
         (governing != Self::default()).then_some(governing)
     }
 
-    fn take(&mut self, member: &Member) {
-        match member.name.as_str() {
+    fn take(&mut self, member: &Member<'_>) {
+        match &*member.name {
             "no-store" => self.no_store = true,
             "no-cache" => self.no_cache.widen(member.text()),
             "private" => self.private.widen(member.text()),
@@ -184,7 +186,7 @@ impl Directives {
     }
 
     /// Takes a directive of `Surrogate-Control`, whose `max-age=60+30` grants 30 seconds of staleness.
-    fn take_surrogate(&mut self, member: &Member) {
+    fn take_surrogate(&mut self, member: &Member<'_>) {
         let Argument::Text(text) = &member.argument else { return self.take(member) };
         let Some(plus) = text.iter().position(|byte| *byte == b'+').filter(|_| member.name == "max-age")
         else {
@@ -274,8 +276,8 @@ impl RequestDirectives {
         directives
     }
 
-    fn take(&mut self, member: &Member) {
-        match member.name.as_str() {
+    fn take(&mut self, member: &Member<'_>) {
+        match &*member.name {
             "no-cache" => self.no_cache = true,
             "no-store" => self.no_store = true,
             "only-if-cached" => self.only_if_cached = true,
@@ -299,9 +301,9 @@ pub(super) fn pragma_no_cache(headers: &impl Lines) -> bool {
 
 /// One member of a directive list.
 #[derive(Debug, PartialEq, Eq)]
-struct Member {
+struct Member<'a> {
     /// In lower case.
-    name: String,
+    name: Cow<'a, str>,
     argument: Argument,
 }
 
@@ -315,8 +317,8 @@ enum Argument {
     Malformed,
 }
 
-impl Member {
-    fn parse(member: &[u8]) -> Self {
+impl<'a> Member<'a> {
+    fn parse(member: &'a [u8]) -> Self {
         let Some(equals) = member.iter().position(|byte| *byte == b'=') else {
             return Self { name: lower(member), argument: Argument::None };
         };
@@ -343,8 +345,11 @@ impl Member {
     }
 }
 
-fn lower(name: &[u8]) -> String {
-    name.iter().map(|byte| char::from(byte.to_ascii_lowercase())).collect()
+fn lower(name: &[u8]) -> Cow<'_, str> {
+    match str::from_utf8(name) {
+        Ok(text) if !name.iter().any(u8::is_ascii_uppercase) => text.into(),
+        _ => name.iter().map(|byte| char::from(byte.to_ascii_lowercase())).collect(),
+    }
 }
 
 /// A token as it is, or a quoted string without quotes and escapes.

@@ -175,21 +175,20 @@ pub struct Accepted {
 
 impl Accepted {
     pub fn of(request_headers: &impl Lines) -> Self {
-        let name = ACCEPT_ENCODING;
-        Self::parse(
-            request_headers
-                .lines(&name)
-                .filter_map(|line| str::from_utf8(line).ok().filter(|line| line.is_ascii())),
-        )
+        Self::read(request_headers.lines(&ACCEPT_ENCODING).filter(|line| line.is_ascii()))
     }
 
     /// Parses the lines of `Accept-Encoding`.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::read(lines.into_iter().map(str::as_bytes))
+    }
+
+    fn read<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut accepted = Self::default();
-        for member in lines.into_iter().flat_map(|line| line.split(',')) {
-            let mut parts = member.split(';').map(str::trim);
+        for member in lines.flat_map(|line| line.split(|byte| *byte == b',')) {
+            let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
             let name = parts.next().unwrap_or_default();
-            let weight = parts.find_map(weight).unwrap_or(Some(1000));
+            let weight = parts.find_map(|part| weight(str::from_utf8(part).ok()?)).unwrap_or(Some(1000));
             // Ignore a member with a malformed weight.
             let (Some(weight), Some(slot)) = (weight, accepted.slot(name)) else { continue };
             // Named twice, the coding gets the lower weight: a refusal is never overruled.
@@ -198,8 +197,8 @@ impl Accepted {
         accepted
     }
 
-    fn slot(&mut self, name: &str) -> Option<&mut Option<u16>> {
-        let is = |known: &str| name.eq_ignore_ascii_case(known);
+    fn slot(&mut self, name: &[u8]) -> Option<&mut Option<u16>> {
+        let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
         let coding = match name.len() {
             1 if is("*") => return Some(&mut self.others),
             8 if is("identity") => Coding::Identity,

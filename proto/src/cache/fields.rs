@@ -66,13 +66,13 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// The value of `Connection`, unless it is the usual one, which names no further field.
-fn listed_in_connection(headers: &impl Lines) -> Vec<u8> {
+pub(super) fn listed_in_connection(headers: &impl Lines) -> Vec<u8> {
     let is_usual = headers.lines(&CONNECTION).all(|line| line.eq_ignore_ascii_case(b"keep-alive"));
     if is_usual { Vec::new() } else { joined(headers, &CONNECTION).unwrap_or_default() }
 }
 
 #[inline]
-fn is_of_one_hop(name: &[u8], listed: &[u8]) -> bool {
+pub(super) fn is_of_one_hop(name: &[u8], listed: &[u8]) -> bool {
     is_always_of_one_hop(name) || (!listed.is_empty() && is_listed(name, listed))
 }
 
@@ -198,15 +198,14 @@ pub fn delta_seconds(text: &[u8]) -> Option<u64> {
 }
 
 /// `Age` in seconds: the first member counts, one that is not a number is ignored (RFC 9111 section 5.1).
-pub fn age_seconds(headers: &HeaderMap) -> Option<u64> {
+pub fn age_seconds(headers: &impl Lines) -> Option<u64> {
     let value = joined(headers, &AGE)?;
     delta_seconds(list(&value).next()?)
 }
 
 /// The instant a date field names; `None` when it is absent, malformed, or there are several that differ.
-pub fn date(headers: &HeaderMap, name: &HeaderName, now: UnixMs) -> Option<UnixMs> {
-    let value = sole(headers, name)?;
-    parse_date(value.as_bytes(), now)
+pub fn date(headers: &impl Lines, name: &HeaderName, now: UnixMs) -> Option<UnixMs> {
+    parse_date(headers.sole(name)?, now)
 }
 
 /// Strictly parses the three date formats of RFC 9110 section 5.6.7.
@@ -231,8 +230,10 @@ pub fn format_date(at: UnixMs) -> HeaderValue {
 }
 
 /// Gives a response that came without `Date` the time it came (RFC 9110 section 6.6.1). A malformed one stays.
-pub(super) fn ensure_date(headers: &mut HeaderMap, response_ms: UnixMs) {
-    headers.entry(DATE).or_insert_with(|| format_date(response_ms));
+pub(super) fn ensure_date(headers: &mut FieldList, response_ms: UnixMs) {
+    if !headers.has(DATE) {
+        headers.add(DATE, format_date(response_ms));
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! How old a response is, and how long it is fresh (RFC 9111 section 4.2).
 
 use http::{
-    HeaderMap, StatusCode,
+    StatusCode,
     header::{CACHE_CONTROL, DATE, EXPIRES, LAST_MODIFIED},
 };
 
@@ -10,6 +10,7 @@ use super::{
     directives::{Directives, Source, pragma_no_cache},
     fields,
     head::{Lifetime, LifetimeSource},
+    packed::Lines,
     path::{Reading, Readings},
     policy::TtlOverride,
 };
@@ -26,7 +27,7 @@ const ERROR_GUESS_MAX_MS: u64 = 10_000;
 ///
 /// Both estimates count: the apparent age, by `Date` and our clock, and what `Age` says plus the whole time
 /// the answer took. An invalid `Age` says nothing, a missing or malformed `Date` makes no apparent age.
-pub fn initial_age_ms(headers: &HeaderMap, request_ms: UnixMs, response_ms: UnixMs) -> u64 {
+pub fn initial_age_ms(headers: &impl Lines, request_ms: UnixMs, response_ms: UnixMs) -> u64 {
     let apparent_age_ms =
         fields::date(headers, &DATE, response_ms).map_or(0, |date| response_ms.saturating_sub(date));
     let age_value_ms = fields::age_seconds(headers).unwrap_or(0) * 1000;
@@ -38,7 +39,7 @@ pub fn initial_age_ms(headers: &HeaderMap, request_ms: UnixMs, response_ms: Unix
 /// `Expires`, a heuristic, the operator's default.
 pub fn lifetime(
     status: StatusCode,
-    headers: &HeaderMap,
+    headers: &impl Lines,
     governing: (&Directives, Source),
     response_ms: UnixMs,
     policy: &Policy,
@@ -88,7 +89,7 @@ pub(super) fn chosen(
 
 /// The explicit lifetime (RFC 9111 section 4.2.1). An invalid `Expires` is in the past (section 5.3).
 fn explicit(
-    headers: &HeaderMap,
+    headers: &impl Lines,
     (directives, source): (&Directives, Source),
     response_ms: UnixMs,
 ) -> Option<Lifetime> {
@@ -104,7 +105,7 @@ fn explicit(
         };
         return Some(Lifetime { ms: seconds * 1000, source });
     }
-    if source != Source::CacheControl || !headers.contains_key(EXPIRES) {
+    if source != Source::CacheControl || !headers.has_field(&EXPIRES) {
         return None;
     }
     let date = fields::date(headers, &DATE, response_ms).unwrap_or(response_ms);
@@ -115,7 +116,7 @@ fn explicit(
 /// The lifetime when the origin gives none (RFC 9111 section 4.2.2).
 fn implicit(
     status: StatusCode,
-    headers: &HeaderMap,
+    headers: &impl Lines,
     (directives, source): (&Directives, Source),
     response_ms: UnixMs,
     policy: &Policy,
@@ -137,8 +138,8 @@ fn implicit(
         .then_some(Lifetime { ms: policy.default_ttl_ms, source: LifetimeSource::Default })
 }
 
-pub(super) fn is_forbidden_by_pragma(headers: &HeaderMap, source: Source) -> bool {
-    source == Source::CacheControl && !headers.contains_key(CACHE_CONTROL) && pragma_no_cache(headers)
+pub(super) fn is_forbidden_by_pragma(headers: &impl Lines, source: Source) -> bool {
+    source == Source::CacheControl && !headers.has_field(&CACHE_CONTROL) && pragma_no_cache(headers)
 }
 
 /// Whether the status lets a lifetime be assumed (RFC 9110 section 15.1; 206 is judged as the 200 it is part of).

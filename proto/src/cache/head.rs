@@ -152,7 +152,8 @@ pub fn strong_etag(headers: &HeaderMap) -> Option<&HeaderValue> {
     fields::sole(headers, &ETAG).filter(|etag| is_strong(etag.as_bytes()))
 }
 
-fn is_strong(etag: &[u8]) -> bool {
+/// Whether an entity tag is well-formed and strong.
+pub fn is_strong(etag: &[u8]) -> bool {
     etag.first() == Some(&b'"') && is_quoted(etag)
 }
 

@@ -1,11 +1,11 @@
 //! Invalidation by unsafe requests (RFC 9111 section 4.4, RFC 9875 section 3).
 
 use http::{
-    HeaderMap, Method, StatusCode,
+    Method, StatusCode,
     header::{CONTENT_LOCATION, LOCATION},
 };
 
-use super::{fields::CACHE_GROUP_INVALIDATION, locations, tags};
+use super::{fields::CACHE_GROUP_INVALIDATION, locations, packed::Lines, tags};
 
 /// Methods that are safe beside those of RFC 9110 section 9.2.1, by the IANA registry.
 const SAFE_EXTENSIONS: [&str; 4] = ["PROPFIND", "QUERY", "REPORT", "SEARCH"];
@@ -17,7 +17,7 @@ pub fn targets(
     status: StatusCode,
     host: &str,
     path_and_query: &str,
-    response_headers: &HeaderMap,
+    response_headers: &impl Lines,
 ) -> Vec<String> {
     if !changes_things(method, status) {
         return Vec::new();
@@ -25,8 +25,8 @@ pub fn targets(
     let mut targets = vec![path_and_query.to_owned()];
     for name in [LOCATION, CONTENT_LOCATION] {
         let target = response_headers
-            .get(name)
-            .and_then(|value| locations::resolve(host, path_and_query, value.as_bytes()))
+            .first(&name)
+            .and_then(|value| locations::resolve(host, path_and_query, value))
             .filter(|target| !targets.contains(target));
         targets.extend(target);
     }
@@ -34,7 +34,7 @@ pub fn targets(
 }
 
 /// The groups, which are tags, whose stored responses of this host an answer makes invalid.
-pub fn groups(method: &Method, status: StatusCode, response_headers: &HeaderMap) -> Vec<String> {
+pub fn groups(method: &Method, status: StatusCode, response_headers: &impl Lines) -> Vec<String> {
     if !changes_things(method, status) {
         return Vec::new();
     }

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error, ser::SerializeSeq};
 
+use crate::FieldList;
+
 /// Lines of names and values, in order, duplicates kept.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PackedFields(Box<[u8]>);
@@ -69,6 +71,34 @@ pub trait Lines {
     fn first<'a>(&'a self, name: &'a HeaderName) -> Option<&'a [u8]> {
         self.lines(name).next()
     }
+
+    #[inline(always)]
+    fn has_field(&self, name: &HeaderName) -> bool {
+        self.first(name).is_some()
+    }
+
+    /// The value of a singleton field; `None` if it is absent or its lines differ.
+    fn sole<'a>(&'a self, name: &'a HeaderName) -> Option<&'a [u8]> {
+        let mut lines = self.lines(name);
+        let first = lines.next()?;
+        lines.all(|line| line == first).then_some(first)
+    }
+}
+
+/// Fields that can also be listed.
+pub trait AllLines: Lines {
+    /// Names in lower case, and values.
+    fn all_lines(&self) -> impl Iterator<Item = (&[u8], &[u8])>;
+
+    fn to_list(&self) -> FieldList {
+        self.all_lines().collect()
+    }
+}
+
+impl AllLines for HeaderMap {
+    fn all_lines(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.iter().map(|(name, value)| (name.as_ref(), value.as_bytes()))
+    }
 }
 
 impl Lines for HeaderMap {
@@ -111,9 +141,7 @@ impl PackedFields {
 
     /// The value of a singleton field; `None` if it is absent or its lines differ.
     pub fn sole<'a>(&'a self, name: &'a HeaderName) -> Option<&'a [u8]> {
-        let mut lines = self.lines(name);
-        let first = lines.next()?;
-        lines.all(|line| line == first).then_some(first)
+        Lines::sole(self, name)
     }
 
     /// As a map that can be changed. Its values share one allocation.
@@ -167,14 +195,12 @@ fn put(packed: &mut Vec<u8>, text: &[u8]) {
     }
 }
 
-fn put_name(packed: &mut Vec<u8>, name: &str) {
-    match NAMES.binary_search(&name) {
-        Ok(place) => packed.push(KNOWN + place as u8),
-        Err(_) if name.len() < usize::from(KNOWN) => {
-            packed.push(name.len() as u8);
-            packed.extend_from_slice(name.as_bytes());
-        }
-        Err(_) => put_long(packed, name.as_bytes()),
+fn put_name(packed: &mut Vec<u8>, name: impl AsRef<[u8]>) {
+    let name = name.as_ref();
+    match NAMES.iter().position(|known| known.as_bytes() == name) {
+        Some(place) => packed.push(KNOWN + place as u8),
+        None if name.len() < usize::from(KNOWN) => put(packed, name),
+        None => put_long(packed, name),
     }
 }
 
@@ -212,13 +238,13 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(text)
 }
 
-impl From<&HeaderMap> for PackedFields {
-    fn from(headers: &HeaderMap) -> Self {
-        let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 2).sum();
+impl<L: AllLines> From<&L> for PackedFields {
+    fn from(headers: &L) -> Self {
+        let bytes: usize = headers.all_lines().map(|(name, value)| name.len() + value.len() + 2).sum();
         let mut packed = Vec::with_capacity(bytes);
-        for (name, value) in headers {
-            put_name(&mut packed, name.as_str());
-            put(&mut packed, value.as_bytes());
+        for (name, value) in headers.all_lines() {
+            put_name(&mut packed, name);
+            put(&mut packed, value);
         }
         Self(packed.into_boxed_slice())
     }

@@ -7,7 +7,7 @@
 
 use http::{
     HeaderMap,
-    header::{AGE, CONTENT_TYPE, COOKIE, SET_COOKIE},
+    header::{CONTENT_TYPE, COOKIE, SET_COOKIE},
 };
 
 use super::{
@@ -15,11 +15,11 @@ use super::{
     directives::Directives,
     fields,
     head::{Lifetime, LifetimeSource, StoredHead},
-    packed::Lines,
+    packed::{AllLines, Lines},
     policy::SetCookie,
     validate,
 };
-use crate::UnixMs;
+use crate::{FieldList, UnixMs};
 
 /// The scripts, fonts and playlists among the subtypes of `application`.
 const STATIC_APPLICATIONS: [&str; 11] = [
@@ -37,27 +37,30 @@ const STATIC_APPLICATIONS: [&str; 11] = [
 ];
 
 /// Returns the response fields that were not stored. Only the requesting client gets them.
-pub fn fields_of(stored: &StoredHead, answer: &HeaderMap) -> HeaderMap {
-    let is_left_out = |name: &http::HeaderName| {
-        !stored.headers.has(name) && *name != AGE && !validate::OF_THE_BODY.contains(name)
-    };
-    if !answer.keys().any(is_left_out) {
-        return HeaderMap::new();
-    }
-    let mut answer = answer.clone();
-    fields::strip_hop_by_hop(&mut answer);
-    answer.iter().filter(|(name, _)| is_left_out(name)).map(|(n, v)| (n.clone(), v.clone())).collect()
+pub fn fields_of(stored: &StoredHead, answer: &impl AllLines) -> HeaderMap {
+    let listed = fields::listed_in_connection(answer);
+    let mut kept = stored.headers.iter().peekable();
+    let mut own = FieldList::default();
+    own.extend(answer.all_lines().filter(|(name, _)| {
+        // A new head has its lines in the order of the answer, which spares the search.
+        kept.next_if(|line| line.0 == *name).is_none()
+            && !fields::is_of_one_hop(name, &listed)
+            && *name != b"age"
+            && validate::OF_THE_BODY.iter().all(|known| known.as_str().as_bytes() != *name)
+            && stored.headers.iter().all(|line| line.0 != *name)
+    }));
+    if own.is_empty() { HeaderMap::new() } else { own.to_map() }
 }
 
 /// Whether the content type may be personalised (documents and data), as opposed to a static asset. `None` if there is
 /// no type. The path is ignored because whoever sends a link controls its suffix.
-pub fn is_page(headers: &HeaderMap) -> Option<bool> {
+pub fn is_page(headers: &impl Lines) -> Option<bool> {
     is_page_for(headers, false)
 }
 
 /// For a request with a cookie, every type counts as a page that is not known to be static, such as an export.
-pub(super) fn is_page_for(headers: &HeaderMap, has_cookie: bool) -> Option<bool> {
-    let media_type = headers.get(CONTENT_TYPE)?.as_bytes().to_ascii_lowercase();
+pub(super) fn is_page_for(headers: &impl Lines, has_cookie: bool) -> Option<bool> {
+    let media_type = headers.first(&CONTENT_TYPE)?.to_ascii_lowercase();
     let essence = media_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
     let is_static = match essence {
         b"" => return None,

@@ -107,8 +107,9 @@ pub struct ContentRange {
 impl ContentRange {
     /// Reads the field of a 206 (RFC 9110 section 14.4). `None` for what is malformed, for a piece that
     /// does not lie within the total, and for the `bytes */N` of a 416.
-    pub fn parse(value: &HeaderValue) -> Option<Self> {
-        let (unit, rest) = value.to_str().ok()?.trim().split_once(' ')?;
+    pub fn parse(value: &(impl AsRef<[u8]> + ?Sized)) -> Option<Self> {
+        let text = str::from_utf8(value.as_ref()).ok().filter(|text| text.is_ascii())?;
+        let (unit, rest) = text.trim().split_once(' ')?;
         let (range, total) = rest.trim_start().split_once('/')?;
         let (first, last) = range.split_once('-')?;
         let (first, last) = (exact(first)?, exact(last)?);

@@ -4,30 +4,32 @@
 //! its reuse rules precomputed.
 
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, StatusCode,
+    HeaderMap, HeaderName, Method, StatusCode,
     header::{
         ACCEPT_RANGES, AGE, AUTHORIZATION, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, COOKIE, ETAG,
         LAST_MODIFIED, SET_COOKIE,
     },
 };
 
-pub use super::head::{Lifetime, LifetimeSource, ReuseRules, StaleRule, StoredHead, strong_etag};
+pub use super::head::{Lifetime, LifetimeSource, ReuseRules, StaleRule, StoredHead, is_strong, strong_etag};
 use super::{
     Policy, credentials,
-    directives::{Directives, RequestDirectives},
-    fields, freshness, locations, personal,
+    directives::{Directives, RequestDirectives, Source},
+    fields, freshness, locations,
+    packed::{AllLines, Lines},
+    personal,
     policy::SetCookie,
     range::{self, ByteRange, ContentRange, RangeRequest},
     tags, validate, vary,
 };
-use crate::UnixMs;
+use crate::{FieldList, UnixMs};
 
 /// An answer of the origin, and the request that it answers.
-#[derive(Clone, Copy, Debug)]
-pub struct Fetched<'a> {
+#[derive(Debug)]
+pub struct Fetched<'a, H = HeaderMap> {
     pub method: &'a Method,
     /// The fields of the client's request that brought it.
-    pub request_headers: &'a HeaderMap,
+    pub request_headers: &'a H,
     /// Path and query of the request.
     pub path: &'a str,
     /// When the request was sent.
@@ -36,10 +38,18 @@ pub struct Fetched<'a> {
     pub response_ms: UnixMs,
     pub status: StatusCode,
     /// Its fields, as received.
-    pub headers: &'a HeaderMap,
+    pub headers: &'a H,
     /// The initial age, if a peer has computed it. It replaces the calculation from `Age` and `Date`.
     pub initial_age_ms: Option<u64>,
 }
+
+impl<H> Clone for Fetched<'_, H> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<H> Copy for Fetched<'_, H> {}
 
 /// Why an answer is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -114,13 +124,13 @@ impl NoStoreReason {
 }
 
 /// Whether the answer to a `GET` may be stored, and as what.
-pub fn admit(fetched: &Fetched<'_>, policy: &Policy) -> Result<StoredHead, NoStoreReason> {
+pub fn admit(fetched: &Fetched<'_, impl AllLines>, policy: &Policy) -> Result<StoredHead, NoStoreReason> {
     admit_with(fetched, policy, &credentials::named_in(fetched.request_headers))
 }
 
 /// [`admit`] for a caller that knows which fields of the request may hold credentials.
 pub fn admit_with(
-    fetched: &Fetched<'_>,
+    fetched: &Fetched<'_, impl AllLines>,
     policy: &Policy,
     credentials: &[HeaderName],
 ) -> Result<StoredHead, NoStoreReason> {
@@ -139,7 +149,7 @@ pub fn admit_with(
 /// together (RFC 9111 section 3.4). A piece that is the whole body needs no validator, but the request must have asked for
 /// more: some applications state the length of any range as the total.
 pub fn admit_partial(
-    fetched: &Fetched<'_>,
+    fetched: &Fetched<'_, impl AllLines>,
     policy: &Policy,
 ) -> Result<(StoredHead, ContentRange), NoStoreReason> {
     let (head, piece) = admit_partial_with(fetched, policy, &credentials::named_in(fetched.request_headers))?;
@@ -149,14 +159,16 @@ pub fn admit_partial(
 
 /// [`admit_partial`], like [`admit_with`]. The caller decides whether the validators suffice.
 pub fn admit_partial_with(
-    fetched: &Fetched<'_>,
+    fetched: &Fetched<'_, impl AllLines>,
     policy: &Policy,
     credentials: &[HeaderName],
 ) -> Result<(StoredHead, ContentRange), NoStoreReason> {
     if fetched.method != Method::GET {
         return Err(NoStoreReason::Method);
     }
-    let piece = fields::sole(fetched.headers, &CONTENT_RANGE)
+    let piece = fetched
+        .headers
+        .sole(&CONTENT_RANGE)
         .filter(|_| fetched.status == StatusCode::PARTIAL_CONTENT)
         .and_then(ContentRange::parse)
         .filter(|piece| piece.total.is_some() && !piece.range.is_empty())
@@ -174,7 +186,7 @@ pub fn admit_partial_with(
     let mut headers = end_to_end(fetched);
     headers.remove(CONTENT_RANGE);
     headers.remove(CONTENT_LENGTH);
-    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    headers.set(ACCEPT_RANGES, "bytes");
     let head = evaluate(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy, credentials)?;
     Ok((head, piece))
 }
@@ -184,12 +196,14 @@ pub fn admit_partial_with(
 ///
 /// Call it after [`super::invalidate::targets`] has been carried out.
 pub fn post_stores_for_get(
-    fetched: &Fetched<'_>,
+    fetched: &Fetched<'_, impl AllLines>,
     host: &str,
     policy: &Policy,
 ) -> Result<StoredHead, NoStoreReason> {
-    let is_of_get = fields::sole(fetched.headers, &CONTENT_LOCATION)
-        .and_then(|value| locations::resolve(host, fetched.path, value.as_bytes()))
+    let is_of_get = fetched
+        .headers
+        .sole(&CONTENT_LOCATION)
+        .and_then(|value| locations::resolve(host, fetched.path, value))
         .is_some_and(|path| path == fetched.path);
     if fetched.method != Method::POST || fetched.status != StatusCode::OK || !is_of_get {
         return Err(NoStoreReason::PostUnsaid);
@@ -205,9 +219,9 @@ pub fn post_stores_for_get(
 }
 
 /// The fields of the answer that may be stored at all, with a `Date`.
-pub(super) fn end_to_end(fetched: &Fetched<'_>) -> HeaderMap {
-    let mut headers = fetched.headers.clone();
-    fields::strip_hop_by_hop(&mut headers);
+pub(super) fn end_to_end(fetched: &Fetched<'_, impl AllLines>) -> FieldList {
+    let mut headers = fetched.headers.to_list();
+    fields::remove_hop_by_hop(&mut headers);
     fields::ensure_date(&mut headers, fetched.response_ms);
     headers
 }
@@ -215,30 +229,15 @@ pub(super) fn end_to_end(fetched: &Fetched<'_>) -> HeaderMap {
 /// Runs the checks of RFC 9111 section 3, except the method's, on `headers` instead of the fetched ones. `validated` is
 /// the stored response whose body they describe, if any.
 pub(super) fn evaluate(
-    fetched: &Fetched<'_>,
-    mut headers: HeaderMap,
+    fetched: &Fetched<'_, impl AllLines>,
+    mut headers: FieldList,
     validated: Option<&StoredHead>,
     policy: &Policy,
     credentials: &[HeaderName],
 ) -> Result<StoredHead, NoStoreReason> {
     let status = fetched.status;
-    if !may_be_stored(status) {
-        return Err(NoStoreReason::Status);
-    }
-    if policy.honour_request_directives && RequestDirectives::of(fetched.request_headers).no_store {
-        return Err(NoStoreReason::RequestNoStore);
-    }
-    let (directives, source) = Directives::governing(&headers, policy.read_surrogate_control);
-    // `must-understand` outdoes `no-store` where the status is understood (RFC 9111 section 5.2.2.3).
-    match (directives.must_understand, is_understood(status)) {
-        (true, false) => return Err(NoStoreReason::NotUnderstood),
-        (false, _) if directives.no_store => return Err(NoStoreReason::NoStore),
-        _ => {}
-    }
-    if directives.private.is_whole() {
-        return Err(NoStoreReason::Private);
-    }
-    if fetched.request_headers.contains_key(AUTHORIZATION) && !permits_sharing(&directives) {
+    let (directives, source) = permitted(status, fetched.request_headers, &headers, policy)?;
+    if fetched.request_headers.has_field(&AUTHORIZATION) && !permits_sharing(&directives) {
         return Err(NoStoreReason::Authorization);
     }
     let vary = vary::selecting(&headers, fetched.request_headers)?;
@@ -249,7 +248,7 @@ pub(super) fn evaluate(
         // The body is unusable without the fields that describe it.
         return Err(NoStoreReason::Private);
     }
-    let sets_cookie = headers.remove(SET_COOKIE).is_some() && !unvalidated().any(|name| name == SET_COOKIE);
+    let sets_cookie = headers.take(SET_COOKIE).is_some() && !unvalidated().any(|name| name == SET_COOKIE);
     let varies_by = |name: &HeaderName| vary.iter().any(|(known, _)| known == name.as_str());
     if sets_cookie
         && varies_by(&COOKIE)
@@ -261,7 +260,7 @@ pub(super) fn evaluate(
     let initial_age_ms = fetched
         .initial_age_ms
         .unwrap_or_else(|| freshness::initial_age_ms(&headers, fetched.request_ms, fetched.response_ms));
-    let has_cookie = fetched.request_headers.contains_key(COOKIE);
+    let has_cookie = fetched.request_headers.has_field(&COOKIE);
     let is_page = personal::is_page_for(&headers, has_cookie);
     // A path rule must not make a personalised page shareable.
     let is_particular = sets_cookie && is_page == Some(true) && policy.store_set_cookie != SetCookie::Always;
@@ -302,7 +301,7 @@ pub(super) fn evaluate(
         && (lifetime.source == LifetimeSource::Unsaid || (is_always_asked_for && !directives.public))
     {
         // An entity tag identifies the personalised body, but a date is the same for all visitors.
-        if !headers.contains_key(ETAG) {
+        if !headers.has_field(&ETAG) {
             return Err(NoStoreReason::Cookie);
         }
         // It must not be served on origin failure either.
@@ -311,7 +310,7 @@ pub(super) fn evaluate(
     let tags = tags::tags(&headers, &policy.tag_headers).map_err(|_| NoStoreReason::Tags)?;
     Ok(StoredHead {
         status: status.as_u16(),
-        headers: headers.into(),
+        headers: (&headers).into(),
         request_ms: fetched.request_ms,
         response_ms: fetched.response_ms,
         initial_age_ms,
@@ -320,6 +319,32 @@ pub(super) fn evaluate(
         vary,
         tags,
     })
+}
+
+/// The first checks, which copy nothing, and refuse most of what is not stored. Returns the governing directives.
+pub fn permitted(
+    status: StatusCode,
+    request: &impl Lines,
+    response: &impl Lines,
+    policy: &Policy,
+) -> Result<(Directives, Source), NoStoreReason> {
+    if !may_be_stored(status) {
+        return Err(NoStoreReason::Status);
+    }
+    if policy.honour_request_directives && RequestDirectives::of(request).no_store {
+        return Err(NoStoreReason::RequestNoStore);
+    }
+    let (directives, source) = Directives::governing(response, policy.read_surrogate_control);
+    // `must-understand` outdoes `no-store` where the status is understood (RFC 9111 section 5.2.2.3).
+    match (directives.must_understand, is_understood(status)) {
+        (true, false) => return Err(NoStoreReason::NotUnderstood),
+        (false, _) if directives.no_store => return Err(NoStoreReason::NoStore),
+        _ => {}
+    }
+    if directives.private.is_whole() {
+        return Err(NoStoreReason::Private);
+    }
+    Ok((directives, source))
 }
 
 /// Whether a response with this status can ever answer another request.
@@ -363,7 +388,7 @@ fn reuse_rules(directives: &Directives) -> ReuseRules {
 /// Rejects responses that have no permission to be stored, or that no later request could use.
 fn check_use(
     status: StatusCode,
-    headers: &HeaderMap,
+    headers: &FieldList,
     lifetime: Lifetime,
     directives: &Directives,
     rules: &ReuseRules,
@@ -372,7 +397,7 @@ fn check_use(
     if is_unsaid && !directives.public && !freshness::is_heuristically_cacheable(status) {
         return Err(NoStoreReason::StatusUnsaid);
     }
-    if headers.contains_key(ETAG) || headers.contains_key(LAST_MODIFIED) {
+    if headers.has_field(&ETAG) || headers.has_field(&LAST_MODIFIED) {
         return Ok(());
     }
     match lifetime.ms {

@@ -5,10 +5,13 @@
 
 use std::{borrow::Cow, collections::HashSet};
 
-use http::{HeaderMap, HeaderName};
+use http::HeaderName;
 use sfv::{BareItem, List, ListEntry, Parser};
 
-use super::fields::{self, CACHE_GROUPS, CACHE_TAG, SURROGATE_KEY};
+use super::{
+    fields::{self, CACHE_GROUPS, CACHE_TAG, SURROGATE_KEY},
+    packed::Lines,
+};
 
 /// The longest tag, in bytes.
 pub const TAG_BYTES_MAX: usize = 1024;
@@ -53,7 +56,7 @@ pub struct TagsTooLong;
 /// | `Cache-Tag`, `Cache-Tags` | commas | the words of a tag are tags, too; letter case is ignored |
 /// | `Edge-Cache-Tag`, `X-Magento-Tags`, `X-Cache-Tags` | commas | the words of a tag are tags, too |
 /// | all others | spaces and commas | |
-pub fn tags(headers: &HeaderMap, fields: &[HeaderName]) -> Result<Vec<String>, TagsTooLong> {
+pub fn tags(headers: &impl Lines, fields: &[HeaderName]) -> Result<Vec<String>, TagsTooLong> {
     let mut tags = Tags::default();
     for name in fields {
         let Some(value) = fields::joined(headers, name) else { continue };
@@ -101,7 +104,7 @@ pub fn purged_by(tag: &str) -> Result<Vec<String>, &'static str> {
 }
 
 /// The members of a List of Strings; none when the field is no such List (RFC 9875 section 2).
-pub(super) fn groups_of(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
+pub(super) fn groups_of(headers: &impl Lines, name: &HeaderName) -> Vec<String> {
     let Some(value) = fields::joined(headers, name) else { return Vec::new() };
     let Ok(list) = Parser::new(&value).parse::<List>() else { return Vec::new() };
     let group = |entry: &ListEntry| match entry {

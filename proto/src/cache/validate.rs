@@ -1,7 +1,7 @@
 //! Revalidation of stored responses (RFC 9111 section 4.3).
 
 use http::{
-    HeaderMap, HeaderName, HeaderValue, StatusCode,
+    HeaderMap, HeaderName, StatusCode,
     header::{
         CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
         IF_RANGE, IF_UNMODIFIED_SINCE, LAST_MODIFIED, SET_COOKIE,
@@ -10,9 +10,10 @@ use http::{
 
 use super::{
     Policy, credentials, fields,
-    packed::Lines,
+    packed::{AllLines, Lines},
     storing::{self, Fetched, NoStoreReason, StoredHead},
 };
+use crate::FieldList;
 
 /// Fields that describe the bytes we hold; a 304 brings none, so it cannot change them (RFC 9111 section 3.2).
 pub(super) const OF_THE_BODY: [HeaderName; 8] = [
@@ -31,6 +32,13 @@ pub(super) const OF_THE_BODY: [HeaderName; 8] = [
 ///
 /// `false` when there is no validator; the request is then unconditional.
 pub fn add_validators(stored: &StoredHead, request: &mut HeaderMap) -> bool {
+    let mut has_validator = false;
+    *request = FieldList::edit_map(request, |request| has_validator = set_validators(stored, request));
+    has_validator
+}
+
+/// [`add_validators`] for a list.
+pub fn set_validators(stored: &StoredHead, request: &mut FieldList) -> bool {
     for name in [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, IF_RANGE] {
         request.remove(name);
     }
@@ -41,7 +49,7 @@ pub fn add_validators(stored: &StoredHead, request: &mut HeaderMap) -> bool {
         .filter(|value| fields::parse_date(value, stored.response_ms).is_some());
     for (name, value) in [(IF_NONE_MATCH, etag), (IF_MODIFIED_SINCE, modified)] {
         if let Some(value) = value {
-            request.insert(name, HeaderValue::from_bytes(value).expect("it was a value"));
+            request.add(name, value);
         }
     }
     etag.is_some() || modified.is_some()
@@ -52,17 +60,19 @@ pub fn add_validators(stored: &StoredHead, request: &mut HeaderMap) -> bool {
 ///
 /// An origin that weakens tags on the way (a compressing proxy does) still means the same response, so tags
 /// are compared weakly. Where this says `false`, ask again without validators.
-pub fn freshens(stored: &StoredHead, headers_304: &HeaderMap) -> bool {
+pub fn freshens(stored: &StoredHead, headers_304: &impl Lines) -> bool {
     match (headers_304.first(&ETAG), stored.headers.first(&ETAG)) {
         (Some(new), Some(old)) => opaque(new) == opaque(old),
-        (None, _) => headers_304.get(LAST_MODIFIED).is_none_or(|_| same_last_modified(stored, headers_304)),
-        (Some(_), None) => headers_304.contains_key(LAST_MODIFIED) && same_last_modified(stored, headers_304),
+        (None, _) => {
+            headers_304.first(&LAST_MODIFIED).is_none_or(|_| same_last_modified(stored, headers_304))
+        }
+        (Some(_), None) => headers_304.has_field(&LAST_MODIFIED) && same_last_modified(stored, headers_304),
     }
 }
 
 /// Whether a response to `HEAD` describes what is stored (RFC 9111 section 4.3.5). If so, [`freshen`] may take
 /// it in place of a 304; if not, the stored response is stale.
-pub fn head_agrees(stored: &StoredHead, head_response_headers: &HeaderMap) -> bool {
+pub fn head_agrees(stored: &StoredHead, head_response_headers: &impl Lines) -> bool {
     // Validators that were received must match (RFC 9111 section 4.3.5); a HEAD may leave them out.
     let same = |name: &HeaderName| {
         let received = head_response_headers.first(name);
@@ -80,7 +90,7 @@ pub fn head_agrees(stored: &StoredHead, head_response_headers: &HeaderMap) -> bo
 /// set by the 304 goes only to the requester and does not affect the stored response.
 pub fn freshen(
     stored: &StoredHead,
-    fetched_304: &Fetched<'_>,
+    fetched_304: &Fetched<'_, impl AllLines>,
     policy: &Policy,
 ) -> Result<StoredHead, NoStoreReason> {
     freshen_with(stored, fetched_304, policy, &credentials::named_in(fetched_304.request_headers))
@@ -89,7 +99,7 @@ pub fn freshen(
 /// [`freshen`], like [`storing::admit_with`].
 pub fn freshen_with(
     stored: &StoredHead,
-    fetched_304: &Fetched<'_>,
+    fetched_304: &Fetched<'_, impl AllLines>,
     policy: &Policy,
     credentials: &[HeaderName],
 ) -> Result<StoredHead, NoStoreReason> {
@@ -97,14 +107,8 @@ pub fn freshen_with(
     for name in OF_THE_BODY.into_iter().chain([SET_COOKIE]) {
         update.remove(name);
     }
-    let mut headers = stored.headers.to_map();
-    headers.remove(SET_COOKIE);
-    for name in update.keys() {
-        headers.remove(name);
-    }
-    for (name, value) in &update {
-        headers.append(name, value.clone());
-    }
+    let kept = stored.headers.iter().filter(|(name, _)| *name != b"set-cookie" && !update.has(name));
+    let headers = kept.chain(update.iter()).collect();
     let status = StatusCode::from_u16(stored.status).map_err(|_| NoStoreReason::Status)?;
     storing::evaluate(&Fetched { status, ..*fetched_304 }, headers, Some(stored), policy, credentials)
 }
@@ -114,11 +118,10 @@ pub(super) fn opaque(etag: &[u8]) -> &[u8] {
     etag.strip_prefix(b"W/").unwrap_or(etag)
 }
 
-fn same_last_modified(stored: &StoredHead, headers_304: &HeaderMap) -> bool {
-    let date = |value: Option<&[u8]>| fields::parse_date(value?, stored.response_ms);
-    let new = fields::sole(headers_304, &LAST_MODIFIED).map(HeaderValue::as_bytes);
-    stored.headers.first(&LAST_MODIFIED) == headers_304.first(&LAST_MODIFIED)
-        || matches!((date(stored.headers.sole(&LAST_MODIFIED)), date(new)), (Some(old), Some(new)) if old == new)
+fn same_last_modified(stored: &StoredHead, headers_304: &impl Lines) -> bool {
+    let old = fields::date(&stored.headers, &LAST_MODIFIED, stored.response_ms);
+    let new = fields::date(headers_304, &LAST_MODIFIED, stored.response_ms);
+    stored.headers.first(&LAST_MODIFIED) == headers_304.first(&LAST_MODIFIED) || (old.is_some() && old == new)
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub use self::{
     queue::{Batch, LineQueue, QueueLimits},
     record::{End, Getter, Headers, Request, Response, Text, VALUE_BYTES_MAX, request_id},
     time::timestamp,
-    value::Value,
+    value::{Value, write_ip},
 };
 use crate::{
     metrics::{Collector, Scrape, expose},

@@ -68,9 +68,9 @@ impl Value<'_> {
             Self::Word(word) => out.extend_from_slice(word.as_bytes()),
             Self::Text(text) => escape(text, out),
             Self::Hex(bytes) => hex(bytes, out),
-            Self::Ip(address) => ip(address, out),
+            Self::Ip(address) => write_ip(address, out),
             Self::Socket(address @ SocketAddr::V4(_)) => {
-                ip(address.ip(), out);
+                write_ip(address.ip(), out);
                 out.push(b':');
                 number(address.port().into(), out);
             }
@@ -107,7 +107,8 @@ fn hex(bytes: &[u8; 16], out: &mut Vec<u8>) {
     out.extend_from_slice(&text);
 }
 
-fn ip(address: IpAddr, out: &mut Vec<u8>) {
+/// Writes an address several times as fast as `Display`.
+pub fn write_ip(address: IpAddr, out: &mut Vec<u8>) {
     let IpAddr::V4(address) = address else { return write!(out, "{address}").expect("a vector takes all") };
     for octet in address.octets() {
         number(octet.into(), out);

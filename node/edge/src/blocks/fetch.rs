@@ -11,10 +11,11 @@ use std::{
     },
 };
 
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{StatusCode, header};
 use starling_firewall::{Outgoing, Refusal};
 use starling_origin::FetchError;
 use starling_proto::{
+    FieldList,
     cache::{
         NoStoreReason, StoredHead,
         packed::Lines,
@@ -241,7 +242,10 @@ impl Refill {
     fn forward(&self, object: &Object) -> Forward {
         let (head, forward) =
             (&object.head, Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed));
-        if self.admit(object, &forward, &head.headers.to_map()).is_err_and(NoStoreReason::is_of_request) {
+        if self
+            .admit(object, &forward, &head.headers.iter().collect())
+            .is_err_and(NoStoreReason::is_of_request)
+        {
             let mut anonymous = forward.anonymous(&self.service);
             anonymous.headers.remove(header::CACHE_CONTROL);
             if vary::matches(head, &anonymous.headers) {
@@ -256,7 +260,7 @@ impl Refill {
         &self,
         object: &Object,
         forward: &Forward,
-        headers: &HeaderMap,
+        headers: &FieldList,
     ) -> Result<StoredHead, NoStoreReason> {
         let fetched = Fetched {
             method: &forward.method,
@@ -301,7 +305,7 @@ impl Refill {
 
 fn set_range(forward: &mut Forward, range: &Range<u64>) {
     let field = format!("bytes={}-{}", range.start, range.end - 1);
-    forward.headers.insert(header::RANGE, HeaderValue::from_str(&field).expect("digits are a valid value"));
+    forward.headers.set(header::RANGE, field);
 }
 
 impl Shared {

@@ -134,7 +134,7 @@ impl Derivation<'_> {
         let ctx = RequestContext::new(Arc::clone(self.shared), routed, request, requester);
         let reply = ctx.into_source().await;
         Original {
-            fields: FieldList::from(&reply.headers),
+            fields: reply.headers.clone(),
             reply,
             lease: budget().lease(Use::Originals),
             may_be_evicted: false,
@@ -282,9 +282,8 @@ impl Derivation<'_> {
         original.set_body(Chunks(vec![source.clone()]));
         let etag = format!("W/\"{}\"", &hash.to_hex()[..32]);
         original.fields.set("etag", &etag);
-        let known = self.forward.headers.get_all(header::IF_NONE_MATCH);
-        let is_known =
-            known.iter().flat_map(|line| fields::list(line.as_bytes())).any(|tag| tag == etag.as_bytes());
+        let known = self.forward.headers.all(header::IF_NONE_MATCH);
+        let is_known = known.flat_map(fields::list).any(|tag| tag == etag.as_bytes());
         // A stored object must not adopt the stamp of an original that is not stored itself.
         if is_known && !original.reply.is_private() { Err(Made::NotModified) } else { Ok(source) }
     }
@@ -347,7 +346,7 @@ impl Original {
 
     /// A body in memory stays in the budget until it is sent.
     fn into_reply(mut self) -> Reply {
-        self.reply.headers = self.fields.to_map();
+        self.reply.headers = self.fields;
         if self.lease.bytes() > 0 {
             let lease = budget().charge(Use::Bodies, self.lease.bytes());
             self.reply.body = ReplyBody::made(leased(body_stream(self.reply.body, None), lease));

@@ -5,14 +5,13 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
-use http::{HeaderMap, Method, StatusCode, header};
-use http_body_util::{BodyExt, Empty};
+use http::{Method, StatusCode, header};
 use starling_base::memory::{Use, budget};
 use starling_markup::{
     esi::has_markup,
     html::{Options, Rewriter},
 };
-use starling_origin::{FetchError, FetchErrorKind, Request};
+use starling_origin::{FetchError, FetchErrorKind, parsed::Request};
 use starling_proto::{
     Authority, FieldList,
     cache::{directives::Directives, encoding, fields, precondition},
@@ -60,15 +59,14 @@ pub(crate) struct PageRequest {
 impl PageRequest {
     /// Also gives the request the origin's own entity tag back.
     pub fn note(service: &Service, request: &mut Request) -> Self {
-        let etag =
-            request.headers.get(header::IF_NONE_MATCH).filter(|etag| etag.as_bytes().starts_with(b"W/"));
+        let etag = request.headers.get(header::IF_NONE_MATCH).filter(|etag| etag.starts_with(b"W/"));
         let has_weakened_etag = etag.is_some_and(|etag| {
             precondition::lists_weakened(&FieldList::from_iter([("if-none-match", etag)]), "if-none-match")
         });
         if has_weakened_etag {
-            request.headers = FieldList::edit_map(&request.headers, precondition::restore_etags);
+            precondition::restore_etags(&mut request.headers);
         }
-        let is_https = || request.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+        let is_https = || request.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == b"https");
         let https_links = service.settings.html.as_ref().is_some_and(|html| html.https_links) && is_https();
         let replacer = service.replacer(&request.path_and_query).cloned();
         // The origin's offsets are not those of the replaced text.
@@ -78,21 +76,20 @@ impl PageRequest {
         }
         let is_partial = request.method == Method::GET
             && request.body_bytes == Some(0)
-            && request.headers.contains_key(header::RANGE);
+            && request.headers.has(header::RANGE);
         Self {
             is_head: request.method == Method::HEAD,
             has_weakened_etag,
             https_host: https_links.then(|| Authority::split(&request.host).name().to_owned()),
-            wants_all: request.headers.get(header::RANGE).is_some_and(|range| range == "bytes=0-"),
-            whole: is_partial.then(|| Box::new(without_range(request))),
+            wants_all: request.headers.get(header::RANGE).is_some_and(|range| range == b"bytes=0-"),
+            whole: is_partial.then(|| without_range(request)),
             replacer,
         }
     }
 
-    /// The request to send instead, if the reply is a part of a page that changes here.
-    pub async fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Request> {
-        let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
-        let whole = self.whole.take().filter(|_| is_part)?;
+    /// The request to send instead, if this 206 is a part of a page that changes here.
+    pub async fn again(&mut self, service: &Service, reply: &mut Reply) -> Option<Box<Request>> {
+        let whole = self.whole.take()?;
         let work = Work::of(service, self.replacer.as_ref(), &reply.headers)?;
         if self.wants_all && reply.is_whole_range() {
             reply.make_whole();
@@ -101,32 +98,34 @@ impl PageRequest {
         // The request may have had an effect, so a part that no node stores is sent unchanged. A template must stay hidden.
         let (said, _) = Directives::governing(&reply.headers, service.settings.policy.read_surrogate_control);
         let is_unstored = (said.no_store && !said.must_understand) || said.private.is_whole();
-        let is_sent = is_unstored && (!work.is_esi || Box::pin(is_plain_beginning(reply)).await);
-        (!is_sent).then_some(*whole)
+        let is_sent = is_unstored && (!work.is_esi || is_plain_beginning(reply).await);
+        (!is_sent).then_some(whole)
     }
 
-    pub async fn finish(self, service: &Service, mut reply: Reply) -> Result<Reply, FetchError> {
+    /// Completes the head, and returns what is to be done to the body.
+    pub fn finish<'a>(&self, service: &'a Service, reply: &mut Reply) -> Option<Work<'a>> {
         reply.headers.remove(esi::MARK);
+        if reply.status == StatusCode::NOT_MODIFIED && self.has_weakened_etag {
+            precondition::weaken_etag(&mut reply.headers);
+        }
         match reply.status.as_u16() {
-            304 if self.has_weakened_etag => {
-                reply.headers = FieldList::edit_map(&reply.headers, precondition::weaken_etag);
-                Ok(reply)
-            }
-            ..200 | 204..=206 | 304 => Ok(reply),
-            _ => match Work::of(service, self.replacer.as_ref(), &reply.headers) {
-                Some(work) => Box::pin(self.change(service, work, reply)).await,
-                None => Ok(reply),
-            },
+            ..200 | 204..=206 | 304 => None,
+            _ => Work::of(service, self.replacer.as_ref(), &reply.headers),
         }
     }
 
-    async fn change(self, service: &Service, work: Work<'_>, mut reply: Reply) -> Result<Reply, FetchError> {
-        let mut head = FieldList::from(&reply.headers);
+    pub async fn change(
+        self,
+        service: &Service,
+        work: Work<'_>,
+        mut reply: Reply,
+    ) -> Result<Reply, FetchError> {
+        let mut head = reply.headers.clone();
         let coding = fields::joined(&head, &header::CONTENT_ENCODING);
         remove_fields_of_bytes(&mut head);
         precondition::weaken_etag(&mut head);
         // A redirect or an error may name a coding and have no body.
-        let is_empty = reply.headers.get(header::CONTENT_LENGTH).is_some_and(|bytes| bytes == "0");
+        let is_empty = reply.headers.get(header::CONTENT_LENGTH).is_some_and(|bytes| bytes == b"0");
         if is_empty || decoded(coding.as_deref(), stream::empty().boxed()).is_none() {
             return Ok(reply);
         }
@@ -155,7 +154,7 @@ impl PageRequest {
             }
             reply.body = ReplyBody::made(body);
         }
-        reply.headers = head.to_map();
+        reply.headers = head;
         Ok(reply)
     }
 
@@ -176,20 +175,20 @@ impl PageRequest {
 }
 
 /// What is to be done to a response.
-struct Work<'a> {
+pub(crate) struct Work<'a> {
     replacer: Option<Arc<Replacer>>,
     html: Option<&'a HtmlSettings>,
     is_esi: bool,
 }
 
 impl<'a> Work<'a> {
-    fn of(service: &'a Service, replacer: Option<&Arc<Replacer>>, headers: &HeaderMap) -> Option<Self> {
+    fn of(service: &'a Service, replacer: Option<&Arc<Replacer>>, headers: &FieldList) -> Option<Self> {
         let settings = &service.settings;
         let is_announced = settings.offers_esi() && announces_esi(headers);
         if !is_announced && !settings.always_has_esi() && settings.html.is_none() && replacer.is_none() {
             return None;
         }
-        let declared = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let declared = headers.get(header::CONTENT_TYPE).and_then(|value| str::from_utf8(value).ok());
         let declared = declared.unwrap_or_default().to_ascii_lowercase();
         let media_type = declared.split(';').next().unwrap_or_default().trim();
         let is_esi = (is_announced && media_type != "text/event-stream")
@@ -204,9 +203,8 @@ impl<'a> Work<'a> {
 }
 
 /// Edge Architecture Specification section 4.2.4. A directive for another surrogate does not count.
-fn announces_esi(headers: &HeaderMap) -> bool {
-    let mut directives =
-        headers.get_all(fields::SURROGATE_CONTROL).iter().flat_map(|line| fields::list(line.as_bytes()));
+fn announces_esi(headers: &FieldList) -> bool {
+    let mut directives = headers.all("surrogate-control").flat_map(fields::list);
     directives.any(|directive| {
         let directive = String::from_utf8_lossy(directive).to_ascii_lowercase();
         let (directive, target) = directive.split_once(';').unwrap_or((&directive, "starling"));
@@ -216,11 +214,9 @@ fn announces_esi(headers: &HeaderMap) -> bool {
 
 /// Whether a part shows nothing that the assembled page would hide. If not, its body may be lost.
 async fn is_plain_beginning(reply: &mut Reply) -> bool {
-    let is_first = reply
-        .headers
-        .get(header::CONTENT_RANGE)
-        .is_some_and(|range| range.as_bytes().starts_with(b"bytes 0-"));
-    if !is_first || announces_esi(&reply.headers) || reply.headers.contains_key(header::CONTENT_ENCODING) {
+    let is_first =
+        reply.headers.get(header::CONTENT_RANGE).is_some_and(|range| range.starts_with(b"bytes 0-"));
+    if !is_first || announces_esi(&reply.headers) || reply.headers.has(header::CONTENT_ENCODING) {
         return false;
     }
     let body =
@@ -232,21 +228,11 @@ async fn is_plain_beginning(reply: &mut Reply) -> bool {
     !has_markup(&part.join())
 }
 
-fn without_range(request: &Request) -> Request {
-    let mut headers = request.headers.clone();
-    headers.remove(header::RANGE);
-    headers.remove(header::IF_RANGE);
-    Request {
-        method: Method::GET,
-        path_and_query: request.path_and_query.clone(),
-        host: request.host.clone(),
-        headers,
-        body: Empty::new().map_err(|never| match never {}).boxed_unsync(),
-        body_bytes: Some(0),
-        client: request.client,
-        upgrade: None,
-        interim: None,
-    }
+fn without_range(request: &Request) -> Box<Request> {
+    let mut whole = request.head();
+    whole.headers.remove(header::RANGE);
+    whole.headers.remove(header::IF_RANGE);
+    whole
 }
 
 fn replaced(body: Stream, replacer: Arc<Replacer>) -> Stream {

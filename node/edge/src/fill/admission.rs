@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use http::{HeaderName, StatusCode, header};
+use starling_proto::FieldList;
 use starling_proto::cache::{
     NoStoreReason, StoredHead,
     range::ContentRange,
@@ -82,6 +83,15 @@ impl Fill {
 
     /// The head of the whole response that the reply stands for, and the reply's range if that can be stored as a piece.
     pub(super) fn judge(&self, reply: &Reply) -> Result<(StoredHead, Option<Range<u64>>), NoStoreReason> {
+        // Most refusals need no look at the credentials.
+        if !matches!(reply.status.as_u16(), 206 | 304) && !reply.is_private() {
+            storing::permitted(
+                reply.status,
+                &self.forward.headers,
+                &reply.headers,
+                &self.service.settings.policy,
+            )?;
+        }
         let mut piece = None;
         let head = self.with_credentials(reply, |fetched, credentials| {
             let head;
@@ -94,7 +104,7 @@ impl Fill {
     pub(super) fn judge_with(
         &self,
         reply: &Reply,
-        fetched: Fetched<'_>,
+        fetched: Fetched<'_, FieldList>,
         credentials: &[HeaderName],
     ) -> Result<(StoredHead, Option<Range<u64>>), NoStoreReason> {
         // No other request is worth a try.
@@ -108,7 +118,7 @@ impl Fill {
         let (head, piece) = match (reply.status.as_u16(), &self.part) {
             (206, Part::Range(range)) if !reply.is_multipart() => {
                 let mut asked = fetched.request_headers.clone();
-                asked.insert(header::RANGE, range.clone());
+                asked.set(header::RANGE, range);
                 let fetched = Fetched { request_headers: &asked, ..fetched };
                 match storing::admit_partial_with(&fetched, policy, credentials) {
                     Err(NoStoreReason::PartialUnusable) if reply.is_whole_range() => whole(StatusCode::OK),
@@ -140,9 +150,7 @@ impl Shared {
     ) -> Result<(), NoStoreReason> {
         let location = reply.headers.get(header::LOCATION);
         match () {
-            () if location.is_some_and(|to| may_repeat_unkeyed(request, to.as_bytes())) => {
-                Err(NoStoreReason::Private)
-            }
+            () if location.is_some_and(|to| may_repeat_unkeyed(request, to)) => Err(NoStoreReason::Private),
             () if service.forbids_sharing(request, reply.status.as_u16(), &reply.headers) => {
                 Err(NoStoreReason::Private)
             }

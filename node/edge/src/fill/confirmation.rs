@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use http::{HeaderName, StatusCode, header};
 use starling_origin::FetchError;
+use starling_proto::FieldList;
 use starling_proto::cache::{NoStoreReason, StoredHead, credentials, storing::Fetched, validate, vary};
 use starling_store::Object;
 
@@ -36,7 +37,7 @@ impl Fill {
         let mut reply = upstream.ask_origin(&request).await?;
         reply.asked = Asked::Anonymously;
         // A guest's cookie would replace the visitor's session.
-        let sets_cookie = reply.headers.remove(header::SET_COOKIE).is_some();
+        let sets_cookie = reply.headers.take(header::SET_COOKIE).is_some();
         let head = self
             .judge(&reply)
             .ok()
@@ -87,7 +88,7 @@ impl Fill {
     pub(super) fn with_credentials(
         &self,
         reply: &Reply,
-        mut admit: impl FnMut(&Fetched<'_>, &[HeaderName]) -> Result<StoredHead, NoStoreReason>,
+        mut admit: impl FnMut(&Fetched<'_, FieldList>, &[HeaderName]) -> Result<StoredHead, NoStoreReason>,
     ) -> Result<StoredHead, NoStoreReason> {
         let (fetched, is_confirmed) = (reply.fetched_by(&self.forward), reply.asked == Asked::Anonymously);
         if is_confirmed && !reply.is_of_cache() {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use http::{Method, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use starling_origin::FetchError;
 use starling_proto::{
     UnixMs,
@@ -87,22 +87,23 @@ impl Fill {
 
     fn may_confirm(&self, expected: &Expected) -> bool {
         expected.refused_until_ms <= self.shared.clock.now_ms()
-            && !self.forward.headers.contains_key(header::AUTHORIZATION)
+            && !self.forward.headers.has(header::AUTHORIZATION)
             && !self.forward.credentials(&self.service).is_empty()
     }
 
     /// The client's request, if `fetch` asks for something else.
     fn as_sent(&self, upstream: &Upstream, fetch: &Forward) -> Option<Forward> {
         let (sent, target) = (upstream.sent.as_ref()?, self.forward.other_target(&self.request));
-        let is_kept =
-            |(name, value)| name == header::RANGE && fetch.headers.get(header::RANGE) == Some(value);
+        let is_kept = |(name, value): (_, &HeaderValue)| {
+            name == header::RANGE && fetch.headers.get("range") == Some(value.as_bytes())
+        };
         if !sent.is_head && target.is_none() && sent.conditions.iter().all(is_kept) {
             return None;
         }
         let mut forward = Forward::clone(&self.forward);
         forward.method = if sent.is_head { Method::HEAD } else { Method::GET };
         forward.path_and_query = target.unwrap_or(forward.path_and_query);
-        forward.headers.extend(sent.conditions.clone());
+        forward.headers.extend(&sent.conditions);
         Some(forward)
     }
 

@@ -153,7 +153,7 @@ pub(super) fn begin(
                 requester.clone(),
             ));
             ctx.decision = decision;
-            Box::pin(pass::invalidate(&ctx, delivery.status, &delivery.fields.to_map())).await;
+            Box::pin(pass::invalidate(&ctx, delivery.status, &delivery.fields)).await;
             decision = std::mem::take(&mut ctx.decision);
         }
         exchange.exit(&requester).finish(delivery, &mut decision, &mut sender)

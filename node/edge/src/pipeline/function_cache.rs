@@ -109,7 +109,7 @@ impl Call {
             && !gathered.is_unshared
             && !gathered.dependence.is_transient
             && seen.all(|rule| slot.rules.contains(rule))
-            && !slot.service.forbids_storing(&current, &slot.request, status.as_u16(), headers)
+            && !slot.service.forbids_storing(&current, &slot.request, status.as_u16(), &headers.into())
     }
 
     /// Logs the call as a hit, if its response has this status.

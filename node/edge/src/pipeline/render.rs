@@ -6,7 +6,6 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
-use http::HeaderMap;
 use starling_markup::esi::vary_by;
 use starling_origin::FetchError;
 use starling_proto::{
@@ -99,7 +98,7 @@ async fn render(
     let routed = route(site, &Context::new(&current, Caller::Renderer), &mut visitors, &mut decision);
     if let Action::Answer(answer) = routed.action {
         let Delivery { status, fields, body, .. } = (*answer).into();
-        return Ok(Reply::of_node(shared, status, fields.to_map(), chunks(body)));
+        return Ok(Reply::of_node(shared, status, fields, chunks(body)));
     }
     let (exchange, client) = (
         Exchange::new(shared, site, &visitors, &routed.key),
@@ -142,7 +141,7 @@ impl Call {
         }
         let is_by_address = varies_by(&fields, "cf-connecting-ip") || varies_by(&fields, "x-real-ip");
         let is_passed_on = self.parent.gathered.lock().ingredients.is_passed_on(&fields);
-        let is_public = !is_by_address && !is_passed_on && says_public(service, &fields.to_map());
+        let is_public = !is_by_address && !is_passed_on && says_public(service, &fields);
         if is_public && service.rules.judges_names {
             body = held_back(body).await;
         }
@@ -161,7 +160,7 @@ impl Call {
         } else {
             gathered.dependence.limit(&self.service, &mut fields);
         }
-        let mut reply = Reply::of_node(shared, status, fields.to_map(), body);
+        let mut reply = Reply::of_node(shared, status, fields, body);
         if let Some((_, result, ttl_s)) = gathered.last.as_ref().filter(|_| is_passed_on) {
             reply.upper = result.hop(&shared.node, *ttl_s).render().to_str().ok().map(Into::into);
         }
@@ -187,12 +186,10 @@ fn as_arrived(request: &RoutedRequest) -> RoutedRequest {
 fn as_fetched(request: &RoutedRequest, forward: &Forward) -> Request {
     let target = if request.notes.is_rewritten() { &request.target } else { &forward.path_and_query };
     let mut head = Request { method: forward.method.clone(), target: target.clone(), ..request.head.clone() };
-    head.fields.retain(|name| {
-        !is_untrusted(name) && str::from_utf8(name).is_ok_and(|name| forward.headers.contains_key(name))
-    });
+    head.fields.retain(|name| !is_untrusted(name) && forward.headers.has(name));
     for name in CONDITIONS.into_iter().chain(["accept-encoding", "cookie", "referer"]) {
         head.fields.remove(name);
-        forward.headers.get_all(name).iter().for_each(|value| head.fields.add(name, value));
+        forward.headers.all(name).for_each(|value| head.fields.add(name, value));
     }
     if head.fields.has("cdn-loop") {
         allow_second_pass(&mut head.fields);
@@ -201,7 +198,7 @@ fn as_fetched(request: &RoutedRequest, forward: &Forward) -> Request {
 }
 
 /// A plain `max-age` does not count, since a function's author may expect only browsers to read it.
-fn says_public(service: &Service, headers: &HeaderMap) -> bool {
+fn says_public(service: &Service, headers: &FieldList) -> bool {
     let (said, source) = Directives::governing(headers, service.settings.policy.read_surrogate_control);
     said.public || said.s_maxage.is_some() || (source != Source::CacheControl && said.max_age.is_some())
 }

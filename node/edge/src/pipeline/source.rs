@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 use starling_base::channels::seen;
 use starling_bucket::{Bucket, BucketError, Lookup, SiteRequest, SiteResponse};
-use starling_origin::{FetchError, FetchErrorKind, Request};
+use starling_origin::{FetchError, FetchErrorKind, parsed::Request};
 use starling_proto::{
     FieldList,
     cache::{fields::SURROGATE_KEY, tags::tags},
@@ -64,67 +64,46 @@ impl Shared {
         &self,
         requester: &Requester,
         service: &Service,
-        mut request: Request,
+        mut request: Box<Request>,
         stamp: Stamp,
         is_cacheable: bool,
     ) -> Result<Reply, FetchError> {
         let mut page = PageRequest::note(service, &mut request);
-        let reply = loop {
+        loop {
             let mut reply = self
                 .ask_bucket_or_origin(requester, service, request, Arc::clone(&stamp), is_cacheable)
                 .await?;
-            match page.again(service, &mut reply).await {
-                Some(whole) => request = whole,
-                None => break reply,
+            if reply.status == StatusCode::PARTIAL_CONTENT
+                && let Some(whole) = Box::pin(page.again(service, &mut reply)).await
+            {
+                request = whole;
+                continue;
             }
-        };
-        page.finish(service, reply).await
+            return match page.finish(service, &mut reply) {
+                Some(work) => Box::pin(page.change(service, work, reply)).await,
+                None => Ok(reply),
+            };
+        }
     }
 
     async fn ask_bucket_or_origin(
         &self,
         requester: &Requester,
         service: &Service,
-        mut request: Request,
+        mut request: Box<Request>,
         mut stamp: Stamp,
         is_cacheable: bool,
     ) -> Result<Reply, FetchError> {
         let request_ms = self.clock.now_ms();
-        let of_rules =
-            HeaderValue::from_str(&service.settings.tags.join(" ")).ok().filter(|tags| !tags.is_empty());
-        let mut tags = Vec::from_iter(of_rules);
-        if let Some((buckets, settings)) = self.buckets.as_ref().zip(service.settings.bucket.as_ref()) {
-            buckets.caught_up().boxed().await;
-            let has_origin = !service.settings.pool.origins.is_empty();
-            if matches!(request.method, Method::GET | Method::HEAD) {
-                let asked = SiteRequest {
-                    method: &request.method,
-                    target: &request.path_and_query,
-                    headers: &request.headers,
-                    has_origin,
-                    is_strict: service.settings.freshness == Freshness::Strict,
-                };
-                let bucket = buckets.with(&service.name, settings.clone());
-                let found;
-                (stamp, found) = self.ask_bucket(service, &bucket, asked).boxed().await;
-                match found {
-                    Ok(Lookup::Found(mut response)) => {
-                        tags.into_iter().for_each(|tags| _ = response.headers.append(SURROGATE_KEY, tags));
-                        return Ok(Reply::of_bucket(response, stamp, request_ms, self.clock.now_ms()));
-                    }
-                    Ok(Lookup::Absent(looked_up)) => tags.push(looked_up),
-                    Err(error) => {
-                        let request_id = requester.request_id;
-                        tracing::debug!(service = &*service.name, %error, request_id, "a bucket cannot be read");
-                        let (kind, origin) = (FetchErrorKind::NoHealthyOrigin, Arc::from(BUCKET));
-                        return Err(FetchError { kind, origin, source: Some(error.into()) });
-                    }
-                }
-            } else if !has_origin {
-                let mut response = SiteResponse::plain(StatusCode::METHOD_NOT_ALLOWED, &request.method);
-                response.headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
-                return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
-            }
+        let mut tags = Vec::new();
+        if !service.settings.tags.is_empty() {
+            tags.extend(HeaderValue::from_str(&service.settings.tags.join(" ")));
+        }
+        if service.settings.bucket.is_some()
+            && let Some(response) =
+                self.try_bucket(requester, service, &mut request, &mut stamp, &mut tags).boxed().await?
+        {
+            return Ok(Reply::of_bucket(response, stamp, request_ms, self.clock.now_ms()));
         }
         service.complete_origin_request(&mut request.headers, is_cacheable);
         let is_head = request.method == Method::HEAD;
@@ -133,11 +112,58 @@ impl Shared {
         for tags in tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
             let is_update = response.status == StatusCode::NOT_MODIFIED || is_head;
-            if !is_update || response.headers.contains_key(SURROGATE_KEY) {
-                response.headers.append(SURROGATE_KEY, tags);
+            if !is_update || response.headers.has(SURROGATE_KEY) {
+                response.headers.add(SURROGATE_KEY, tags);
             }
         }
         Ok(Reply::of_origin(response, stamp, request_ms, &self.clock))
+    }
+
+    /// The bucket's response, unless it is the origin's turn. Either response gets the `stamp` and `tags` that this leaves.
+    async fn try_bucket(
+        &self,
+        requester: &Requester,
+        service: &Service,
+        request: &mut Request,
+        stamp: &mut Stamp,
+        tags: &mut Vec<HeaderValue>,
+    ) -> Result<Option<SiteResponse>, FetchError> {
+        let (Some(buckets), Some(settings)) = (&self.buckets, &service.settings.bucket) else {
+            return Ok(None);
+        };
+        buckets.caught_up().await;
+        let has_origin = !service.settings.pool.origins.is_empty();
+        if !matches!(request.method, Method::GET | Method::HEAD) {
+            let mut refusal = SiteResponse::plain(StatusCode::METHOD_NOT_ALLOWED, &request.method);
+            refusal.headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+            return Ok((!has_origin).then_some(refusal));
+        }
+        let asked = SiteRequest {
+            method: &request.method,
+            target: &request.path_and_query,
+            headers: &request.headers.to_map(),
+            has_origin,
+            is_strict: service.settings.freshness == Freshness::Strict,
+        };
+        let bucket = buckets.with(&service.name, settings.clone());
+        let found;
+        (*stamp, found) = self.ask_bucket(service, &bucket, asked).await;
+        match found {
+            Ok(Lookup::Found(mut response)) => {
+                tags.drain(..).for_each(|tags| _ = response.headers.append(SURROGATE_KEY, tags));
+                Ok(Some(response))
+            }
+            Ok(Lookup::Absent(looked_up)) => {
+                tags.push(looked_up);
+                Ok(None)
+            }
+            Err(error) => {
+                let request_id = requester.request_id;
+                tracing::debug!(service = &*service.name, %error, request_id, "a bucket cannot be read");
+                let (kind, origin) = (FetchErrorKind::NoHealthyOrigin, Arc::from(BUCKET));
+                Err(FetchError { kind, origin, source: Some(error.into()) })
+            }
+        }
     }
 
     /// The head of the bucket's response to a request, if it has one. Unlike an origin, it can be asked without effects.
@@ -151,7 +177,7 @@ impl Shared {
         let asked = SiteRequest {
             method: &Method::HEAD,
             target: path_and_query,
-            headers,
+            headers: &headers.to_map(),
             has_origin: true,
             is_strict: false,
         };

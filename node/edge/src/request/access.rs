@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderValue, Method, header};
+use http::{Method, header};
 use starling_origin::{FetchErrorKind, redirects};
 
 use super::RequestContext;
@@ -16,7 +16,7 @@ impl RequestContext {
         let Self { shared, service, request, requester, .. } = self;
         let mut check =
             Forward { method: Method::HEAD, ..Forward::storable(shared, service, request, false) };
-        check.headers.insert(redirects::KEEP, HeaderValue::from_static(redirects::CHECK));
+        check.headers.set(redirects::KEEP, redirects::CHECK);
         let key = loop {
             let asked =
                 shared.ask_source(requester, service, check.request(None), shared.store.stamp(), false).await;
@@ -27,8 +27,8 @@ impl RequestContext {
                     {
                         break key;
                     }
-                    let may_redirect = service.settings.pool.follows_redirects()
-                        && !reply.headers.contains_key(redirects::FOLLOWED);
+                    let may_redirect =
+                        service.settings.pool.follows_redirects() && !reply.headers.has(redirects::FOLLOWED);
                     matches!(reply.status.as_u16(), 400..=405 | 501) || (reply.status == 200 && may_redirect)
                 }
                 Err(error) if error.kind == FetchErrorKind::Reset && check.method == Method::HEAD => true,
@@ -38,7 +38,7 @@ impl RequestContext {
                 return Ok(admitted);
             }
             check.method = Method::GET;
-            check.headers.insert(header::RANGE, HeaderValue::from_static(redirects::FIRST_BYTE));
+            check.headers.set(header::RANGE, redirects::FIRST_BYTE);
         };
         if let Some(mesh) = &shared.mesh {
             mesh.count_request(&key.key, shared.clock.now_ms());

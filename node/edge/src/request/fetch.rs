@@ -226,7 +226,7 @@ impl RequestContext {
     /// Whether this request's own fields may make its response unshareable.
     fn is_particular(&self) -> bool {
         let forward = self.forwarded();
-        [header::AUTHORIZATION, header::CACHE_CONTROL].iter().any(|name| forward.headers.contains_key(name))
+        [header::AUTHORIZATION, header::CACHE_CONTROL].iter().any(|name| forward.headers.has(name))
             || !forward.credentials(&self.service).is_empty()
     }
 
@@ -340,7 +340,7 @@ impl RequestContext {
             upstream.try_holder_of(former.key);
         }
         upstream.sent = self.sent();
-        if self.is_unshareable() {
+        if self.shared.mesh.is_some() && self.is_unshareable() {
             upstream.go_to_origin();
         }
         upstream

@@ -38,7 +38,7 @@ impl RequestContext {
                     End::Synthetic(answer) => {
                         let Delivery { status, fields, mut body, .. } = answer.into();
                         let body = stream::iter(body.take_full().map(Ok)).boxed();
-                        return Reply::of_node(&self.shared, status, fields.to_map(), body);
+                        return Reply::of_node(&self.shared, status, fields, body);
                     }
                 }
             }

@@ -111,7 +111,7 @@ fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward 
         method: Method::GET,
         path_and_query: auth.url.path_and_query().map_or("/", |target| target.as_str()).to_owned(),
         host: auth.url.authority().map(ToString::to_string).unwrap_or_default(),
-        headers: fields.to_map(),
+        headers: fields,
         upgrade: None,
         client: peer.ip(),
         is_for_bucket: false,
@@ -120,7 +120,7 @@ fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward 
 
 /// The error says why the server gave no decision.
 async fn ask(auth: &ForwardAuth, pool: &Pool, subrequest: Forward) -> Result<Checked, String> {
-    let mut response = pool.fetch(subrequest.request(None)).await.map_err(|error| error.to_string())?;
+    let mut response = pool.send(subrequest.request(None)).await.map_err(|error| error.to_string())?;
     let mut body = BytesMut::new();
     while let Some(chunk) = response.body.next().await {
         body.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
@@ -129,15 +129,15 @@ async fn ask(auth: &ForwardAuth, pool: &Pool, subrequest: Forward) -> Result<Che
         }
     }
     if response.status.is_success() {
-        let copied = response
-            .headers
+        let headers = response.headers.to_map();
+        let copied = headers
             .iter()
             .filter(|(name, _)| auth.copy_headers.contains(name) || *name == header::SET_COOKIE);
         return Ok(Ok(copied.collect()));
     }
-    fields::strip_hop_by_hop(&mut response.headers);
+    fields::remove_hop_by_hop(&mut response.headers);
     let answer = Synthetic::new(response.status, "forward-auth", "");
-    Ok(Err(Box::new(Synthetic { headers: response.headers, body: Some(body.freeze()), ..answer })))
+    Ok(Err(Box::new(Synthetic { headers: response.headers.to_map(), body: Some(body.freeze()), ..answer })))
 }
 
 fn unauthorised(auth: &BasicAuth) -> Box<Synthetic> {

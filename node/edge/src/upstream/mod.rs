@@ -465,7 +465,7 @@ impl Upstream {
         let received_ms = self.shared.clock.now_ms();
         let mut reply = Reply::of_peer(answer, name, kind.hop(), (sent_ms, received_ms))
             .map_err(UpstreamError::Invalid)?;
-        if recipe::is_derived(upstream_request.request) && !reply.headers.contains_key(DERIVED) {
+        if recipe::is_derived(upstream_request.request) && !reply.headers.has(DERIVED) {
             return Err(UpstreamError::Underived);
         }
         let is_bodiless = upstream_request.forward.method == http::Method::HEAD
@@ -476,7 +476,7 @@ impl Upstream {
             && !is_bodiless
             && upstream_request.purpose != Purpose::Blocks
             && !reply.is_resumable()
-            && reply.headers.contains_key(http::header::CONTENT_LENGTH)
+            && reply.headers.has(http::header::CONTENT_LENGTH)
         {
             mesh.counters.buffered.increment();
             let settings = &mesh.settings;

@@ -8,7 +8,7 @@ use futures_util::{
     stream::{self, BoxStream, StreamExt},
 };
 use starling_link::{AskError, Link, Peer};
-use starling_origin::{FetchError, Request, Response};
+use starling_origin::{FetchError, Request, Response, parsed};
 use starling_proto::{NodeId, members::View, wire};
 
 use crate::Service;
@@ -49,13 +49,23 @@ pub trait Peers: Send + Sync + 'static {
     }
 
     /// Asks the origins of a service, by whichever path works. Only a cacheable request may take two paths at once.
+    fn send_to_origin<'a>(
+        &'a self,
+        service: &'a Service,
+        request: Box<parsed::Request>,
+        _is_cacheable: bool,
+    ) -> BoxFuture<'a, Result<parsed::Response, FetchError>> {
+        service.pool.send(request)
+    }
+
+    /// The same with maps. The edge does not call it.
     fn ask_origin<'a>(
         &'a self,
         service: &'a Service,
         request: Request,
-        _is_cacheable: bool,
+        is_cacheable: bool,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
-        service.pool.fetch(request).boxed()
+        self.send_to_origin(service, request.into(), is_cacheable).map(|sent| sent.map(Into::into)).boxed()
     }
 
     /// The peer's usual time to accept a request; `None` before the first one.

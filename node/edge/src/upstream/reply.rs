@@ -4,19 +4,21 @@ use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use parking_lot::Mutex;
 use starling_base::clock::Clock;
 use starling_bucket::{ByteStream, SiteResponse};
 use starling_link::AskError;
-use starling_origin::{Response, ResponseBody, Tunnel};
+use starling_origin::{ResponseBody, Tunnel, parsed::Response};
 use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
-    UnixMs,
+    FieldList, UnixMs,
     cache::{
-        StoredHead, credentials, freshness, personal,
+        StoredHead, credentials, freshness,
+        packed::Lines,
+        personal,
         range::ContentRange,
-        storing::{Fetched, strong_etag},
+        storing::{Fetched, is_strong},
     },
     purge::Stamp,
     ring::Hop,
@@ -35,7 +37,7 @@ pub struct Reply {
     /// Never 1xx but for a 101 of the origin that was asked for.
     pub status: StatusCode,
     /// As the origin sent them.
-    pub headers: HeaderMap,
+    pub headers: FieldList,
     pub body: ReplyBody,
     /// The origin's URL or the peer's name.
     pub source: Arc<str>,
@@ -150,6 +152,7 @@ impl Reply {
     /// A bucket response counts as an origin response.
     pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
         let SiteResponse { status, headers, body } = response;
+        let headers = FieldList::from(&headers);
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
         let (fed_by, given) = (Hop::Origin, ReplySource::Origin(0));
         Self {
@@ -169,7 +172,7 @@ impl Reply {
     }
 
     /// A response of this node for one request.
-    pub fn of_node(node: &crate::Shared, status: StatusCode, headers: HeaderMap, body: Stream) -> Self {
+    pub fn of_node(node: &crate::Shared, status: StatusCode, headers: FieldList, body: Stream) -> Self {
         let now = node.clock.now_ms();
         Self {
             status,
@@ -191,7 +194,7 @@ impl Reply {
     pub fn of_object(node: &crate::Shared, object: &Object, body: Stream) -> Self {
         let (head, stamp) = (&object.head, Arc::clone(&object.stamp));
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
-        let mut headers = head.headers.to_map();
+        let mut headers = FieldList::from_iter(head.headers.iter());
         // Older releases stored cookies.
         headers.remove(header::SET_COOKIE);
         let given = ReplySource::ThisNode(Some(head.initial_age_ms));
@@ -207,7 +210,7 @@ impl Reply {
     }
 
     /// The reply as the answer to a GET.
-    pub fn fetched_by<'a>(&'a self, forward: &'a Forward) -> Fetched<'a> {
+    pub fn fetched_by<'a>(&'a self, forward: &'a Forward) -> Fetched<'a, FieldList> {
         Fetched {
             method: &Method::GET,
             request_headers: &forward.headers,
@@ -242,7 +245,7 @@ impl Reply {
     ) -> Result<Self, HeadError> {
         let PeerAnswer { head, body } = answer;
         let head = head.into_parts()?;
-        let (status, mut headers) = (head.status, head.headers);
+        let (status, mut headers) = (head.status, FieldList::from(&head.headers));
         let (mut stamp, mut response_ms, mut delay_ms, mut shared) = (Stamp::default(), received_ms, 0, None);
         if let Some(provenance) = head.stored {
             delay_ms = provenance.response_delay_ms;
@@ -296,7 +299,7 @@ impl Reply {
     pub fn is_multipart(&self) -> bool {
         self.status == StatusCode::PARTIAL_CONTENT
             && self.asked == Asked::AsSent
-            && !self.headers.contains_key(header::CONTENT_RANGE)
+            && !self.headers.has(header::CONTENT_RANGE)
     }
 
     /// Whether it is a 206 that claims to hold the whole body.
@@ -314,7 +317,7 @@ impl Reply {
     pub fn make_whole(&mut self) {
         (self.status, self.was_partial) = (StatusCode::OK, true);
         self.headers.remove(header::CONTENT_RANGE);
-        self.headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        self.headers.set(header::ACCEPT_RANGES, "bytes");
     }
 
     /// Whether a peer ends the body at a shard's boundary, although the head announces more.
@@ -373,8 +376,8 @@ impl Reply {
     /// Whether another node can supply the rest of the body: it is shareable, with a known length and a strong
     /// validator.
     pub fn is_resumable(&self) -> bool {
-        let has_length = self.headers.contains_key(header::CONTENT_LENGTH);
-        !self.is_private() && has_length && strong_etag(&self.headers).is_some()
+        let has_length = self.headers.has(header::CONTENT_LENGTH);
+        !self.is_private() && has_length && self.headers.sole(&header::ETAG).is_some_and(is_strong)
     }
 }
 
@@ -411,6 +414,11 @@ impl ReplyBody {
                 )
             }
         }
+    }
+
+    /// Takes the body if it came with its head.
+    pub fn take_whole(&mut self) -> Option<Bytes> {
+        if let Self::Origin(body) = self { body.take_whole() } else { None }
     }
 
     /// Available once the body has ended. Peers send no trailers.

@@ -16,11 +16,9 @@ pub struct Sent {
 
 impl Sent {
     pub fn of(forward: &Forward) -> Self {
-        let conditions = forward.headers.iter().filter(|(name, _)| CONDITIONS.contains(&name.as_str()));
-        Self {
-            is_head: forward.method == Method::HEAD,
-            conditions: conditions.map(|(name, value)| (name.clone(), value.clone())).collect(),
-        }
+        let lines =
+            CONDITIONS.iter().flat_map(|name| forward.headers.all(name).map(move |value| (name, value)));
+        Self { is_head: forward.method == Method::HEAD, conditions: FieldList::from_iter(lines).to_map() }
     }
 
     /// Replaces what a client may have put into the field.

@@ -37,6 +37,9 @@ pub(super) const DISCARD_BYTES_MAX: u64 = 64 << 10;
 /// Bodies up to here are copied behind their heads: the kernel takes one piece quicker than two.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
+/// Chunks that are ready share a write, also with the last chunk, up to this length.
+const GATHERED_BYTES_MAX: usize = 32 << 10;
+
 /// The request properties that affect the response.
 pub(super) struct RequestInfo {
     pub(super) is_head: bool,
@@ -97,7 +100,12 @@ impl<T: Transport> Responder<'_, T> {
             return self.whole(whole, body).await;
         }
         while let Some(piece) = self.next(body).await? {
-            let piece = piece.map_err(|_| Abort::Source)?;
+            let Ok(piece) = piece else {
+                if framing == Framing::Chunked {
+                    self.send(Bytes::new(), b"").await?;
+                }
+                return Err(Abort::Source);
+            };
             let length = piece.len();
             if length == 0 {
                 continue;
@@ -107,7 +115,12 @@ impl<T: Transport> Responder<'_, T> {
             }
             if framing == Framing::Chunked {
                 write::chunk_size(&mut self.wire.output, length);
-                self.send(piece, b"\r\n").await?;
+                if self.wire.output.len() + length <= GATHERED_BYTES_MAX {
+                    self.wire.output.extend_from_slice(&piece);
+                    self.wire.output.extend_from_slice(b"\r\n");
+                } else {
+                    self.send(piece, b"\r\n").await?;
+                }
             } else {
                 self.send(piece, b"").await?;
             }

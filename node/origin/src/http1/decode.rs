@@ -2,16 +2,15 @@
 
 use std::mem::MaybeUninit;
 
-use bytes::{Buf, Bytes, BytesMut};
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version,
-    header::{CONTENT_LENGTH, TRANSFER_ENCODING},
-};
+use bytes::{Buf, Bytes};
+use http::{StatusCode, Version};
 use http_body::Frame;
 use httparse::{Header, ParserConfig, Status};
+use starling_proto::{FieldList, field_list::is_value};
 
 use crate::{
     BadResponse,
+    exchange::Head,
     framing::{FIELDS_MAX, Framing},
 };
 
@@ -28,9 +27,9 @@ impl HeadDecoder {
     /// Takes a head from the input, once it is complete.
     pub(super) fn decode(
         &mut self,
-        input: &mut BytesMut,
+        input: &mut Bytes,
         bytes_max: usize,
-    ) -> Result<Option<Response<()>>, BadResponse> {
+    ) -> Result<Option<Head>, BadResponse> {
         // A head that trickles in is parsed again only when a line ends.
         let seen = std::mem::replace(&mut self.seen, input.len());
         if input.is_empty() || (seen > 0 && !input[seen..].contains(&b'\n')) {
@@ -52,11 +51,14 @@ impl HeadDecoder {
             Status::Complete(length) => length,
             Status::Partial => return incomplete(input, bytes_max),
         };
-        let mut head = Response::new(());
-        *head.status_mut() =
-            parsed.code.and_then(|code| StatusCode::from_u16(code).ok()).ok_or(BadResponse::Malformed)?;
-        *head.version_mut() = if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 };
-        *head.headers_mut() = to_map(&input[..length], parsed.headers)?;
+        let head = Head {
+            status: parsed
+                .code
+                .and_then(|code| StatusCode::from_u16(code).ok())
+                .ok_or(BadResponse::Malformed)?,
+            version: if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 },
+            headers: to_list(&input[..length], parsed.headers)?,
+        };
         input.advance(length);
         self.seen = 0;
         Ok(Some(head))
@@ -98,12 +100,17 @@ impl BodyDecoder {
         self.state == State::Length(0)
     }
 
+    /// Whether exactly so many bytes complete the body.
+    pub(super) fn ends_after(&self, bytes: usize) -> bool {
+        self.state == State::Length(bytes as u64)
+    }
+
     pub(super) fn ends_with_close(&self) -> bool {
         self.state == State::UntilClose
     }
 
     /// Takes the next bytes or the trailers from the input. Returns `None` if it needs more, or if the body is over.
-    pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Frame<Bytes>>, BadResponse> {
+    pub(super) fn decode(&mut self, input: &mut Bytes) -> Result<Option<Frame<Bytes>>, BadResponse> {
         while !input.is_empty() && !self.is_over() {
             match &mut self.state {
                 State::Chunk(0) if input[..] == *b"\r" => break,
@@ -115,9 +122,9 @@ impl BodyDecoder {
                 State::Length(left) | State::Chunk(left) => {
                     let data = input.split_to((*left).min(input.len() as u64) as usize);
                     *left -= data.len() as u64;
-                    return Ok(Some(Frame::data(data.freeze())));
+                    return Ok(Some(Frame::data(data)));
                 }
-                State::UntilClose => return Ok(Some(Frame::data(input.split().freeze()))),
+                State::UntilClose => return Ok(Some(Frame::data(std::mem::take(input)))),
                 State::ChunkSize => match chunk_size(input)? {
                     Some(size) => self.state = if size == 0 { State::Trailers } else { State::Chunk(size) },
                     None => break,
@@ -132,14 +139,14 @@ impl BodyDecoder {
         Ok(None)
     }
 
-    fn trailers(&mut self, input: &mut BytesMut) -> Result<Option<Frame<Bytes>>, BadResponse> {
+    fn trailers(&mut self, input: &mut Bytes) -> Result<Option<Frame<Bytes>>, BadResponse> {
         let mut lines = vec![httparse::EMPTY_HEADER; FIELDS_MAX];
         let Status::Complete((length, lines)) =
             httparse::parse_headers(input, &mut lines).map_err(refusal)?
         else {
             return incomplete(input, self.trailer_bytes_max);
         };
-        let trailers = to_map(&input[..length], lines)?;
+        let trailers = to_list(&input[..length], lines)?.to_map();
         input.advance(length);
         self.state = State::Length(0);
         Ok(Some(Frame::trailers(trailers)))
@@ -148,7 +155,7 @@ impl BodyDecoder {
 
 /// Takes the line before a chunk, once it is complete. `httparse` alone would accept a line without digits, and a bare
 /// LF within it.
-fn chunk_size(input: &mut BytesMut) -> Result<Option<u64>, BadResponse> {
+fn chunk_size(input: &mut Bytes) -> Result<Option<u64>, BadResponse> {
     let Some(end) = input.iter().take(SIZE_LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
         let may_follow = input.len() < SIZE_LINE_BYTES_MAX && input[0].is_ascii_hexdigit();
         return if may_follow { Ok(None) } else { Err(BadResponse::Malformed) };
@@ -162,29 +169,31 @@ fn chunk_size(input: &mut BytesMut) -> Result<Option<u64>, BadResponse> {
     }
 }
 
-/// Makes a map of the `lines` of `text`, whose values share one allocation.
-fn to_map(text: &[u8], lines: &[Header<'_>]) -> Result<HeaderMap, BadResponse> {
-    let (shared, mut headers) = (Bytes::copy_from_slice(text), HeaderMap::with_capacity(lines.len()));
+/// Lists the `lines` of `text`, with room for the fields that a node adds.
+fn to_list(text: &[u8], lines: &[Header<'_>]) -> Result<FieldList, BadResponse> {
+    let mut headers = FieldList::with_capacity(lines.len() + 8, text.len() + 384);
     for Header { name, value } in lines {
-        let value = match value.first().and_then(|first| text.element_offset(first)) {
-            Some(start) if !value.contains(&b'\n') => shared.slice(start..start + value.len()),
-            // RFC 9112 section 5.2: a fold becomes a space.
-            _ => value
-                .split(|byte| *byte == b'\n')
-                .map(<[u8]>::trim_ascii)
-                .collect::<Vec<_>>()
-                .join(&b' ')
-                .into(),
-        };
         let after_name = || text.get(text.element_offset(name.as_bytes().first()?)? + name.len());
-        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| BadResponse::Malformed)?;
+        let is = |known| name.eq_ignore_ascii_case(known);
         // A server before this node may have framed the message without such a field.
-        if (name == TRANSFER_ENCODING || name == CONTENT_LENGTH) && after_name() != Some(&b':') {
+        if after_name() != Some(&b':') && (is("transfer-encoding") || is("content-length")) {
             return Err(BadResponse::Malformed);
         }
-        headers.append(name, HeaderValue::from_maybe_shared(value).map_err(|_| BadResponse::Malformed)?);
+        let added = if is_value(value) {
+            headers.add_any_case(name.as_bytes(), value)
+        } else {
+            headers.add_any_case(name.as_bytes(), &unfolded(value)?)
+        };
+        added.map_err(|_| BadResponse::Malformed)?;
     }
     Ok(headers)
+}
+
+/// RFC 9112 section 5.2: a fold becomes a space.
+#[cold]
+fn unfolded(value: &[u8]) -> Result<Vec<u8>, BadResponse> {
+    let parts: Vec<_> = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+    Some(parts.join(&b' ')).filter(|value| is_value(value)).ok_or(BadResponse::Malformed)
 }
 
 fn incomplete<T>(input: &[u8], bytes_max: usize) -> Result<Option<T>, BadResponse> {
@@ -202,19 +211,18 @@ mod tests {
     use super::*;
 
     /// The fields, the body and the rest of the input.
-    type Read = (HeaderMap, Vec<u8>, Vec<u8>);
+    type Read = (http::HeaderMap, Vec<u8>, Vec<u8>);
 
     /// Reads a chunked response that arrives in pieces of `step` bytes.
     fn read(text: &[u8], step: usize) -> Result<Option<Read>, BadResponse> {
-        let (mut heads, mut body, mut input) =
-            (HeadDecoder::default(), BodyDecoder::new(200), BytesMut::new());
+        let (mut heads, mut body, mut input) = (HeadDecoder::default(), BodyDecoder::new(200), Bytes::new());
         let (mut fields, mut data, mut pieces) = (None, Vec::new(), text.chunks(step));
         body.frame(Framing::Marked);
         while !body.is_over() {
             let Some(piece) = pieces.next() else { return Ok(None) };
-            input.extend_from_slice(piece);
+            input = [&input, piece].concat().into();
             if fields.is_none() {
-                fields = heads.decode(&mut input, 200)?.map(|head| head.into_parts().0.headers);
+                fields = heads.decode(&mut input, 200)?.map(|head| head.headers.to_map());
             }
             while let Some(fields) = &mut fields
                 && let Some(frame) = body.decode(&mut input)?

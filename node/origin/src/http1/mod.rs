@@ -3,44 +3,41 @@
 //! It has no task. Whoever waits for the response also sends the request, so a request costs no task switch.
 
 mod decode;
+mod input;
 mod upload;
 
 use std::{
     future::poll_fn,
     io::{self, Cursor},
-    pin::Pin,
     task::{Context, Poll, Waker, ready},
 };
 
-use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header::CONNECTION};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, StatusCode, Version};
 use http_body::Frame;
+use starling_base::timer::Timer;
 use starling_proto::cache::fields;
 use tokio::{io::AsyncReadExt, time::Instant};
-use tokio_util::io::poll_read_buf;
 
 pub(super) use self::decode::BodyDecoder;
-use self::{decode::HeadDecoder, upload::Upload};
+use self::{decode::HeadDecoder, input::Input, upload::Upload};
 use super::{
     BoxError, Tunnel,
     connections::{Name, NewConnection},
     error::FetchErrorKind,
-    exchange::{ExchangeError, SendState},
+    exchange::{ExchangeError, Head, SendState},
     request::TrackedBody,
     stream::Stream,
     target::Outgoing,
 };
 
-/// The size of a read, which determines the memory for each streaming body.
-const READ_BYTES: usize = 16 << 10;
-
-type Failure = (FetchErrorKind, BoxError);
+pub(super) type Failure = (FetchErrorKind, BoxError);
 
 /// Dropping this closes the connection.
 pub(super) struct Http1 {
     io: Stream,
-    /// Read but not yet decoded.
-    input: BytesMut,
+    input: Input,
+    pub(super) timer: Timer,
     upload: Upload,
     head_bytes_max: usize,
     /// Whether the last response allows another request.
@@ -53,10 +50,11 @@ pub(super) struct Http1 {
 
 impl Http1 {
     pub(super) fn new(NewConnection { io, name, made, head_bytes_max }: NewConnection) -> Box<Self> {
-        let (input, upload) = Default::default();
+        let (input, timer, upload) = Default::default();
         Box::new(Self {
             io,
             input,
+            timer,
             upload,
             head_bytes_max,
             is_persistent: false,
@@ -77,18 +75,18 @@ impl Http1 {
         outgoing: &Outgoing,
         body: TrackedBody,
         mut inform: impl FnMut(StatusCode, HeaderMap),
-    ) -> Result<Response<BodyDecoder>, ExchangeError> {
+    ) -> Result<(Head, BodyDecoder), ExchangeError> {
         self.upload.begin(outgoing, body);
         let (mut decoder, mut has_read) = (HeadDecoder::default(), false);
         let head = poll_fn(|cx| {
             self.upload.advance(cx, &mut self.io).map_err(|error| (FetchErrorKind::RequestBody, error))?;
             loop {
-                match decoder.decode(&mut self.input, self.head_bytes_max).map_err(malformed)? {
+                match decoder.decode(&mut self.input.bytes, self.head_bytes_max).map_err(malformed)? {
                     Some(head)
-                        if head.status().is_informational()
-                            && head.status() != StatusCode::SWITCHING_PROTOCOLS =>
+                        if head.status.is_informational()
+                            && head.status != StatusCode::SWITCHING_PROTOCOLS =>
                     {
-                        inform(head.status(), head.into_parts().0.headers);
+                        inform(head.status, head.headers.to_map());
                     }
                     Some(head) => return Poll::Ready(Ok(head)),
                     None if ready!(self.poll_read(cx)).map_err(reset)? > 0 => has_read = true,
@@ -99,7 +97,7 @@ impl Http1 {
         let (kind, source): Failure = match head.await {
             Ok(head) => {
                 self.is_persistent = is_persistent(&head);
-                return Ok(head.map(|()| BodyDecoder::new(self.head_bytes_max)));
+                return Ok((head, BodyDecoder::new(self.head_bytes_max)));
             }
             Err(failure) => failure,
         };
@@ -119,7 +117,7 @@ impl Http1 {
     ) -> Poll<Result<Option<Frame<Bytes>>, Failure>> {
         self.upload.advance(cx, &mut self.io).map_err(|error| (FetchErrorKind::RequestBody, error))?;
         loop {
-            let frame = body.decode(&mut self.input).map_err(malformed)?;
+            let frame = body.decode(&mut self.input.bytes).map_err(malformed)?;
             if frame.is_some() || body.is_over() {
                 return Poll::Ready(Ok(frame));
             }
@@ -134,17 +132,24 @@ impl Http1 {
         }
     }
 
+    /// The rest of a body of known length, if all of it has been read.
+    pub(super) fn take_whole(&mut self, body: &BodyDecoder) -> Option<Bytes> {
+        body.ends_after(self.input.bytes.len()).then(|| std::mem::take(&mut self.input.bytes))
+    }
+
     /// The connection after a 101.
     pub(super) fn into_tunnel(self, protocol: HeaderValue) -> Tunnel {
         let (reader, writer) = tokio::io::split(self.io);
-        Tunnel::over(protocol, tokio::io::join(Cursor::new(self.input).chain(reader), writer))
+        Tunnel::over(protocol, tokio::io::join(Cursor::new(self.input.bytes).chain(reader), writer))
     }
 
     /// Marks the connection idle after a whole response; `None` if it is not reusable. After an early response, request
     /// bytes may still be unsent. Bytes after a response would become part of the next.
     pub(super) fn rest(mut self: Box<Self>, until: Instant, now: Instant) -> Option<Box<Self>> {
         self.idles_until = Some(until);
-        (self.is_persistent && self.upload.end() && self.input.is_empty() && now < until).then_some(self)
+        // Even an empty rest holds its buffer.
+        let rest = std::mem::take(&mut self.input.bytes);
+        (self.is_persistent && self.upload.end() && rest.is_empty() && now < until).then_some(self)
     }
 
     /// Marks a new connection idle. It counts as reused from then on, since the origin may close it at any time.
@@ -159,21 +164,17 @@ impl Http1 {
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
-            self.input.reserve(READ_BYTES);
-        }
-        poll_read_buf(Pin::new(&mut self.io), cx, &mut self.input)
+        self.input.poll_read(cx, &mut self.io)
     }
 }
 
 /// RFC 9112 section 9.3.
-fn is_persistent(head: &Response<()>) -> bool {
+fn is_persistent(head: &Head) -> bool {
     let has = |wanted: &[u8]| {
-        let mut options =
-            head.headers().get_all(CONNECTION).iter().flat_map(|line| fields::list(line.as_bytes()));
+        let mut options = head.headers.all("connection").flat_map(fields::list);
         options.any(|option| option.eq_ignore_ascii_case(wanted))
     };
-    !has(b"close") && (head.version() == Version::HTTP_11 || has(b"keep-alive"))
+    !has(b"close") && (head.version == Version::HTTP_11 || has(b"keep-alive"))
 }
 
 fn malformed(bad: super::BadResponse) -> Failure {

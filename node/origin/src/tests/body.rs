@@ -2,7 +2,7 @@
 
 use super::{
     super::error::{BadResponse, FetchErrorKind},
-    script::{Action, Scripted, get, last, pool_of, request, send_raw, text},
+    script::{Action, Scripted, get, last, ok, pool_of, request, send_raw, text},
 };
 use http::Method;
 use std::time::Duration;
@@ -111,4 +111,15 @@ async fn a_body_left_in_the_middle_frees_the_place_and_the_connection() {
     drop(response);
     assert_eq!((pool.health()[0].in_flight, pool.health()[0].idle_connections), (0, 0));
     origin.ended.recv().await.expect("the connection is closed");
+}
+
+#[tokio::test]
+async fn a_body_that_came_with_its_head_frees_the_connection_before_it_is_read() {
+    let origin = Scripted::start(vec![ok("one"), ok("two")]).await;
+    let pool = pool_of(&[&origin.url], |_| ());
+    let mut first = pool.fetch(get("/")).await.expect("answered").body;
+    assert_eq!((pool.health()[0].in_flight, pool.health()[0].idle_connections), (0, 1));
+    assert_eq!(text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole"), "two");
+    assert_eq!(first.take_whole().expect("whole"), "one");
+    assert!(first.next().await.is_none());
 }

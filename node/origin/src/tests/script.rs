@@ -1,11 +1,10 @@
 //! Scripted test origins.
 
 use super::super::{
-    BoxError, RequestBody,
+    BoxError, Request, RequestBody, Response,
     error::FetchError,
     pool::Pool,
-    request::{Request, empty},
-    response::Response,
+    request::empty,
     settings::{OriginSettings, PoolSettings},
 };
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Request encoding and retries.
 
 use super::{
-    super::{error::FetchErrorKind, request::Request},
+    super::{Request, error::FetchErrorKind},
     script::{Action, Scripted, get, last, ok, pool_of, post, request, send_raw, text},
     secure::{Secure, http2},
 };
@@ -184,4 +184,14 @@ async fn an_origin_may_have_a_path_that_nobody_sees() {
     let response = pool.fetch(get("/a?b")).await.expect("answered");
     assert_eq!(response.headers["location"], "/a/");
     assert!(origin.heads.recv().await.expect("asked").starts_with("GET /bucket/a?b HTTP/1.1\r\n"));
+}
+
+#[tokio::test]
+async fn a_value_with_a_line_end_adds_no_field() {
+    let mut origin = Scripted::start(vec![ok("hi")]).await;
+    let mut asked: Box<crate::parsed::Request> = get("/").into();
+    asked.headers.extend([("a", "1\r\nb: 2"), ("via", "1.1 n")]);
+    pool_of(&[&origin.url], |_| ()).send(asked).await.expect("answered");
+    let head = origin.heads.recv().await.expect("asked");
+    assert_eq!(head, "GET / HTTP/1.1\r\nhost: client.example\r\nvia: 1.1 n\r\n\r\n");
 }

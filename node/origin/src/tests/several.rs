@@ -1,7 +1,7 @@
 //! Several origins, and the protections of one.
 
 use super::{
-    super::{BoxError, error::FetchErrorKind, request::Request, settings::HealthSettings},
+    super::{BoxError, Request, error::FetchErrorKind, settings::HealthSettings},
     script::{Action, Scripted, get, last, ok, pool_of, post, text},
 };
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Origins behind TLS, and HTTP/2.
 
 use super::{
-    super::{error::FetchErrorKind, request::Request, settings::Sni},
+    super::{Request, error::FetchErrorKind, settings::Sni},
     script::{get, pool_of, post, text},
     secure::{Secure, Shown, http1, http2, name},
 };

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use http::{HeaderMap, HeaderName};
+use http::HeaderName;
 use starling_base::per_core::PerCore;
 use starling_origin::{Pool, PoolError, PoolSettings};
 use starling_proto::FieldList;
@@ -314,7 +314,7 @@ impl Service {
         protection: &Protection,
         request: &RoutedRequest,
         status: u16,
-        headers: &HeaderMap,
+        headers: &FieldList,
     ) -> bool {
         self.forbids_sharing(request, status, headers)
             || self.is_unstored(protection, request, status, headers)
@@ -327,15 +327,15 @@ impl Service {
         protection: &Protection,
         request: &RoutedRequest,
         status: u16,
-        headers: &HeaderMap,
+        headers: &FieldList,
     ) -> bool {
         if self.rules.unstored.is_empty() {
             return false;
         }
-        let (scene, fields) = (Scene::new(self, protection, None), FieldList::from(headers));
+        let scene = Scene::new(self, protection, None);
         let outer = request.notes.urls.iter().filter_map(|url| Some(&url[url.find('/')?..]));
         outer.chain(request.notes.target.as_deref()).chain([&*request.target]).map(Paths::of).any(|paths| {
-            let facts = Facts { response: Some((status, &fields)), ..paths.facts(request, &scene) };
+            let facts = Facts { response: Some((status, headers)), ..paths.facts(request, &scene) };
             self.rules.unstored.iter().any(|when| paths.matches(when, &facts) != 0)
         })
     }

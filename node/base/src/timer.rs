@@ -14,31 +14,40 @@ use tokio::time::{Instant, Sleep};
 
 /// A deadline that is cheap to move.
 #[derive(Default)]
-pub(crate) struct Timer {
+pub struct Timer {
     sleep: Option<Pin<Box<Sleep>>>,
     deadline: Option<Instant>,
 }
 
 impl Timer {
     /// Expires `after` from now.
-    pub(crate) fn set(&mut self, after: Duration) {
-        self.deadline = Some(Instant::now() + after);
+    #[inline]
+    pub fn set(&mut self, after: Duration) {
+        self.deadline = Instant::now().checked_add(after);
+    }
+
+    #[inline]
+    pub fn set_at(&mut self, deadline: Instant) {
+        self.deadline = Some(deadline);
     }
 
     /// Expires `after` from now unless a deadline is set already.
-    pub(crate) fn set_if_clear(&mut self, after: Duration) {
+    #[inline]
+    pub fn set_if_clear(&mut self, after: Duration) {
         if self.deadline.is_none() {
             self.set(after);
         }
     }
 
     /// Never expires.
-    pub(crate) fn clear(&mut self) {
+    #[inline]
+    pub fn clear(&mut self) {
         self.deadline = None;
     }
 
     /// Ready when the deadline has passed; then it is clear. Pending for ever when none is set.
-    pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    #[inline]
+    pub fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(deadline) = self.deadline else { return Poll::Pending };
         let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
         if sleep.deadline() > deadline {
