@@ -10,7 +10,7 @@
 //! A variant whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, hash_map::Entry},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{
         Arc,
@@ -228,16 +228,15 @@ impl InFlightFetches {
 
     /// Ends a fetch. Its object must already be in the store, so that a request finds either the fetch or the object.
     pub fn complete(&self, key: Key, inflight: &Arc<InFlightFetch>, outcome: FetchOutcome) {
-        {
-            let mut fetches = self.fetches.of(&key).lock();
-            if let Some(at_key) = fetches.get_mut(&key) {
-                at_key.retain(|other| !Arc::ptr_eq(other, inflight));
-                if at_key.is_empty() {
-                    fetches.remove(&key);
-                }
+        if let Entry::Occupied(mut at_key) = self.fetches.of(&key).lock().entry(key) {
+            at_key.get_mut().retain(|other| !Arc::ptr_eq(other, inflight));
+            if at_key.get().is_empty() {
+                at_key.remove();
             }
         }
-        inflight.outcome.send_replace(outcome);
+        if inflight.want.is_some() {
+            inflight.outcome.send_replace(outcome);
+        }
     }
 
     /// Marks the in-flight fetches of `key` as outdated.

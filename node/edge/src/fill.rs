@@ -131,9 +131,9 @@ impl Fill {
     }
 
     /// Runs the fill for one request, without collapsing.
-    pub async fn alone(self) -> FillResult {
+    pub async fn alone(&self) -> FillResult {
         let inflight = self.shared.fills.alone(self.key.key);
-        let guard = FetchGuard::of(&self, &inflight);
+        let guard = FetchGuard::of(self, &inflight);
         let filled = self.run(&inflight).await;
         drop(guard);
         if let FillResult::Uncacheable(reply, reason) = &filled {

@@ -211,12 +211,12 @@ impl<'a> Cache<'a> {
         head.remove("content-length");
         let fetched = Fetched {
             method: &Method::GET,
-            request_headers: &self.request.fields.to_map(),
+            request_headers: &self.request.fields,
             path: &self.request.target,
             request_ms: self.now_ms(),
             response_ms: self.now_ms(),
             status,
-            headers: &head.to_map(),
+            headers: &head,
             initial_age_ms: Some(
                 head.get("age").and_then(fields::delta_seconds).unwrap_or(0).saturating_mul(1_000),
             ),

@@ -10,15 +10,16 @@ use std::{
 
 use starling_proto::Key;
 
-/// A stripe remembers this many absent keys, which covers the misses in flight on a busy node.
+/// A stripe remembers this many absent keys in each set, which covers the misses in flight and the URLs that are never stored.
 const ABSENT_MAX: usize = 16;
+const SETS: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Stripe {
     /// The running lookups, each with a flag that a change of its key sets.
     running: Vec<(Key, Weak<AtomicBool>)>,
     /// The latest keys that had no record. A miss looks for its key several times, and reads the index once.
-    absent: VecDeque<Key>,
+    absent: [VecDeque<Key>; SETS],
 }
 
 impl Stripe {
@@ -34,23 +35,28 @@ impl Stripe {
     }
 
     pub fn is_absent(&self, key: &Key) -> bool {
-        self.absent.contains(key)
+        self.absent[set_of(key)].contains(key)
     }
 
     pub fn set_absent(&mut self, key: Key) {
-        self.absent.truncate(ABSENT_MAX - 1);
-        self.absent.push_front(key);
+        let set = &mut self.absent[set_of(&key)];
+        set.truncate(ABSENT_MAX - 1);
+        set.push_front(key);
     }
 
     pub fn all_changed(&mut self) {
-        self.absent.clear();
+        self.absent.iter_mut().for_each(VecDeque::clear);
         self.running.iter().filter_map(|(_, flag)| flag.upgrade()).for_each(|flag| flag.store(true, Relaxed));
     }
 
     pub fn changed(&mut self, key: &Key) {
-        self.absent.retain(|absent| absent != key);
+        self.absent[set_of(key)].retain(|absent| absent != key);
         let flags =
             self.running.iter().filter(|(watched, _)| watched == key).filter_map(|(_, flag)| flag.upgrade());
         flags.for_each(|flag| flag.store(true, Relaxed));
     }
+}
+
+fn set_of(key: &Key) -> usize {
+    usize::from(key.as_bytes()[15]) % SETS
 }

@@ -271,8 +271,8 @@ impl RequestContext {
         let Some(part) = self.part_to_fetch(stored.as_ref()) else {
             return Step::Pass(FetchReason::Partial.as_fwd(), None);
         };
-        let upstream = self.upstream(self.offset_of(&part));
-        let outcome = match self.fill(stored, part, upstream).alone().await {
+        let offset = self.offset_of(&part);
+        let outcome = match self.fill(stored, part, self.upstream(offset)).alone().await {
             FillResult::Uncacheable(reply, no_store) => {
                 return self.not_stored(reply, reason, no_store);
             }
