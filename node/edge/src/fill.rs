@@ -231,7 +231,7 @@ impl Fill {
                     source: None,
                 })));
             };
-            if let Some(outcome) = self.validated(old, &reply, inflight).await {
+            if let Some(outcome) = Box::pin(self.validated(old, &reply, inflight)).await {
                 let fields = outcome.object().map(|object| personal::fields_of(&object.head, &reply.headers));
                 return FillResult::Shared(outcome, fields.unwrap_or_default());
             }
@@ -334,7 +334,10 @@ impl Fill {
             Ok((head, part, total)) => {
                 let fields = personal::fields_of(&head, &reply.headers);
                 reply.verify_digest();
-                FillResult::Shared(self.store(head, part, total, reply, upstream, inflight).await, fields)
+                FillResult::Shared(
+                    Box::pin(self.store(head, part, total, reply, upstream, inflight)).await,
+                    fields,
+                )
             }
             Err(reason) => {
                 let now = self.shared.clock.now_ms();
@@ -342,7 +345,7 @@ impl Fill {
                     !reason.is_of_request() && !old.head.is_fresh(now) && replaces(reply.status)
                 });
                 if let Some(object) = outlived {
-                    self.shared.store.remove(object).await;
+                    Box::pin(self.shared.store.remove(object)).await;
                 }
                 FillResult::Uncacheable(Box::new(reply), reason)
             }

@@ -122,8 +122,6 @@ impl Outgoing {
                 b"host" | b"content-length" | b"transfer-encoding" | b"connection" | b"upgrade" | b"expect"
             )
         });
-        // Whoever wrote a value, it must not end its line.
-        headers.remove_invalid_values();
         Ok(Self {
             method: request.method.clone(),
             target,
@@ -158,7 +156,7 @@ impl Outgoing {
         let line =
             [self.method.as_str(), " ", self.target.as_str(), " HTTP/1.1\r\nhost: ", &self.authority, "\r\n"];
         line.iter().for_each(|part| output.extend_from_slice(part.as_bytes()));
-        self.headers.write_http1(output);
+        write_valid(&self.headers, output);
         let mut field = |name: &str, value: &[u8]| {
             [name.as_bytes(), b": ", value, b"\r\n"].iter().for_each(|part| output.extend_from_slice(part));
         };
@@ -204,6 +202,21 @@ impl Outgoing {
     /// Methods that define a meaning for content say so even when there is none (RFC 9110 section 8.6).
     fn expects_body(&self) -> bool {
         matches!(self.method, Method::POST | Method::PUT | Method::PATCH)
+    }
+}
+
+/// Writes the lines whose values are valid. Counting the control characters of all is much quicker than checking each.
+fn write_valid(fields: &FieldList, output: &mut BytesMut) {
+    let start = output.len();
+    fields.write_http1(output);
+    let count =
+        |part: &[u8]| part.iter().fold(0_u8, |sum, byte| sum.wrapping_add(byte.is_ascii_control().into()));
+    let controls: usize = output[start..].chunks(224).map(|part| usize::from(count(part))).sum();
+    if controls != 2 * fields.len() {
+        output.truncate(start);
+        let mut valid = fields.clone();
+        valid.remove_invalid_values();
+        valid.write_http1(output);
     }
 }
 

@@ -399,7 +399,7 @@ async fn run_state_machine(
 ) -> Delivery {
     loop {
         step = match ctx.run(step, &mut body).await {
-            End::Object(object, result) => match respond::object(ctx, &object, result).await {
+            End::Object(object, result) => match Box::pin(respond::object(ctx, &object, result)).await {
                 Ok(delivery) => return delivery,
                 Err(respond::Unreadable(damaged)) => Box::pin(ctx.damaged(&damaged)).await,
             },
