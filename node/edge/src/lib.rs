@@ -13,7 +13,7 @@
 //! | `request`, `respond` | the state machine of a request that has to wait, and its responses |
 //! | `collapse`, `fill` | request collapsing, and fetching into the store |
 //! | `pass`, `changes` | requests that bypass the cache, and invalidation by unsafe methods |
-//! | `forward` | the request as the origin sees it |
+//! | `forward`, `writes` | the request as the origin sees it, and when a busy thread sends it |
 //! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
 //! | `peer` | requests from other nodes |
 //! | `mesh` | mesh members and popular keys |
@@ -58,6 +58,7 @@ mod rules;
 mod tests;
 mod trust;
 mod upstream;
+mod writes;
 
 use std::{
     future::Future,
