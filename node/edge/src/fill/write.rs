@@ -2,6 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
+use futures_util::FutureExt;
 use http::{StatusCode, header};
 use starling_proto::{
     cache::{
@@ -76,7 +77,11 @@ impl Fill {
             let (shared, service) = (Arc::clone(&self.shared), Arc::clone(&self.service));
             self.shared.spawn(Pump { shared, service, object, writer, body, rest: part, request_id }.run());
         } else {
-            self.shared.spawn(pump(body, writer, request_id));
+            // A body that came with its head needs no task, and leaves with the client's head.
+            let mut rest = Box::pin(pump(body, writer, request_id));
+            if total.is_none() || rest.as_mut().now_or_never().is_none() {
+                self.shared.spawn(rest);
+            }
         }
         outcome
     }
@@ -167,6 +172,8 @@ pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, request_id: u64) 
             Ok(chunk) => writer.push(chunk).await,
             Err(error) => {
                 tracing::debug!(%error, request_id, "a fill ended early");
+                // Only readers that have begun learn the reason.
+                tokio::task::yield_now().await;
                 if error.why == blocks::BAD_RESPONSE {
                     writer.mark_corrupt();
                 }

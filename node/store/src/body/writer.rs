@@ -22,6 +22,9 @@ use super::{
 /// A body of unknown length may never end, so its fill goes on without readers only for this long.
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
+/// A fill yields after so many bytes. Hits then need not wait for a whole body, and its readers find the bytes in the CPU's cache.
+const TURN_BYTES: u64 = 256 << 10;
+
 /// Writes one contiguous range of a body. Dropping it before [`finish`](Self::finish) aborts the fill.
 #[derive(Debug)]
 pub struct BodyWriter {
@@ -194,6 +197,9 @@ impl BodyWriter {
             }
             if self.position.is_multiple_of(slice_bytes) {
                 self.seal(None).await;
+                if self.position < self.range.end && self.position.is_multiple_of(TURN_BYTES) {
+                    tokio::task::yield_now().await;
+                }
             }
         }
         self.broken = false;
