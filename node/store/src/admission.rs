@@ -9,7 +9,7 @@ use starling_proto::{Key, cache::encoding::Coding};
 
 use crate::{
     Body, CachedHead, Object,
-    disk::{Disk, Job, Permit, Skip, Urgency},
+    disk::{Disk, Job, Permit, QueuedSlice, Skip, Urgency},
     memory::SliceBuf,
     popularity::Item,
     tiers::Tiers,
@@ -153,7 +153,13 @@ impl Disk {
         permit: Permit,
     ) -> Result<(), Skip> {
         if !(body.hold_for_disk(start) || keep)
-            || self.try_send(Job::Slice { body: body.clone(), start, buf: buf.clone(), keep, permit })
+            || self.try_send(Job::Slice(QueuedSlice {
+                body: body.clone(),
+                start,
+                buf: buf.clone(),
+                keep,
+                permit,
+            }))
         {
             return Ok(());
         }

@@ -19,7 +19,7 @@ use starling_proto::{
         encoding::Coding,
         hit::{HitFacts, HitFields},
         key,
-        packed::PackedFields,
+        packed::{PackedFields, serialize_bytes},
         storing::StoredHead,
     },
     purge::{Purged, Stamp, Subject},
@@ -54,6 +54,7 @@ pub struct Packed {
 #[derive(Serialize, Deserialize)]
 pub struct PackedHead<'a> {
     /// The text that the key is made of.
+    #[serde(serialize_with = "serialize_bytes")]
     pub key_text: &'a [u8],
     /// Times and rules of the head; its fields, `vary` and tags are empty.
     pub times: StoredHead,
@@ -62,6 +63,7 @@ pub struct PackedHead<'a> {
     #[serde(borrow)]
     pub vary: Vec<(&'a str, Option<&'a str>)>,
     /// The result of [`PackedFields::as_bytes`].
+    #[serde(serialize_with = "serialize_bytes")]
     pub fields: &'a [u8],
     #[serde(skip)]
     facts: OnceLock<Option<Box<HitFacts>>>,

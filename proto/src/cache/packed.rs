@@ -239,17 +239,26 @@ impl fmt::Debug for PackedFields {
 /// Serialises as a sequence of lines, so the disk format is independent of the packing.
 impl Serialize for PackedFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Line<'a>(&'a str, #[serde(serialize_with = "serialize_bytes")] &'a [u8]);
+
         let mut lines = serializer.serialize_seq(Some(self.iter().count()))?;
         for (name, value) in self.iter() {
-            lines.serialize_element(&(std::str::from_utf8(name).expect("a name is ASCII"), value))?;
+            lines.serialize_element(&Line(std::str::from_utf8(name).expect("a name is ASCII"), value))?;
         }
         lines.end()
     }
 }
 
+/// Writes bytes in one piece, where serde would write the same one by one.
+#[doc(hidden)]
+pub fn serialize_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}
+
 impl<'de> Deserialize<'de> for PackedFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let lines = Vec::<(String, Vec<u8>)>::deserialize(deserializer)?;
+        let lines = Vec::<(String, Bytes)>::deserialize(deserializer)?;
         let mut packed = Vec::new();
         for (name, value) in lines {
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(D::Error::custom)?;

@@ -428,8 +428,7 @@ impl Extents {
         match (&self.slices[..], self.total?, self.is_arriving()) {
             ([], 0, false) => Some(Bytes::new()),
             ([slice], total, false) if u64::from(slice.len) == total => {
-                // A copy needs one handle less than a shared slice.
-                slice.held.as_ref().map(|buf| Bytes::copy_from_slice(buf.as_slice()))
+                slice.held.as_ref().map(SliceBuf::bytes)
             }
             _ => None,
         }

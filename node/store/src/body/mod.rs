@@ -390,8 +390,8 @@ impl Body {
 
     /// Memory use, excluding slices in the memory tier.
     pub(super) fn weight(&self) -> u64 {
-        // A shared handle, once cloned, has a count of its own.
-        let bytes = |bytes: &Bytes| bytes.len() as u64 + 2 * ALLOCATION as u64;
+        // The bytes, their slice and its handle are three allocations.
+        let bytes = |bytes: &Bytes| bytes.len() as u64 + 3 * ALLOCATION as u64;
         self.on(bytes, |extents| extents.weight()) + (size_of::<Shared>() + ALLOCATION) as u64
     }
 

@@ -2,14 +2,18 @@
 //!
 //! It lists, reads and deletes on a thread of its own, and holds the [`Log`] only to append a slice or to change a record.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 use starling_base::{clock, tasks::spawn_blocking};
 use starling_proto::{Key, purge::Purged};
 use tokio_util::sync::CancellationToken;
 
-use super::{LOOK_EVERY, log::Log, records::Records};
+use super::{
+    LOOK_EVERY,
+    log::{Log, NewSlice},
+    records::Records,
+};
 use crate::{
     popularity::Item,
     purges::Purges,
@@ -83,11 +87,13 @@ impl Evictor {
         self.credit = self.credit.min(disk.gate.limit() / FREED_PART)
             + bytes.map_or(0, |bytes| bytes - bytes / FREED_PART);
         self.log.lock().retire(segment);
+        let mut since = Instant::now();
         for (key, id) in disk.watched(|| index.in_segment(segment)).map_err(io::Error::other)? {
             if self.stop.is_cancelled() {
                 return Ok(());
             }
             self.evict_object(segment, &key, id, may_rewrite)?;
+            disk.give_way(&mut since);
         }
         disk.watched(|| index.forget_segment(segment)).map_err(io::Error::other)?;
         if bytes.is_some() {
@@ -115,7 +121,9 @@ impl Evictor {
                 && self.spares(record, item, slice.len.into())
                 && let Ok(bytes) =
                     disk.watched(|| disk.segments.read(id, slice.start, slice.len, slice.place))
-                && let Some(place) = self.log.lock().append(id, slice.start, &bytes, &record.service)
+                && let again =
+                    (NewSlice { body: id, start: slice.start, bytes: &bytes, service: &record.service })
+                && let Some(place) = self.log.lock().append(&[again]).pop()
             {
                 moved.push(SliceRecord { place, ..*slice });
                 tiers.counters.slices_reinserted.add(1);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use nix::sys::resource::{UsageWho, getrusage};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use starling_base::memory::{Lease, Use, budget};
 use tokio::{sync::Notify, time::Instant};
 
@@ -28,6 +28,13 @@ const RECORD_BYTES: u64 = 1 << 10;
 
 /// Queued records keep about so much in memory.
 const PINNED_BYTES: u64 = 64 << 20;
+
+/// A busy writer lets jobs gather for this long, or until they have so many bytes. A wake-up costs more than a small object.
+const GATHER_TIME: Duration = Duration::from_millis(2);
+const GATHER_BYTES: u64 = 1 << 20;
+
+/// The writer and the evictor offer their core to other threads after this time. The kernel would take it after milliseconds.
+const TURN: Duration = Duration::from_micros(100);
 
 /// Why a slice is not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +71,9 @@ pub(crate) struct Gate {
     pub(super) is_resting: AtomicBool,
     /// Wakes the fills that wait.
     changed: Notify,
+    /// Set when the writer must not wait for more jobs.
+    is_urgent: Mutex<bool>,
+    urged: Condvar,
     /// Wakes the evictor.
     pub(super) filled: Notify,
 }
@@ -126,6 +136,9 @@ impl Disk {
         };
         let queued = gate.queued.fetch_update(Relaxed, Relaxed, take);
         gate.wake_evictor();
+        if !queued.is_ok_and(|queued| queued < GATHER_BYTES) {
+            gate.urge_writer();
+        }
         if queued.map_err(|_| Skip::Slow)? == 0 {
             let mut waits = gate.waits.lock();
             waits.is_slow &= Instant::now() < waits.repaid_at;
@@ -140,10 +153,30 @@ impl Disk {
             && (body.is_inline() || self.gate.waits.lock().is_slow)
     }
 
-    /// Runs a step of the writer or the evictor under the stall detector. If its thread sleeps, the time is the disk's.
+    /// Lets requests have the core if the caller's turn is over, unless fills would soon wait for the disk. Call it without locks.
+    ///
+    /// A lower priority would starve the caller on a busy node, also while it holds a lock that requests need.
+    pub(super) fn give_way(&self, since: &mut std::time::Instant) {
+        let gate = &self.gate;
+        if since.elapsed() >= TURN
+            && self.dirty_bytes() < gate.queued_max / 2
+            && self.jobs.capacity() > JOBS_MAX - JOBS_MAX / 16
+            && gate.free() > gate.headroom() / 2
+        {
+            std::thread::yield_now();
+            *since = std::time::Instant::now();
+        }
+    }
+
+    /// Runs a step of the writer or the evictor under the stall detector.
     pub(super) fn watched<T>(&self, step: impl FnOnce() -> T) -> T {
-        let sleeps = || getrusage(UsageWho::RUSAGE_THREAD).map(|usage| usage.voluntary_context_switches());
         let _operation = self.health.writes.begin();
+        self.timed(step)
+    }
+
+    /// If the thread sleeps during the step, the time is the disk's.
+    pub(super) fn timed<T>(&self, step: impl FnOnce() -> T) -> T {
+        let sleeps = || getrusage(UsageWho::RUSAGE_THREAD).map(|usage| usage.voluntary_context_switches());
         let (since, before) = (Instant::now(), sleeps());
         let result = step();
         if sleeps() != before {
@@ -180,6 +213,8 @@ impl Gate {
             }),
             is_resting: AtomicBool::new(false),
             changed: Notify::new(),
+            is_urgent: Mutex::new(false),
+            urged: Condvar::new(),
             filled: Notify::new(),
         }
     }
@@ -232,6 +267,18 @@ impl Gate {
         self.used.fetch_add(bytes, Relaxed);
         self.budget.iter().for_each(|budget| budget.spend(bytes, Instant::now()));
         self.wake_evictor();
+    }
+
+    /// Blocks the writer while further jobs gather.
+    pub(super) fn gather(&self) {
+        let mut is_urgent = self.is_urgent.lock();
+        self.urged.wait_while_for(&mut is_urgent, |is_urgent| !*is_urgent, GATHER_TIME);
+        *is_urgent = false;
+    }
+
+    pub(super) fn urge_writer(&self) {
+        *self.is_urgent.lock() = true;
+        self.urged.notify_one();
     }
 
     fn wake_evictor(&self) {

@@ -13,8 +13,7 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io,
-    os::unix::fs::FileExt,
+    io::{self, IoSlice, Write},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
@@ -67,6 +66,14 @@ struct Active {
     saved_cost: u64,
 }
 
+/// A slice of a service's body.
+pub(super) struct NewSlice<'a> {
+    pub body: u64,
+    pub start: u64,
+    pub bytes: &'a [u8],
+    pub service: &'a str,
+}
+
 impl Log {
     /// Does not block.
     pub fn new(tiers: Arc<Tiers>, volume: Arc<Volume>, oldest: u32) -> Self {
@@ -90,15 +97,40 @@ impl Log {
         log
     }
 
-    /// Appends a slice of a service's body; `None` if the disk fails.
-    pub fn append(&mut self, body: u64, start: u64, bytes: &[u8], service: &str) -> Option<SliceLocation> {
+    /// Appends slices, with one write for each segment. Returns their places, which end where the disk fails.
+    pub fn append(&mut self, slices: &[NewSlice<'_>]) -> Vec<SliceLocation> {
+        let mut places = Vec::with_capacity(slices.len());
+        while places.len() < slices.len()
+            && let Some(more) = self.append_to_active(&slices[places.len()..])
+        {
+            places.extend(more);
+        }
+        places
+    }
+
+    /// Appends at least one slice, and stops when the segment is full.
+    fn append_to_active(&mut self, slices: &[NewSlice<'_>]) -> Option<Vec<SliceLocation>> {
         let segment = self.active().filter(|_| !self.disk.is_resting())?;
-        let (active, len) = (self.active.as_ref()?, bytes.len() as u64);
-        let offset = active.size.file;
-        let written = self.disk.watched(|| active.file.write_all_at(bytes, offset));
+        let active = self.active.as_ref()?;
+        let (mut size, mut places, mut parts) = (active.size, Vec::new(), Vec::new());
+        for &NewSlice { body, start, bytes, .. } in slices {
+            places.push(SliceLocation {
+                segment,
+                offset: size.file as u32,
+                sum: checksum(body, start, bytes),
+            });
+            parts.push(IoSlice::new(bytes));
+            size.file += bytes.len() as u64;
+            if self.is_full(size) {
+                break;
+            }
+        }
+        let written = self.disk.watched(|| write_all(&active.file, &mut parts));
         // Bytes left by a failed write count against the cap too.
-        self.grow(Size { file: len, records: 0 }, service);
-        self.volume.meters.written.add(len);
+        self.volume.meters.written.add(size.file - active.size.file);
+        for slice in &slices[..places.len()] {
+            self.grow(Size { file: slice.bytes.len() as u64, records: 0 }, slice.service);
+        }
         if let Err(mut error) = written {
             self.active = None;
             if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
@@ -107,7 +139,11 @@ impl Log {
             self.failed(&error);
             return None;
         }
-        Some(SliceLocation { segment, offset: offset as u32, sum: checksum(body, start, bytes) })
+        Some(places)
+    }
+
+    fn is_full(&self, size: Size) -> bool {
+        size.total() >= segment_bytes(self.disk.gate.limit())
     }
 
     /// Counts the cost of a record with the active segment.
@@ -142,8 +178,7 @@ impl Log {
 
     /// The active segment, which is a new one if the last was full.
     pub fn active(&mut self) -> Option<u32> {
-        let is_full = |active: &Active| active.size.total() >= segment_bytes(self.disk.gate.limit());
-        if self.active.as_ref().is_none_or(is_full)
+        if self.active.as_ref().is_none_or(|active| self.is_full(active.size))
             && !self.disk.is_resting()
             && let Err(error) = self.begin_segment()
         {
@@ -274,6 +309,19 @@ impl Log {
             tracing::warn!(%error, %dir, "the disk tier cannot be written; bodies are kept in memory only");
         }
     }
+}
+
+/// Writes at the file's position, which readers do not move.
+fn write_all(mut file: &File, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+    while !parts.is_empty() {
+        match file.write_vectored(parts) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(bytes) => IoSlice::advance_slices(&mut parts, bytes),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 fn no_space() -> io::Error {

@@ -60,8 +60,8 @@ type Queues = (mpsc::Receiver<Job>, mpsc::Receiver<Promoted>);
 
 /// One change of the disk.
 pub(super) enum Job {
-    /// Write a slice. `keep`: it is the whole body and stays in memory until that is settled.
-    Slice { body: Body, start: u64, buf: Arc<SliceBuf>, keep: bool, permit: Permit },
+    /// Write a slice.
+    Slice(QueuedSlice),
     /// Write the small bodies of a key that are only in memory, with their records.
     Admit { key: Key, permit: Permit },
     /// Write the object's record, for the slices that are on disk.
@@ -72,6 +72,15 @@ pub(super) enum Job {
     Flush(oneshot::Sender<()>),
     /// Delete this many bytes of the oldest segments.
     GiveBack(u64),
+}
+
+pub(super) struct QueuedSlice {
+    pub body: Body,
+    pub start: u64,
+    pub buf: Arc<SliceBuf>,
+    /// It is the whole body, and stays in memory until that is settled.
+    pub keep: bool,
+    pub permit: Permit,
 }
 
 /// The disk tier of a store whose bodies are kept on disk.
@@ -125,6 +134,7 @@ impl Disk {
 
     /// Waits for a queued job. Returns false if the disk stalls; the job may still complete later.
     pub async fn done(&self, wait: oneshot::Receiver<()>) -> bool {
+        self.gate.urge_writer();
         self.health.writes.unless_stalled(wait).await.is_some()
     }
 

@@ -36,27 +36,63 @@ pub(crate) struct Resident {
     segment: u32,
 }
 
+/// An object to record. A body that was admitted after it settled knows no slices, so they come with it.
+pub(crate) type Unrecorded<'a> = (&'a Object, Option<&'a [SliceRecord]>);
+
+struct Prepared<'a> {
+    change: Change,
+    record: Record<'a>,
+    is_new: bool,
+}
+
 impl Records {
-    /// Records an object and its new slices, in the place of those it supersedes. Returns the disk space that this adds.
+    /// Records objects of different keys and their new slices in one write, in the place of those they supersede. Returns the
+    /// disk space that this adds to each one's service.
     ///
     /// `oldest` is the first segment whose eviction has not begun. An empty body is evicted with the `active` one.
-    /// A body that was admitted after it settled knows no slices, so they are passed as `late`.
-    pub fn write(
+    pub fn write<'a>(
         &self,
-        object: &Object,
-        late: Option<Vec<SliceRecord>>,
+        objects: &[Unrecorded<'a>],
         oldest: u32,
         active: Option<u32>,
-    ) -> Result<u64, IndexError> {
-        self.volume.before_record(&object.key)?;
-        if object.is_dropped() {
-            return Ok(0);
+    ) -> Result<Vec<(u64, Cow<'a, str>)>, IndexError> {
+        // Each key may need the disk. Many slow operations are no stall.
+        let (index, mut operation) = (&self.volume.index, self.volume.health.writes.begin());
+        let mut step = || drop(std::mem::replace(&mut operation, self.volume.health.writes.begin()));
+        let are_known =
+            index.has_records(objects.iter().map(|(object, _)| object.key).inspect(|_| step()))?;
+        let mut all = Vec::with_capacity(objects.len());
+        for (&(object, late), is_known) in objects.iter().zip(are_known) {
+            self.volume.before_record(&object.key)?;
+            if !object.is_dropped() {
+                let others = if is_known { index.records(&object.key)? } else { Vec::new() };
+                all.extend(self.prepare((object, late), others, oldest, active)?);
+            }
+            if is_known {
+                step();
+            }
         }
+        let costs = index.change_all(all.iter().map(|one| (&one.change, Some(&one.record))))?;
+        self.tiers.counters.records_written.add(all.len() as u64);
+        let added = all.into_iter().zip(costs).map(|(Prepared { change, record, is_new }, cost)| {
+            change.superseded.iter().for_each(|id| self.volume.deleted(change.key, *id));
+            (cost.rows + if is_new { cost.record } else { 0 }, record.service)
+        });
+        Ok(added.collect())
+    }
+
+    /// `None` if the object gets no record. The `others` are the records of its key.
+    fn prepare<'a>(
+        &self,
+        (object, late): Unrecorded<'a>,
+        mut others: Vec<(u64, Record<'static>)>,
+        oldest: u32,
+        active: Option<u32>,
+    ) -> Result<Option<Prepared<'a>>, IndexError> {
         let id = object.body.id();
-        let mut others = self.volume.index.records(&object.key)?;
         let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
         if known.is_none() && !self.is_current(object) {
-            return Ok(0);
+            return Ok(None);
         }
         let mut record = Record {
             key_text: (&object.key_text).into(),
@@ -66,7 +102,7 @@ impl Records {
             stamp: Cow::Borrowed(&object.stamp),
             coding: object.coding,
             total: object.body.total(),
-            slices: late.unwrap_or_else(|| object.body.take_unrecorded(known.is_none())),
+            slices: late.map_or_else(|| object.body.take_unrecorded(known.is_none()), Vec::from),
         };
         record.slices.retain(|slice| slice.place.segment >= oldest);
         let mut change = Change::of(&object.key, id);
@@ -82,15 +118,12 @@ impl Records {
                     self.volume.index.delete(&object.key, *other)?;
                     self.volume.deleted(object.key, *other);
                 }
-                return Ok(0);
+                return Ok(None);
             }
         }
         change.superseded = self.superseded(&record, others);
         self.arrange(&mut record, &mut change, oldest);
-        let cost = self.volume.index.change(&change, Some(&record))?;
-        change.superseded.iter().for_each(|id| self.volume.deleted(object.key, *id));
-        self.tiers.counters.records_written.add(1);
-        Ok(cost.rows + if is_new { cost.record } else { 0 })
+        Ok(Some(Prepared { change, record, is_new }))
     }
 
     /// Begins to evict an object that the oldest segment lists; `None` if it is gone. Pass the result to

@@ -1,8 +1,8 @@
 //! Carries out the jobs of a disk in order, and runs its [`Evictor`].
 //!
-//! A record is written after its slices, so it never refers to unwritten bytes.
+//! The slices of a batch take one write, and its records another. The slices go first, so no record refers to unwritten bytes.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 use starling_base::{clock, tasks::spawn_blocking};
@@ -10,11 +10,25 @@ use starling_proto::Key;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Job, LOOK_EVERY, Queues, evictor::Evictor, log::Log, records::Records};
+use super::{
+    Job, LOOK_EVERY, QueuedSlice, Queues,
+    evictor::Evictor,
+    log::{Log, NewSlice},
+    records::Records,
+};
 use crate::{CachedHead, Object, purges::Purges, record::SliceRecord, tiers::Tiers, volumes::Volume};
 
-/// Jobs taken from the queue at one time.
-const BATCH: usize = 32;
+/// A batch ends with so many jobs or bytes, so that its writes stay short.
+const BATCH_JOBS: usize = 64;
+const BATCH_BYTES: usize = 256 << 10;
+
+#[derive(Default)]
+struct Batch {
+    slices: Vec<QueuedSlice>,
+    bytes: usize,
+    /// Each has another key, since a record depends on the others of its key.
+    objects: Vec<Arc<Object>>,
+}
 
 pub(in super::super) struct DiskWriter {
     records: Records,
@@ -54,25 +68,50 @@ impl DiskWriter {
     async fn write(mut self, mut queue: mpsc::Receiver<Job>, stop: &CancellationToken) {
         let mut look = clock::ticks(LOOK_EVERY);
         loop {
-            let mut jobs = Vec::with_capacity(BATCH);
+            let mut first = None;
             tokio::select! {
                 biased;
-                count = queue.recv_many(&mut jobs, BATCH) => if count == 0 { return },
+                job = queue.recv() => if job.is_some() { first = job } else { return },
                 () = stop.cancelled(), if !queue.is_closed() => queue.close(),
                 _ = look.tick() => {}
             }
-            let is_last = queue.is_closed();
+            let stop = stop.clone();
             let work = move || {
-                jobs.into_iter().for_each(|job| self.execute(job, &mut self.log.lock()));
-                self.maintain(is_last);
-                self
+                self.drain(first, &mut queue, &stop);
+                (self, queue)
             };
             match spawn_blocking(work).await {
-                Ok(disk_writer) => self = disk_writer,
+                Ok(parts) => (self, queue) = parts,
                 Err(error) => {
                     tracing::error!(%error, "the disk writer stopped; bodies are kept in memory only");
                     return;
                 }
+            }
+        }
+    }
+
+    /// Works until no more jobs come. Meanwhile a new job wakes nobody.
+    fn drain(&self, mut first: Option<Job>, queue: &mut mpsc::Receiver<Job>, stop: &CancellationToken) {
+        let (disk, mut batch, mut since) = (&self.records.volume.disk, Batch::default(), Instant::now());
+        loop {
+            let (mut log, mut jobs) = (self.log.lock(), 0);
+            while jobs < BATCH_JOBS
+                && batch.bytes < BATCH_BYTES
+                && let Some(job) = first.take().or_else(|| queue.try_recv().ok())
+            {
+                self.execute(job, &mut batch, &mut log);
+                jobs += 1;
+            }
+            self.commit(&mut batch, &mut log);
+            drop(log);
+            self.maintain(queue.is_closed());
+            if !queue.is_empty() {
+                disk.give_way(&mut since);
+            } else if jobs == 0 || stop.is_cancelled() {
+                return;
+            } else {
+                disk.gate.gather();
+                since = Instant::now();
             }
         }
     }
@@ -87,26 +126,24 @@ impl DiskWriter {
         let _ = volume.catch_up(|| drop(step.replace(volume.health.writes.begin())));
     }
 
-    fn execute(&self, job: Job, log: &mut Log) {
-        let Records { tiers, volume } = &self.records;
+    /// Adds a job to the batch, or carries it out after the batch.
+    fn execute(&self, job: Job, batch: &mut Batch, log: &mut Log) {
+        let volume = &self.records.volume;
+        match &job {
+            Job::Slice(_) => {}
+            Job::Record(object) if batch.objects.iter().all(|other| other.key != object.key) => {}
+            _ => self.commit(batch, log),
+        }
         match job {
             Job::GiveBack(bytes) => match log.delete_oldest(bytes) {
                 Ok(_) => volume.disk.watched(|| volume.disk.free_space.settle()),
                 Err(error) => tracing::warn!(%error, "the cache could not make room on the disk"),
             },
-            Job::Slice { body, start, buf, keep, permit } => {
-                let service = body.service();
-                match log.append(body.id(), start, buf.as_slice(), service.as_deref().unwrap_or_default()) {
-                    Some(place) => body.place(start, place),
-                    None if keep => {}
-                    None => tiers.memory.put_slice(body.id(), start, buf),
-                }
-                if !keep {
-                    body.release(start);
-                }
-                drop(permit);
+            Job::Slice(slice) => {
+                batch.bytes += slice.buf.as_slice().len();
+                batch.slices.push(slice);
             }
-            Job::Record(object) => self.record(&object, None, log),
+            Job::Record(object) => batch.objects.push(object),
             Job::Admit { key, permit } => {
                 self.admit(&key, log);
                 drop(permit);
@@ -123,17 +160,49 @@ impl DiskWriter {
         }
     }
 
-    fn record(&self, object: &Arc<Object>, late: Option<Vec<SliceRecord>>, log: &mut Log) {
-        let (active, oldest) = (log.active(), log.oldest);
-        match self.records.volume.disk.watched(|| self.records.write(object, late, oldest, active)) {
-            Ok(cost) => log.charge(cost, &object.service),
+    /// Writes a batch, and leaves it empty.
+    fn commit(&self, batch: &mut Batch, log: &mut Log) {
+        let services: Vec<_> = batch.slices.iter().map(|slice| slice.body.service()).collect();
+        let slices = batch.slices.iter().zip(&services).map(|(slice, service)| NewSlice {
+            body: slice.body.id(),
+            start: slice.start,
+            bytes: slice.buf.as_slice(),
+            service: service.as_deref().unwrap_or_default(),
+        });
+        let mut places = log.append(&slices.collect::<Vec<_>>()).into_iter();
+        for QueuedSlice { body, start, buf, keep, permit } in batch.slices.drain(..) {
+            match places.next() {
+                Some(place) => body.place(start, place),
+                None if keep => {}
+                None => self.records.tiers.memory.put_slice(body.id(), start, buf),
+            }
+            if !keep {
+                body.release(start);
+            }
+            drop(permit);
+        }
+        batch.bytes = 0;
+        if !batch.objects.is_empty() {
+            self.record(&batch.objects, None, log);
+            batch.objects.clear();
+        }
+    }
+
+    /// Only a single object can have `late` slices.
+    fn record(&self, objects: &[Arc<Object>], late: Option<&[SliceRecord]>, log: &mut Log) {
+        let (Records { tiers, volume }, active, oldest) = (&self.records, log.active(), log.oldest);
+        let unrecorded: Vec<_> = objects.iter().map(|object| (&**object, late)).collect();
+        match volume.disk.timed(|| self.records.write(&unrecorded, oldest, active)) {
+            Ok(costs) => costs.iter().for_each(|(cost, service)| log.charge(*cost, service)),
             Err(error) => {
-                self.records.tiers.outdate_replaced(object);
+                objects.iter().for_each(|object| tiers.outdate_replaced(object));
                 log.failed(&io::Error::other(error));
             }
         }
-        object.set_unrecorded(false);
-        self.records.tiers.settle(object);
+        for object in objects {
+            object.set_unrecorded(false);
+            tiers.settle(object);
+        }
     }
 
     /// Writes the small bodies of `key` that only memory has.
@@ -152,10 +221,12 @@ impl DiskWriter {
             let Some(bytes) = object.body.inline() else { continue };
             let mut slices = Vec::new();
             if !bytes.is_empty() {
-                let place = log.append(object.body.id(), 0, &bytes, &object.service)?;
+                let whole =
+                    NewSlice { body: object.body.id(), start: 0, bytes: &bytes, service: &object.service };
+                let place = log.append(&[whole]).pop()?;
                 slices.push(SliceRecord { start: 0, len: bytes.len() as u32, place });
             }
-            self.record(object, Some(slices), log);
+            self.record(std::slice::from_ref(object), Some(&slices), log);
         }
         Some(())
     }

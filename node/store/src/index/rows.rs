@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
 use starling_proto::Key;
 
-use super::{Index, OBJECT_KEY_BYTES, OBJECTS, SEGMENTS, object_name};
+use super::{Index, OBJECT_KEY_BYTES, OBJECTS, Opened, SEGMENTS, object_name};
 use crate::{
     codec,
     errors::IndexError,
@@ -56,8 +56,30 @@ impl Change {
 impl Index {
     /// Atomically applies a change, and writes or deletes the record.
     pub fn change(&self, change: &Change, record: Option<&Record<'_>>) -> Result<Cost, IndexError> {
-        let (db, mut batch, mut cost) = (self.db()?, WriteBatch::default(), Cost::default());
-        let name = object_name(&change.key, change.id);
+        Ok(self.change_all([(change, record)])?.remove(0))
+    }
+
+    /// The same for several changes, in one write.
+    pub fn change_all<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a Change, Option<&'a Record<'a>>)>,
+    ) -> Result<Vec<Cost>, IndexError> {
+        let (db, mut batch) = (self.db()?, WriteBatch::default());
+        let costs = changes.into_iter().map(|(change, record)| Self::stage(&db, &mut batch, change, record));
+        let costs = costs.collect::<Result<_, _>>()?;
+        if !batch.is_empty() {
+            self.handle.write(&db, batch, false)?;
+        }
+        Ok(costs)
+    }
+
+    fn stage(
+        db: &Opened,
+        batch: &mut WriteBatch,
+        change: &Change,
+        record: Option<&Record<'_>>,
+    ) -> Result<Cost, IndexError> {
+        let (name, mut cost) = (object_name(&change.key, change.id), Cost::default());
         for other in &change.superseded {
             batch.delete_cf(db.family(OBJECTS), object_name(&change.key, *other));
         }
@@ -79,7 +101,7 @@ impl Index {
         for segment in &change.segments {
             batch.put_cf(db.family(SEGMENTS), [&segment.to_be_bytes()[..], &name].concat(), []);
         }
-        self.handle.write(&db, batch, false).map(|()| cost)
+        Ok(cost)
     }
 
     /// Adds the slices of its rows to a record.

@@ -44,6 +44,19 @@ impl Index {
         Ok(names.key().and_then(parse_name).map(|(key, _)| key))
     }
 
+    /// Whether each key has a record. One iterator serves all, since making it costs more than a seek for a new key.
+    pub fn has_records(&self, keys: impl Iterator<Item = Key>) -> Result<Vec<bool>, IndexError> {
+        let (db, mut options) = (self.db()?, ReadOptions::default());
+        options.set_prefix_same_as_start(true);
+        let mut names = db.raw_iterator_cf_opt(db.family(OBJECTS), options);
+        keys.map(|key| {
+            names.seek(key.as_bytes());
+            names.status()?;
+            Ok(names.valid())
+        })
+        .collect()
+    }
+
     /// Deletes all records, durably.
     pub fn clear_objects(&self) -> Result<(), IndexError> {
         let (db, mut batch) = (self.db()?, WriteBatch::default());

@@ -340,3 +340,39 @@ async fn changes_of_other_keys_do_not_hide_an_object_on_disk() {
     });
     assert!(found.await.is_some());
 }
+
+/// The writer finds these jobs queued. Its batches span segments, and meet a key again before its record is written.
+#[tokio::test]
+async fn a_burst_of_fills_is_recorded_as_if_one_by_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (disk_bytes_max, write_queue_bytes_max) = (8 << 20, 4 << 20);
+    let settings =
+        Settings { disk_bytes_max, write_queue_bytes_max, variants_max: 2, ..settings(dir.path()) };
+    let store = Store::open(settings, NOW).await.expect("opens");
+    let body = |key: u64, version: u64| content(4 * key + version, (key * version * 97) as usize);
+    let burst = async {
+        for (key, version) in (0..40).flat_map(|key| (0..4).map(move |version| (key, version))) {
+            let head = StoredHead {
+                vary: vec![("x".to_owned(), Some(version.min(2).to_string()))],
+                ..head(NOW + version)
+            };
+            let bytes = body(key, version);
+            let (object, mut writer) =
+                store.begin(NewObject { head, ..new(&key.to_string(), &store, Some(bytes.len() as u64)) });
+            object.body.commit(&object);
+            store.0.tiers.put(&object, None);
+            writer.push(bytes).await.expect("pushes");
+            writer.finish().await.expect("finishes");
+        }
+    };
+    tokio::task::unconstrained(burst).await;
+    let store = reopen(store, dir.path()).await;
+    assert!(segment_files(dir.path()).len() > 4);
+    for key in 0..40 {
+        let variants = store.lookup(&Key::of(&key.to_string())).await.expect("is stored");
+        assert_eq!(variants.objects.len(), 2);
+        for (object, version) in variants.objects.iter().zip([3, 1]) {
+            assert_eq!(read_all(object).await.expect("reads"), body(key, version));
+        }
+    }
+}

@@ -63,12 +63,12 @@ async fn adding_or_moving_a_slice_writes_a_few_hundred_bytes_in_a_body_of_any_le
         let dir = tempfile::tempdir().expect("a directory");
         let store = open(dir.path()).await;
         let (records, film) = (records(&store), film(&store, head(NOW), count));
-        records.write(&film, None, 0, None).expect("writes");
+        records.write(&[(&film, None)], 0, None).expect("writes");
         let (added, moved) = (slice(50, 10_000), slice(3, 10_001));
         film.body.place(added.start, added.place);
         // A flush of the first write would begin a new log on this thread.
         records.volume.index.flush().expect("flushes");
-        let adding = written_by(|| records.write(&film, None, 0, None).expect("writes"));
+        let adding = written_by(|| records.write(&[(&film, None)], 0, None).expect("writes"));
         let moving = written_by(|| evict(&records, 0, &[moved]));
         assert!([adding, moving].iter().all(|bytes| (1..500).contains(bytes)), "{adding}, {moving}");
         let slices = stored_slices(&records).expect("is stored");
@@ -83,7 +83,7 @@ async fn rows_go_with_their_segments_whatever_became_of_their_record() {
         let store = open(dir.path()).await;
         let head = if has_ranges { head(NOW) } else { test_head(HeaderMap::new(), NOW) };
         let (records, film) = (records(&store), film(&store, head, 100));
-        records.write(&film, None, 0, None).expect("writes");
+        records.write(&[(&film, None)], 0, None).expect("writes");
         if is_removed {
             records.volume.index.delete(&film.key, film.body.id()).expect("deletes");
         }
