@@ -69,7 +69,7 @@ pub(crate) struct Gate {
     waits: Mutex<Waits>,
     /// A write has failed recently. Nothing is written, and no fill waits for the disk.
     pub(super) is_resting: AtomicBool,
-    /// Wakes the fills that wait.
+    /// Wakes the fills that wait. A written slice wakes one, which wakes the next when it goes on.
     changed: Notify,
     /// Set when the writer must not wait for more jobs.
     is_urgent: Mutex<bool>,
@@ -101,21 +101,27 @@ pub(crate) struct Permit {
 
 impl Disk {
     pub async fn reserve(&self, bytes: u64, urgency: Urgency) -> Result<Permit, Skip> {
-        loop {
+        let mut has_waited = false;
+        let decided = loop {
             let changed = self.gate.changed.notified();
             match self.try_reserve(bytes, urgency) {
                 Err(Skip::Slow) => {}
-                decided => return decided,
+                decided => break decided,
             }
             if urgency == Urgency::Visitor {
                 let mut waits = self.gate.waits.lock();
                 if waits.is_slow {
-                    return Err(Skip::Slow);
+                    break Err(Skip::Slow);
                 }
                 waits.last_at = Some(Instant::now());
             }
             let _ = tokio::time::timeout(WAIT_MAX, changed).await;
+            has_waited = true;
+        };
+        if has_waited {
+            self.gate.changed.notify_one();
         }
+        decided
     }
 
     fn try_reserve(&self, bytes: u64, urgency: Urgency) -> Result<Permit, Skip> {
@@ -159,7 +165,7 @@ impl Disk {
     pub(super) fn give_way(&self, since: &mut std::time::Instant) {
         let gate = &self.gate;
         if since.elapsed() >= TURN
-            && self.dirty_bytes() < gate.queued_max / 2
+            && self.dirty_bytes() < gate.queued_max / 4
             && self.jobs.capacity() > JOBS_MAX - JOBS_MAX / 16
             && gate.free() > gate.headroom() / 2
         {
@@ -310,6 +316,6 @@ impl Waits {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.gate.queued.fetch_sub(self.lease.bytes(), Relaxed);
-        self.gate.changed.notify_waiters();
+        self.gate.changed.notify_one();
     }
 }

@@ -112,13 +112,9 @@ impl Log {
     fn append_to_active(&mut self, slices: &[NewSlice<'_>]) -> Option<Vec<SliceLocation>> {
         let segment = self.active().filter(|_| !self.disk.is_resting())?;
         let active = self.active.as_ref()?;
-        let (mut size, mut places, mut parts) = (active.size, Vec::new(), Vec::new());
-        for &NewSlice { body, start, bytes, .. } in slices {
-            places.push(SliceLocation {
-                segment,
-                offset: size.file as u32,
-                sum: checksum(body, start, bytes),
-            });
+        let (mut size, mut offsets, mut parts) = (active.size, Vec::new(), Vec::new());
+        for NewSlice { bytes, .. } in slices {
+            offsets.push(size.file as u32);
             parts.push(IoSlice::new(bytes));
             size.file += bytes.len() as u64;
             if self.is_full(size) {
@@ -128,7 +124,7 @@ impl Log {
         let written = self.disk.watched(|| write_all(&active.file, &mut parts));
         // Bytes left by a failed write count against the cap too.
         self.volume.meters.written.add(size.file - active.size.file);
-        for slice in &slices[..places.len()] {
+        for slice in &slices[..offsets.len()] {
             self.grow(Size { file: slice.bytes.len() as u64, records: 0 }, slice.service);
         }
         if let Err(mut error) = written {
@@ -139,7 +135,15 @@ impl Log {
             self.failed(&error);
             return None;
         }
-        Some(places)
+        // The write has brought the bytes into the CPU's cache.
+        let sums = slices.iter().map(|slice| checksum(slice.body, slice.start, slice.bytes));
+        Some(
+            offsets
+                .into_iter()
+                .zip(sums)
+                .map(|(offset, sum)| SliceLocation { segment, offset, sum })
+                .collect(),
+        )
     }
 
     fn is_full(&self, size: Size) -> bool {
