@@ -46,6 +46,8 @@ const IDLE_GRACE: Duration = Duration::from_secs(5);
 struct Admitted {
     peer: Arc<PeerEntry>,
     address: SocketAddr,
+    /// It is in this PoP.
+    is_near: bool,
     _counted: ConnectionIn,
 }
 
@@ -301,11 +303,12 @@ impl Inner {
         let is_new = self.peers.get(greeting.from).is_none();
         let peer = self.peers.of(greeting.from);
         let address = greeting.address;
+        let is_near = greeting.hello.state.profile.ticket.claim.shares_pop(&self.auth.identity.ticket.claim);
         if is_new {
             self.senders.greeted(greeting);
         }
         peer.admitted_ms.fetch_max(expires_ms, Relaxed);
-        Admitted { _counted: ConnectionIn::new(&peer), peer, address }
+        Admitted { _counted: ConnectionIn::new(&peer), peer, address, is_near }
     }
 
     /// Answers one request. An error closes the connection.
@@ -324,7 +327,7 @@ impl Inner {
         }
         peer.counters.answered.add(1);
         match request {
-            Frame::Fetch(fetch) => self.answer_fetch(framed, peer, *fetch).await?,
+            Frame::Fetch(fetch) => self.answer_fetch(framed, peer, *fetch, admitted.is_near).await?,
             Frame::Call(call) => self.answer_call(framed, peer, call).await?,
             Frame::Greet(hello) => {
                 let checked = self.auth.check(&hello, peer.id, *address);

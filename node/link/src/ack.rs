@@ -2,6 +2,19 @@
 
 use std::time::Duration;
 
+/// Fetches that succeed are reported at this interval at most, since each report wakes the control plane.
+pub(super) const REPORT_EVERY: Duration = Duration::from_millis(50);
+
+/// A response within this time needs no separate acknowledgement. Between PoPs, the acknowledgement also measures the path.
+pub(super) fn delay(is_near: bool) -> Duration {
+    Duration::from_millis(if is_near { 5 } else { 1 })
+}
+
+/// The time that a near peer would have taken without its longer delay, which must not postpone hedges.
+pub(super) fn without_near_delay(took: Duration) -> Duration {
+    took.min(took.saturating_sub(delay(true)) + delay(false))
+}
+
 /// The smoothed mean and deviation, as for TCP's round-trip time (RFC 6298 section 2).
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AckTimes {

@@ -19,7 +19,7 @@ use starling_proto::{
 use tokio::time::{Instant, timeout};
 
 use super::{
-    ControlPlane, Inner,
+    ControlPlane, Inner, ack,
     connections::Use,
     error::{AskError, AskErrorKind},
     events::Greeting,
@@ -361,9 +361,7 @@ impl Inner {
                     if is_far_tcp && is_fresh {
                         peer.tcp.lock().set(TcpState::Working);
                     }
-                    let took = sent.elapsed();
-                    peer.acks.lock().add(took);
-                    self.senders.report(peer.id, Ok(took));
+                    self.acknowledged(&outbound, sent);
                     return Ok((framed, frame));
                 }
                 Err(AskErrorKind::Broken) if !is_fresh && may_be_stale => {
@@ -387,6 +385,18 @@ impl Inner {
                 Err(AskErrorKind::Silent) => return Err(self.timed_out(peer, outbound.within)),
                 Err(kind) => return Err(self.failed(peer, kind)),
             }
+        }
+    }
+
+    fn acknowledged(&self, outbound: &OutboundRequest<'_>, sent: Instant) {
+        let (peer, now, is_fetch) = (outbound.peer, Instant::now(), outbound.of == Use::Fetch);
+        let is_near = is_fetch && outbound.to.carrier == Carrier::Tcp;
+        let took = if is_near { ack::without_near_delay(now - sent) } else { now - sent };
+        peer.acks.lock().add(took);
+        let mut reported = peer.reported.lock();
+        if !is_fetch || reported.is_none_or(|at| now - at >= ack::REPORT_EVERY) {
+            *reported = Some(now);
+            self.senders.report(peer.id, Ok(took));
         }
     }
 
@@ -455,6 +465,7 @@ impl Inner {
             tracing::warn!(node = %peer.id, %why, "the handshake with a peer failed");
         }
         self.senders.report(peer.id, Err(kind.clone()));
+        *peer.reported.lock() = None;
         kind.of(peer.id)
     }
 }

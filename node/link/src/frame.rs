@@ -21,7 +21,7 @@ use std::{
     future::poll_fn,
     io,
     sync::Arc,
-    task::Context,
+    task::{Context, Poll, Waker, ready},
     time::{Duration, Instant},
 };
 
@@ -36,12 +36,14 @@ use super::{brake::Brake, dial, error::AskErrorKind, path::Sample, peers::PeerEn
 pub(super) const HEADER_BYTES: usize = 5;
 /// Longest payload of one `Data`.
 pub(super) const DATA_BYTES_MAX: usize = 256 << 10;
-/// Data up to this is copied behind its header, so that small answers leave in one piece.
-const COPY_BYTES_MAX: usize = 8 << 10;
+/// Data up to this is copied behind its header.
+pub(super) const COPY_BYTES_MAX: usize = 8 << 10;
 /// The buffer size for short frames other than data.
 const BUFFER_BYTES: usize = 4 << 10;
 /// The buffer size for data, which bounds a body's chunks.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// A cancelled response with more frames left costs its connection.
+const DRAINED_FRAMES_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -159,7 +161,9 @@ pub(super) struct Framed {
     buffer: BytesMut,
     /// Bytes of a `Data` frame that are still to come.
     data_left: usize,
-    /// Frames to be sent with the next flush.
+    /// Frames to be sent with the next flush, up to the last long payload.
+    chunks: Vec<Bytes>,
+    /// The frames after that.
     out: BytesMut,
     /// The peer whose counters get this traffic. It is unknown before the greeting.
     peer: Option<Arc<PeerEntry>>,
@@ -173,6 +177,7 @@ impl Framed {
             transport,
             buffer: BytesMut::new(),
             data_left: 0,
+            chunks: Vec::new(),
             out: BytesMut::new(),
             peer: None,
             sample: Sample::default(),
@@ -191,22 +196,34 @@ impl Framed {
             if let Some(frame) = self.next_buffered(expect)? {
                 return Ok(Some(frame));
             }
-            let spare = match self.data_left {
-                // The buffer grows with what has arrived of a long frame, never with its declared length.
-                0 => (4 * self.buffer.len()).clamp(BUFFER_BYTES, BUFFER_BYTES_MAX),
-                left => (left + HEADER_BYTES).clamp(BUFFER_BYTES, BUFFER_BYTES_MAX),
-            };
-            let Self { transport, buffer, .. } = self;
-            match poll_fn(|cx| transport.poll_read(cx, buffer, spare)).await? {
-                0 if self.buffer.is_empty() && self.data_left == 0 => return Ok(None),
+            match poll_fn(|cx| self.poll_fill(cx)).await? {
+                0 if self.is_clean() => return Ok(None),
                 0 => return Err(FrameError::Broken(io::ErrorKind::UnexpectedEof.into())),
-                read => {
-                    if let Some(peer) = &self.peer {
-                        peer.counters.bytes_in.add(read as u64);
-                    }
-                }
+                _ => {}
             }
         }
+    }
+
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let spare = match self.data_left {
+            // The buffer grows with what has arrived of a long frame, never with its declared length.
+            0 => 4 * self.buffer.len(),
+            left => left.saturating_sub(self.buffer.len()) + HEADER_BYTES,
+        };
+        let read = ready!(self.transport.poll_read(
+            cx,
+            &mut self.buffer,
+            spare.clamp(BUFFER_BYTES, BUFFER_BYTES_MAX)
+        ))?;
+        if let Some(peer) = &self.peer {
+            peer.counters.bytes_in.add(read as u64);
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    /// Reads what has arrived. The next read meets an end or an error again.
+    fn fill_now(&mut self) {
+        let _ = self.poll_fill(&mut Context::from_waker(Waker::noop()));
     }
 
     /// The next frame, or piece of one, if it is here already.
@@ -235,6 +252,10 @@ impl Framed {
             if kind == Kind::Data {
                 self.buffer.advance(HEADER_BYTES);
                 self.data_left = bytes;
+                // A short frame comes in one piece if all of it has arrived.
+                if self.buffer.len() < bytes && bytes <= BUFFER_BYTES_MAX {
+                    self.fill_now();
+                }
                 continue;
             }
             if payload.len() < bytes {
@@ -264,34 +285,26 @@ impl Framed {
         self.out.put_slice(frame);
     }
 
-    /// Sends data. Small chunks wait for the flush.
+    /// Queues data, and flushes whenever much is queued.
     pub(super) async fn send_data(&mut self, mut bytes: Bytes, within: Duration) -> Result<(), FrameError> {
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(DATA_BYTES_MAX));
-            if piece.len() <= COPY_BYTES_MAX {
-                self.put_bytes(Kind::Data, &piece);
-                continue;
-            }
             self.put_header(Kind::Data, piece.len());
-            self.write(piece, within).await?;
+            if piece.len() <= COPY_BYTES_MAX {
+                self.out.put_slice(&piece);
+            } else {
+                self.chunks.extend([self.out.split().freeze(), piece]);
+            }
+            if self.unsent_bytes() >= DATA_BYTES_MAX {
+                self.flush(within).await?;
+            }
         }
-        match self.out.len() > COPY_BYTES_MAX {
-            true => self.flush(within).await,
-            false => Ok(()),
-        }
+        Ok(())
     }
 
-    /// Sends the queued frames.
-    pub(super) async fn flush(&mut self, within: Duration) -> Result<(), FrameError> {
-        match self.out.is_empty() {
-            true => Ok(()),
-            false => self.write(Bytes::new(), within).await,
-        }
-    }
-
-    /// Whether frames wait for the flush.
-    pub(super) fn has_unsent(&self) -> bool {
-        !self.out.is_empty()
+    /// The size of the frames that wait for the flush.
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.out.len()
     }
 
     /// Whether no input has arrived since the last frame.
@@ -308,10 +321,11 @@ impl Framed {
 
     /// Whether the response's last frame has arrived, so that draining is cheaper than closing.
     pub(super) fn ends_here(&mut self) -> bool {
-        let mut cx = Context::from_waker(std::task::Waker::noop());
+        let mut cx = Context::from_waker(Waker::noop());
         // A pending or failed read only means that the end is not buffered.
         let _ = self.transport.poll_read(&mut cx, &mut self.buffer, BUFFER_BYTES_MAX);
-        loop {
+        // Each frame may read further.
+        for _ in 0..DRAINED_FRAMES_MAX {
             match self.next_buffered(Expect::Answer) {
                 Ok(Some(Frame::End | Frame::Fail | Frame::Refusal(_) | Frame::Reply(_))) => {
                     return self.is_clean();
@@ -320,6 +334,7 @@ impl Framed {
                 Ok(None) | Err(_) => return false,
             }
         }
+        false
     }
 
     /// Nothing more will be sent on a stream of a QUIC connection.
@@ -358,9 +373,14 @@ impl Framed {
         self.peer = None;
     }
 
-    async fn write(&mut self, data: Bytes, within: Duration) -> Result<(), FrameError> {
-        let bytes = self.out.len() + data.len();
-        let written = timeout(within, self.transport.write(self.out.split().freeze(), data)).await;
+    /// Sends the queued frames.
+    pub(super) async fn flush(&mut self, within: Duration) -> Result<(), FrameError> {
+        let bytes @ 1.. = self.unsent_bytes() else { return Ok(()) };
+        let mut chunks = std::mem::take(&mut self.chunks);
+        if !self.out.is_empty() {
+            chunks.push(self.out.split().freeze());
+        }
+        let written = timeout(within, self.transport.write(&mut chunks)).await;
         written.map_err(|_| FrameError::Stalled)??;
         if let Some(peer) = &self.peer {
             peer.counters.bytes_out.add(bytes as u64);

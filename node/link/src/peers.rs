@@ -40,6 +40,8 @@ pub(super) struct PeerEntry {
     pub(super) answering: Slots,
     pub(super) counters: Counters,
     pub(super) acks: Mutex<AckTimes>,
+    /// When a success was last reported, unless a failure has followed.
+    pub(super) reported: Mutex<Option<tokio::time::Instant>>,
     rate: Mutex<RateLimiter>,
     /// The protocol version of the latest outbound connection, or 0 before the first.
     pub(super) protocol: AtomicU8,
@@ -122,6 +124,7 @@ impl Peers {
             answering: Slots::new(self.requests_max),
             counters: Counters::default(),
             acks: Mutex::default(),
+            reported: Mutex::default(),
             rate: Mutex::default(),
             protocol: AtomicU8::new(0),
             admitted_ms: AtomicU64::new(0),

@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream::BoxStream};
 use starling_proto::{
     NodeId,
     wire::{self, Refusal},
@@ -23,23 +24,22 @@ use tokio::{
 };
 
 use super::{
-    Inner,
+    Inner, ack,
     error::Gone,
     events::{Incoming, IncomingCall},
-    frame::{FrameError, Framed, Kind},
+    frame::{COPY_BYTES_MAX, FrameError, Framed, Kind},
     peers::PeerEntry,
     slots::{Slot, Slots},
 };
 
 /// The capacity of the queue between the handler and the connection's task.
 const QUEUE_MAX: usize = 2;
-/// A response within this time needs no separate acknowledgement.
-const AT_ONCE: Duration = Duration::from_millis(1);
+/// Chunks that are ready share a write until it has this size.
+const GATHERED_BYTES: usize = 128 << 10;
 
 enum ResponsePart {
     Head(Box<wire::Answer>),
-    Data(Bytes),
-    End,
+    Data { chunks: Vec<Bytes>, is_last: bool },
     Refusal(Refusal),
 }
 
@@ -75,12 +75,35 @@ pub struct BodySender {
 impl BodySender {
     /// Sends the next bytes, with back-pressure from the requester.
     pub async fn send(&mut self, bytes: Bytes) -> Result<(), Gone> {
-        self.sender.send(ResponsePart::Data(bytes)).await.map_err(|_| Gone)
+        self.sender.send(ResponsePart::Data { chunks: vec![bytes], is_last: false }).await.map_err(|_| Gone)
     }
 
     /// Marks the body as complete.
     pub async fn finish(self) -> Result<(), Gone> {
-        self.sender.send(ResponsePart::End).await.map_err(|_| Gone)
+        self.sender.send(ResponsePart::Data { chunks: Vec::new(), is_last: true }).await.map_err(|_| Gone)
+    }
+
+    /// Sends the rest of the body in as few writes as it allows, until the requester gives up. An error of the stream fails
+    /// the body.
+    pub async fn send_all<E>(mut self, mut body: BoxStream<'_, Result<Bytes, E>>) -> Result<(), E> {
+        loop {
+            let mut next = tokio::select! {
+                biased;
+                next = body.next() => Some(next),
+                () = self.cancelled() => return Ok(()),
+            };
+            let (mut chunks, mut bytes) = (Vec::new(), 0);
+            while let Some(Some(Ok(chunk))) = next {
+                bytes += chunk.len();
+                chunks.push(chunk);
+                next = if bytes < GATHERED_BYTES { body.next().now_or_never() } else { None };
+            }
+            let is_last = matches!(next, Some(None));
+            if self.sender.send(ResponsePart::Data { chunks, is_last }).await.is_err() || is_last {
+                return Ok(());
+            }
+            next.flatten().transpose()?;
+        }
     }
 
     /// Returns when the requester has given up.
@@ -109,14 +132,18 @@ impl ResponseWriter<'_> {
                 self.is_headed = true;
                 return Ok(false);
             }
-            Some(ResponsePart::Data(bytes)) => {
-                if let Some(slot) = &mut self.slot {
-                    self.slots.count(slot, bytes.len());
+            Some(ResponsePart::Data { chunks, is_last }) => {
+                for bytes in chunks {
+                    if let Some(slot) = &mut self.slot {
+                        self.slots.count(slot, bytes.len());
+                    }
+                    self.framed.send_data(bytes, self.stall).await?;
                 }
-                self.framed.send_data(bytes, self.stall).await?;
-                return Ok(false);
+                if !is_last {
+                    return Ok(false);
+                }
+                self.framed.put_bare(Kind::End);
             }
-            Some(ResponsePart::End) => self.framed.put_bare(Kind::End),
             Some(ResponsePart::Refusal(why)) => return self.refuse(&why),
             None if self.is_headed => self.framed.put_bare(Kind::Fail),
             None => return self.refuse(&Refusal::Failed("the request was abandoned".to_owned())),
@@ -140,6 +167,7 @@ impl Inner {
         framed: &mut Framed,
         peer: &PeerEntry,
         fetch: wire::Fetch,
+        is_near: bool,
     ) -> Result<(), FrameError> {
         let stall = self.limits.stall_timeout;
         let (sender, mut parts) = mpsc::channel(QUEUE_MAX);
@@ -160,7 +188,7 @@ impl Inner {
             return writer.framed.flush(stall).await;
         }
         let every = self.settings.silence_timeout / 4;
-        let mut keepalive_at = Instant::now() + AT_ONCE.min(every);
+        let mut keepalive_at = Instant::now() + ack::delay(is_near).min(every);
         loop {
             let next = tokio::select! {
                 biased;
@@ -175,7 +203,7 @@ impl Inner {
             };
             let mut is_over = writer.write(next).await?;
             // A small body that is nearly ready shares a write with its head.
-            while !is_over && writer.framed.has_unsent() {
+            while !is_over && (1..=COPY_BYTES_MAX).contains(&writer.framed.unsent_bytes()) {
                 match parts.try_recv() {
                     Ok(next) => is_over = writer.write(Some(next)).await?,
                     Err(_) => {

@@ -1,13 +1,13 @@
 //! The transport of frames: a TLS connection or a QUIC stream.
 
 use std::{
-    io,
+    io::{self, IoSlice},
     os::fd::AsFd,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncRead, AsyncWriteExt as _, BufReader},
     net::TcpStream,
@@ -87,14 +87,21 @@ impl Transport {
         }
     }
 
-    /// Sends both, the second without copying it, and flushes.
-    pub(super) async fn write(&mut self, front: Bytes, data: Bytes) -> io::Result<()> {
+    /// Sends the chunks, of which none is empty, and flushes.
+    pub(super) async fn write(&mut self, chunks: &mut [Bytes]) -> io::Result<()> {
         match self {
             Self::Tcp(tls) => {
-                tls.write_all_buf(&mut front.chain(data)).await?;
+                let mut slices: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+                let mut rest = &mut slices[..];
+                while !rest.is_empty() {
+                    match tls.write_vectored(rest).await? {
+                        0 => return Err(io::ErrorKind::WriteZero.into()),
+                        written => IoSlice::advance_slices(&mut rest, written),
+                    }
+                }
                 tls.flush().await
             }
-            Self::Quic { send, .. } => Ok(send.write_all_chunks(&mut [front, data]).await?),
+            Self::Quic { send, .. } => Ok(send.write_all_chunks(chunks).await?),
         }
     }
 

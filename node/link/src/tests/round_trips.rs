@@ -143,4 +143,29 @@ async fn observations_of_a_peer_are_reported() {
     assert_eq!(error.kind, AskErrorKind::Connect);
     let report = soon(client.events.reports.recv()).await.expect("the link runs");
     assert_eq!(report.outcome, Err(AskErrorKind::Connect));
+    get(&client, server.peer(Carrier::Tcp), "/1").await.expect("answered");
+    let report = client.events.reports.try_recv().expect("a success after a failure is reported at once");
+    assert!(report.outcome.is_ok());
+}
+
+#[tokio::test]
+async fn a_stream_arrives_up_to_its_end_or_its_error() {
+    use futures_util::{StreamExt, stream};
+
+    let (client, mut server) = (Node::start().await, Node::start().await);
+    let chunks = [3, 0, 40_000, 9_000, 700_000, 5, 20_000].map(pattern);
+    for (carrier, error) in BOTH.into_iter().flat_map(|carrier| [(carrier, None), (carrier, Some(Err(())))]) {
+        let (to, fails) = (server.peer(carrier), error.is_some());
+        let send = async {
+            let sender = server.next_fetch().await.answering.answer(head(200)).await.unwrap();
+            sender
+                .send_all(
+                    stream::iter(Vec::from_iter(chunks.clone().map(Ok).into_iter().chain(error))).boxed(),
+                )
+                .await
+        };
+        let (sent, got) = tokio::join!(send, get(&client, to, "/"));
+        assert_eq!((sent.is_err(), got.is_err()), (fails, fails));
+        assert!(got.into_iter().all(|body| body == chunks.concat()));
+    }
 }
