@@ -9,7 +9,7 @@
 //! | `overload` | shedding, and the signs of pressure at an origin |
 //! | `pipeline` | the stages of every request |
 //! | `hit` | hits from memory |
-//! | `lookup` | hits through the owner, in batches |
+//! | `lookup`, `futility` | hits through the owner, in batches, while they find something |
 //! | `request`, `respond` | the state machine of a request that has to wait, and its responses |
 //! | `collapse`, `fill` | request collapsing, and fetching into the store |
 //! | `pass`, `changes` | requests that bypass the cache, and invalidation by unsafe methods |
@@ -39,6 +39,7 @@ mod compress;
 pub mod content;
 mod fill;
 mod forward;
+mod futility;
 mod hit;
 mod inspect;
 mod lookup;
@@ -207,7 +208,7 @@ impl Shared {
 impl Edge {
     pub fn new(parts: EdgeParts) -> Self {
         let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
-        let tasks = TaskTracker::new();
+        let (tasks, memory_bytes) = (TaskTracker::new(), parts.store.memory_bytes_max());
         let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
         let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
         Self(Arc::new(Shared {
@@ -240,7 +241,7 @@ impl Edge {
             awaits_certificate: parts.awaits_certificate,
             challenge_answers: OnceLock::new(),
             trust: parts.trust,
-            mesh: parts.mesh.map(Mesh::new),
+            mesh: parts.mesh.map(|mesh| Mesh::new(mesh, memory_bytes)),
             buckets: parts.buckets,
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             first_bytes: Arc::new(Semaphore::new(blocks::FIRST_BYTES_MAX)),
@@ -331,9 +332,9 @@ impl Edge {
         wire::Reply::Refused(wire::Refusal::NotServed)
     }
 
-    /// Answers a peer's lookups from memory.
+    /// Answers a peer's lookups, as far as that needs no waiting.
     pub fn look_up_fully(&self, lookups: wire::FullLookups) -> wire::Reply {
-        lookup::answer(&self.0, lookups)
+        lookup::owner::answer_call(&self.0, lookups)
     }
 
     /// Refuses new peer requests. Accepted ones still complete.

@@ -1,6 +1,7 @@
 //! The edge's view of the mesh: members, peer requests, and which responses to keep a copy of.
 
 use std::{
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{
@@ -11,17 +12,21 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use starling_proto::{
     Key, NodeId, UnixMs,
     members::View,
     popularity::Popularity,
     purge::Catalog,
-    ring::{self, Candidate, Hop, Plan, ShieldRings, shard_key},
+    ring::{self, Candidate, Hop, Plan, Ring, ShieldRings, shard_key},
+    wire::LOOKUP_BODY_BYTES_MAX,
 };
 use tokio::sync::watch;
 
 use super::{
     Shared,
+    fill::total_of,
+    futility::Futility,
     lookup::Batches,
     metrics::UpstreamCounters,
     sampling,
@@ -34,6 +39,13 @@ const SHARDS_LOOKED_AT: u64 = 64;
 
 /// A non-owner keeps a copy after this many recent requests.
 const KEPT_FROM_REQUESTS: u8 = 3;
+
+/// It needs one more request for each such part of its memory that recent copies of small objects have taken. Further ones
+/// would be evicted before their first hit.
+const COPIES_MEMORY_PART: u64 = 4;
+
+/// A skipped request to a previous owner may cost one to the origin, so this takes a long streak.
+type PreviousFutility = Futility<256>;
 
 /// A key may be advertised as hot after this many requests.
 const HOTTEST_FROM_REQUESTS: u32 = 16;
@@ -79,8 +91,19 @@ pub struct Mesh {
     /// Request frequencies of this node's clients.
     popularity: Popularity,
     aged_ms: AtomicU64,
+    /// The size of recent copies, which ages with the frequencies.
+    copied_bytes: AtomicU64,
+    memory_bytes: u64,
+    previous: Mutex<Previous>,
     pub counters: UpstreamCounters,
     pub lookups: Batches,
+}
+
+/// What the requests to previous owners have found under these rings of the PoP and of its shields.
+#[derive(Default)]
+struct Previous {
+    rings: (Arc<Ring>, Option<Arc<Ring>>),
+    owners: HashMap<NodeId, Arc<PreviousFutility>>,
 }
 
 impl Shared {
@@ -88,12 +111,12 @@ impl Shared {
     pub(crate) fn keeps_copy(&self, key: &Key, upstream: &Upstream, reply: &Reply) -> bool {
         upstream.hop() >= Hop::Owner
             || !reply.is_of_peer()
-            || self.mesh.as_ref().is_none_or(|mesh| mesh.is_hot(key))
+            || self.mesh.as_ref().is_none_or(|mesh| mesh.takes_copy(key, total_of(reply)))
     }
 }
 
 impl Mesh {
-    pub fn new(parts: MeshParts) -> Self {
+    pub fn new(parts: MeshParts, memory_bytes: u64) -> Self {
         let MeshParts { view, shields, peers, settings } = parts;
 
         Self {
@@ -103,6 +126,9 @@ impl Mesh {
             settings,
             popularity: Popularity::default(),
             aged_ms: AtomicU64::new(0),
+            copied_bytes: AtomicU64::new(0),
+            memory_bytes,
+            previous: Mutex::default(),
             counters: UpstreamCounters::default(),
             lookups: Batches::default(),
         }
@@ -139,6 +165,18 @@ impl Mesh {
         self.peers.usual_ack(node).map_or(longest, |usual| usual * 3).clamp(self.settings.hedge_min, longest)
     }
 
+    /// The record of a previous owner. It begins anew when keys move.
+    pub fn previous(&self, view: &View, node: NodeId) -> Arc<PreviousFutility> {
+        let shields = self.shields();
+        let rings =
+            (Arc::clone(&view.ring), shields.get(shields.mine()).map(|shields| Arc::clone(&shields.ring)));
+        let mut previous = self.previous.lock();
+        if previous.rings != rings {
+            *previous = Previous { rings, owners: HashMap::new() };
+        }
+        Arc::clone(previous.owners.entry(node).or_default())
+    }
+
     /// Counts a client's request.
     pub fn count_request(&self, key: &Key, now: UnixMs) {
         self.age(now);
@@ -158,12 +196,25 @@ impl Mesh {
         let is_due = now >= aged_ms.saturating_add(WINDOW_MS);
         if is_due && self.aged_ms.compare_exchange(aged_ms, now, AcqRel, Relaxed).is_ok() {
             self.popularity.age();
+            self.copied_bytes.store(self.copied_bytes.load(Relaxed) / 2, Relaxed);
         }
     }
 
     /// Whether the key is popular enough for non-owners to keep a copy.
     pub fn is_hot(&self, key: &Key) -> bool {
-        self.popularity.estimate(key) >= KEPT_FROM_REQUESTS || self.view.borrow().hot.contains(key)
+        let crowding = self.copied_bytes.load(Relaxed) * COPIES_MEMORY_PART / self.memory_bytes.max(1);
+        u64::from(self.popularity.estimate(key))
+            >= u64::from(KEPT_FROM_REQUESTS) + crowding.min(SAMPLED_FROM_REQUESTS.into())
+            || self.view.borrow().hot.contains(key)
+    }
+
+    /// The same for a response of this length, which then counts as a copy.
+    fn takes_copy(&self, key: &Key, total: Option<u64>) -> bool {
+        let is_hot = self.is_hot(key);
+        if let Some(bytes) = total.filter(|bytes| is_hot && *bytes <= LOOKUP_BODY_BYTES_MAX as u64) {
+            self.copied_bytes.fetch_add(bytes, Relaxed);
+        }
+        is_hot
     }
 
     /// Whether this node owns or shields any shard of an object of this length, and so must store it for peers.

@@ -96,7 +96,7 @@ impl Collector for Edge {
             /// bypassed) or `answered` (the node made the response, such as an error or a redirect).
             counter starling_requests_total = By("outcome", requests);
             /// The same requests by the path that served them: `fast` (without waiting), `disk`, `owner` (from the
-            /// owner's memory) or `general`.
+            /// owner's cache) or `general`.
             counter starling_requests_by_path_total = By("path", by_path);
             /// Body bytes sent to clients.
             counter starling_response_body_bytes_total = By("outcome", body_bytes);

@@ -28,7 +28,7 @@ use starling_proto::{
         range::{ContentRange, Selected},
     },
     ring::Hop,
-    wire::{self, AnswerParts, Fetch, HttpRequest, Provenance, Refusal, RequestParts},
+    wire::{self, AnswerParts, Fetch, FullLookups, HttpRequest, Provenance, Refusal, RequestParts},
 };
 use starling_service::route::route_for_peer;
 use starling_store::Object;
@@ -39,6 +39,7 @@ use super::{
     blocks::{FillingReader, Refill},
     cache_result::{CacheResult, Outcome},
     content::esi,
+    lookup,
     pipeline::{body, is_loop},
     recorder::PeerRecord,
     request::{End, RequestContext},
@@ -61,13 +62,13 @@ impl std::fmt::Debug for PeerReply {
 }
 
 /// Counts a peer request as in flight until dropped.
-struct Work {
+pub(super) struct Work {
     shared: Arc<Shared>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Work {
-    fn begin(shared: &Arc<Shared>) -> Result<Self, Refusal> {
+    pub(super) fn begin(shared: &Arc<Shared>) -> Result<Self, Refusal> {
         if shared.leaving.load(Relaxed) {
             return Err(Refusal::Draining);
         }
@@ -88,39 +89,33 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
     let Incoming { from, fetch, mut answering } = incoming;
     let request_id = fetch.trace;
     let served = tokio::select! {
+        biased;
         served = serve(&shared, from, fetch) => served,
         () = answering.cancelled() => return,
     };
-    let PeerReply { head, mut body } = match served {
+    let PeerReply { head, body } = match served {
         Ok(reply) => reply,
         Err(refusal) => {
             tracing::debug!(%refusal, %from, request_id, "a peer's fetch is refused");
             return answering.refuse(refusal).await;
         }
     };
-    let Ok(mut sender) = answering.answer(head).await else { return };
-    loop {
-        let chunk = tokio::select! {
-            chunk = body.next() => chunk,
-            () = sender.cancelled() => return,
-        };
-        let Some(chunk) = chunk else { break };
-        match chunk {
-            // Dropping the sender fails the body at the peer too.
-            Err(error) => return tracing::debug!(%error, %from, request_id, "a body for a peer ended early"),
-            Ok(chunk) => {
-                if sender.send(chunk).await.is_err() {
-                    return;
-                }
-            }
-        }
+    let Ok(sender) = answering.answer(head).await else { return };
+    if let Err(error) = sender.send_all(body).await {
+        tracing::debug!(%error, %from, request_id, "a body for a peer ended early");
     }
-    // The peer has all of it, or has gone.
-    let _ = sender.finish().await;
 }
 
 /// Serves a fetch, which counts as in flight until the response body is dropped.
 pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<PeerReply, Refusal> {
+    if fetch.request.method == FullLookups::METHOD {
+        return lookup::owner::answer_fetch(shared, &fetch);
+    }
+    // The box keeps the task of a batch small.
+    Box::pin(serve_object(shared, from, fetch)).await
+}
+
+async fn serve_object(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<PeerReply, Refusal> {
     let work = Work::begin(shared);
     let limit = Duration::from_millis(fetch.deadline_ms.into());
     let mut record = PeerRecord::default();
@@ -235,20 +230,16 @@ async fn reply(
 }
 
 /// The request behind a fetch, if it is one that peers may make.
-pub fn request_of(request: HttpRequest) -> Option<Request> {
-    let parts =
-        request.into_parts().inspect_err(|error| tracing::debug!(%error, "a peer's request is malformed"));
-    let RequestParts { method, is_https, authority, path_and_query, version, headers, client } =
-        parts.ok()?;
+pub fn request_of(mut request: HttpRequest) -> Option<Request> {
+    let parts = wire::from_pairs(std::mem::take(&mut request.headers))
+        .and_then(|fields| Ok((request.into_parts()?, fields)));
+    let (RequestParts { method, is_https, authority, path_and_query, version, client, .. }, fields) =
+        parts.inspect_err(|error| tracing::debug!(%error, "a peer's request is malformed")).ok()?;
     let (scheme, peer) = (
         if is_https { Scheme::Https } else { Scheme::Http },
         SocketAddr::new(client.ip().to_canonical(), client.port()),
     );
-    Some(Request {
-        method,
-        version,
-        ..Request::get(scheme, authority, path_and_query, FieldList::from(&headers), peer)
-    })
+    Some(Request { method, version, ..Request::get(scheme, authority, path_and_query, fields, peer) })
 }
 
 /// Builds the peer's reply from a stored object. `refills` allows fetching missing parts.
@@ -284,15 +275,15 @@ async fn stored(
     };
     let now = ctx.shared.clock.now_ms();
     let range = part.unwrap_or(0..0);
-    let head = wire::Answer::of(AnswerParts {
-        status,
-        headers: headers.to_map(),
+    let head = wire::Answer {
+        status: status.as_u16(),
+        headers: wire::to_pairs(headers),
         stored: Some(provenance(&object.head, &object.stamp, now, arrived_ms)),
         range: (range.start, range.end),
         cache_status: cache_status(ctx, &result, Some(object.head.ttl_ms(now).div_euclid(1_000))),
         source: result.origin.as_deref().unwrap_or(&ctx.shared.node).to_owned()
             + Asked::of_stored(&object.head).mark(),
-    });
+    };
     Ok(PeerReply { head, body })
 }
 
@@ -336,8 +327,12 @@ async fn read(
     part: Range<u64>,
     refills: bool,
 ) -> Result<Stream, Unreadable> {
+    if let Some(whole) = object.body.inline() {
+        let part = whole.slice(part.start as usize..whole.len().min(part.end as usize));
+        return Ok(stream::iter([Ok(part)]).boxed());
+    }
     let reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
-    match reader.start().await {
+    match Box::pin(reader.start()).await {
         Ok(stream) => Ok(stream),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");

@@ -58,7 +58,7 @@ pub enum Path {
     Fast,
     /// It waited only for the disk.
     Disk,
-    /// A lookup found it in its owner's memory.
+    /// A lookup found it in its owner's cache.
     Owner,
     /// The state machine answered it.
     General,

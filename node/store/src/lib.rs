@@ -227,6 +227,11 @@ impl Store {
         self.part_as_file(body, &(0..body.total()?))
     }
 
+    /// Counts a request that memory could not serve, and that has not searched the disk.
+    pub fn count_memory_miss(&self) {
+        self.0.tiers.counters.memory_misses.add(1);
+    }
+
     /// The size of a slice, which is the unit of reading, checksumming and eviction.
     pub fn slice_bytes(&self) -> u64 {
         u64::from(self.0.tiers.settings.slice_bytes)

@@ -34,7 +34,7 @@ pub const DELTA_SECONDS_MAX: u64 = 1 << 31;
 
 /// Fields of one hop that need not be named by `Connection` (RFC 9110 section 7.6.1, RFC 9111 section 3.1).
 #[inline]
-fn is_always_of_one_hop(name: &[u8]) -> bool {
+pub(crate) fn is_always_of_one_hop(name: &[u8]) -> bool {
     matches!(
         name,
         b"connection"

@@ -6,10 +6,14 @@
 use core::net::SocketAddr;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 
 use super::{Answer, HttpRequest, Provenance};
-use crate::cache::fields;
+use crate::{
+    FieldList,
+    cache::fields,
+    field_list::{is_name, is_value},
+};
 
 /// Fields that a head between nodes may have.
 pub const FIELDS_MAX: usize = 256;
@@ -74,7 +78,7 @@ impl HttpRequest {
             Version::HTTP_3 => 30,
             _ => 11,
         };
-        let headers = sent(headers);
+        let headers = to_pairs(FieldList::from(&headers));
         Self { method: method.to_string(), is_https, authority, path_and_query, version, headers, client }
     }
 
@@ -91,7 +95,7 @@ impl HttpRequest {
             30 => Version::HTTP_3,
             _ => return Err(HeadError::Version(version)),
         };
-        let headers = received(headers)?;
+        let headers = from_pairs(headers)?.to_map();
         Ok(RequestParts { method, is_https, authority, path_and_query, version, headers, client })
     }
 }
@@ -117,7 +121,14 @@ impl Answer {
     /// The head as it is sent, without hop-by-hop fields. The receiver checks it.
     pub fn of(parts: AnswerParts) -> Self {
         let AnswerParts { status, headers, stored, range, cache_status, source } = parts;
-        Self { status: status.as_u16(), headers: sent(headers), stored, range, cache_status, source }
+        Self {
+            status: status.as_u16(),
+            headers: to_pairs(FieldList::from(&headers)),
+            stored,
+            range,
+            cache_status,
+            source,
+        }
     }
 
     /// Validates and parses the head.
@@ -126,7 +137,14 @@ impl Answer {
         let status = check_status(status)?;
         check_range(range)?;
         check_cache_status(&cache_status)?;
-        Ok(AnswerParts { status, headers: received(headers)?, stored, range, cache_status, source })
+        Ok(AnswerParts {
+            status,
+            headers: from_pairs(headers)?.to_map(),
+            stored,
+            range,
+            cache_status,
+            source,
+        })
     }
 }
 
@@ -177,26 +195,24 @@ fn check_count(fields: usize) -> Result<(), HeadError> {
 }
 
 /// Encodes the fields, without hop-by-hop ones (RFC 9110 section 7.6.1).
-fn sent(mut headers: HeaderMap) -> Vec<(String, Bytes)> {
-    fields::strip_hop_by_hop(&mut headers);
-    let field = |(name, value): (&HeaderName, &HeaderValue)| {
-        (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))
-    };
-    headers.iter().map(field).collect()
+pub fn to_pairs(mut list: FieldList) -> Vec<(String, Bytes)> {
+    fields::remove_hop_by_hop(&mut list);
+    let pair = |(name, value)| (String::from_utf8_lossy(name).into_owned(), Bytes::copy_from_slice(value));
+    list.iter().map(pair).collect()
 }
 
-fn received(fields: Vec<(String, Bytes)>) -> Result<HeaderMap, HeadError> {
-    check_count(fields.len())?;
-    let mut headers = HeaderMap::with_capacity(fields.len());
-    for (name, value) in fields {
-        let parsed =
-            HeaderName::from_lowercase(name.as_bytes()).ok().filter(|name| !fields::is_hop_by_hop(name));
-        match (parsed, HeaderValue::from_maybe_shared(value)) {
-            (Some(name), Ok(value)) => headers.append(name, value),
-            _ => return Err(HeadError::Field(name)),
-        };
+/// Validates and parses what [`to_pairs`] encoded.
+pub fn from_pairs(pairs: Vec<(String, Bytes)>) -> Result<FieldList, HeadError> {
+    check_count(pairs.len())?;
+    let bytes = pairs.iter().map(|(name, value)| name.len() + value.len() + ": \r\n".len()).sum();
+    let mut list = FieldList::with_capacity(pairs.len(), bytes);
+    for (name, value) in pairs {
+        if !is_name(name.as_bytes()) || !is_value(&value) || fields::is_always_of_one_hop(name.as_bytes()) {
+            return Err(HeadError::Field(name));
+        }
+        list.add(name, value);
     }
-    Ok(headers)
+    Ok(list)
 }
 
 #[cfg(test)]

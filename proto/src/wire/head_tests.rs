@@ -1,3 +1,4 @@
+use http::HeaderName;
 use proptest::{collection::vec, prelude::*};
 
 use super::*;

@@ -1,17 +1,19 @@
-//! Lookups of small objects in their owner's memory, many in one call.
+//! Lookups of small objects in their owner's cache, many in one request.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{FIELDS_MAX, WireError, bounded};
-use crate::{FieldList, purge::Versions};
+use super::{Call, FIELDS_MAX, Fetch, HttpRequest, WireError, bounded, codec::message, decode, encode};
+use crate::{FieldList, purge::Versions, ring::Hop};
 
 /// The most lookups in one call.
 pub const LOOKUPS_MAX: usize = 256;
 /// An object with more tags is not returned by a lookup.
 pub const LOOKUP_TAGS_MAX: usize = 256;
+/// Nor is one with a longer body.
+pub const LOOKUP_BODY_BYTES_MAX: usize = 256 << 10;
 
-/// A batch of lookups. The reply covers the first ones, in order, and the rest count as not found.
+/// A batch of lookups. The reply to a call covers the first ones, in order, and the rest count as not found.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FullLookups {
     /// How far the requester has applied each log.
@@ -19,6 +21,63 @@ pub struct FullLookups {
     #[serde(deserialize_with = "bounded::list::<_, _, LOOKUPS_MAX>")]
     pub requests: Vec<FullLookup>,
 }
+
+impl FullLookups {
+    /// The method of a fetch that carries a batch. Its response is a stream of [`Findings`], and earlier releases refuse it.
+    pub const METHOD: &str = "LOOKUP";
+
+    pub fn to_fetch(&self) -> Result<Fetch, WireError> {
+        let request = HttpRequest {
+            method: Self::METHOD.to_owned(),
+            is_https: false,
+            authority: String::new(),
+            path_and_query: String::new(),
+            version: 11,
+            headers: vec![(String::new(), encode(self)?.into())],
+            client: ([0; 4], 0).into(),
+        };
+        let versions = Versions::default();
+        Ok(Fetch {
+            request,
+            hop: Hop::Owner,
+            stored_only: true,
+            until: None,
+            versions,
+            deadline_ms: 0,
+            trace: 0,
+        })
+    }
+
+    pub fn of_fetch(fetch: &Fetch) -> Result<Self, WireError> {
+        decode(&fetch.request.headers.last().ok_or(WireError::Malformed)?.1)
+    }
+}
+
+/// The results of some lookups of a batch. Their bodies follow the message.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The position in the batch, the object without its body, and the length of the body.
+    #[serde(deserialize_with = "bounded::list::<_, _, LOOKUPS_MAX>")]
+    pub results: Vec<(usize, Option<Found>, usize)>,
+    /// The next message waits for no disk.
+    pub is_continued: bool,
+}
+
+impl Findings {
+    pub fn new(results: Vec<(usize, Option<Found>, usize)>, is_continued: bool) -> Self {
+        Self { results, is_continued }
+    }
+}
+
+// The rest of a fetch has less than 1 KiB.
+message!(FullLookups, 255 << 10, |lookups| check_lookups(lookups.requests.len(), &lookups.versions));
+message!(Findings, <Call as super::Message>::BYTES_MAX, |findings| {
+    findings.results.iter().try_for_each(|(_, found, bytes)| {
+        bounded::check("bytes of a body", *bytes, LOOKUP_BODY_BYTES_MAX)?;
+        check_found(std::slice::from_ref(found))
+    })
+});
 
 /// An unconditional GET with all its fields, so that the owner can apply any key and any `Vary`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -137,6 +196,19 @@ mod tests {
         );
         let reply = Reply::Found(vec![None, Some(found(""))]);
         assert_eq!(decode(&[VERSION, 14, 2, 0, 1, 0, 1, b'b', 0, 1, 1, b't', 1, 2, 3]), Ok(reply));
+    }
+
+    #[test]
+    fn the_encoding_of_a_fetch_of_lookups_is_stable() {
+        let lookups = FullLookups { versions: Versions::default(), requests: Vec::new() };
+        let fetch = lookups.to_fetch().unwrap();
+        assert_eq!((&*fetch.request.method, &*fetch.request.headers[0].1), ("LOOKUP", &[VERSION, 0, 0][..]));
+        assert_eq!(FullLookups::of_fetch(&fetch), Ok(lookups));
+        let findings =
+            Findings::new(vec![(7, None, 0), (5, Some(Found { body: Bytes::new(), ..found("") }), 9)], true);
+        assert_eq!(decode(&[VERSION, 2, 7, 0, 0, 5, 1, 0, 0, 0, 1, 1, b't', 1, 2, 3, 9, 1]), Ok(findings));
+        let too_long = decode::<Findings>(&[VERSION, 1, 0, 0, 252, 1, 0, 4, 0, 0]);
+        assert!(matches!(too_long, Err(WireError::TooMany { .. })));
     }
 
     #[test]

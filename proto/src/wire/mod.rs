@@ -7,7 +7,7 @@
 //! | `fetch` | [`Fetch`], its [`Answer`] or [`Refusal`] |
 //! | `head` | the heads of requests and answers to and from the types of `http` |
 //! | `call` | small RPCs: [`Call`], [`Reply`] |
-//! | `lookup` | [`FullLookups`] in the memory of an owner, and what is [`Found`] |
+//! | `lookup` | [`FullLookups`] in the cache of an owner, and what is [`Found`] |
 //! | `gossip` | [`Gossip`]: heartbeats and summaries |
 //!
 //! Bytes from a peer are untrusted. Decoding never panics, and yields a message within its limits or a [`WireError`]. A
@@ -40,7 +40,8 @@ pub use codec::{Message, VERSION, WireError, decode, encode};
 pub use fetch::{Answer, Fetch, HttpRequest, Provenance, Refusal, SERVICE_FIELD};
 pub use gossip::Gossip;
 pub use greeting::{Hello, ROSTER_MAX};
-pub use head::{AnswerParts, FIELDS_MAX, HeadError, RequestParts};
+pub use head::{AnswerParts, FIELDS_MAX, HeadError, RequestParts, from_pairs, to_pairs};
 pub use lookup::{
-    Found, FullLookup, FullLookups, LOOKUP_TAGS_MAX, LOOKUPS_MAX, Lookup, Lookups, read_lines, write_lines,
+    Findings, Found, FullLookup, FullLookups, LOOKUP_BODY_BYTES_MAX, LOOKUP_TAGS_MAX, LOOKUPS_MAX, Lookup,
+    Lookups, read_lines, write_lines,
 };

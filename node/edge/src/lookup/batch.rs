@@ -1,15 +1,18 @@
-//! One queue of lookups for each owner. One call is in flight, and the lookups that arrive meanwhile share the next.
+//! One queue of lookups for each owner. One batch is in flight, and the lookups that arrive meanwhile share the next.
 //!
-//! A request thus waits for two calls at most, and the hedge delay bounds each wait.
+//! The hedge delay bounds the wait for each part of a response. Only results that wait for the owner's disk may take longer, and
+//! the next batch does not wait for those.
 
 use std::{
     collections::HashMap,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use parking_lot::{Mutex, RwLock};
-use starling_link::Peer;
+use starling_link::{AskErrorKind, Peer};
 use starling_proto::{
     Key, NodeId,
     members::View,
@@ -18,14 +21,18 @@ use starling_proto::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-use super::super::{
+use super::parts::{Part, PartReader};
+use crate::{
     Shared,
     cache_result::{CacheResult, Outcome},
+    futility::Futility,
     mesh::Mesh,
 };
 
-/// An owner gets no lookups for this long after it refused or failed them, as one of an earlier release does.
+/// An owner gets no lookups for this long after it refused or failed them.
 const PAUSE: Duration = Duration::from_secs(5);
+/// After so many in a row, lookups cost the misses more than they save the hits.
+const FUTILE_LOOKUPS: u64 = 32;
 
 #[derive(Default)]
 pub struct Batches(RwLock<HashMap<NodeId, Arc<Owner>>>);
@@ -35,17 +42,23 @@ pub(super) struct Owner {
     pub name: Arc<str>,
     /// Its `Cache-Status` member for a hit, up to the TTL value.
     pub hit: String,
+    pub futility: Futility<FUTILE_LOOKUPS>,
     queue: Mutex<Queue>,
 }
 
+/// The requests of a batch by position, until they have their results. Dropping a sender declines its request.
+type Waiting = Vec<Option<oneshot::Sender<Found>>>;
+
 #[derive(Default)]
 struct Queue {
-    /// Dropping a sender declines its request.
-    waiting: Vec<(Key, oneshot::Sender<Found>)>,
+    waiting: Waiting,
     /// What each of them asks for.
+    keys: Vec<Key>,
     requests: Vec<FullLookup>,
     has_task: bool,
     pause: Option<Pause>,
+    /// Batches go as calls until then.
+    calls_until: Option<Instant>,
 }
 
 enum Pause {
@@ -54,33 +67,7 @@ enum Pause {
 }
 
 impl Batches {
-    /// Queues a lookup, unless the owner's queue is full or paused. A key is queued once, so a crowd collapses into a fetch.
-    pub(super) fn push(
-        &self,
-        shared: &Arc<Shared>,
-        view: &View,
-        id: NodeId,
-        (key, lookup): (Key, FullLookup),
-    ) -> Option<(Arc<Owner>, oneshot::Receiver<Found>)> {
-        let owner = self.owner(view, id)?;
-        let mut queue = owner.queue.lock();
-        queue.pause.take_if(|pause| matches!(pause, Pause::Until(end) if *end <= Instant::now()));
-        let is_queued = queue.waiting.iter().any(|(other, _)| *other == key);
-        if is_queued || queue.pause.is_some() || queue.waiting.len() == LOOKUPS_MAX {
-            return None;
-        }
-        let (sender, found) = oneshot::channel();
-        queue.waiting.push((key, sender));
-        queue.requests.push(lookup);
-        let has_task = std::mem::replace(&mut queue.has_task, true);
-        drop(queue);
-        if !has_task {
-            shared.spawn(Arc::clone(&owner).run(Arc::clone(shared)));
-        }
-        Some((owner, found))
-    }
-
-    fn owner(&self, view: &View, id: NodeId) -> Option<Arc<Owner>> {
+    pub(super) fn owner(&self, view: &View, id: NodeId) -> Option<Arc<Owner>> {
         let name = view.members.get(&id)?.profile.name();
         if let Some(owner) = self.0.read().get(&id).filter(|owner| *owner.name == *name) {
             return Some(Arc::clone(owner));
@@ -88,16 +75,45 @@ impl Batches {
         let mut owners = self.0.write();
         owners.retain(|id, _| view.members.contains_key(id));
         let hit = CacheResult::new(Outcome::Hit).before_ttl(name);
-        let owner = Arc::new(Owner { id, name: name.into(), hit, queue: Mutex::default() });
+        let owner = Arc::new(Owner {
+            id,
+            name: name.into(),
+            hit,
+            futility: Futility::default(),
+            queue: Mutex::default(),
+        });
         owners.insert(id, Arc::clone(&owner));
         Some(owner)
     }
 }
 
 impl Owner {
+    /// Queues a lookup, unless the queue is full or paused. A key is queued once, so a crowd collapses into a fetch.
+    pub fn push(
+        self: &Arc<Self>,
+        shared: &Arc<Shared>,
+        key: Key,
+        lookup: FullLookup,
+    ) -> Option<oneshot::Receiver<Found>> {
+        let mut queue = self.queue.lock();
+        queue.pause.take_if(|pause| matches!(pause, Pause::Until(end) if *end <= Instant::now()));
+        if queue.keys.contains(&key) || queue.pause.is_some() || queue.waiting.len() == LOOKUPS_MAX {
+            return None;
+        }
+        let (sender, found) = oneshot::channel();
+        queue.waiting.push(Some(sender));
+        queue.keys.push(key);
+        queue.requests.push(lookup);
+        let has_task = std::mem::replace(&mut queue.has_task, true);
+        drop(queue);
+        if !has_task {
+            shared.spawn(Arc::clone(self).run(Arc::clone(shared)));
+        }
+        Some(found)
+    }
+
     /// Sends batches until the queue is empty.
     async fn run(self: Arc<Self>, shared: Arc<Shared>) {
-        let Some(mesh) = &shared.mesh else { return };
         loop {
             // The other requests that are ready join this batch.
             tokio::task::yield_now().await;
@@ -107,10 +123,11 @@ impl Owner {
                     queue.has_task = false;
                     return;
                 }
+                queue.keys.clear();
                 (std::mem::take(&mut queue.requests), std::mem::take(&mut queue.waiting))
             };
             let versions = Versions::clone(&shared.store.stamp());
-            if self.send(mesh, FullLookups { versions, requests }, waiting).await.is_none() {
+            if self.send(&shared, FullLookups { versions, requests }, waiting).await.is_none() {
                 self.pause(Pause::Until(Instant::now() + PAUSE));
             }
         }
@@ -118,31 +135,84 @@ impl Owner {
 
     /// Returns `None` if the owner refuses or fails.
     async fn send(
-        &self,
-        mesh: &Mesh,
+        self: &Arc<Self>,
+        shared: &Shared,
         lookups: FullLookups,
-        waiting: Vec<(Key, oneshot::Sender<Found>)>,
+        mut waiting: Waiting,
     ) -> Option<()> {
+        let mesh = shared.mesh.as_ref()?;
         let view = mesh.view();
-        let mut call = mesh.peers.look_up_fully(Peer::of(&view, self.id)?, lookups);
-        let Ok(reply) = timeout(mesh.hedge_delay(&view, self.id), &mut call).await else {
-            // Requests do not wait for a slow owner.
-            self.pause(Pause::UntilReply);
-            drop(waiting);
-            return matches!(call.await, Ok(Reply::Found(_))).then(|| self.queue.lock().pause = None);
-        };
-        let Ok(Reply::Found(all)) = reply else { return None };
-        for ((_, sender), found) in waiting.into_iter().zip(all) {
-            let Some(found) = found else { continue };
-            // The client may have left.
-            drop(sender.send(found));
+        let (peer, delay) = (Peer::of(&view, self.id)?, mesh.hedge_delay(&view, self.id));
+        let (mut part, mut parts) = self.within(delay, &mut waiting, self.open(mesh, peer, lookups)).await?;
+        while self.deliver(part, &mut waiting) {
+            part = self.within(delay, &mut waiting, parts.next()).await?;
+        }
+        // Reading up to the end also keeps the connection.
+        let (owner, disk_timeout) = (Arc::clone(self), mesh.settings.hedge_max);
+        let mut rest = Box::pin(async move {
+            while let Some(part) = parts.next().await {
+                owner.deliver(part, &mut waiting);
+            }
+        });
+        if rest.as_mut().now_or_never().is_none() {
+            shared.spawn(timeout(disk_timeout, rest).map(drop));
         }
         Some(())
+    }
+
+    /// Sends a batch as a fetch, and returns its first part. A call stands in if the owner runs an earlier release, or if
+    /// misses have taken all room for fetches.
+    async fn open(&self, mesh: &Mesh, peer: Peer, lookups: FullLookups) -> Option<(Part, PartReader)> {
+        let takes_fetch = self.queue.lock().calls_until.is_none_or(|end| end <= Instant::now());
+        if takes_fetch && let Ok(fetch) = lookups.to_fetch() {
+            match mesh.peers.ask(peer, fetch).try_flatten().await.map_err(|error| error.kind) {
+                Ok(answer) => {
+                    let mut parts = PartReader::new(answer.body);
+                    return Some((parts.next().await?, parts));
+                }
+                Err(AskErrorKind::Refused(_) | AskErrorKind::Full) => {
+                    self.queue.lock().calls_until = Some(Instant::now() + PAUSE)
+                }
+                Err(_) => return None,
+            }
+        }
+        let Ok(Reply::Found(all)) = mesh.peers.look_up_fully(peer, lookups).await else { return None };
+        let part = Part { results: all.into_iter().enumerate().collect(), is_continued: false };
+        Some((part, PartReader::new(stream::empty().boxed())))
+    }
+
+    /// Waits for the owner. No request waits with it for longer than `delay`.
+    async fn within<T>(
+        &self,
+        delay: Duration,
+        waiting: &mut Waiting,
+        next: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        let mut next = pin!(next);
+        if let Ok(next) = timeout(delay, &mut next).await {
+            return next;
+        }
+        self.pause(Pause::UntilReply);
+        waiting.clear();
+        timeout(PAUSE, next).await.ok()?.inspect(|_| self.queue.lock().pause = None)
+    }
+
+    /// Returns whether the part is continued.
+    fn deliver(&self, part: Part, waiting: &mut Waiting) -> bool {
+        for (position, found) in part.results {
+            self.futility.note(found.is_some());
+            if let Some((sender, found)) = waiting.get_mut(position).and_then(Option::take).zip(found) {
+                // The client may have left.
+                drop(sender.send(found));
+            }
+        }
+        part.is_continued
     }
 
     fn pause(&self, pause: Pause) {
         let mut queue = self.queue.lock();
         queue.waiting.clear();
+        queue.keys.clear();
         queue.requests.clear();
         queue.pause = Some(pause);
     }

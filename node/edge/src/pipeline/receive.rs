@@ -1,7 +1,7 @@
 //! A client's request, from its head to its response.
 //!
 //! ```text
-//! route ──► checks ──► memory ┊─► disk ─► owner's memory ─► state machine
+//! route ──► checks ──► memory ┊─► owner ──────► disk ─────► state machine
 //!    │                   │    ┊     │          │                 │
 //!    ▼                   ▼    ┊     ▼          ▼                 ▼
 //!    └───────────────────┴────┊─ deliver ──────┴─────────────────┘
@@ -376,11 +376,18 @@ async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) 
     }
     let mut step = ctx.first_step();
     if has_shortcuts {
+        // The disk has another owner's object only after a failover or a change of the ring.
+        let is_owner_first = ctx.shared.mesh.is_some() && !ctx.shared.store.is_in_memory(&ctx.key.key);
+        if is_owner_first && let Some(found) = lookup::from_owner(ctx, FetchReason::UriMiss).await {
+            ctx.shared.store.count_memory_miss();
+            return found.by(Path::Owner);
+        }
         step = match from_disk(ctx).await {
             Ok(hit) => return hit.by(Path::Disk),
             Err(step) => step,
         };
         if let Step::Fetch(None, reason @ (FetchReason::UriMiss | FetchReason::VaryMiss)) = step
+            && !is_owner_first
             && let Some(found) = lookup::from_owner(ctx, reason).await
         {
             return found.by(Path::Owner);

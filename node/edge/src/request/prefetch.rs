@@ -164,7 +164,7 @@ impl Wanted {
         if !computed(&self.service).any(|name| varies_by(object, name)) {
             request.notes.values.clear();
         }
-        for_peers(&request, Method::GET, request.fields_for_peers(&self.service).to_map())
+        for_peers(&request, Method::GET, request.fields_for_peers(&self.service))
     }
 
     /// Revalidates through the tiers. The fields are those of a hit, so the firewall has yet to see them.

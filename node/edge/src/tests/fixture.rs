@@ -50,6 +50,10 @@ pub enum Fault {
     DiesBeforeHead,
     /// Its bodies break after this many bytes.
     DiesAfter(usize),
+    /// The first lookup of each batch waits for a permit.
+    SlowDisk(Arc<Semaphore>),
+    /// The node takes lookups only as calls.
+    EarlierRelease,
 }
 
 #[derive(Clone, Debug)]
@@ -66,7 +70,7 @@ pub struct Net {
     edges: Mutex<Vec<Edge>>,
     faults: Mutex<HashMap<usize, Fault>>,
     peer_requests: Mutex<Vec<PeerRequest>>,
-    /// The size of each batch of lookups.
+    /// The size of each batch of lookups that went as a fetch.
     pub batches: Mutex<Vec<usize>>,
 }
 
@@ -94,7 +98,13 @@ impl Peers for TestPeers {
         let (net, from, carrier, to) = (Arc::clone(&self.0), self.1, to.carrier, number(to.id));
         async move {
             let failed = move |kind| AskError { peer: Some(id(to)), kind };
-            net.peer_requests.lock().push(PeerRequest { from, to, carrier, fetch: fetch.clone() });
+            let lookups = FullLookups::of_fetch(&fetch).ok();
+            match &lookups {
+                Some(lookups) => net.batches.lock().push(lookups.requests.len()),
+                None => {
+                    net.peer_requests.lock().push(PeerRequest { from, to, carrier, fetch: fetch.clone() })
+                }
+            }
             let fault = net.faults.lock().get(&to).cloned();
             match &fault {
                 Some(Fault::Gone) => return Err(failed(AskErrorKind::Connect)),
@@ -103,7 +113,13 @@ impl Peers for TestPeers {
             }
             let edge = net.edges.lock()[to].clone();
             let answer = async move {
-                let served = edge.serve_peer(id(from), fetch).await;
+                let served = match (&fault, lookups) {
+                    (Some(Fault::EarlierRelease), Some(_)) => Err(Refusal::NotServed),
+                    (Some(Fault::SlowDisk(latch)), Some(lookups)) => {
+                        Ok(super::lookups::with_slow_disk(&edge, lookups, latch))
+                    }
+                    _ => edge.serve_peer(id(from), fetch).await,
+                };
                 if matches!(fault, Some(Fault::DiesBeforeHead)) {
                     return Err(failed(AskErrorKind::Broken));
                 }
@@ -132,18 +148,7 @@ impl Peers for TestPeers {
     }
 
     fn look_up_fully(&self, to: Peer, lookups: FullLookups) -> BoxFuture<'_, Result<Reply, AskError>> {
-        self.0.batches.lock().push(lookups.requests.len());
-        let reply = self.0.edges.lock()[number(to.id)].look_up_fully(lookups);
-        let fault = self.0.faults.lock().get(&number(to.id)).cloned();
-        async move {
-            match fault {
-                None => {}
-                Some(Fault::Slow(latch)) => latch.acquire().await.expect("open").forget(),
-                Some(_) => return Err(AskError { peer: Some(to.id), kind: AskErrorKind::Broken }),
-            }
-            Ok(reply)
-        }
-        .boxed()
+        std::future::ready(Ok(self.0.edges.lock()[number(to.id)].look_up_fully(lookups))).boxed()
     }
 
     fn usual_ack(&self, _: NodeId) -> Option<Duration> {
@@ -159,6 +164,7 @@ pub struct Setup {
     /// The shields of each region.
     pub shields: Vec<(&'static str, Vec<usize>)>,
     pub mesh: MeshSettings,
+    pub memory_bytes: u64,
     /// Adjusts the default service settings.
     pub service: fn(&mut ServiceSettings),
 }
@@ -171,7 +177,13 @@ impl Setup {
             held_back_for: Duration::from_millis(250),
             ..MeshSettings::default()
         };
-        Self { places: places.into_iter().collect(), shields: Vec::new(), mesh, service: |_| {} }
+        Self {
+            places: places.into_iter().collect(),
+            shields: Vec::new(),
+            mesh,
+            memory_bytes: 8 << 20,
+            service: |_| {},
+        }
     }
 }
 
@@ -223,7 +235,7 @@ impl TestMesh {
     }
 
     pub async fn of(setup: Setup) -> Self {
-        let Setup { places, shields, mesh, service } = setup;
+        let Setup { places, shields, mesh, memory_bytes, service } = setup;
         let mut world = Self {
             origin: Origin::start().await,
             net: Arc::new(Net::default()),
@@ -239,7 +251,7 @@ impl TestMesh {
             let clock = Clock::start();
             let settings = Settings {
                 dir: world._dir.path().join(me.to_string()),
-                memory_bytes_max: 8 << 20,
+                memory_bytes_max: memory_bytes,
                 disk_bytes_max: 64 << 20,
                 slice_bytes: SLICE as u32,
                 region: format!("eu:{}", world.name(me)),

@@ -1,11 +1,18 @@
 //! Hits through the owner. Node 0 owns every path, and node 1 asks it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use http::{HeaderMap, Method};
-use starling_proto::{cache::reuse::FetchReason, purge::Selector};
+use starling_proto::{
+    cache::reuse::FetchReason,
+    purge::Selector,
+    wire::{FullLookups, Reply},
+};
 use starling_service::route::route_for_peer;
 use tokio::sync::Semaphore;
 
@@ -14,7 +21,11 @@ use super::{
     fixture::{Fault, Setup, TestMesh, content, key_of, soon},
     origin::Page,
 };
-use crate::{lookup, request::RequestContext, upstream::Requester};
+use crate::{
+    Edge, PeerReply, lookup,
+    request::RequestContext,
+    upstream::{Requester, UpstreamKind},
+};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -47,6 +58,16 @@ async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> 
 
 async fn look_up(world: &TestMesh, path: &str) -> Option<(HeaderMap, Bytes)> {
     look_up_with(world, path, &[]).await
+}
+
+/// The response of an owner whose first result waits for a permit.
+pub fn with_slow_disk(owner: &Edge, lookups: FullLookups, latch: &Arc<Semaphore>) -> PeerReply {
+    let Reply::Found(all) = owner.look_up_fully(lookups) else { panic!("the owner refuses") };
+    let mut latch = Some(Arc::clone(latch));
+    lookup::owner::respond(all.into_iter().map(move |found| match latch.take() {
+        Some(latch) => latch.acquire_owned().map(|_| found).boxed(),
+        None => std::future::ready(found).boxed(),
+    }))
 }
 
 /// Removes the values that change every second, and returns the sum of age and TTL.
@@ -183,4 +204,118 @@ async fn requests_do_not_wait_for_a_dead_or_silent_owner() {
         latch.add_permits(is_slow.into());
         world.close().await;
     }
+}
+
+#[tokio::test]
+async fn an_owner_answers_one_batch_from_its_disk() {
+    let mut setup = Setup { memory_bytes: 192 << 10, ..Setup::at([("eu", "lon"); 2]) };
+    (setup.mesh.hedge_min, setup.mesh.hedge_max) = (HOUR, HOUR);
+    let (world, mut paths) = (TestMesh::of(setup).await, Vec::new());
+    for number in 0..100 {
+        paths.push(at_owner(&world, &format!("p{number}"), Page::new(content(3_000 + number))).await);
+    }
+    assert!(paths.iter().filter(|path| !world.stores[0].is_in_memory(&key_of(path))).count() >= 30);
+    for (number, found) in
+        join_all(paths.iter().map(|path| look_up(&world, path))).await.into_iter().enumerate()
+    {
+        assert_eq!(found.expect("the owner has it").1, content(3_000 + number));
+    }
+    assert_eq!(*world.net.batches.lock(), [100]);
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_slow_read_holds_up_neither_its_batch_nor_the_next() {
+    let world = patient_mesh().await;
+    let (cold, warm) =
+        (at_owner(&world, "a", Page::new("a")).await, at_owner(&world, "b", Page::new("b")).await);
+    let latch = Arc::new(Semaphore::new(0));
+    world.net.fail(0, Fault::SlowDisk(Arc::clone(&latch)));
+    let (slow, ()) = tokio::join!(look_up(&world, &cold), async {
+        assert_eq!(look_up(&world, &warm).await.expect("memory has it").1, "b");
+        world.net.fail(0, Fault::SlowDisk(Arc::new(Semaphore::new(1))));
+        assert!(look_up(&world, &warm).await.is_some());
+        latch.add_permits(1);
+    });
+    assert_eq!(slow.expect("the disk has it").1, "a");
+    assert_eq!(*world.net.batches.lock(), [2, 1]);
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_hung_disk_or_a_broken_response_leaves_the_request_to_a_fetch() {
+    for fault in [Fault::SlowDisk(Arc::new(Semaphore::new(0))), Fault::DiesAfter(2), Fault::DiesAfter(2_000)]
+    {
+        let world = TestMesh::new(2).await;
+        let path = at_owner(&world, "a", Page::new(content(3_000))).await;
+        world.net.fail(0, fault);
+        assert_eq!(look_up(&world, &path).await, None);
+        world.close().await;
+    }
+}
+
+#[tokio::test]
+async fn an_owner_of_an_earlier_release_gets_calls() {
+    let world = patient_mesh().await;
+    let (absent, path) = (world.path_of("absent", 0), at_owner(&world, "a", Page::new("a")).await);
+    world.net.fail(0, Fault::EarlierRelease);
+    for _ in 0..2 {
+        let (absent, found) = tokio::join!(look_up(&world, &absent), look_up(&world, &path));
+        assert_eq!((absent, found.expect("the owner has it").1), (None, "a".into()));
+    }
+    assert_eq!(*world.net.batches.lock(), [2]);
+    world.close().await;
+}
+
+#[tokio::test]
+async fn futile_lookups_are_thinned_until_one_finds_unless_misses_are_restricted() {
+    let world = patient_mesh().await;
+    let sent_of = async |name: &str, count| {
+        for number in 0..count {
+            look_up(&world, &world.path_of(&format!("{name}{number}"), 0)).await;
+        }
+        world.net.batches.lock().drain(..).count()
+    };
+    assert_eq!((sent_of("a", 32).await, sent_of("b", 32).await), (32, 2));
+    let misses = &world.edges[1].0.overload.misses;
+    misses.store(1 << 30, Relaxed);
+    assert_eq!(sent_of("c", 16).await, 16);
+    misses.store(0, Relaxed);
+    at_owner(&world, "d15", Page::new("a")).await;
+    assert_eq!((sent_of("d", 16).await, sent_of("e", 16).await), (1, 16));
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_previous_owner_that_has_nothing_is_rarely_asked_until_the_ring_changes() {
+    let world = TestMesh::new(3).await;
+    let asked_after = async |name: &str, count| {
+        for number in 0..count {
+            let path = world.path_of(&format!("{name}{number}"), 0);
+            world.origin.put(&path, Page::new("a"));
+            world.get(0, &path).await;
+        }
+        world.upstream(0).to(UpstreamKind::Previous).asked.get()
+    };
+    world.show(0, &[0, 1], Some(&[1]));
+    assert_eq!(asked_after("a", 256 + 32).await, 256 + 2);
+    world.show(0, &[0, 1, 2], Some(&[1]));
+    assert_eq!(asked_after("b", 8).await, 256 + 2 + 8);
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_copy_needs_more_requests_while_copies_crowd_the_memory() {
+    let (world, mut requests) = (patient_mesh().await, Vec::new());
+    // Eight of them take a quarter of the memory.
+    for number in 0..9 {
+        let path = at_owner(&world, &format!("p{number}"), Page::new(content(256 << 10))).await;
+        requests.push(0);
+        while !world.is_stored(1, &path) {
+            world.get(1, &path).await;
+            requests[number] += 1;
+        }
+    }
+    assert_eq!(requests, [3, 3, 3, 3, 3, 3, 3, 3, 4]);
+    world.close().await;
 }

@@ -135,10 +135,13 @@ impl Upstream {
             let shard_bytes = mesh.settings.shard_bytes;
             let shard = at.checked_div(shard_bytes).unwrap_or_default();
             let mut plan = mesh.plan(&view, service, ring::shard_key(key, shard), requester.hop);
-            // The requester does not have the object, or it would not ask.
-            plan.candidates.retain(
-                |candidate| !matches!(candidate, Candidate::Previous(node) if requester.node == Some(*node)),
-            );
+            plan.candidates.retain(|candidate| match *candidate {
+                // The requester does not have the object, or it would not ask.
+                Candidate::Previous(node) => {
+                    requester.node != Some(node) && mesh.previous(&view, node).allows_request()
+                }
+                _ => true,
+            });
             if shard_bytes > 0 {
                 upstream.shard_end = (shard + 1).saturating_mul(shard_bytes);
             }
@@ -430,7 +433,17 @@ impl Upstream {
             let answer = self.answer(mesh, kind, (node, sent_ms), taken, upstream_request);
             tokio::time::timeout(STORED_ANSWER_TIMEOUT, answer).await.map_err(|_| UpstreamError::TooSlow)?
         };
-        self.count(mesh, kind, answered.await)
+        let answered = answered.await;
+        let is_absent = matches!(
+            answered,
+            Err(UpstreamError::Ask(AskError { kind: AskErrorKind::Refused(Refusal::NotStored), .. }))
+        );
+        if let (UpstreamKind::Previous, Some(view)) = (kind, &self.view)
+            && (is_absent || answered.is_ok())
+        {
+            mesh.previous(view, node).note(!is_absent);
+        }
+        self.count(mesh, kind, answered)
     }
 
     fn count(

@@ -9,7 +9,7 @@ use starling_proto::{
     cache::range::{ByteRange, RangeRequest, asked},
     purge::Versions,
     ring::Hop,
-    wire::{HttpRequest, RequestParts},
+    wire::{self, HttpRequest, RequestParts},
 };
 use tokio::sync::mpsc;
 
@@ -111,24 +111,26 @@ impl UpstreamRequest<'_> {
             fields.add(Purpose::FIELD, Purpose::PREFILL);
         }
         forward::mark(shared, self.request.version, &mut fields);
-        let mut headers = fields.to_map();
         if let Some(span) = requester.span {
+            let mut headers = fields.to_map();
             span.inject(&mut headers);
+            fields = FieldList::from(&headers);
         }
-        for_peers(self.request, self.forward.method.clone(), headers)
+        for_peers(self.request, self.forward.method.clone(), fields)
     }
 }
 
-pub fn for_peers(request: &RoutedRequest, method: http::Method, headers: HeaderMap) -> HttpRequest {
-    HttpRequest::of(RequestParts {
+pub fn for_peers(request: &RoutedRequest, method: http::Method, fields: FieldList) -> HttpRequest {
+    let head = HttpRequest::of(RequestParts {
         method,
         is_https: request.scheme == Scheme::Https,
         authority: request.authority.clone(),
         path_and_query: request.target_for_peers(),
         version: request.version,
-        headers,
+        headers: HeaderMap::new(),
         client: request.peer,
-    })
+    });
+    HttpRequest { headers: wire::to_pairs(fields), ..head }
 }
 
 /// Truncates a `Range` that crosses `end`; `None` if it needs no change.

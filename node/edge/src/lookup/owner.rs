@@ -1,0 +1,194 @@
+//! The owner's side. It sends what memory and the page cache have at once, and each other object when its disk has read it.
+
+use std::{
+    iter::Enumerate,
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use futures_util::{
+    FutureExt, StreamExt, TryStreamExt,
+    future::BoxFuture,
+    stream::{self, FuturesUnordered},
+};
+use http::StatusCode;
+use starling_proto::{
+    purge::Versions,
+    ring::Hop,
+    wire::{
+        self, Fetch, Found, FullLookup, FullLookups, LOOKUP_BODY_BYTES_MAX, LOOKUP_TAGS_MAX, Refusal, Reply,
+    },
+};
+use starling_service::route::route_for_peer;
+use starling_store::{CachedHead, Object};
+
+use super::parts::Part;
+use crate::{
+    Shared, compress,
+    hit::Declined,
+    peer::{PeerReply, Work},
+    pipeline::Exchange,
+    request::RequestContext,
+    types::{BodyError, Request, Scheme},
+    upstream::Requester,
+};
+
+/// A part ends with the object that takes it over this size, so that bodies leave while the processor's cache has them.
+const PART_BYTES: usize = 128 << 10;
+/// The same for the reply to a call, which declines the rest.
+const REPLY_BYTES: usize = 1 << 20;
+
+/// The owner compresses a body up to this length for its peers.
+const SOURCE_BYTES_MAX: u64 = 512 << 10;
+
+/// The work on one lookup.
+type Finding = BoxFuture<'static, Option<Found>>;
+
+pub fn answer_fetch(shared: &Arc<Shared>, fetch: &Fetch) -> Result<PeerReply, Refusal> {
+    findings(shared, FullLookups::of_fetch(fetch).map_err(|_| Refusal::NotServed)?).map(respond)
+}
+
+pub fn respond(findings: impl ExactSizeIterator<Item = Finding> + Send + 'static) -> PeerReply {
+    let parts =
+        stream::unfold(
+            Search::new(findings),
+            |mut search| async move { Some((search.next().await?, search)) },
+        );
+    let chunks = parts.map(|part| match part.into_chunks() {
+        Ok(chunks) => Ok(stream::iter(chunks).map(Ok)),
+        Err(error) => Err(BodyError(error.to_string().into())),
+    });
+    let (headers, cache_status, source) = Default::default();
+    let head =
+        wire::Answer { status: 200, headers, stored: None, range: (0, u64::MAX), cache_status, source };
+    PeerReply { head, body: chunks.try_flatten().boxed() }
+}
+
+/// A call has one reply, so it declines what would wait for the disk.
+pub fn answer_call(shared: &Arc<Shared>, lookups: FullLookups) -> Reply {
+    findings(shared, lookups).map_or_else(Reply::Refused, |findings| {
+        let mut all = Vec::new();
+        for (position, found) in Search::new(findings).ready(REPLY_BYTES).results {
+            all.resize(position, None);
+            all.push(found);
+        }
+        Reply::Found(all)
+    })
+}
+
+fn findings(
+    shared: &Arc<Shared>,
+    lookups: FullLookups,
+) -> Result<impl ExactSizeIterator<Item = Finding> + use<>, Refusal> {
+    if shared.leaving.load(Relaxed) {
+        return Err(Refusal::Draining);
+    }
+    // A log line needs the whole request.
+    if shared.recorder.log.is_on_for_peers() {
+        return Err(Refusal::NotServed);
+    }
+    // The fetches that follow make this node catch up first (P2), and only they can say that it is unfenced.
+    let is_current = shared.is_fenced() && shared.store.stamp().covers(&lookups.versions);
+    let shared = is_current.then(|| Arc::clone(shared));
+    Ok(lookups.requests.into_iter().map(move |lookup| {
+        let shared = shared.clone();
+        async move { find(&shared?, lookup).await }.boxed()
+    }))
+}
+
+/// The work on one batch.
+struct Search<I> {
+    requests: Enumerate<I>,
+    reads: FuturesUnordered<BoxFuture<'static, (usize, Option<Found>)>>,
+}
+
+impl<I: ExactSizeIterator<Item = Finding>> Search<I> {
+    fn new(findings: I) -> Self {
+        Self { requests: findings.enumerate(), reads: FuturesUnordered::new() }
+    }
+
+    async fn next(&mut self) -> Option<Part> {
+        match self.requests.len() {
+            0 => Some(Part { results: vec![self.reads.next().await?], is_continued: false }),
+            _ => Some(self.ready(PART_BYTES)),
+        }
+    }
+
+    /// Takes the next requests, and leaves those that must wait in `reads`.
+    fn ready(&mut self, bytes_max: usize) -> Part {
+        let (mut results, mut bytes) = (Vec::new(), 0);
+        while bytes < bytes_max
+            && let Some((position, mut finding)) = self.requests.next()
+        {
+            if let Some(found) = finding.as_mut().now_or_never() {
+                bytes += found.as_ref().map_or(0, |found| found.fields.len() + found.body.len());
+                results.push((position, found));
+            } else {
+                self.reads.push(finding.map(move |found| (position, found)).boxed());
+            }
+        }
+        Part { results, is_continued: self.requests.len() > 0 }
+    }
+}
+
+async fn find(shared: &Arc<Shared>, lookup: FullLookup) -> Option<Found> {
+    let FullLookup { is_https, authority, target, fields } = lookup;
+    let is_text = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
+    if !(is_text(&authority) && is_text(&target) && target.starts_with('/')) {
+        return None;
+    }
+    // No stored response depends on the client's address.
+    let (scheme, peer) = (if is_https { Scheme::Https } else { Scheme::Http }, SocketAddr::from(([0; 4], 0)));
+    let request = Request::get(scheme, authority, target, wire::read_lines(&fields)?, peer);
+    let services = shared.services.load();
+    let (request, routed) = route_for_peer(&services, &shared.protection.load(), request)?;
+    let (service, key, None) = (&*routed.service, &routed.key, routed.action.bypass()) else { return None };
+    let trust = shared.trust(service);
+    let held = match shared.store.held(&key.key) {
+        Some(held) => held,
+        None if shared.store.is_in_memory(&key.key) => return None,
+        None => {
+            // Like a fetch, a read counts towards the node's load and its limit.
+            let _work = Work::begin(shared).ok()?;
+            Box::pin(shared.store.load(&key.key)).await?
+        }
+    };
+    let now = shared.clock.now_ms();
+    let mut hit = match Exchange::new(shared, service, &request, key).hit(&held, trust, now) {
+        Ok(hit) if hit.response.status == StatusCode::OK => hit,
+        Err(Declined::Uncompressed) => {
+            let requester = Requester { hop: Hop::Owner, ..Requester::client(0, None) };
+            let ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
+            shared.spawn(compress_for_peers(ctx));
+            return None;
+        }
+        _ => return None,
+    };
+    let (stamp, tags) = match &held {
+        CachedHead::Packed(packed) => packed.stamp_and_tags(),
+        CachedHead::Ready(_) => hit.variant.map(|object| (&object.stamp, object.head.tags.clone()))?,
+    };
+    hit.response.fields.retain(|name| !matches!(name, b"age" | b"content-length"));
+    let found = Found {
+        fields: wire::write_lines(&hit.response.fields),
+        body: hit.response.body.take_full().filter(|body| body.len() <= LOOKUP_BODY_BYTES_MAX)?,
+        stamp: Versions::clone(stamp),
+        tags: Some(tags).filter(|tags| tags.len() <= LOOKUP_TAGS_MAX)?,
+        age_ms: hit.age_ms,
+        ttl_ms: hit.ttl_ms.try_into().ok()?,
+        asked_ago_ms: now.saturating_sub(hit.request_ms),
+    };
+    shared.store.count_hit_of(&key.key, &held);
+    let counters = &shared.request_log.counters().peers;
+    counters.hits.increment();
+    counters.body_bytes.add(found.body.len() as u64);
+    Some(found)
+}
+
+/// Stores the body in the coding that a lookup lacked, so that the PoP compresses it once and the next lookup finds it.
+async fn compress_for_peers(mut ctx: RequestContext) {
+    let is_short = |object: &Arc<Object>| object.body.total().is_some_and(|total| total <= SOURCE_BYTES_MAX);
+    if let Some(object) = ctx.find_servable().await.filter(is_short) {
+        compress::choose(&ctx, &object, ctx.exchange().accepted().best(&compress::OFFERED)).await;
+    }
+}
