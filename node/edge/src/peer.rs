@@ -28,7 +28,7 @@ use starling_proto::{
         range::{ContentRange, Selected},
     },
     ring::Hop,
-    wire::{self, AnswerParts, Fetch, FullLookups, HttpRequest, Provenance, Refusal, RequestParts},
+    wire::{self, Fetch, FullLookups, HttpRequest, Provenance, Refusal, RequestParts},
 };
 use starling_service::route::route_for_peer;
 use starling_store::Object;
@@ -345,19 +345,19 @@ async fn read(
 fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> PeerReply {
     result.fwd_status = Some(reply.status.as_u16());
     result.upper = reply.upper.clone();
-    let mut headers = reply.headers.to_map();
-    fields::strip_hop_by_hop(&mut headers);
+    let mut headers = reply.headers;
+    fields::remove_hop_by_hop(&mut headers);
     let is_bodiless = ctx.request.method == Method::HEAD || matches!(reply.status.as_u16(), 204 | 304);
     let part = headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
     let range = part.map_or((0, u64::MAX), |part| (part.range.start, part.range.end));
-    let head = wire::Answer::of(AnswerParts {
-        status: reply.status,
-        headers,
+    let head = wire::Answer {
+        status: reply.status.as_u16(),
+        headers: wire::to_pairs(headers),
         stored: None,
         range,
         cache_status: cache_status(ctx, &result, None),
         source: [&*reply.source, reply.asked.mark()].concat(),
-    });
+    };
     let body = if is_bodiless { stream::empty().boxed() } else { respond::body_stream(reply.body, None) };
     PeerReply { head, body }
 }

@@ -22,7 +22,7 @@ use starling_proto::{
     },
     purge::Stamp,
     ring::Hop,
-    wire::HeadError,
+    wire::{self, HeadError},
 };
 use starling_store::Object;
 
@@ -243,9 +243,9 @@ impl Reply {
         fed_by: Hop,
         (sent_ms, received_ms): (UnixMs, UnixMs),
     ) -> Result<Self, HeadError> {
-        let PeerAnswer { head, body } = answer;
+        let PeerAnswer { mut head, body } = answer;
+        let mut headers = wire::from_pairs(std::mem::take(&mut head.headers))?;
         let head = head.into_parts()?;
-        let (status, mut headers) = (head.status, FieldList::from(&head.headers));
         let (mut stamp, mut response_ms, mut delay_ms, mut shared) = (Stamp::default(), received_ms, 0, None);
         if let Some(provenance) = head.stored {
             delay_ms = provenance.response_delay_ms;
@@ -266,7 +266,7 @@ impl Reply {
             });
         }
         Ok(Self {
-            status,
+            status: head.status,
             headers,
             body: ReplyBody::Peer(VecDeque::new(), Mutex::new(body)),
             source: name,
