@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use starling_proto::settings::{Format, Section, units};
+use starling_proto::settings::{Format, Section, formats::file, units};
 
 starling_proto::settings! {
     /// The cache has a memory tier and a disk tier. The defaults suit a laptop.
@@ -47,7 +47,7 @@ starling_proto::settings! {
         write_bytes_per_day_max as "store.write_bytes_per_day_max": Option<u64> = bytes(1 << 20..).optional(),
         shares as "store.shares": Vec<ShareSettings> = tables(),
         volumes as "store.volumes": Vec<VolumeSettings> =
-            tables_or(file().map(|path| VolumeSettings { path, ..VolumeSettings::default() })),
+            tables_or(volume_path().map(|path| VolumeSettings { path, ..VolumeSettings::default() })),
     }
     then Self::check;
 
@@ -65,7 +65,7 @@ starling_proto::settings! {
     #[derive(Clone, Debug, PartialEq)]
     pub struct VolumeSettings {
         /// The node keeps its files in `starling-cache` below this directory, which must exist.
-        path: PathBuf = file().required(),
+        path: PathBuf = volume_path().required(),
         /// The cache uses at most this much of the disk.
         bytes_max: VolumeSize = VolumeSize::format().default("90%"),
         /// The node does not use the path while it lies on the file system of `/` or of the data directory, as it does when
@@ -97,6 +97,10 @@ impl VolumeSize {
             }
         })
     }
+}
+
+fn volume_path() -> Format<PathBuf> {
+    file().rule("a volume needs the path of a directory", |path| !path.to_string_lossy().trim().is_empty())
 }
 
 impl VolumeSettings {

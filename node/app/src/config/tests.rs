@@ -49,6 +49,14 @@ fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
 }
 
 #[test]
+fn an_empty_volume_path_is_refused() {
+    for volume in ["''", "' '", "{ path = '' }"] {
+        let found = problems(&format!("[store]\nvolumes = [{volume}]\n{SHOP}"));
+        assert!(found[0].ends_with("a volume needs the path of a directory"), "{found:?}");
+    }
+}
+
+#[test]
 fn all_problems_are_reported_together_in_file_order() {
     let text = "[limits]\nhead_timeout_ms = 'soon'\n[[services]]\nname = 'a'\nhosts = ['a.example']\norigins = []\n\
                 [[services]]\nname = 'a'\nhosts = ['A.example']\norigins = ['ftp://x', 'http://x:0']\n\
