@@ -272,6 +272,9 @@ const TIMED_OUT: u8 = 3;
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each disk bounds its own threads, and one that hangs keeps them all. That must leave threads for the others.
 const BLOCKING_THREADS_MAX: usize = 8_192;
+/// Tokio wakes idle threads in turn, so with its default of ten seconds a trickle of work keeps all those of the last burst. Each
+/// retains megabytes in the allocator.
+const BLOCKING_IDLE_MAX: Duration = Duration::from_millis(300);
 /// The wait for threads that still run after a node has stopped.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -346,6 +349,7 @@ fn run_node(options: &NodeOptions) -> ExitCode {
     listen::inherit(&[&config.front.http[..], &config.front.https].concat());
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .thread_keep_alive(BLOCKING_IDLE_MAX)
         .enable_all()
         .build()
     {
