@@ -66,6 +66,7 @@ impl Store {
         tasks.keep("index recovery", &stop, recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
         tasks.keep_until("hot files", &stop, files.clone().expire());
+        tasks.keep_until("transit", &stop, crate::transit::expire(tiers.clone()));
         let reserve = Arc::new(Reserve::new(&dir));
         tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
         let (writing, surveying) = Default::default();

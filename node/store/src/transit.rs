@@ -1,14 +1,14 @@
 //! Keeps slices that do not go to the disk until their readers have them.
 //!
 //! Bodies share a few queues, whose oldest slices give way. A reader that pauses therefore loses what was fetched ahead
-//! of it, and takes no room from others.
+//! of it, and takes no room from others. The slices of a body without readers expire.
 
 use std::{
     collections::VecDeque,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     ops::Range,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -16,8 +16,13 @@ use starling_base::{
     machine::Machine,
     memory::{Lease, Use, budget},
 };
+use tokio::time::{Instant, sleep};
 
-use super::memory::SliceBuf;
+use super::{
+    body::{Body, WeakBody},
+    memory::SliceBuf,
+    tiers::Tiers,
+};
 
 const BYTES_PER_CORE: usize = 16 << 20;
 /// The reader of an older slice has paused or left.
@@ -41,7 +46,7 @@ pub(super) struct Loan {
 }
 
 struct Entry {
-    body: u64,
+    body: WeakBody,
     /// The offset of its last byte.
     last: u64,
     is_read: bool,
@@ -52,6 +57,14 @@ struct Entry {
 /// Whether bodies hold half of what the memory budget allows them. Fills then keep as little as they can.
 pub(super) fn is_memory_short() -> bool {
     budget().used_bytes(Use::Bodies) > budget().allowed_bytes(Use::Bodies) / 2
+}
+
+/// Drops abandoned slices, for ever.
+pub(super) async fn expire(tiers: Arc<Tiers>) {
+    loop {
+        sleep(UNREAD_MAX / 2).await;
+        tiers.transit.0.iter().for_each(Queue::drop_abandoned);
+    }
 }
 
 impl Transit {
@@ -92,7 +105,7 @@ impl Queue {
             <= excess
     }
 
-    pub fn keep(&self, body: u64, start: u64, slice: Arc<SliceBuf>) {
+    pub fn keep(&self, body: &Body, start: u64, slice: Arc<SliceBuf>) {
         let mut slices = self.slices.lock();
         if slices.len() == self.slices_max {
             let oldest = slices.iter().position(|entry| entry.is_read).unwrap_or_default();
@@ -100,7 +113,7 @@ impl Queue {
         }
         let last = start + slice.as_slice().len() as u64 - 1;
         slices.push_back(Entry {
-            body,
+            body: body.downgrade(),
             last,
             is_read: false,
             since: Instant::now(),
@@ -111,9 +124,22 @@ impl Queue {
     /// Lets go of the slices that end in `read`. If the body has further readers, they only give way first.
     pub fn pass(&self, body: u64, read: Range<u64>, is_shared: bool) {
         self.slices.lock().retain_mut(|entry| {
-            let is_passed = entry.body == body && read.contains(&entry.last);
+            let is_passed = entry.body.id == body && read.contains(&entry.last);
             entry.is_read |= is_passed;
             !is_passed || is_shared
+        });
+    }
+
+    /// Young slices stay, since a player that has read one range soon asks for the next.
+    fn drop_abandoned(&self) {
+        let now = Instant::now();
+        // Dropping the last handle of a body locks this queue, so these outlive the lock.
+        let mut bodies = Vec::new();
+        self.slices.lock().retain(|entry| {
+            let Some(body) = entry.body.upgrade() else { return false };
+            let is_wanted = body.has_readers() || now - entry.since <= UNREAD_MAX;
+            bodies.push(body);
+            is_wanted
         });
     }
 }

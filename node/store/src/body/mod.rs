@@ -36,6 +36,17 @@ use super::{
 #[derive(Clone)]
 pub struct Body(Arc<Shared>);
 
+pub(super) struct WeakBody {
+    pub id: u64,
+    shared: Weak<Shared>,
+}
+
+impl WeakBody {
+    pub fn upgrade(&self) -> Option<Body> {
+        self.shared.upgrade().map(Body)
+    }
+}
+
 struct Shared {
     /// Unique on this node, across restarts: names its slices in memory and on disk.
     id: u64,
@@ -351,11 +362,18 @@ impl Body {
         self.with_extents(|extents| extents.hold_for_disk(start, oldest)).flatten().is_some()
     }
 
+    pub(super) fn downgrade(&self) -> WeakBody {
+        WeakBody { id: self.id(), shared: Arc::downgrade(&self.0) }
+    }
+
+    pub(super) fn has_readers(&self) -> bool {
+        self.0.readers.load(Relaxed) > 0
+    }
+
     /// Once its readers have left, its slices in transit give way to those that somebody waits for.
     fn yield_transit(&self) {
-        let is_left = |extents: &mut Extents| {
-            extents.is_in_transit && extents.was_read && self.0.readers.load(Relaxed) == 0
-        };
+        let is_left =
+            |extents: &mut Extents| extents.is_in_transit && extents.was_read && !self.has_readers();
         if self.with_extents(is_left) == Some(true)
             && let Some(tiers) = self.0.tiers.upgrade()
         {

@@ -312,3 +312,28 @@ async fn an_object_with_gaps_is_not_evicted_while_a_request_holds_it() {
     crowd_out(1).await;
     assert!(!store.is_in_memory(&Key::of("a")));
 }
+
+/// Abandoned downloads kept their slices until later ones filled the queue.
+#[tokio::test]
+async fn slices_in_transit_stay_for_a_paused_reader_and_expire_without_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    let (body, total) = (content(1, 50_000), 50_000);
+    let fetch = async |text| {
+        let (object, mut writer) = store.begin(new(text, &store, Some(total)));
+        writer.drive(total, total, false);
+        writer.push(body.clone()).await.expect("pushes");
+        writer.finish().await.expect("finishes");
+        object
+    };
+    let (paused, left, unread) = (fetch("paused").await, fetch("left").await, fetch("unread").await);
+    let _reader = paused.body.reader(0..total);
+    read(&left.body, 0..10).await.expect("reads");
+    assert_eq!(read(&left.body, 10..20).await, Ok(body.slice(10..20)), "the next range finds its slice");
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(16)).await;
+    for object in [left, unread] {
+        assert_eq!(read_all(&object).await, Err(ReadError::Gap { at: 0 }));
+    }
+    assert_eq!(read_all(&paused).await, Ok(body));
+}

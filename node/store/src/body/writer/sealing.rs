@@ -156,7 +156,7 @@ impl BodyWriter {
 
     fn keep_in_transit(&self, start: u64, buf: Arc<SliceBuf>) {
         self.body.with_extents(|extents| extents.is_in_transit = true);
-        self.tiers.transit.of(self.body.id()).keep(self.body.id(), start, buf);
+        self.tiers.transit.of(self.body.id()).keep(&self.body, start, buf);
         self.body.yield_transit();
     }
 
