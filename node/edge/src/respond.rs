@@ -138,8 +138,8 @@ async fn read(
     if let Some(body) = bytes.and_then(|_| hit::from_memory(&object.body, range.clone())) {
         return Ok(body);
     }
-    match Box::pin(filling(ctx, object, range).start()).await {
-        Ok(stream) => Ok(ClientBody::stream(stream, bytes)),
+    match Box::pin(filling(ctx, object, range).start_body(bytes, ctx.request.takes_file)).await {
+        Ok(body) => Ok(body),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
             Err(Unreadable(Arc::clone(object)))

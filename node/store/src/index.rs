@@ -11,7 +11,7 @@
 //!
 //! A record of another schema counts as absent. An index from a release whose logs held only purges is cleared.
 //!
-//! Every call here blocks: call from a blocking thread. A record that does not decode is deleted and counted
+//! Unless stated, a call here blocks: call from a blocking thread. A record that does not decode is deleted and counted
 //! as absent. [`tuning`] bounds its memory.
 //!
 //! After a failed write, the index is read-only until it is reopened: see [`handle`]. Each start checks it for
@@ -28,7 +28,7 @@ mod volumes;
 use std::{path::Path, sync::Arc};
 
 use parking_lot::Mutex;
-use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
+use rocksdb::{Direction, IteratorMode, ReadOptions, ReadTier, WriteBatch};
 use starling_base::metrics::Counter;
 use starling_proto::Key;
 use tokio::sync::watch;
@@ -84,6 +84,22 @@ impl Index {
             }
         }
         Ok(found)
+    }
+
+    /// Like [`Self::variants`], but never reads a file. Returns `None` if RocksDB's memory does not suffice, or rows are needed.
+    pub fn cached_variants(&self, key: &Key) -> Option<Vec<(u64, Record<'static>)>> {
+        let (db, mut options, mut found) = (self.handle.db_now()?, ReadOptions::default(), Vec::new());
+        options.set_prefix_same_as_start(true);
+        options.set_read_tier(ReadTier::BlockCache);
+        options.set_background_purge_on_iterator_cleanup(true);
+        let mut records = db.raw_iterator_cf_opt(db.family(OBJECTS), options);
+        records.seek(key.as_bytes());
+        while let Some((name, value)) = records.item() {
+            let (_, id) = parse_name(name).filter(|(of, _)| of == key)?;
+            found.push((id, codec::decode(value).ok().filter(Record::is_whole)?));
+            records.next();
+        }
+        records.status().ok().map(|()| found)
     }
 
     pub fn record(&self, key: &Key, id: u64) -> Result<Option<Record<'static>>, IndexError> {

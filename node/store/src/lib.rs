@@ -20,7 +20,7 @@
 //! while its body still arrives; it is recorded on disk when the body is complete. Whether it may be used is
 //! not decided here: the store says whether a purge names it, `proto::cache` says the rest.
 //!
-//! The store uses no sockets or HTTP, and reads no wall clock. Any damage on disk costs a fetch, and never
+//! The store uses no sockets or HTTP, and reads the wall clock only for the age of a file. Any damage on disk costs a fetch, and never
 //! yields a wrong byte.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -45,6 +45,7 @@ mod pinned;
 pub mod popularity;
 mod purges;
 mod recent_entries;
+mod recent_reads;
 mod record;
 mod reserve;
 mod settings;
@@ -100,7 +101,7 @@ use index::Index;
 use purges::Purges;
 use reserve::Reserve;
 use stall::DiskHealth;
-use tiers::Tiers;
+use tiers::{Keep, Tiers};
 use volumes::Disks;
 
 /// Writes still queued after this time are abandoned.
@@ -147,9 +148,10 @@ impl Store {
         self.0.tiers.memory.peek_head(key).is_some()
     }
 
-    /// Like [`held`](Self::held), from disk. The next hit or lookup of the result counts as the disk hit.
+    /// Like [`held`](Self::held), from disk. The next hit or lookup of the result counts as the disk hit. Small bodies
+    /// stay in memory only if they are likely to be hit there.
     pub async fn load(&self, key: &Key) -> Option<CachedHead> {
-        let variants = self.0.tiers.lookup_disk(key).await?;
+        let variants = self.0.tiers.read_variants(key, Keep::IfRepeated).await?;
         // The miss that follows need not read these bodies again.
         let purged = variants.objects.iter().filter(|object| self.purged(object) == Purged::Hard);
         purged.for_each(|object| self.0.tiers.remove_later(*key, object.body.id()));

@@ -14,6 +14,7 @@ use super::{
     eviction::{BoundedCache, Cached},
     object::Variants,
     packed::Packed,
+    recent_reads::RecentReads,
     settings::Settings,
 };
 
@@ -103,6 +104,7 @@ pub(super) struct Memory {
     cache: BoundedCache<MemKey, Entry>,
     budget: Lease,
     reserved: Mutex<Reserved>,
+    reads: RecentReads,
 }
 
 /// Bytes of the budget reserved for other uses.
@@ -140,12 +142,18 @@ impl Memory {
             cache: BoundedCache::with_disks(budget, settings.slice_bytes.into(), has_disks),
             budget: memory::budget().charge(Use::Cache, budget),
             reserved: Mutex::default(),
+            reads: RecentReads::new(budget / 2),
         }
     }
 
     /// See [`BoundedCache::admits`].
     pub fn admits(&self, body_bytes: u64) -> bool {
         self.cache.admits(body_bytes)
+    }
+
+    /// Notes a read from disk, and returns whether to keep its bytes. Once the tier has filled up, that takes two reads in short order.
+    pub fn admits_read(&self, body: u64, start: u64, bytes: u64) -> bool {
+        self.reads.repeats(body, start, bytes) || self.evictions() == 0
     }
 
     /// Counts as a use.

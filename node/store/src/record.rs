@@ -30,6 +30,12 @@ pub(super) struct SliceRecord {
     pub place: SliceLocation,
 }
 
+impl SliceRecord {
+    pub fn end(&self) -> u64 {
+        self.start + u64::from(self.len)
+    }
+}
+
 /// A slice's position on disk, and its checksum. A later one is greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct SliceLocation {
@@ -42,7 +48,8 @@ pub(super) struct SliceLocation {
 /// XXH3 seeded with the body id and offset, so that a misplaced slice fails even if its length matches.
 pub(super) fn checksum(body: u64, start: u64, bytes: &[u8]) -> u64 {
     let seed = body.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(31) ^ start;
-    xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed)
+    // This crate chooses its vector instructions at run time.
+    twox_hash::XxHash3_64::oneshot_with_seed(seed, bytes)
 }
 
 /// Sorts slices by their start. Of two that overlap the later stays, since it replaced one that was lost.
@@ -71,6 +78,11 @@ impl Record<'_> {
     /// Whether the slices cover the whole body.
     pub fn is_whole(&self) -> bool {
         self.total == Some(self.slices.iter().map(|slice| u64::from(slice.len)).sum())
+    }
+
+    /// The slice that is the whole body.
+    pub fn only_slice(&self) -> Option<SliceRecord> {
+        self.slices.first().copied().filter(|slice| self.total == Some(slice.len.into()))
     }
 
     /// Whether the record is worth keeping as it is: whole, or a part whose missing ranges can be fetched.

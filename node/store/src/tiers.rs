@@ -11,6 +11,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use starling_base::per_core::{PerCore, Sharded};
 use starling_proto::{
@@ -22,7 +23,7 @@ use tokio::sync::oneshot;
 
 use super::{
     body::{Body, Extents},
-    disk::{Disk, Job, SharedIndex},
+    disk::{Disk, Job, SharedIndex, SliceError},
     errors::IndexError,
     memory::{CachedHead, Memory, SliceBuf},
     metrics::Counters,
@@ -47,6 +48,13 @@ const LOOKUP_TRIES: usize = 3;
 
 /// Bounds of the window that a fill keeps for its readers while its slices are not written to disk.
 const WINDOW_BYTES: (u64, u64) = (1 << 20, 4 << 20);
+
+/// Whether a lookup leaves small bodies in the memory tier. The heads of long ones always stay, since their readers share fills.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Keep {
+    Always,
+    IfRepeated,
+}
 
 /// State shared by the store, bodies and the disk writer.
 pub(super) struct Tiers {
@@ -140,9 +148,13 @@ impl Tiers {
 
     /// The variants of `key` as the index knows them; they are in memory afterwards.
     pub async fn lookup_disk(self: &Arc<Self>, key: &Key) -> Option<Arc<Variants>> {
+        self.read_variants(key, Keep::Always).await
+    }
+
+    pub async fn read_variants(self: &Arc<Self>, key: &Key, keep: Keep) -> Option<Arc<Variants>> {
         for _ in 0..LOOKUP_TRIES {
             let has_changed = self.stripe(key).lock().watch(*key)?;
-            let loaded = self.search(*key).await?;
+            let (loaded, is_kept) = self.search(*key, keep).await?;
             let mut stripe = self.stripe(key).lock();
             if let Some(variants) = self.ready(key, &stripe) {
                 return Some(variants);
@@ -153,68 +165,76 @@ impl Tiers {
                     return None;
                 }
                 let variants = Arc::new(Variants::from_disk(loaded));
-                self.memory.put_head(*key, CachedHead::Ready(variants.clone()));
+                if is_kept {
+                    self.memory.put_head(*key, CachedHead::Ready(variants.clone()));
+                }
                 return Some(variants);
             }
         }
         None
     }
 
-    /// The objects of the first volume that has any. Returns `None` if none has, and one did not answer.
-    async fn search(self: &Arc<Self>, key: Key) -> Option<Vec<Arc<Object>>> {
+    /// What [`Self::load`] gives for the first volume that has objects. Returns `None` if none has, and one did not answer.
+    async fn search(self: &Arc<Self>, key: Key, keep: Keep) -> Option<(Vec<Arc<Object>>, bool)> {
         let mut is_absent = true;
         for volume in self.volumes.holders(&key) {
-            let (tiers, disk) = (self.clone(), volume.disk.clone());
-            match disk.look_up(move || tiers.load(&volume, &key)).await {
-                Some(Ok(objects)) if objects.is_empty() => continue,
-                Some(Ok(objects)) => return Some(objects),
-                // These were already logged, and are in the node's status.
-                None | Some(Err(IndexError::Failing(_))) => {}
-                Some(Err(error)) => tracing::warn!(%error, %key, "an index lookup failed"),
+            match self.load(&volume, key, keep).await {
+                Some((objects, _)) if objects.is_empty() => {}
+                None => is_absent = false,
+                found => return found,
             }
-            is_absent = false;
         }
-        is_absent.then(Vec::new)
+        is_absent.then(Default::default)
     }
 
-    /// Reads the records of `key`, and the small bodies with them; blocks.
-    fn load(self: &Arc<Self>, volume: &Volume, key: &Key) -> Result<Vec<Arc<Object>>, IndexError> {
-        let mut along = ALONG_BYTES_MAX;
-        let mut records = volume.variants(key)?;
+    /// Reads the records of `key`, and the small bodies with them. Also returns whether they are to stay in memory.
+    async fn load(
+        self: &Arc<Self>,
+        volume: &Arc<Volume>,
+        key: Key,
+        keep: Keep,
+    ) -> Option<(Vec<Arc<Object>>, bool)> {
+        let report = |error: &IndexError| {
+            // A failing index was already logged, and is in the node's status.
+            if !matches!(error, IndexError::Failing(_)) {
+                tracing::warn!(%error, %key, "an index lookup failed");
+            }
+        };
+        let mut records = volume.look_up(key).await?.inspect_err(report).ok()?;
         records.sort_by_key(|(_, record)| std::cmp::Reverse(record.head.response_ms));
         records.truncate(self.settings.variants_max.max(1));
-        Ok(records
-            .into_iter()
-            .filter_map(|(id, record)| self.revive(volume, *key, id, record, &mut along))
-            .collect())
+        let is_kept = keep == Keep::Always || self.is_worth_memory(&records);
+        let (mut along, mut objects) = (ALONG_BYTES_MAX, Vec::with_capacity(records.len()));
+        for (id, record) in records {
+            let body = match record.only_slice().filter(|slice| u64::from(slice.len) <= along) {
+                Some(slice) => match self.read(&volume.disk, id, slice).await {
+                    Ok(bytes) => {
+                        along -= u64::from(slice.len);
+                        // A reused buffer is longer than its content.
+                        Body::whole(id, if is_kept { Vec::from(bytes).into() } else { bytes }, self)
+                    }
+                    Err(SliceError::Stalled) => return None,
+                    Err(_) => {
+                        self.remove_later(key, id);
+                        continue;
+                    }
+                },
+                None if record.total == Some(0) => Body::whole(id, Bytes::new(), self),
+                None => Body::sparse(id, Extents::stored(record.total, &record.slices), self, false),
+            };
+            objects.push(self.revive(key, record, body));
+        }
+        Some((objects, is_kept))
     }
 
-    fn revive(
-        self: &Arc<Self>,
-        volume: &Volume,
-        key: Key,
-        id: u64,
-        record: Record<'static>,
-        along: &mut u64,
-    ) -> Option<Arc<Object>> {
-        let body = match (&record.slices[..], record.total) {
-            ([], Some(0)) => Body::whole(id, bytes::Bytes::new(), self),
-            ([slice], Some(total)) if u64::from(slice.len) == total && total <= *along => {
-                match volume.disk.read_blocking(id, 0, slice.len, slice.place) {
-                    Ok(bytes) => {
-                        *along -= total;
-                        self.counters.slices_from_disk.add(1);
-                        Body::whole(id, bytes.into(), self)
-                    }
-                    Err(error) => {
-                        self.damaged(id, 0, &error);
-                        self.remove_later(key, id);
-                        return None;
-                    }
-                }
-            }
-            (slices, total) => Body::sparse(id, Extents::stored(total, slices), self, false),
-        };
+    fn is_worth_memory(&self, records: &[(u64, Record<'_>)]) -> bool {
+        let bytes: Option<u64> =
+            records.iter().map(|(_, record)| record.only_slice().and(record.total)).sum();
+        let small = records.first().zip(bytes.filter(|bytes| *bytes <= ALONG_BYTES_MAX));
+        small.is_none_or(|((id, _), bytes)| self.memory.admits_read(*id, 0, bytes))
+    }
+
+    fn revive(&self, key: Key, record: Record<'static>, body: Body) -> Arc<Object> {
         let (service, stamp) = self.share(&record.service, record.stamp.into_owned());
         let new = NewObject {
             key,
@@ -233,7 +253,7 @@ impl Tiers {
         let object = Arc::new(Object::new(new, body));
         // Filling a gap then rewrites the record.
         object.body.commit(&object);
-        Some(object)
+        object
     }
 
     /// Interns the service name and the stamp.
@@ -422,38 +442,32 @@ impl Tiers {
     /// Gets a slice that its body does not hold from the memory tier, another reader or the disk.
     pub async fn slice(
         &self,
-        body: u64,
+        body: &Body,
         start: u64,
         len: u32,
         live: Weak<SliceBuf>,
         place: Option<SliceLocation>,
-    ) -> Option<Arc<SliceBuf>> {
-        if let Some(slice) = self.memory.slice(body, start) {
+    ) -> Option<Bytes> {
+        let id = body.id();
+        if let Some(slice) = self.memory.slice(id, start).or_else(|| live.upgrade()) {
             self.counters.slices_from_memory.add(1);
-            return Some(slice);
+            return Some(body.share(start, &slice));
         }
-        if let Some(slice) = live.upgrade() {
-            self.counters.slices_from_memory.add(1);
-            return Some(slice);
+        // The page cache may answer all reads of a long body at once.
+        tokio::task::coop::consume_budget().await;
+        let (disk, slice) = (self.disk(id)?, SliceRecord { start, len, place: place? });
+        if !self.memory.admits_read(id, start, len.into()) {
+            return self.read(&disk, id, slice).await.ok();
         }
-        let (disk, place) = (self.disk(body)?, place?);
-        let load = async {
-            let slice = disk.read(body, start, len, place).await?;
-            self.counters.slices_from_disk.add(1);
-            Ok(slice)
-        };
-        match self.memory.slice_or(body, start, load).await {
-            Ok(slice) => slice,
-            Err(error) => {
-                self.damaged(body, start, &error);
-                None
-            }
-        }
+        let load = async { self.read(&disk, id, slice).await.map(|bytes| SliceBuf::new(bytes.into())) };
+        Some(body.share(start, &self.memory.slice_or(id, start, load).await.ok()??))
     }
 
-    fn damaged(&self, body: u64, start: u64, error: &super::disk::SliceError) {
-        self.counters.slices_damaged.add(1);
-        tracing::debug!(body, start, %error, "a slice on disk is dropped");
+    async fn read(&self, disk: &Arc<Disk>, body: u64, slice: SliceRecord) -> Result<Bytes, SliceError> {
+        disk.read(body, slice).await.inspect(|_| self.counters.slices_from_disk.add(1)).inspect_err(|error| {
+            self.counters.slices_damaged.add(1);
+            tracing::debug!(body, start = slice.start, %error, "a slice on disk cannot be read");
+        })
     }
 
     /// All segments before this one are deleted.

@@ -3,7 +3,7 @@
 use std::{fs::File, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream::BoxStream};
+use futures_util::{Stream, StreamExt, stream::BoxStream};
 use http::HeaderMap;
 use tokio::sync::oneshot;
 
@@ -18,6 +18,13 @@ pub struct BodyError(pub Arc<str>);
 pub trait OnResponseEnd: Send {
     /// `body_bytes` were handed to the transport. `whole` says whether that was the entire response.
     fn close(&mut self, whole: bool, body_bytes: u64);
+}
+
+/// A stream whose next bytes may also be available as a part of a file.
+#[doc(hidden)]
+pub trait FileStream: Stream<Item = Result<Bytes, BodyError>> + Send + Unpin {
+    /// Calls `send` if they are. It advances the start of the range over the bytes that it takes, and the stream skips those.
+    fn send_file(&mut self, send: &mut dyn FnMut(&File, &mut Range<u64>));
 }
 
 /// A response body and its completion callback.
@@ -35,6 +42,7 @@ enum Source {
     /// The body begins at this offset.
     File(Arc<File>, u64),
     Stream(BoxStream<'static, Result<Bytes, BodyError>>),
+    Files(Box<dyn FileStream>),
     Tunnel(Box<Tunnel>),
 }
 
@@ -67,6 +75,20 @@ impl ClientBody {
     /// A streaming body. `bytes` is its exact length, if known.
     pub fn stream(stream: BoxStream<'static, Result<Bytes, BodyError>>, bytes: Option<u64>) -> Self {
         Self::of(Source::Stream(stream), bytes)
+    }
+
+    #[doc(hidden)]
+    pub fn file_stream(stream: Box<dyn FileStream>, bytes: u64) -> Self {
+        Self::of(Source::Files(stream), Some(bytes))
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn as_file_stream(&mut self) -> Option<&mut dyn FileStream> {
+        match &mut self.source {
+            Source::Files(stream) => Some(&mut **stream),
+            _ => None,
+        }
     }
 
     /// The bidirectional stream after a 101.
@@ -132,6 +154,7 @@ impl ClientBody {
             Source::Full(bytes) => Some(Ok(std::mem::take(bytes))),
             Source::File(..) => Some(Err(BodyError("this connection cannot send a file".into()))),
             Source::Stream(stream) => stream.next().await,
+            Source::Files(stream) => stream.next().await,
         }
     }
 
@@ -141,7 +164,7 @@ impl ClientBody {
         match &mut self.source {
             Source::Empty => Some(Bytes::new()),
             Source::Full(bytes) => Some(std::mem::take(bytes)),
-            Source::File(..) | Source::Stream(_) | Source::Tunnel(_) => None,
+            Source::File(..) | Source::Files(_) | Source::Stream(_) | Source::Tunnel(_) => None,
         }
     }
 

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 #[allow(deprecated)]
 pub use self::released::{FieldSink, PlainGet};
 pub use self::{
-    body::{BodyError, ClientBody, OnResponseEnd},
+    body::{BodyError, ClientBody, FileStream, OnResponseEnd},
     maps::{ClientHead, ClientRequest, ClientResponse},
 };
 pub use crate::tunnel::Tunnel;

@@ -2,6 +2,8 @@
 //!
 //! If a gap cannot be filled, the stream ends in an error, so a download is never silently truncated.
 
+mod files;
+
 use std::{
     ops::Range,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -79,9 +81,7 @@ impl FillingReader {
     pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let (asked, mut delays) = (Instant::now(), RETRY_DELAYS.into_iter());
         loop {
-            if self.reader.position() >= self.look_at || self.pace.is_side_by_side() {
-                self.look_ahead();
-            }
+            self.look_ahead_if_due();
             match self.reader.next().await {
                 Ok(chunk) => {
                     self.pace.note(chunk.as_ref().map_or(0, Bytes::len) as u64, asked, Instant::now());
@@ -145,6 +145,12 @@ impl FillingReader {
             }
         });
         rest.fuse().boxed()
+    }
+
+    fn look_ahead_if_due(&mut self) {
+        if self.reader.position() >= self.look_at || self.pace.is_side_by_side() {
+            self.look_ahead();
+        }
     }
 
     /// Sees to the gaps in the window.

@@ -6,7 +6,7 @@ use std::{
     io,
     ops::Range,
     pin::pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -96,7 +96,11 @@ impl<T: Transport> Responder<'_, T> {
             }
             return self.whole(whole, body).await;
         }
-        while let Some(piece) = self.next(body).await? {
+        loop {
+            if let Some(left) = &mut left {
+                *left = left.checked_sub(self.files(body).await?).ok_or(Abort::Source)?;
+            }
+            let Some(piece) = self.next(body).await? else { break };
             let piece = piece.map_err(|_| Abort::Source)?;
             let length = piece.len();
             if length == 0 {
@@ -141,6 +145,31 @@ impl<T: Transport> Responder<'_, T> {
         let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;
         body.sent((rest.start - part.start) as usize);
         sent
+    }
+
+    /// Writes the next bytes of a stream for as long as it has them in files, and returns their number.
+    async fn files(&mut self, body: &mut ClientBody) -> Result<u64, Abort> {
+        let Some(stream) = body.as_file_stream().filter(|_| self.wire.io.as_cleartext().is_some()) else {
+            return Ok(0);
+        };
+        let mut bytes = 0;
+        let write = self.drive(|wire, cx, taken| {
+            loop {
+                // An offer holds only for the moment, so each wait is followed by a new one.
+                ready!(wire.io.socket().poll_write_ready(cx))?;
+                let mut sent = None;
+                stream.send_file(&mut |file, part| {
+                    let start = part.start;
+                    sent = Some(wire.poll_send_file(cx, file, part, taken));
+                    bytes += part.start - start;
+                });
+                let Some(sent) = sent else { return Poll::Ready(Ok(())) };
+                ready!(sent)?;
+            }
+        });
+        let written = write.await;
+        body.sent(bytes as usize);
+        written.map(|()| bytes)
     }
 
     /// Waits for the next piece of the body, and flushes buffered output meanwhile.

@@ -372,6 +372,23 @@ impl Extents {
         }
     }
 
+    /// The first slices of `range`, as far as they follow each other in one segment.
+    pub fn run_on_disk(&self, range: Range<u64>) -> Vec<SliceRecord> {
+        let mut run: Vec<SliceRecord> = Vec::new();
+        for &Slice { start, len, place, .. } in &self.slices[self.overlapping(&range)] {
+            let follows = |place: &SliceLocation| match run.last() {
+                Some(last) => {
+                    (start, place.segment, place.offset)
+                        == (last.end(), last.place.segment, last.place.offset + last.len)
+                }
+                None => start <= range.start,
+            };
+            let Some(place) = place.filter(follows) else { break };
+            run.push(SliceRecord { start, len, place });
+        }
+        run
+    }
+
     /// Follows a slice that eviction has moved.
     pub fn relocate(&mut self, moved: &SliceRecord) {
         if let Some(slice) = self.slice_mut(moved.start).filter(|slice| slice.len == moved.len) {

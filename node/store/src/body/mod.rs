@@ -379,6 +379,12 @@ impl Body {
         self.with_extents(|extents| extents.release(start));
     }
 
+    /// The bytes of a slice, which later readers share while they are in use.
+    pub(super) fn share(&self, start: u64, slice: &Arc<SliceBuf>) -> Bytes {
+        self.with_extents(|extents| extents.revive(start, slice));
+        slice.bytes()
+    }
+
     pub(super) fn lose(&self, start: u64, place: Option<SliceLocation>) {
         self.with_extents(|extents| extents.lose(start, place));
     }

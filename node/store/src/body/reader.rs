@@ -1,18 +1,16 @@
 //! Reads a body during or after its arrival.
 
+mod files;
+
 use std::{
     ops::Range,
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use bytes::Bytes;
 use starling_proto::ring::Hop;
 
-use super::{
-    super::{errors::ReadError, memory::SliceBuf, record::SliceLocation},
-    Body, ReadState,
-    lead::Lead,
-};
+use super::{super::errors::ReadError, Body, ReadState, lead::Lead};
 
 /// Reads a range of a body. It can be dropped at any time.
 #[derive(Debug)]
@@ -32,6 +30,7 @@ pub struct BodyReader {
     is_follower: bool,
     /// The end of the last block that it has counted a request for.
     counted_until: u64,
+    sent: files::Sent,
 }
 
 impl Drop for BodyReader {
@@ -60,6 +59,7 @@ impl BodyReader {
             followed_at: range.start,
             is_follower: false,
             counted_until: 0,
+            sent: files::Sent::default(),
         };
         if reader.lead.is_none() {
             reader.secure();
@@ -104,9 +104,11 @@ impl BodyReader {
                 ReadState::Below => return Err(ReadError::Below { at: self.position }),
                 ReadState::Aborted(why) => return Err(ReadError::Aborted { at: self.position, why }),
                 ReadState::Stored { start, len, live, place } => {
-                    if let Some(slice) = self.load(start, len, live, place).await {
+                    if let Some(tiers) = self.body.0.tiers.upgrade()
+                        && let Some(slice) = tiers.slice(&self.body, start, len, live, place).await
+                    {
                         let to = self.end.min(start + u64::from(len)) - start;
-                        let bytes = slice.bytes().slice((self.position - start) as usize..to as usize);
+                        let bytes = slice.slice((self.position - start) as usize..to as usize);
                         return Ok(Some(self.advance(bytes)));
                     }
                     self.body.lose(start, place);
@@ -171,26 +173,19 @@ impl BodyReader {
     }
 
     fn advance(&mut self, bytes: Bytes) -> Bytes {
-        if self.position >= self.counted_until
-            && let Some(tiers) = self.body.0.tiers.upgrade()
-        {
-            self.counted_until = (self.position + 1).next_multiple_of(tiers.settings.slice_bytes.into());
-            self.body.count_read(self.position..self.position + 1);
-        }
-        self.position += bytes.len() as u64;
+        self.pass(bytes.len() as u64);
         bytes
     }
 
-    async fn load(
-        &self,
-        start: u64,
-        len: u32,
-        live: Weak<SliceBuf>,
-        place: Option<SliceLocation>,
-    ) -> Option<Arc<SliceBuf>> {
-        let tiers = self.body.0.tiers.upgrade()?;
-        let slice = tiers.slice(self.body.id(), start, len, live, place).await?;
-        self.body.with_extents(|extents| extents.revive(start, &slice));
-        Some(slice)
+    /// Moves on, and counts a request for each block that it enters.
+    fn pass(&mut self, bytes: u64) {
+        let uncounted = self.position.max(self.counted_until)..self.position + bytes;
+        self.position += bytes;
+        if !uncounted.is_empty()
+            && let Some(tiers) = self.body.0.tiers.upgrade()
+        {
+            self.counted_until = self.position.next_multiple_of(tiers.settings.slice_bytes.into());
+            self.body.count_read(uncounted);
+        }
     }
 }

@@ -4,22 +4,24 @@
 //! never race. The [`gate`] limits what enters the queue, and the [`evictor`] makes room beside it. Readers access the
 //! [`segments`] directly.
 
+mod buffer;
 mod evictor;
 mod free_space;
 mod gate;
 mod log;
 mod read_pool;
 pub(super) mod records;
+mod segment;
 mod segments;
 mod write_budget;
 mod writer;
 
 use std::{
-    io,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
+use bytes::Bytes;
 use starling_proto::Key;
 use tokio::sync::{mpsc, oneshot};
 
@@ -31,7 +33,7 @@ use super::{
     index::{Index, Tuning},
     memory::SliceBuf,
     object::Object,
-    record::SliceLocation,
+    record::SliceRecord,
     settings::{DiskSettings, Settings},
     stall::DiskHealth,
 };
@@ -130,22 +132,27 @@ impl Disk {
 
     /// Runs an index lookup; `None` if the disk is stalled.
     pub async fn look_up<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        self.blocking(&self.lookups, work).await
+        Box::pin(self.blocking(&self.lookups, work)).await
     }
 
     /// Reads a slice and verifies its checksum.
-    pub async fn read(
-        self: &Arc<Self>,
-        body: u64,
-        start: u64,
-        len: u32,
-        place: SliceLocation,
-    ) -> Result<Arc<SliceBuf>, SliceError> {
+    pub async fn read(self: &Arc<Self>, body: u64, slice: SliceRecord) -> Result<Bytes, SliceError> {
+        let SliceRecord { start, len, place } = slice;
+        let cached = || self.segments.if_open(place.segment, |segment| segment.read_cached(body, &slice));
+        if let Some(bytes) = self.cached(cached) {
+            return Ok(bytes);
+        }
         let disk = self.clone();
-        let read = move || disk.read_blocking(body, start, len, place).map(SliceBuf::new);
-        let unread =
-            || Err(SliceError::Io(io::Error::new(io::ErrorKind::TimedOut, "the disk does not answer")));
-        self.blocking(&self.reads, read).await.unwrap_or_else(unread)
+        let read = move || disk.segments.read(body, start, len, place).map(Bytes::from);
+        Box::pin(self.blocking(&self.reads, read)).await.unwrap_or(Err(SliceError::Stalled))
+    }
+
+    /// Tries a read that only caches may answer, on this thread. A stalled disk may hold their locks, so it gets none.
+    pub fn cached<T>(&self, read: impl FnOnce() -> Option<T>) -> Option<T> {
+        #[cfg(test)]
+        drop(self.health.reads.hangs.try_lock()?);
+        let _operation = self.health.stalled().is_none().then(|| self.health.reads.begin())?;
+        read()
     }
 
     /// Returns `None` if the disk does not answer.
@@ -160,17 +167,6 @@ impl Disk {
             work()
         };
         self.health.reads.unless_stalled(pool.run(watched)).await?
-    }
-
-    /// Reads a slice and verifies its checksum; blocks.
-    pub fn read_blocking(
-        &self,
-        body: u64,
-        start: u64,
-        len: u32,
-        place: SliceLocation,
-    ) -> Result<Vec<u8>, SliceError> {
-        self.segments.read(body, start, len, place)
     }
 
     /// Whether writes are suspended because one failed recently or is stalled.

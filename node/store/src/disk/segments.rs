@@ -8,7 +8,6 @@ use std::{
     collections::BTreeMap,
     fs::{File, OpenOptions},
     io,
-    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,7 +16,8 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use starling_base::machine::Machine;
 
-use super::super::record::{SliceLocation, checksum};
+use super::segment::Segment;
+use crate::record::{SliceLocation, SliceRecord};
 
 /// Why a slice could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -28,12 +28,14 @@ pub enum SliceError {
     /// Checksum mismatch.
     #[error("the checksum differs")]
     Damaged,
+    #[error("the disk does not answer")]
+    Stalled,
 }
 
 /// The files, as readers see them.
 pub(in super::super) struct Segments {
     dir: PathBuf,
-    open: Cache<u32, Arc<File>>,
+    open: Cache<u32, Arc<Segment>>,
     /// Includes the active segment.
     sizes: Mutex<BTreeMap<u32, Size>>,
 }
@@ -71,15 +73,19 @@ impl Segments {
 
     /// Reads a slice and verifies its checksum.
     pub fn read(&self, body: u64, start: u64, len: u32, place: SliceLocation) -> Result<Vec<u8>, SliceError> {
-        let file = self
-            .open
-            .get_or_insert_with(&place.segment, || File::open(self.path(place.segment)).map(Arc::new))?;
-        let mut bytes = vec![0; len as usize];
-        file.read_exact_at(&mut bytes, u64::from(place.offset))?;
-        if checksum(body, start, &bytes) != place.sum {
-            return Err(SliceError::Damaged);
+        let open = || File::open(self.path(place.segment)).map(|file| Segment::new(file.into()));
+        self.open.get_or_insert_with(&place.segment, open)?.read(body, &SliceRecord { start, len, place })
+    }
+
+    /// Uses a segment if it is open, which takes no access to the disk.
+    pub fn if_open<T>(&self, id: u32, act: impl FnOnce(&Segment) -> Option<T>) -> Option<T> {
+        let segment = self.open.get(&id)?;
+        let result = act(&segment);
+        if let Some(last) = Arc::into_inner(segment) {
+            // Closing a deleted file frees its blocks.
+            tokio::task::spawn_blocking(move || drop(last));
         }
-        Ok(bytes)
+        result
     }
 
     /// A new segment after all others.
@@ -89,7 +95,7 @@ impl Segments {
         let options = OpenOptions::new().read(true).write(true).create_new(true).clone();
         let file = Arc::new(options.open(self.path(id))?);
         self.set_size(id, Size::default());
-        self.open.insert(id, file.clone());
+        self.open.insert(id, Segment::new(file.clone()));
         Ok((id, file))
     }
 

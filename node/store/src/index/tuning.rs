@@ -7,7 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
-use rocksdb::{Cache, DBCompressionType, Env, Options, SliceTransform};
+use rocksdb::{Cache, DBCompressionType, Env, LogLevel, Options, SliceTransform};
 use starling_base::{
     machine::Machine,
     memory::{Lease, Use, budget},
@@ -89,6 +89,8 @@ impl Tuning {
         options.set_table_cache_num_shard_bits(table_shards.ilog2() as i32);
         options.set_max_background_jobs(jobs_max());
         options.set_max_log_file_size(self.buffer_bytes.min(1 << 20) as usize);
+        // RocksDB writes lesser messages under a lock that a lookup from its caches may need.
+        options.set_log_level(LogLevel::Error);
         options.set_keep_log_file_num(2);
         options
     }

@@ -200,7 +200,10 @@ async fn memory_stays_within_its_budget_and_large_bodies_come_from_disk() {
     }
     assert_eq!(read_all(&object).await.expect("reads"), body);
     let (stats, counters) = (store.stats(), store.counters());
-    assert!(counters.slices_from_disk.get() > 500 && stats.memory_evictions > 500, "{stats:?}");
+    assert!(
+        counters.slices_from_disk.get() > 500 && stats.memory_evictions < 500,
+        "a scan displaces little: {stats:?}"
+    );
     assert_eq!((stats.write_queue_bytes, counters.fills.get(), counters.slices_damaged.get()), (0, 0, 0));
 }
 
@@ -301,7 +304,7 @@ async fn an_object_with_gaps_is_not_evicted_while_a_request_holds_it() {
         for number in 0..20 {
             let text = format!("{round}-{number}");
             let other = put(&store, &text, &content(number, 50_000)).await;
-            for _ in 0..2 {
+            for _ in 0..3 {
                 read_all(&other).await.expect("reads");
             }
         }

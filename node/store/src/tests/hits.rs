@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::FileExt;
 
+use futures_util::FutureExt;
+
 use super::{super::hot_files::REQUESTS_PER_TRY, *};
 
 #[tokio::test]
@@ -92,4 +94,48 @@ async fn a_key_that_was_absent_is_loaded_once_it_is_stored_and_counts_as_one_dis
     assert_eq!(counted(), (1, 0));
     store.count_hit(&store.held(&key).expect("is in memory"));
     assert_eq!(counted(), (1, 1));
+}
+
+#[tokio::test]
+async fn a_full_memory_tier_takes_from_disk_only_what_is_read_again_soon() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let settings = Settings { memory_bytes_max: 256 << 10, ..settings(dir.path()) };
+    let store = Store::open(settings, NOW).await.expect("opens");
+    let body = |number: u64| content(number, 4_000 - number as usize);
+    for number in 0..100 {
+        put(&store, &number.to_string(), &body(number)).await;
+    }
+    let is_kept = async |number: u64| {
+        let key = Key::of(&number.to_string());
+        store.0.tiers.memory.remove_head(&key);
+        let Some(CachedHead::Ready(found)) = store.load(&key).await else { panic!("it is on disk") };
+        assert_eq!(found.objects[0].body.inline(), Some(body(number)));
+        store.is_in_memory(&key)
+    };
+    for number in (0..100).chain(0..100) {
+        assert!(!is_kept(number).await, "{number}");
+    }
+    assert!(is_kept(99).await);
+}
+
+#[tokio::test]
+async fn only_a_lookup_that_reads_a_file_of_the_index_takes_a_thread() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (store, key) = (open(dir.path()).await, Key::of("a"));
+    put(&store, "a", &content(1, 9_000)).await;
+    let store = reopen(store, dir.path()).await;
+    let at_once = |key: &Key| store.load(key).now_or_never().map(|found| found.is_some());
+    assert_eq!((at_once(&Key::of("absent")), at_once(&key)), (Some(false), None));
+    store.load(&key).await.expect("is on disk");
+    store.0.tiers.memory.remove_head(&key);
+    assert_eq!(at_once(&key), Some(true));
+}
+
+#[test]
+fn checksums_are_those_of_earlier_releases() {
+    let bytes = content(1, 256 << 10);
+    for len in (0..2_100).chain([40_000, bytes.len()]) {
+        let (bytes, start) = (&bytes[..len], len as u64 % 3);
+        assert_eq!(record::checksum(0, start, bytes), xxhash_rust::xxh3::xxh3_64_with_seed(bytes, start));
+    }
 }

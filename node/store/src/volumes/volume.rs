@@ -145,6 +145,20 @@ impl Volume {
         Ok(records)
     }
 
+    /// The same without blocking; `None` if the disk is stalled.
+    pub async fn look_up(
+        self: &Arc<Self>,
+        key: Key,
+    ) -> Option<Result<Vec<(u64, Record<'static>)>, IndexError>> {
+        if self.member.outdated.of(&key).0.is_empty()
+            && let Some(records) = self.disk.cached(|| self.index.cached_variants(&key))
+        {
+            return Some(Ok(records));
+        }
+        let volume = self.clone();
+        self.disk.look_up(move || volume.variants(&key)).await
+    }
+
     /// Waits until all that was queued before is written, or the disk stalls.
     pub async fn flush(&self) {
         let (done, wait) = oneshot::channel();

@@ -1,6 +1,7 @@
 //! A node with several disks, which fail, hang, fill, leave and return.
 
 mod machine;
+mod sendfile;
 
 use std::{
     collections::{HashMap, HashSet},
