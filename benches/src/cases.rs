@@ -13,8 +13,9 @@ use anyhow::{Result, ensure};
 
 use crate::{
     client::{self, Answer},
+    machine::Programs,
     origin,
-    servers::{Kind, Setup},
+    servers::{Kind, Setup, nginx},
 };
 
 /// The header that the ordinary site adds.
@@ -35,25 +36,41 @@ const BROWSER: [&str; 9] = [
 const COOKIE: &str = "Cookie: _ga=GA1.1.1482736450.1700000000; consent=all; theme=dark";
 const RANGE: Range<usize> = (4 << 20)..(4 << 20) + (256 << 10);
 
+/// The objects of the ordinary site.
+const OBJECTS: u64 = 500;
+
+/// The content of the rows with disk hits, by default. The memory tier is in proportion to it.
+pub const CONTENT_BYTES: u64 = 800_000_000;
+
+/// Misses soon fill a memory tier of this size, and then pay for evictions as they do in a node that has run for long.
+const SMALL_MEMORY_BYTES: u64 = 64 << 20;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1 in clear.
     Http1,
     /// HTTP/1.1 over TLS 1.3.
     Tls,
-    /// HTTP/2 over TLS 1.3, with [`crate::h2load::STREAMS`] requests at a time on a connection.
+    /// HTTP/2 over TLS 1.3.
     Http2,
+    Http3,
 }
 
 impl Protocol {
-    const ALL: [Self; 3] = [Self::Http1, Self::Tls, Self::Http2];
+    const OVER_TCP: [Self; 3] = [Self::Http1, Self::Tls, Self::Http2];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Http1 => "HTTP/1.1",
             Self::Tls => "TLS 1.3",
             Self::Http2 => "HTTP/2",
+            Self::Http3 => "HTTP/3",
         }
+    }
+
+    /// The requests at a time on a connection.
+    pub fn streams(self) -> u32 {
+        if matches!(self, Self::Http2 | Self::Http3) { 8 } else { 1 }
     }
 }
 
@@ -67,7 +84,12 @@ pub enum Work {
     Range,
     Pass,
     Miss,
-    Pop,
+    /// A hit among far more content than the memory holds.
+    DiskHit,
+    /// A hit on one of 5,000 busy connections.
+    Crowd,
+    /// A hit at half of full load, while [`Case::MISS`] fills the disk. Its latency counts.
+    BesideMisses,
     Vary,
     Proxied,
     Bypass,
@@ -80,7 +102,7 @@ pub enum Work {
 }
 
 /// One row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Case {
     pub work: Work,
     pub protocol: Protocol,
@@ -88,28 +110,72 @@ pub struct Case {
     pub bytes: usize,
     /// The requests are spread over this many objects. Each request of [`Work::Miss`] names a new one.
     pub objects: u64,
+    /// Whether the servers have an access log and a small memory tier, as at a busy edge.
+    pub at_edge: bool,
+    /// Whether three servers share the content.
+    pub in_pop: bool,
+    /// The highest intended ratio of the node's figure to that of the best of Debian's peers.
+    pub target: Option<f64>,
+    /// The same for [`Kind::CurrentNginx`].
+    pub current_nginx_target: Option<f64>,
 }
 
 impl Case {
     /// The plain local hit.
-    pub const SMALL: Self = Self { work: Work::Plain, protocol: Protocol::Http1, bytes: 1 << 10, objects: 1 };
+    pub const SMALL: Self = Self {
+        work: Work::Plain,
+        protocol: Protocol::Http1,
+        bytes: 1 << 10,
+        objects: 1,
+        at_edge: false,
+        in_pop: false,
+        target: None,
+        current_nginx_target: None,
+    };
+
+    /// A miss of 40 KiB at a busy edge.
+    pub const MISS: Self = Self {
+        work: Work::Miss,
+        protocol: Protocol::Tls,
+        bytes: 40 << 10,
+        objects: 64,
+        at_edge: true,
+        ..Self::SMALL
+    };
 
     /// All of them, in the order of the tables. [`Self::SMALL`] is spread over `spread` objects.
-    pub fn all(spread: u64) -> Vec<Self> {
-        let site = |work| Self { work, protocol: Protocol::Http1, bytes: 4 << 10, objects: 500 };
-        let mut all = Protocol::ALL.map(|protocol| Self { protocol, ..site(Work::Hit) }).to_vec();
-        all.extend([
-            site(Work::NotModified),
-            Self { bytes: 8 << 20, objects: 1, ..site(Work::Range) },
-            site(Work::Pass),
-            site(Work::Miss),
-            Self { objects: 20_000, ..site(Work::Pop) },
-        ]);
+    pub fn all(spread: u64, content_bytes: u64) -> Vec<Self> {
+        let (small, medium, large) = (4 << 10, Self::MISS.bytes, 2 << 20);
+        let site = |work| Self { work, bytes: small, objects: OBJECTS, ..Self::SMALL };
+        let edge = |work, bytes, objects| Self { work, bytes, objects, ..Self::MISS };
+        let disk = |bytes| edge(Work::DiskHit, bytes, content_bytes.div_ceil(bytes as u64));
+        let mut all = vec![
+            site(Work::Hit).within(0.85),
+            site(Work::NotModified).within(0.85),
+            site(Work::Hit).over(Protocol::Tls).within(0.7),
+            site(Work::Hit).over(Protocol::Http2).within(0.7),
+            site(Work::Hit).over(Protocol::Http3),
+            site(Work::Crowd).over(Protocol::Tls),
+            site(Work::Pass).within(1.0),
+            Self { bytes: 8 << 20, objects: 1, ..site(Work::Range) }.within(1.0),
+            site(Work::Miss).within(0.9),
+            disk(medium).within(0.7),
+            Self { current_nginx_target: Some(0.9), ..disk(large) }.within(0.7),
+            disk(large).over(Protocol::Http1).within(1.5),
+            edge(Work::Pass, small, OBJECTS).over(Protocol::Http2).within(0.9),
+            edge(Work::Pass, large, 16).within(0.9),
+            edge(Work::Miss, large, 16).within(0.9),
+            Self::MISS.within(0.9),
+            Self { in_pop: true, ..disk(medium) }.within(0.9),
+            Self { in_pop: true, work: Work::Miss, ..disk(medium) }.within(0.9),
+            edge(Work::BesideMisses, small, OBJECTS).within(1.0),
+            Self { objects: 20_000, in_pop: true, ..site(Work::Hit) },
+        ];
         all.extend(
             [Work::Vary, Work::Proxied, Work::Bypass, Work::Limit, Work::Rules, Work::ManyRules].map(site),
         );
         for bytes in [1 << 10, 64 << 10, 1 << 20] {
-            let plain = Protocol::ALL.map(|protocol| Self { protocol, bytes, ..Self::SMALL });
+            let plain = Protocol::OVER_TCP.map(|protocol| Self { protocol, bytes, ..Self::SMALL });
             all.extend(
                 plain.map(|case| if case == Self::SMALL { Self { objects: spread, ..case } } else { case }),
             );
@@ -117,17 +183,36 @@ impl Case {
         all
     }
 
+    fn over(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
+    }
+
+    fn within(self, target: f64) -> Self {
+        Self { target: Some(target), ..self }
+    }
+
     pub fn name(self) -> String {
         let protocol = self.protocol.name();
+        let size = match self.bytes >> 20 {
+            0 => format!("{} KiB", self.bytes >> 10),
+            mib => format!("{mib} MiB"),
+        };
         let name = match self.work {
-            Work::Plain if self.bytes < 1 << 20 => &format!("no rules, {} KiB, {protocol}", self.bytes >> 10),
-            Work::Plain => &format!("no rules, {} MiB, {protocol}", self.bytes >> 20),
+            Work::Plain => &format!("no rules, {size}, {protocol}"),
+            Work::Hit if self.in_pop => "hit in a PoP of three, all nodes together",
+            Work::DiskHit if self.in_pop => &format!("PoP of three, {size}: disk hit"),
+            Work::Miss if self.in_pop => &format!("PoP of three, {size}: miss"),
+            Work::DiskHit if !self.is_tls() => &format!("disk hit, {size}, cleartext"),
+            Work::DiskHit => &format!("disk hit, {size}, {protocol}"),
+            Work::Pass if self.at_edge => &format!("passed, {size}, {protocol}"),
+            Work::Miss if self.at_edge => &format!("miss, {size}, {protocol}"),
+            Work::Crowd => "hit, 5,000 TLS connections",
+            Work::BesideMisses => "hits at half load beside misses",
             Work::Hit => &format!("hit, {protocol}"),
             Work::NotModified => "If-None-Match, 304",
             Work::Range => "256 KiB range of a cached 8 MiB file",
             Work::Pass => "uncacheable, passed to the origin",
             Work::Miss => "miss, stored on disk",
-            Work::Pop => "hit in a PoP of three, all nodes together",
             Work::Vary => "hit with Vary: Origin",
             Work::Proxied => "hit behind a trusted proxy",
             Work::Bypass => "bypass cookie, passed to the origin",
@@ -148,6 +233,36 @@ impl Case {
         self.work == Work::Plain && self.bytes > Self::SMALL.bytes
     }
 
+    /// Whether `--main` selects it.
+    pub fn is_main(self) -> bool {
+        self.target.is_some() || self.protocol == Protocol::Http3 || self.work == Work::Crowd
+    }
+
+    /// `wrk` has no HTTP/3, and its handshakes and unfinished responses would distort rows with few requests on a connection.
+    pub fn suits_wrk(self) -> bool {
+        self.protocol.streams() == 1 && !self.at_edge && self.work != Work::Crowd
+    }
+
+    /// The requests at a time, if most rows have `usual`.
+    pub fn visitors(self, usual: u32) -> u32 {
+        match self.work {
+            Work::Crowd => 5000,
+            _ if self.at_edge && self.bytes > 1 << 20 => usual.div_ceil(4),
+            _ => usual,
+        }
+    }
+
+    /// The length of a run for counts: few enough requests for callgrind, and enough to outweigh the timers.
+    pub fn counted_requests(self) -> u64 {
+        ((16 << 20) / self.response().1.len().max(8 << 10)) as u64
+    }
+
+    /// How many of these hits may reach the origin. HAProxy and Traffic Server lose a few among many objects, although
+    /// they have room for all.
+    pub fn strays_max(self, hits: u64) -> u64 {
+        if self.objects > OBJECTS { hits / 1000 } else { 0 }
+    }
+
     pub fn is_tls(self) -> bool {
         self.protocol != Protocol::Http1
     }
@@ -157,15 +272,19 @@ impl Case {
         !matches!(self.work, Work::Pass | Work::Bypass | Work::Miss)
     }
 
-    pub fn is_possible_for(self, kind: Kind) -> bool {
+    pub fn is_possible_for(self, kind: Kind, programs: &Programs) -> bool {
+        let needs_disk = matches!(self.work, Work::Miss | Work::DiskHit);
         match kind {
             Kind::Starling | Kind::Baseline => true,
             _ if matches!(self.work, Work::Rules | Work::ManyRules) => false,
-            Kind::Varnish if self.work == Work::Limit => false,
-            Kind::Nginx => self.work != Work::Pop,
+            Kind::Nginx | Kind::CurrentNginx => {
+                self.protocol != Protocol::Http3 || kind.program(programs).is_some_and(nginx::has_http3)
+            }
+            _ if self.in_pop || self.protocol == Protocol::Http3 || self.work == Work::BesideMisses => false,
             // Its cache is in memory and serves no ranges, and older releases store nothing that varies on `Origin`.
-            Kind::Haproxy => !matches!(self.work, Work::Pop | Work::Miss | Work::Range | Work::Vary),
-            Kind::Varnish => !matches!(self.work, Work::Pop | Work::Miss) && !self.is_tls(),
+            Kind::Haproxy => !needs_disk && !matches!(self.work, Work::Range | Work::Vary),
+            Kind::Varnish => !needs_disk && !self.is_tls() && self.work != Work::Limit,
+            Kind::TrafficServer => !matches!(self.work, Work::Limit | Work::Proxied),
         }
     }
 
@@ -181,10 +300,17 @@ impl Case {
                 Work::ManyRules => many_rules(),
                 _ => String::new(),
             },
-            // Misses soon fill this much, and then pay for evictions as they do in a node that has run for long.
-            memory_bytes: if self.work == Work::Miss { 64 << 20 } else { common.memory_bytes },
+            memory_bytes: match self.work {
+                _ if self.work == Work::DiskHit || (self.at_edge && self.in_pop) => {
+                    ((SMALL_MEMORY_BYTES >> 20) * self.objects * self.bytes as u64 / CONTENT_BYTES) << 20
+                }
+                _ if self.at_edge || self.work == Work::Miss => SMALL_MEMORY_BYTES,
+                _ => common.memory_bytes,
+            },
+            access_log: common.access_log || self.at_edge,
+            object_bytes: self.bytes,
             disk_bytes: if has_rules { 32 << 30 } else { 0 },
-            objects: self.objects,
+            objects: if self.at_edge { 0 } else { self.objects },
             ..common.clone()
         }
     }
@@ -212,8 +338,7 @@ impl Case {
             Work::Range => &format!("Range: bytes={}-{}", RANGE.start, RANGE.end - 1),
             Work::Vary => "Origin: https://app.example",
             Work::Proxied => "X-Forwarded-For: 203.0.113.7\nX-Forwarded-Proto: https",
-            Work::Hit | Work::Pass | Work::Miss | Work::Pop | Work::Bypass => "",
-            Work::Limit | Work::Rules | Work::ManyRules => "",
+            _ => "",
         };
         let session = if self.work == Work::Bypass { "; session_id=4f2a9c1e7b3d" } else { "" };
         let others = BROWSER.into_iter().chain(more.lines()).map(str::to_owned);
@@ -289,7 +414,7 @@ mod tests {
 
     #[test]
     fn each_name_selects_one_row() {
-        let names: Vec<String> = Case::all(1).into_iter().map(Case::name).collect();
+        let names: Vec<String> = Case::all(1, CONTENT_BYTES).into_iter().map(Case::name).collect();
         for name in &names {
             assert_eq!(names.iter().filter(|other| other.contains(name)).count(), 1, "{name}");
         }

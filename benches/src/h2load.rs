@@ -1,41 +1,28 @@
-//! Runs the load generator `h2load`, for HTTP/2 and for requests at a fixed rate.
+//! Runs the load generator `h2load`, for HTTP/2.
 
 use std::{net::SocketAddr, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    cases::{Case, Protocol},
+    cases::Case,
     client::HOST,
     wrk::{Load, Pressure},
 };
 
-/// Concurrent requests per HTTP/2 connection.
-pub const STREAMS: u32 = 8;
-
 /// Requests cycle through at most this many objects, whose URLs are arguments.
 const OBJECTS_MAX: u64 = 1000;
 
-/// Sends the case's requests as fast as the server responds, or at `rate` a second. Any status but 2xx is an error.
-pub fn run(
-    h2load: &Path,
-    addr: SocketAddr,
-    case: Case,
-    rate: Option<f64>,
-    pressure: Pressure,
-) -> Result<Load> {
-    let log = tempfile::NamedTempFile::new()?;
-    let streams = if case.protocol == Protocol::Http2 { STREAMS } else { 1 };
+/// Sends the case's requests as fast as the server responds. Any status but 2xx is an error.
+pub fn run(h2load: &Path, addr: SocketAddr, case: Case, pressure: Pressure) -> Result<Load> {
+    let streams = case.protocol.streams();
     let connections = pressure.connections.div_ceil(streams);
     let mut command = command(h2load, addr, case, pressure);
     command.args([format!("-c{connections}"), format!("-m{streams}"), format!("-D{}", pressure.seconds)]);
-    if let Some(rate) = rate {
-        command.arg(format!("--rps={}", rate / f64::from(connections))).arg("--log-file").arg(log.path());
-    }
     let (text, generator_percent) = pressure.output(command)?;
     let requests = answered(&text).with_context(|| format!("h2load said:\n{text}"))?;
     let requests_per_s = requests as f64 / f64::from(pressure.seconds);
-    Ok(Load { requests, requests_per_s, p99_us: p99_us(&std::fs::read_to_string(log)?), generator_percent })
+    Ok(Load { requests, requests_per_s, p99_us: None, generator_percent })
 }
 
 /// Sends one request over HTTP/2, and returns a text that has the response's headers.
@@ -51,7 +38,6 @@ fn command(h2load: &Path, addr: SocketAddr, case: Case, pressure: Pressure) -> C
     let mut command = pressure.command(h2load);
     command.args(["-H", &format!(":authority: {HOST}")]);
     command.args(case.headers().iter().flat_map(|header| ["-H", header]));
-    command.args((case.protocol != Protocol::Http2).then_some("--h1"));
     command.args((0..case.objects.min(OBJECTS_MAX)).map(|number| case.base_url(addr) + &case.path(number)));
     command
 }
@@ -64,14 +50,6 @@ fn answered(text: &str) -> Result<u64> {
     let before = text.split_once(" succeeded").context("no count of requests")?.0;
     let requests = before.rsplit(' ').next().and_then(|count| count.parse().ok());
     requests.filter(|requests| *requests > 0).context("no request was answered")
-}
-
-/// The log has a line for each request: start, status and duration. The first tenth competes with handshakes.
-fn p99_us(log: &str) -> Option<f64> {
-    let settled = log.lines().skip(log.lines().count() / 10);
-    let mut times: Vec<u32> = settled.filter_map(|line| line.split('\t').nth(2)?.parse().ok()).collect();
-    times.sort_unstable();
-    times.get(times.len() * 99 / 100).copied().map(f64::from)
 }
 
 #[cfg(test)]

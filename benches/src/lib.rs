@@ -1,4 +1,4 @@
-//! Shared code of `side-by-side`, which compares a node with nginx, HAProxy and Varnish, and of the simulators
+//! Shared code of `side-by-side`, which compares a node with other caches, and of the simulators
 //! `mesh-sim` and `purge-sim`.
 //!
 //! | module | what it does |
@@ -15,8 +15,11 @@
 //! | [`versions`] | clients of each version of HTTP, for what connections cost |
 //! | [`distance`] | large files over delayed and lossy links |
 //! | [`wrk`], [`h2load`] | run a load generator and parse its output |
+//! | [`load`] | generates the load that those cannot |
+//! | [`trial`] | one measurement and its checks |
+//! | [`counts`] | instructions, system calls and allocations |
 //! | [`rounds`] | the order of measuring, and medians |
-//! | [`report`], [`plot`] | tables, JSON and charts |
+//! | [`report`], [`table`], [`plot`] | tables, JSON and charts |
 //! | [`trace`] | reads traces of requests |
 //! | [`policies`] | eviction policies to compare with |
 //! | [`mesh`] | a simulated mesh, phase by phase |
@@ -27,10 +30,12 @@
 
 pub mod cases;
 pub mod client;
+pub mod counts;
 pub mod distance;
 pub mod fill;
 pub mod h2load;
 pub mod interrupt;
+pub mod load;
 pub mod machine;
 pub mod mesh;
 pub mod modsecurity;
@@ -43,6 +48,8 @@ pub mod push;
 pub mod report;
 pub mod rounds;
 pub mod servers;
+pub mod table;
 pub mod trace;
+pub mod trial;
 pub mod versions;
 pub mod wrk;

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, process::Command};
 use anyhow::{Context, Result, bail, ensure};
 
 /// The cores that this process may use, split between the two sides.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cores {
     /// The server under test, and nothing else of ours.
     pub server: usize,
@@ -53,18 +53,21 @@ pub fn schedule_thread(program: &str, arguments: &[&str]) -> Result<()> {
 }
 
 /// The programs that are run beside the node's own binary.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Programs {
     pub starling: PathBuf,
     /// Another build of the node, to compare with.
     pub baseline: Option<PathBuf>,
     /// nginx, with TLS.
     pub nginx: PathBuf,
+    /// A later release of nginx than the distribution has.
+    pub current_nginx: Option<PathBuf>,
     /// HAProxy, with TLS.
     pub haproxy: PathBuf,
     pub varnishd: Option<PathBuf>,
+    pub traffic_server: Option<PathBuf>,
     pub wrk: PathBuf,
-    /// The load generator for HTTP/2 and for fixed rates.
+    /// The load generator for HTTP/2.
     pub h2load: PathBuf,
 }
 
@@ -81,7 +84,7 @@ pub fn starling() -> Result<PathBuf> {
 }
 
 impl Programs {
-    /// Finds all programs, or reports which is missing and how to install it. Varnish is optional.
+    /// Finds all programs, or reports which is missing and how to install it. Varnish and Traffic Server are optional.
     pub fn find() -> Result<Self> {
         for tool in ["taskset", "setpriv", "kill"] {
             which(tool).with_context(|| format!("needs `{tool}`: apt-get install util-linux procps"))?;
@@ -102,7 +105,18 @@ impl Programs {
                 .collect();
             bail!("missing: {0}. Install with: testbed/setup {0}, or apt-get install {0}", missing.join(" "));
         };
-        Ok(Self { starling, baseline: None, nginx, haproxy, varnishd: which("varnishd"), wrk, h2load })
+        let (varnishd, traffic_server) = (which("varnishd"), which("traffic_server"));
+        Ok(Self {
+            starling,
+            baseline: None,
+            nginx,
+            current_nginx: None,
+            haproxy,
+            varnishd,
+            traffic_server,
+            wrk,
+            h2load,
+        })
     }
 
     /// Returns each server's version line.
@@ -113,6 +127,8 @@ impl Programs {
             (Some(&self.nginx), "-v"),
             (Some(&self.haproxy), "-v"),
             (self.varnishd.as_ref(), "-V"),
+            (self.traffic_server.as_ref(), "-V"),
+            (self.current_nginx.as_ref(), "-v"),
             (Some(&self.wrk), "-v"),
             (Some(&self.h2load), "--version"),
         ];

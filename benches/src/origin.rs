@@ -8,7 +8,7 @@
 //! | `/account/BYTES/…` | `private, no-store` |
 //! | `/esi/…` | the cacheable HTML in that folder; a file named `page` is an ESI template |
 //!
-//! `BYTES` is a power of two up to 8 MiB.
+//! `BYTES` is 40 KiB, or a power of two up to 8 MiB.
 
 use std::{
     cell::Cell,
@@ -49,7 +49,7 @@ impl Behind {
     /// Starts it in `dir` on a free port of loopback, and begins to listen for SIGINT and SIGTERM.
     pub fn start(dir: &Path) -> Result<Self> {
         let interrupt = Interrupt::listen()?;
-        for bytes in (0..=23).map(|power| 1 << power) {
+        for bytes in (0..=23).map(|power| 1 << power).chain([40 << 10]) {
             let mut file = fs::File::create(dir.join(bytes.to_string()))?;
             file.write_all(&body(bytes))?;
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(MODIFIED_S))?;

@@ -1,4 +1,4 @@
-//! A PoP of real nodes on loopback.
+//! A PoP of real nodes, or of nginx, on loopback.
 
 use std::{
     thread,
@@ -10,7 +10,7 @@ use starling_testbed::cluster::start_mesh;
 
 use crate::{
     client,
-    servers::{Kind, Server, Setup},
+    servers::{Kind, Server, Setup, free_addr},
 };
 
 /// Starts nodes, on one core or on both, and waits until all know each other and their region takes purges.
@@ -33,6 +33,16 @@ pub fn start(kind: Kind, setup: &Setup, size: usize, on_both_cores: bool) -> Res
     // Rings and leases follow within some heartbeats.
     thread::sleep(Duration::from_secs(5));
     Ok(nodes)
+}
+
+/// Starts servers that each route by a consistent hash, and each have one of the caches.
+pub fn start_nginx(kind: Kind, setup: &Setup, size: usize) -> Result<Vec<Server>> {
+    let mut setup = Setup { caches: (0..size).map(|_| free_addr()).collect::<Result<_>>()?, ..setup.clone() };
+    let start = |_| {
+        setup.caches.rotate_left(1);
+        Server::start(kind, &setup)
+    };
+    (0..size).map(start).collect()
 }
 
 /// Sums the series with this name prefix over all nodes.

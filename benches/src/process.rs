@@ -4,12 +4,13 @@ use std::{
     fs,
     os::unix::process::CommandExt,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Child, Command, ExitStatus, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
+use nix::{time::ClockId, unistd::Pid};
 
 /// How long a server may take to end by itself.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,6 +56,21 @@ impl Process {
         self.child.id()
     }
 
+    /// The ids of the process and all below it.
+    pub fn ids(&self) -> Vec<u32> {
+        self.tree().iter().map(|stat| stat.pid).collect()
+    }
+
+    /// Sends SIGTERM, and waits at most this long for the end.
+    pub fn terminate(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        self.signal("-TERM");
+        let until = Instant::now() + timeout;
+        while Instant::now() < until && matches!(self.child.try_wait(), Ok(None)) {
+            thread::sleep(Duration::from_millis(20));
+        }
+        self.child.try_wait().ok()?
+    }
+
     /// Returns its output so far.
     pub fn printed(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
@@ -81,8 +97,7 @@ impl Process {
     pub fn cpu_us(&self) -> Result<f64> {
         let stats = self.tree();
         anyhow::ensure!(!stats.is_empty(), "{} is gone:\n{}", self.name, self.printed());
-        let ticks: u64 = stats.iter().map(|stat| stat.ticks).sum();
-        Ok(ticks as f64 * 1e6 / TICKS_PER_SECOND)
+        Ok(stats.iter().map(Stat::cpu_us).sum())
     }
 
     /// Resident memory of the process and all below it, in bytes; pages that several of them share count once
@@ -127,11 +142,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.signal("-TERM");
-        let until = Instant::now() + STOP_TIMEOUT;
-        while Instant::now() < until && matches!(self.child.try_wait(), Ok(None)) {
-            thread::sleep(Duration::from_millis(20));
-        }
+        self.terminate(STOP_TIMEOUT);
         self.signal("-KILL");
         let _ = self.child.wait();
     }
@@ -154,8 +165,8 @@ fn pss_bytes(pid: u32) -> Option<u64> {
 struct Stat {
     pid: u32,
     parent: u32,
-    /// User and system time, that of children that have been waited for included.
-    ticks: u64,
+    /// User and system time of the children that it has waited for.
+    children_ticks: u64,
 }
 
 impl Stat {
@@ -163,7 +174,14 @@ impl Stat {
         let pid = text.split_whitespace().next()?.parse().ok()?;
         let fields = fields(text)?;
         let parent = fields.get(1)?.parse().ok()?;
-        Some(Self { pid, parent, ticks: ticks(&fields, 11..15) })
+        Some(Self { pid, parent, children_ticks: ticks(&fields, 13..15) })
+    }
+
+    /// Its own time comes from its clock, since ticks are too coarse for a short round.
+    fn cpu_us(&self) -> f64 {
+        let own = ClockId::pid_cpu_clock_id(Pid::from_raw(self.pid.cast_signed())).and_then(ClockId::now);
+        let own = own.map(Duration::from).unwrap_or_default();
+        1e6 * (own.as_secs_f64() + self.children_ticks as f64 / TICKS_PER_SECOND)
     }
 }
 
@@ -184,7 +202,7 @@ mod tests {
     #[test]
     fn a_process_name_with_spaces_and_brackets_does_not_shift_the_fields() {
         let line = "42 (a) R (b) S 7 42 42 0 -1 0 1 2 3 4 100 20 3 1 20 0 1 0 5";
-        assert_eq!(Stat::parse(line), Some(Stat { pid: 42, parent: 7, ticks: 124 }));
+        assert_eq!(Stat::parse(line), Some(Stat { pid: 42, parent: 7, children_ticks: 4 }));
     }
 
     #[test]

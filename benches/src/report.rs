@@ -5,14 +5,19 @@ use serde_json::{Value, json};
 use crate::{
     cases::{Case, Work},
     machine, plot,
-    rounds::{Cell, Figures, Memory},
+    rounds::{Cell, Memory},
     servers::Kind,
+    table::{Row, Values, table},
+    trial::Figures,
 };
 
 /// The name of the row for idle connections.
 pub const IDLE: &str = "idle HTTP/2 connection";
 
-#[derive(Debug)]
+/// A server whose files grow by less than this share of the missed bodies has skipped a part of the work.
+const STORED_PERCENT_MIN: f64 = 90.0;
+
+#[derive(Debug, Default)]
 pub struct Report {
     /// The command line that reproduces the run.
     pub command: String,
@@ -20,14 +25,19 @@ pub struct Report {
     pub versions: Vec<String>,
     /// The columns.
     pub kinds: Vec<Kind>,
+    /// The rows.
+    pub cases: Vec<Case>,
     pub cells: Vec<Cell>,
+    /// The results of each tool that counts. The first that has a figure gives it.
+    pub counts: Vec<Cell>,
+    pub failures: Vec<String>,
     /// The resident bytes of an idle HTTP/2 connection.
     pub idle: Vec<(Kind, f64)>,
     pub memory: Vec<Memory>,
 }
 
 impl Report {
-    /// Tables, each with the ratio to the best peer. The one of CPU per request is the last.
+    /// Tables, each with the ratio to the best peer. The one of CPU per request is the last, and remarks follow it.
     pub fn markdown(&self) -> String {
         let mut lines = vec![format!("`{}`\n", self.command)];
         lines.extend(machine::facts().iter().chain(&self.versions).map(|fact| format!("- {fact}")));
@@ -48,38 +58,33 @@ impl Report {
             ("files for 10^6 objects of 1 KiB, MiB", grown(|memory| memory.disk_bytes_per_object)),
             (&format!("{IDLE}, KiB"), idle),
         ];
-        lines.extend(self.table(
-            "memory",
-            (1, f64::min),
-            memory.map(|(name, values)| (name.to_owned(), values)),
-        ));
-        type Measure = (&'static str, (usize, Best), fn(Figures) -> Option<f64>);
-        let measures: [Measure; 4] = [
-            ("how busy the load generator's core was, %", (0, f64::min), |figures| {
-                Some(figures.generator_percent)
-            }),
-            ("99th percentile of latency, us, at 70 % of the best peer's rate", (0, f64::min), |figures| {
-                figures.p99_us
-            }),
-            ("requests per second, one core (more is better)", (0, f64::max), |figures| {
-                Some(figures.requests_per_s)
-            }),
-            ("server CPU per request, us (less is better)", (2, f64::min), |figures| Some(figures.cpu_us)),
+        let memory = memory.map(|(name, values)| Row { name: name.to_owned(), values, target: None });
+        let timed = |figure| self.rows(&self.cells, figure);
+        let counted = |figure| self.rows(&self.counts, figure);
+        let tables = [
+            table("memory", (1, f64::min), memory.into()),
+            table("instructions per request", (0, f64::min), counted(|run| run.counts.instructions)),
+            table("system calls per request", (2, f64::min), counted(|run| run.counts.system_calls)),
+            table("allocations per request", (1, f64::min), counted(|run| run.counts.allocations)),
+            table(
+                "the load generator's use of its core, %",
+                (0, f64::min),
+                timed(|run| Some(run.generator_percent)),
+            ),
+            table(
+                "requests per second (more is better)",
+                (0, f64::max),
+                timed(|run| Some(run.requests_per_s)),
+            ),
+            table("99th percentile of latency, µs", (0, f64::min), self.latency_rows()),
+            table("CPU per request, µs", (1, f64::min), self.cpu_rows()),
         ];
-        for (title, how, figure) in measures {
-            let row = |case: Case| (case.name(), self.values(|kind| figure(self.figures(case, kind)?)));
-            lines.extend(self.table(title, how, self.cases().map(row)));
-        }
-        for pop in self.cells.iter().filter(|cell| cell.case.work == Work::Pop) {
-            let remote = pop.figures.remote_percent.unwrap_or_default();
-            let mut line =
-                format!("\n{}: {remote:.0} % of the PoP's hits came from another node.", pop.kind.name());
-            if let Some(local) = self.cells_of(pop.kind).find(|cell| cell.case.is_small()) {
-                let ratio = pop.figures.cpu_us / local.figures.cpu_us;
-                line += &format!(" A hit in the PoP costs {ratio:.2} times its own plain local hit.");
-            }
-            lines.push(line);
-        }
+        lines.extend(tables.into_iter().flatten());
+        lines.push(String::new());
+        lines.extend(self.cells.iter().flat_map(|cell| self.remarks(cell)));
+        lines.extend(
+            self.failures.iter().map(|failure| format!("- **Failed:** {}", failure.replace('\n', " "))),
+        );
         lines.join("\n")
     }
 
@@ -98,8 +103,20 @@ impl Report {
                 "p99_us": figures.p99_us,
                 "generator_percent": figures.generator_percent,
                 "remote_percent": figures.remote_percent,
+                "stored_percent": figures.stored_percent,
+                "p99_at_requests_per_s": cell.rate,
+                "target": cell.case.target,
             })
         };
+        let counts = self.counts.iter().map(|Cell { case, kind, figures, .. }| {
+            json!({
+                "row": case.name(),
+                "server": kind.name(),
+                "instructions": figures.counts.instructions,
+                "system_calls": figures.counts.system_calls,
+                "allocations": figures.counts.allocations,
+            })
+        });
         let resident = self.kinds.iter().filter_map(|&kind| Some((kind, self.resident_max(kind)?)));
         let idle = self.idle.iter().map(|(kind, bytes)| json!({ "server": kind.name(), "bytes": bytes }));
         let memory = self.memory.iter().map(|memory| {
@@ -118,52 +135,99 @@ impl Report {
                 .map(|(kind, bytes)| json!({ "server": kind.name(), "bytes": bytes }))
                 .collect::<Vec<_>>(),
             "idle_http2_connection": idle.collect::<Vec<_>>(),
+            "counts": counts.collect::<Vec<_>>(),
+            "failures": self.failures,
             "objects": memory.collect::<Vec<_>>(),
         })
     }
 
     /// Writes a chart of the CPU for a request.
     pub fn plot(&self, file: &std::path::Path) -> anyhow::Result<()> {
-        let cpu = |case| self.kinds.iter().map(|&kind| Some(self.figures(case, kind)?.cpu_us)).collect();
-        let groups: Vec<_> = self.cases().map(|case| (case.name(), cpu(case))).collect();
-        let note = format!("{}; {}", self.command, machine::facts()[..2].join("; "));
-        plot::bars(file, "CPU for a request, in microseconds", &note, &self.names(), &groups)
+        let ratio = |row: Row| {
+            let (own, peer) = (row.own()?, row.rival(f64::min));
+            let beside =
+                peer.map(|(kind, value)| format!(", {} {value:.0}", kind.name())).unwrap_or_default();
+            let (value, detail) = (peer.map(|(_, value)| own / value), format!("{own:.0} µs{beside}"));
+            Some(plot::Ratio { name: row.name, value, target: row.target, detail })
+        };
+        let ratios: Vec<_> = self.cpu_rows().into_iter().filter_map(ratio).collect();
+        let note = machine::facts()[..2].join("; ");
+        plot::ratios(
+            file,
+            "CPU per request, divided by that of Debian's best peer or, where named, the current nginx (less is better)",
+            &note,
+            &ratios,
+        )
     }
 
-    /// A table of the rows that have a value, if there are any.
-    fn table(
-        &self,
-        title: &str,
-        how: (usize, Best),
-        rows: impl IntoIterator<Item = (String, Values)>,
-    ) -> Option<String> {
-        let rows = rows.into_iter().filter(|(_, values)| values.iter().any(|(_, value)| value.is_some()));
-        let rows: Vec<String> =
-            rows.map(|(name, values)| format!("| {name} | {} |", row(&values, how))).collect();
-        let mut columns = [self.names(), vec!["best peer", "Starling ÷ best peer"]].concat();
-        columns.extend(self.kinds.contains(&Kind::Baseline).then_some("Starling ÷ baseline"));
-        let (names, rule) = (columns.join(" | "), "---:|".repeat(columns.len()));
-        (!rows.is_empty()).then(|| format!("\n| {title} | {names} |\n|---|{rule}\n{}", rows.join("\n")))
+    fn cpu_rows(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for &case in self.cases.iter().filter(|case| case.work != Work::BesideMisses) {
+            let row = self.row(&self.cells, case, |run| Some(run.cpu_us));
+            let mut values = row.values.clone();
+            values.retain(|(kind, _)| !kind.is_packaged());
+            rows.push(Row { target: case.target, ..row });
+            if case.current_nginx_target.is_some() && self.kinds.contains(&Kind::CurrentNginx) {
+                let name = "the same, beside current nginx".to_owned();
+                rows.push(Row { name, values, target: case.current_nginx_target });
+            }
+        }
+        rows
     }
 
-    fn names(&self) -> Vec<&'static str> {
-        self.kinds.iter().map(|kind| kind.name()).collect()
+    fn latency_rows(&self) -> Vec<Row> {
+        let row = |&case: &Case| {
+            let rate = self.cells.iter().filter(|cell| cell.case == case).find_map(|cell| cell.rate)?;
+            let Row { name, values, .. } = self.row(&self.cells, case, |run| run.p99_us);
+            let target = case.target.filter(|_| case.work == Work::BesideMisses);
+            Some(Row { name: format!("{name}, {rate:.0} a second"), values, target })
+        };
+        self.cases.iter().filter_map(row).collect()
+    }
+
+    fn rows(&self, cells: &[Cell], figure: Figure) -> Vec<Row> {
+        self.cases.iter().map(|&case| self.row(cells, case, figure)).collect()
+    }
+
+    fn row(&self, cells: &[Cell], case: Case, figure: Figure) -> Row {
+        let of = |kind| cells.iter().filter(move |cell| (cell.case, cell.kind) == (case, kind));
+        let mark = if of(Kind::Starling).any(|cell| too_little_stored(cell).is_some()) {
+            " (not all stored)"
+        } else if self.failures.iter().any(|failure| failure.contains(&case.name())) {
+            " (with failures)"
+        } else {
+            ""
+        };
+        let values = self.values(|kind| of(kind).find_map(|cell| figure(cell.figures)));
+        Row { name: case.name() + mark, values, target: None }
+    }
+
+    fn remarks(&self, cell: &Cell) -> Vec<String> {
+        let Cell { case, kind, figures, .. } = cell;
+        let local = self.cells_of(*kind).find(|local| local.case.is_small() && case.in_pop && !case.at_edge);
+        let remarks = [
+            too_little_stored(cell)
+                .map(|share| format!("**only {share:.0} % of the missed bytes were stored**")),
+            figures
+                .remote_percent
+                .map(|share| format!("{share:.0} fetches from another node in 100 requests")),
+            local.map(|local| {
+                format!("{:.2} times its plain local hit", figures.cpu_us / local.figures.cpu_us)
+            }),
+        ];
+        remarks
+            .into_iter()
+            .flatten()
+            .map(|text| format!("- {}, {}: {text}", kind.name(), case.name()))
+            .collect()
     }
 
     fn values(&self, of: impl Fn(Kind) -> Option<f64>) -> Values {
-        self.kinds.iter().map(|&kind| (kind, of(kind))).collect()
+        self.kinds.iter().filter_map(|&kind| Some((kind, of(kind)?))).collect()
     }
 
     fn cells_of(&self, kind: Kind) -> impl Iterator<Item = &Cell> {
         self.cells.iter().filter(move |cell| cell.kind == kind)
-    }
-
-    fn cases(&self) -> impl Iterator<Item = Case> {
-        self.cells_of(Kind::Starling).map(|cell| cell.case)
-    }
-
-    fn figures(&self, case: Case, kind: Kind) -> Option<Figures> {
-        Some(self.cells_of(kind).find(|cell| cell.case == case)?.figures)
     }
 
     fn resident_max(&self, kind: Kind) -> Option<u64> {
@@ -178,38 +242,8 @@ fn mib(bytes: f64) -> f64 {
     bytes / f64::from(1 << 20)
 }
 
-/// Which of two values is the better.
-type Best = fn(f64, f64) -> f64;
-
-/// The value of each server, beginning with Starling.
-type Values = Vec<(Kind, Option<f64>)>;
-
-/// The values with this many decimals, the best peer, and Starling's ratios to it and to the baseline.
-fn row(values: &Values, (decimals, best): (usize, Best)) -> String {
-    let cell = |value: Option<f64>, decimals: usize| {
-        value.map_or_else(|| "–".to_owned(), |value| format!("{value:.decimals$}"))
-    };
-    let ratio = |other: Option<f64>| cell(values[0].1.zip(other).map(|(own, other)| own / other), 2);
-    let peers =
-        || values.iter().filter(|(kind, value)| kind.is_peer() && value.is_some_and(|value| value != 0.0));
-    let best = peers().filter_map(|(_, value)| *value).reduce(best);
-    let name = peers().find(|(_, value)| *value == best).map_or("–", |(kind, _)| kind.name());
-    let mut cells: Vec<String> = values.iter().map(|(_, value)| cell(*value, decimals)).collect();
-    cells.extend([name.to_owned(), ratio(best)]);
-    cells.extend(values.iter().find(|(kind, _)| *kind == Kind::Baseline).map(|(_, value)| ratio(*value)));
-    cells.join(" | ")
+fn too_little_stored(cell: &Cell) -> Option<f64> {
+    cell.figures.stored_percent.filter(|share| *share < STORED_PERCENT_MIN)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_row_has_the_ratios_to_the_best_peer_and_to_the_baseline() {
-        let values = Kind::ALL.into_iter().zip([Some(10.0), Some(2.0), Some(4.0), None, Some(5.0)]).collect();
-        assert_eq!(row(&values, (1, f64::min)), "10.0 | 2.0 | 4.0 | – | 5.0 | nginx | 2.50 | 5.00");
-        assert_eq!(row(&values, (0, f64::max)), "10 | 2 | 4 | – | 5 | Varnish | 2.00 | 5.00");
-        let values = vec![(Kind::Starling, Some(1.0)), (Kind::Nginx, Some(0.0))];
-        assert_eq!(row(&values, (0, f64::min)), "1 | 0 | – | –");
-    }
-}
+type Figure = fn(Figures) -> Option<f64>;

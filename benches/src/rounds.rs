@@ -1,23 +1,24 @@
 //! Measures every server in every round, so that noise affects all equally.
 
-use std::{net::SocketAddr, thread, time::Duration};
+use std::{fs, path::PathBuf, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    cases::{Case, Protocol, Work},
+    cases::{Case, Work},
     client,
-    fill::{fill, request_each},
-    h2load,
+    counts::{Counts, PROFILE},
+    fill::fill,
     origin::{self, Behind},
     pop,
     servers::{Kind, Server, Setup},
+    trial::{Figures, Pace, Trial},
     versions::{Version, idle_bytes},
-    wrk::{self, Pressure},
+    wrk::Pressure,
 };
 
-/// This many objects are requested again to verify that they are hits.
-const SAMPLE: u64 = 500;
+/// A node has this long to exit normally, which is when an instrumented build writes its profile.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -31,20 +32,8 @@ pub struct Plan {
     pub objects: u64,
     /// Whether latency at a fixed rate is measured, too.
     pub latency: bool,
-}
-
-/// Medians of one server in one case.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Figures {
-    pub requests_per_s: f64,
-    /// CPU time of the server for one request, user and system, in microseconds.
-    pub cpu_us: f64,
-    /// The p99 latency at 70 % of the best peer's rate, in microseconds. `None` if the server does not reach that rate.
-    pub p99_us: Option<f64>,
-    /// How much of its core the generator used, in percent.
-    pub generator_percent: f64,
-    /// The share of the requests that a PoP served through another node, in percent.
-    pub remote_percent: Option<f64>,
+    /// Where callgrind's profiles are kept.
+    pub profiles: Option<PathBuf>,
 }
 
 /// One server's result in one case.
@@ -54,6 +43,8 @@ pub struct Cell {
     pub kind: Kind,
     /// The medians.
     pub figures: Figures,
+    /// The requests a second at which the latency was measured.
+    pub rate: Option<f64>,
     /// The highest resident memory after a round, in bytes.
     pub resident_max_bytes: u64,
     /// The cipher suite that was agreed on, so that like is compared with like.
@@ -70,89 +61,184 @@ pub struct Memory {
     pub disk_bytes_per_object: f64,
 }
 
-/// Measures one case on fresh servers, after checking that each serves it correctly.
-pub fn measure(case: Case, setup: &Setup, plan: &Plan, behind: &Behind) -> Result<Vec<Cell>> {
-    let setup = &case.setup(setup);
-    let what = |kind: Kind| format!("{}, {}", kind.name(), case.name());
-    // A group is one server, or the nodes of a PoP.
-    let (mut groups, mut suites) = (Vec::new(), Vec::new());
-    for &kind in plan.kinds.iter().filter(|kind| case.is_possible_for(**kind)) {
-        behind.go_on()?;
-        let group = match case.work {
-            Work::Pop => pop::start(kind, setup, 3, false)?,
-            _ => vec![Server::start(kind, setup)?],
-        };
-        suites.push(warm(&group, case, plan.pressure, setup, behind).with_context(|| what(kind))?);
-        let ids: Vec<String> = group.iter().map(|server| server.process.id().to_string()).collect();
-        eprintln!("{}: ready, pid {}", what(kind), ids.join(","));
-        groups.push(group);
+/// Measures case after case. A failure costs only the figure that it concerns.
+pub struct Rounds<'a> {
+    plan: &'a Plan,
+    behind: &'a Behind,
+    /// The running servers: of each kind one, or those of a PoP. The next case keeps them if it has the same settings.
+    groups: Vec<Vec<Server>>,
+    setup: Setup,
+    failures: Vec<String>,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(plan: &'a Plan, setup: &Setup, behind: &'a Behind) -> Self {
+        Self { plan, behind, groups: Vec::new(), setup: setup.clone(), failures: Vec::new() }
     }
-    let mut resident = vec![0; groups.len()];
-    let mut rounds = |rate: Option<f64>| -> Result<Vec<Figures>> {
-        let mut runs = vec![Vec::new(); groups.len()];
-        for turn in 0..plan.rounds as usize * groups.len() {
-            // Another server goes first in each round: none always profits from a cool machine.
-            let at = (turn + turn / groups.len()) % groups.len();
-            let (group, what) = (&groups[at], what(groups[at][0].kind));
-            behind.go_on()?;
-            let run = run(group, case, rate, plan.pressure, setup, behind).with_context(|| what.clone())?;
-            eprintln!("{what}: {:.0} requests/s, {:.2} us of CPU each", run.requests_per_s, run.cpu_us);
-            runs[at].push(run);
-            resident[at] = resident[at].max(group.iter().map(|server| server.process.resident_bytes()).sum());
+
+    /// Measures the times of a case.
+    pub fn time(&mut self, case: Case, setup: &Setup) -> Vec<Cell> {
+        let ready = self.prepare(case, setup);
+        let mut cells = self.measure(ready, Pace::Full);
+        let rate = |cell: &Cell| cell.figures.requests_per_s;
+        let rate = if case.work == Work::BesideMisses {
+            cells.iter().map(rate).reduce(f64::min).map(|slowest| 0.5 * slowest)
+        } else {
+            let peers = cells.iter().filter(|cell| self.plan.latency && cell.kind.is_peer());
+            peers.map(rate).reduce(f64::max).map(|best| 0.7 * best)
+        };
+        let Some(rate) = rate else { return cells };
+        let able = cells.iter().filter(|cell| cell.figures.requests_per_s > rate).cloned().collect();
+        for Cell { kind, figures: Figures { p99_us, stored_percent, .. }, .. } in
+            self.measure(able, Pace::Rate(rate))
+        {
+            for cell in cells.iter_mut().filter(|cell| cell.kind == kind) {
+                let stored_percent = cell.figures.stored_percent.or(stored_percent);
+                (cell.rate, cell.figures) = (Some(rate), Figures { p99_us, stored_percent, ..cell.figures });
+            }
         }
-        runs.iter().map(|runs| medians(runs).context("nothing was measured")).collect()
-    };
-    let full = rounds(None)?;
-    let peers = groups.iter().zip(&full).filter(|(group, _)| group[0].kind.is_peer());
-    let rate = 0.7 * peers.map(|(_, peer)| peer.requests_per_s).fold(0.0, f64::max);
-    // h2load can name no new objects, and takes a 304 for a redirect.
-    let is_paced = plan.latency && rate > 0.0 && !matches!(case.work, Work::Miss | Work::NotModified);
-    let paced = if is_paced { rounds(Some(rate))? } else { Vec::new() };
-    let cell = |(at, suite): (usize, Option<String>)| {
-        let p99_us =
-            paced.get(at).filter(|paced| paced.requests_per_s > 0.9 * rate).and_then(|paced| paced.p99_us);
-        let figures = Figures { p99_us, ..full[at] };
-        Cell { case, kind: groups[at][0].kind, figures, resident_max_bytes: resident[at], suite }
-    };
-    Ok(suites.into_iter().enumerate().map(cell).collect())
+        cells
+    }
+
+    /// Measures the [`Counts`] of a case.
+    pub fn count(&mut self, case: Case, setup: &Setup) -> Vec<Cell> {
+        let ready = self.prepare(case, setup);
+        let cells = self.measure(ready, Pace::Counted);
+        let Some(dir) = self.plan.profiles.as_ref().filter(|_| setup.under_callgrind) else { return cells };
+        for &Cell { kind, .. } in &cells {
+            self.attempt(kind, "keeping the profile", |this| {
+                fs::create_dir_all(dir)?;
+                let name = format!("{}, {}", case.name().replace('/', ""), kind.name());
+                Ok(fs::copy(this.trial(kind, case)?.group[0].dir().join(PROFILE), dir.join(name))?)
+            });
+        }
+        cells
+    }
+
+    /// Measures the resident bytes of an idle HTTP/2 connection, in the nodes and in nginx.
+    pub fn idle(&mut self, setup: &Setup) -> Vec<(Kind, f64)> {
+        self.stop(|_| true);
+        let kinds = self.plan.kinds.iter().filter(|kind| !kind.is_peer() || **kind == Kind::Nginx);
+        let weigh = |kind| Ok((kind, idle_bytes(kind, setup, Version::Two, 2000)?));
+        kinds.filter_map(|&kind| self.attempt(kind, "idle connections", |_| weigh(kind))).collect()
+    }
+
+    /// Measures what many 1 KiB objects cost, in a fresh server of each kind, one after the other.
+    pub fn memory(&mut self, setup: &Setup) -> Vec<Memory> {
+        self.stop(|_| true);
+        let Self { plan, behind, .. } = *self;
+        let kinds = plan.kinds.iter().filter(|kind| kind.grows() && plan.objects > 0);
+        let weigh = |kind| fill_and_weigh(&Server::start(kind, setup)?, plan.objects, behind);
+        kinds.filter_map(|&kind| self.attempt(kind, "many objects", |_| weigh(kind))).collect()
+    }
+
+    /// Stops the servers, and returns what has failed.
+    pub fn finish(mut self) -> Vec<String> {
+        self.stop(|_| true);
+        self.failures
+    }
+
+    /// Returns a cell without figures for each server that serves the case correctly.
+    fn prepare(&mut self, case: Case, setup: &Setup) -> Vec<Cell> {
+        let is_same = std::mem::replace(&mut self.setup, case.setup(setup)) == self.setup;
+        self.stop(|group| !is_same || case.in_pop != (group.len() > 1));
+        let mut kinds = self.plan.kinds.clone();
+        kinds.retain(|&kind| {
+            case.is_possible_for(kind, &setup.programs) && !(setup.under_callgrind && kind.is_peer())
+        });
+        let prepare = |kind| {
+            let cell = self.attempt(kind, &case.name(), |this| this.warm(kind, case));
+            self.stop(|group| cell.is_none() && group[0].kind == kind);
+            cell
+        };
+        kinds.into_iter().filter_map(prepare).collect()
+    }
+
+    fn warm(&mut self, kind: Kind, case: Case) -> Result<Cell> {
+        if self.trial(kind, case).is_err() {
+            self.groups.push(match case.in_pop {
+                true if kind.is_peer() => pop::start_nginx(kind, &self.setup, 3)?,
+                true => pop::start(kind, &self.setup, 3, false)?,
+                false => vec![Server::start(kind, &self.setup)?],
+            });
+        }
+        let trial = self.trial(kind, case)?;
+        let suite = trial.warm()?;
+        let ids: Vec<String> = trial.group.iter().map(|server| server.process.id().to_string()).collect();
+        eprintln!("{}, {}: ready, pid {}", kind.name(), case.name(), ids.join(","));
+        Ok(Cell { case, kind, figures: Figures::default(), rate: None, resident_max_bytes: 0, suite })
+    }
+
+    /// Gives each cell the medians of its good rounds, and drops those that have none.
+    fn measure(&mut self, mut cells: Vec<Cell>, pace: Pace) -> Vec<Cell> {
+        let mut runs = vec![Vec::new(); cells.len()];
+        for turn in 0..self.plan.rounds as usize * cells.len() {
+            // Another server goes first in each round: none always profits from a cool machine.
+            let at = (turn + turn / cells.len()) % cells.len();
+            let Cell { kind, case, ref mut resident_max_bytes, .. } = cells[at];
+            runs[at].extend(self.attempt(kind, &case.name(), |this| {
+                let trial = this.trial(kind, case)?;
+                let run = trial.run(pace)?;
+                eprintln!("{}, {}: {run}", kind.name(), case.name());
+                let resident: u64 = trial.group.iter().map(|server| server.process.resident_bytes()).sum();
+                *resident_max_bytes = resident.max(*resident_max_bytes);
+                Ok(run)
+            }));
+        }
+        cells
+            .into_iter()
+            .zip(runs)
+            .filter_map(|(cell, runs)| Some(Cell { figures: medians(&runs)?, ..cell }))
+            .collect()
+    }
+
+    fn trial(&self, kind: Kind, case: Case) -> Result<Trial<'_>> {
+        let group = self.groups.iter().find(|group| group[0].kind == kind).context("it does not run")?;
+        Ok(Trial { group, case, pressure: self.plan.pressure, setup: &self.setup, behind: self.behind })
+    }
+
+    fn stop(&mut self, which: impl Fn(&[Server]) -> bool) {
+        let stopped: Vec<Server> = self.groups.extract_if(.., |group| which(group)).flatten().collect();
+        for mut server in stopped {
+            self.attempt(server.kind, "stopping", |_| {
+                if !server.kind.is_peer() {
+                    let status = server.process.terminate(EXIT_TIMEOUT).context("it does not end")?;
+                    ensure!(status.success(), "it ended with {status}: {}", server.process.printed());
+                }
+                server.remove()
+            });
+        }
+    }
+
+    /// Takes a step unless the program is interrupted, and notes its failure.
+    fn attempt<T>(&mut self, kind: Kind, what: &str, step: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
+        self.behind.go_on().ok()?;
+        let result = step(self);
+        if let Err(error) = &result {
+            let failure = format!("{}, {what}: {error:#}", kind.name());
+            eprintln!("{failure}");
+            self.failures.push(failure);
+        }
+        result.ok()
+    }
 }
 
 fn medians(runs: &[Figures]) -> Option<Figures> {
     let of = |figure: fn(&Figures) -> f64| median(runs.iter().map(figure).collect());
+    let of_some = |figure: fn(&Figures) -> Option<f64>| median(runs.iter().filter_map(figure).collect());
     Some(Figures {
         requests_per_s: of(|run| run.requests_per_s)?,
         cpu_us: of(|run| run.cpu_us)?,
-        p99_us: median(runs.iter().filter_map(|run| run.p99_us).collect()),
+        p99_us: of_some(|run| run.p99_us),
         generator_percent: of(|run| run.generator_percent)?,
-        remote_percent: median(runs.iter().filter_map(|run| run.remote_percent).collect()),
+        remote_percent: of_some(|run| run.remote_percent),
+        stored_percent: of_some(|run| run.stored_percent),
+        counts: Counts {
+            instructions: of_some(|run| run.counts.instructions),
+            system_calls: of_some(|run| run.counts.system_calls),
+            allocations: of_some(|run| run.counts.allocations),
+        },
     })
-}
-
-/// Measures the resident bytes of an idle HTTP/2 connection, in the nodes and in nginx.
-pub fn idle(setup: &Setup, plan: &Plan, behind: &Behind) -> Result<Vec<(Kind, f64)>> {
-    let kinds = plan.kinds.iter().filter(|kind| !kind.is_peer() || **kind == Kind::Nginx);
-    kinds
-        .map(|&kind| {
-            behind.go_on()?;
-            Ok((kind, idle_bytes(kind, setup, Version::Two, 2000)?))
-        })
-        .collect()
-}
-
-/// Measures what many 1 KiB objects cost, in a fresh server of each kind, one after the other.
-pub fn memory(setup: &Setup, plan: &Plan, behind: &Behind) -> Result<Vec<Memory>> {
-    plan.kinds
-        .iter()
-        .filter(|kind| kind.grows() && plan.objects > 0)
-        .map(|kind| {
-            behind.go_on()?;
-            let server = Server::start(*kind, setup)?;
-            let memory = fill_and_weigh(&server, plan.objects, behind);
-            let memory = memory.with_context(|| format!("{}: many objects", kind.name()))?;
-            eprintln!("{}: {:.0} bytes for an object", kind.name(), memory.resident_bytes_per_object);
-            Ok(memory)
-        })
-        .collect()
 }
 
 fn fill_and_weigh(server: &Server, objects: u64, behind: &Behind) -> Result<Memory> {
@@ -188,120 +274,6 @@ fn fill_and_weigh(server: &Server, objects: u64, behind: &Behind) -> Result<Memo
 /// Time for background work to end, such as the return of freed memory.
 fn settle() {
     thread::sleep(Duration::from_secs(3));
-}
-
-/// Stores the case's objects, and verifies the responses and where they come from. Returns the cipher suite.
-fn warm(
-    group: &[Server],
-    case: Case,
-    pressure: Pressure,
-    setup: &Setup,
-    behind: &Behind,
-) -> Result<Option<String>> {
-    let addrs = addrs(group, case)?;
-    let connect_tls = |addr| client::connect_tls(addr, &setup.identity.certificate);
-    // Returns how many of the requests reached the origin.
-    let request = |addr, case: Case, objects| -> Result<u64> {
-        let before = behind.requests()?;
-        match case.is_tls() {
-            true => request_each(|| connect_tls(addr), case, 0..objects)?,
-            false => request_each(|| client::connect(addr), case, 0..objects)?,
-        }
-        Ok(behind.requests()? - before)
-    };
-    request(addrs[0], case.whole(), case.objects)?;
-    let sample = case.objects.min(SAMPLE);
-    let expected = if matches!(case.work, Work::Pass | Work::Bypass) { sample } else { 0 };
-    for &addr in &addrs {
-        // An object may be findable only a moment after its last byte was sent.
-        let mut attempts = 1..10;
-        while let fetched = request(addr, case, sample)?
-            && fetched != expected
-        {
-            ensure!(
-                attempts.next().is_some(),
-                "{fetched} of {sample} requests reached the origin, not {expected}"
-            );
-            thread::sleep(Duration::from_millis(50));
-        }
-    }
-    if case.protocol == Protocol::Http2 {
-        case.verify_head(&h2load::head(&setup.programs.h2load, addrs[0], case, pressure)?)?;
-    }
-    ensure!(peer_fetches(group)? != Some(0.0), "no object came from another node");
-    cpu_us_at_rest(group)?;
-    let tls = case.is_tls().then(|| connect_tls(addrs[0])).transpose()?;
-    Ok(tls.and_then(|tls| tls.conn.negotiated_cipher_suite()).map(|suite| format!("{:?}", suite.suite())))
-}
-
-/// One run at full load, or at `rate` requests a second, against one server or the nodes of a PoP.
-pub fn run(
-    group: &[Server],
-    case: Case,
-    rate: Option<f64>,
-    pressure: Pressure,
-    setup: &Setup,
-    behind: &Behind,
-) -> Result<Figures> {
-    let addrs = addrs(group, case)?;
-    // The handshakes would be a large part of a shorter run.
-    let seconds = if case.protocol == Protocol::Tls { pressure.seconds.max(3) } else { pressure.seconds };
-    let pressure = Pressure { seconds, ..pressure };
-    let disk_bytes = || if case.work == Work::Miss { group[0].disk_bytes() } else { 0 };
-    let (origin_before, remote_before, disk_before) =
-        (behind.requests()?, peer_fetches(group)?, disk_bytes());
-    let before_us = cpu_us(group)?;
-    let load = match case.protocol == Protocol::Http2 || rate.is_some() {
-        true => h2load::run(&setup.programs.h2load, addrs[0], case, rate, pressure)?,
-        // Each earlier miss reached the origin, so no server has seen a number this high.
-        false => wrk::run(&setup.programs.wrk, &addrs, case, 2 * origin_before, pressure)?,
-    };
-    // A server may write to its disk after it has responded.
-    let after_us = if case.work == Work::Miss { cpu_us_at_rest(group)? } else { cpu_us(group)? };
-    let wrk::Load { requests, requests_per_s, p99_us, generator_percent } = load;
-
-    let fetched = behind.requests()? - origin_before;
-    let is_right = match case.is_hit() {
-        // HAProxy misses about one request in ten thousand among a million objects, although it has room for all.
-        true => fetched <= if case.objects > SAMPLE { requests / 1000 } else { 0 },
-        false => fetched >= requests,
-    };
-    ensure!(is_right, "{fetched} of {requests} requests reached the origin");
-    if case.work == Work::Miss {
-        let (written, bodies) = (disk_bytes().saturating_sub(disk_before), requests * case.bytes as u64);
-        ensure!(written >= bodies / 10 * 9, "the files grew by {written} bytes for {bodies} bytes of bodies");
-    }
-    let remote = peer_fetches(group)?.zip(remote_before).map(|(after, before)| after - before);
-    let remote_percent = remote.map(|remote| 100.0 * remote / requests as f64);
-    let cpu_us = (after_us - before_us) / requests as f64;
-    Ok(Figures { requests_per_s, cpu_us, p99_us, generator_percent, remote_percent })
-}
-
-fn addrs(group: &[Server], case: Case) -> Result<Vec<SocketAddr>> {
-    let addr = |server: &Server| if case.is_tls() { server.https } else { Some(server.http) };
-    group.iter().map(|server| addr(server).context("it has no TLS")).collect()
-}
-
-/// How many requests the nodes of a PoP have served for each other.
-fn peer_fetches(group: &[Server]) -> Result<Option<f64>> {
-    (group.len() > 1).then(|| pop::metric(group, "starling_peer_fetches_total")).transpose()
-}
-
-fn cpu_us(group: &[Server]) -> Result<f64> {
-    group.iter().map(|server| server.process.cpu_us()).sum()
-}
-
-/// The CPU time once the servers use at most a tenth of a core each, or after ten seconds.
-fn cpu_us_at_rest(group: &[Server]) -> Result<f64> {
-    let mut now_us = cpu_us(group)?;
-    for _ in 0..50 {
-        thread::sleep(Duration::from_millis(200));
-        let before_us = std::mem::replace(&mut now_us, cpu_us(group)?);
-        if now_us - before_us <= 20_000.0 * group.len() as f64 {
-            break;
-        }
-    }
-    Ok(now_us)
 }
 
 /// The middle one; of two middle ones their mean.

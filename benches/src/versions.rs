@@ -2,11 +2,8 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
+    sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -20,12 +17,12 @@ use starling_proto::http3::{
     frames::{Frame, Frames},
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpSocket, TcpStream},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::TcpSocket,
     sync::Mutex,
     task::JoinSet,
 };
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::TlsConnector;
 
 use crate::{
     client, origin,
@@ -38,7 +35,7 @@ const PER_ADDRESS: usize = 100;
 /// The stream window of HTTP/2 and HTTP/3, in bytes.
 const WINDOW: u32 = 6 << 20;
 
-/// The protocol, always over TLS 1.3.
+/// The protocol, over TLS 1.3 unless the client is [in cleartext](Client::in_cleartext).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     One,
@@ -76,13 +73,38 @@ pub struct Client {
     version: Version,
     server: SocketAddr,
     tls: Arc<ClientConfig>,
+    is_cleartext: bool,
+}
+
+/// TCP, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// The headers of requests, in the form for each version, and the status of their responses.
+pub struct Question {
+    lines: String,
+    fields: http::HeaderMap,
+    status: http::StatusCode,
+}
+
+impl Question {
+    /// Each header is `Name: value`.
+    pub fn new(headers: &[String], status: u16) -> Result<Self> {
+        let mut fields = http::HeaderMap::new();
+        for (name, value) in headers.iter().filter_map(|header| header.split_once(": ")) {
+            fields.append(name.parse::<http::HeaderName>()?, value.parse()?);
+        }
+        let lines = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
+        Ok(Self { lines, fields, status: status.try_into()? })
+    }
 }
 
 /// An open connection. Clones ask over the same one at the same time; it ends with the last.
 #[derive(Clone)]
 pub enum Connection {
     /// A request at a time: clones take turns.
-    One(Arc<Mutex<TlsStream<TcpStream>>>),
+    One(Arc<Mutex<dyn Stream>>),
     /// The task moves its bytes.
     Two(h2::client::SendRequest<Bytes>, Arc<JoinSet<()>>),
     /// The connection and its control stream.
@@ -101,7 +123,12 @@ impl Client {
             .with_root_certificates(roots)
             .with_no_client_auth();
         tls.alpn_protocols = vec![version.protocol().to_vec()];
-        Ok(Self { version, server, tls: Arc::new(tls) })
+        Ok(Self { version, server, tls: Arc::new(tls), is_cleartext: false })
+    }
+
+    /// Makes a client of HTTP/1.1 leave out TLS.
+    pub fn in_cleartext(self) -> Self {
+        Self { is_cleartext: true, ..self }
     }
 
     /// An endpoint for connections over QUIC, each from `host`.
@@ -132,9 +159,14 @@ impl Client {
             return Ok(Connection::Three(quic, Arc::new(control)));
         }
         let socket = TcpSocket::new_v4()?;
-        socket.bind((host, 0).into())?;
+        if !host.is_unspecified() {
+            socket.bind((host, 0).into())?;
+        }
         let tcp = socket.connect(self.server).await?;
         tcp.set_nodelay(true)?;
+        if self.is_cleartext {
+            return Ok(Connection::One(Arc::new(Mutex::new(tcp))));
+        }
         let name = ServerName::try_from(client::HOST)?;
         let tls = TlsConnector::from(Arc::clone(&self.tls)).connect(name, tcp).await?;
         if self.version == Version::One {
@@ -163,7 +195,7 @@ impl Client {
             let endpoint = self.endpoint(host)?;
             for _ in first..count.min(first + PER_ADDRESS) {
                 let connection = self.connect(host, endpoint.as_ref()).await?;
-                connection.ask(path).await?;
+                connection.ask(path, &Question::new(&[], 200)?).await?;
                 open.push(connection);
             }
         }
@@ -188,63 +220,34 @@ pub fn idle_bytes(kind: Kind, setup: &Setup, version: Version, connections: usiz
     })
 }
 
-/// Sends concurrent requests on each connection until the time is up. Returns the number of responses, each of `bytes`.
-pub async fn load(
-    connections: &[Connection],
-    at_a_time: usize,
-    (path, bytes): (&str, usize),
-    time: Duration,
-) -> Result<u64> {
-    let (until, answered) = (Instant::now() + time, Arc::new(AtomicU64::new(0)));
-    let mut asking = JoinSet::new();
-    for connection in connections.iter().flat_map(|connection| std::iter::repeat_n(connection, at_a_time)) {
-        let (connection, answered) = (connection.clone(), Arc::clone(&answered));
-        asking.spawn(ask_until(connection, path.to_owned(), bytes, until, answered));
-    }
-    while let Some(ended) = asking.join_next().await {
-        ended??;
-    }
-    Ok(answered.load(Ordering::Relaxed))
-}
-
-async fn ask_until(
-    connection: Connection,
-    path: String,
-    bytes: usize,
-    until: Instant,
-    answered: Arc<AtomicU64>,
-) -> Result<()> {
-    while Instant::now() < until {
-        let length = connection.ask(&path).await?;
-        ensure!(length == bytes, "{path} has {length} bytes");
-        answered.fetch_add(1, Ordering::Relaxed);
-    }
-    Ok(())
-}
-
 impl Connection {
     /// Requests a path and returns the length of the response.
-    async fn ask(&self, path: &str) -> Result<usize> {
+    pub(crate) async fn ask(&self, path: &str, question: &Question) -> Result<usize> {
         match self {
-            Self::One(stream) => ask_one(&mut *stream.lock().await, path).await,
-            Self::Two(sender, _) => ask_two(sender, path).await,
-            Self::Three(quic, _) => ask_three(quic.open_bi().await?, path).await,
+            Self::One(stream) => ask_one(&mut *stream.lock().await, path, question).await,
+            Self::Two(sender, _) => ask_two(sender, path, question).await,
+            Self::Three(quic, _) => ask_three(quic.open_bi().await?, path, question).await,
             Self::Quic(quic) => ask_quic(quic.open_bi().await?, path).await,
         }
     }
 }
 
-async fn ask_one(stream: &mut TlsStream<TcpStream>, path: &str) -> Result<usize> {
-    stream.write_all(client::request(path).as_bytes()).await?;
+async fn ask_one(mut stream: &mut dyn Stream, path: &str, question: &Question) -> Result<usize> {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {}\r\n{}\r\n", client::HOST, question.lines);
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
     let mut answer = Vec::with_capacity(32 << 10);
     let head = loop {
-        ensure!(stream.read_buf(&mut answer).await? > 0, "the server closed");
+        ensure!((&mut stream).read_buf(&mut answer).await? > 0, "the server closed");
         if let Some(end) = answer.windows(4).position(|four| four == b"\r\n\r\n") {
             break end + 4;
         }
     };
     let text = std::str::from_utf8(&answer[..head])?;
-    ensure!(text.starts_with("HTTP/1.1 200"), "{text}");
+    ensure!(text.split(' ').nth(1) == Some(question.status.as_str()), "{text}");
+    if question.status == 304 {
+        return Ok(0);
+    }
     let length = text.lines().find_map(|line| {
         let (name, value) = line.split_once(": ")?;
         name.eq_ignore_ascii_case("content-length").then(|| value.parse::<usize>().ok())?
@@ -253,19 +256,21 @@ async fn ask_one(stream: &mut TlsStream<TcpStream>, path: &str) -> Result<usize>
     let mut left = (head + length).saturating_sub(answer.len());
     while left > 0 {
         answer.clear();
-        let read = stream.read_buf(&mut answer).await?;
+        answer.reserve(left.min(128 << 10));
+        let read = (&mut stream).read_buf(&mut answer).await?;
         ensure!(read > 0, "the server closed");
         left = left.saturating_sub(read);
     }
     Ok(length)
 }
 
-async fn ask_two(sender: &h2::client::SendRequest<Bytes>, path: &str) -> Result<usize> {
-    let request = http::Request::get(format!("https://{}{path}", client::HOST)).body(())?;
+async fn ask_two(sender: &h2::client::SendRequest<Bytes>, path: &str, question: &Question) -> Result<usize> {
+    let mut request = http::Request::get(format!("https://{}{path}", client::HOST)).body(())?;
+    request.headers_mut().clone_from(&question.fields);
     let mut ready = sender.clone().ready().await?;
     let (answer, _) = ready.send_request(request, true)?;
     let answer = answer.await?;
-    ensure!(answer.status() == 200, "{}", answer.status());
+    ensure!(answer.status() == question.status, "{}", answer.status());
     let (mut body, mut length) = (answer.into_body(), 0);
     while let Some(piece) = body.data().await {
         let piece = piece?;
@@ -275,7 +280,11 @@ async fn ask_two(sender: &h2::client::SendRequest<Bytes>, path: &str) -> Result<
     Ok(length)
 }
 
-async fn ask_three((mut send, mut receive): (SendStream, RecvStream), path: &str) -> Result<usize> {
+async fn ask_three(
+    (mut send, mut receive): (SendStream, RecvStream),
+    path: &str,
+    question: &Question,
+) -> Result<usize> {
     let mut writer = Writer::default();
     writer.begin();
     let host = client::HOST.as_bytes();
@@ -286,6 +295,9 @@ async fn ask_three((mut send, mut receive): (SendStream, RecvStream), path: &str
         (b":path", path.as_bytes()),
     ] {
         writer.field(name, value);
+    }
+    for (name, value) in &question.fields {
+        writer.field(name.as_ref(), value.as_bytes());
     }
     writer.end();
     send.write_chunk(writer.take()).await?;

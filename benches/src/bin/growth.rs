@@ -11,6 +11,7 @@ use starling_benches::{
     origin::Behind,
     rounds,
     servers::{Kind, Server, Setup},
+    trial::{Pace, Trial},
     wrk::Pressure,
 };
 
@@ -56,10 +57,10 @@ fn main() -> Result<()> {
         }
         let miss_us = (node.process.cpu_us()? - before_us) / added;
         let (case, mut hits) = (Case { objects, ..Case::SMALL }, Vec::new());
+        let trial =
+            Trial { group: std::slice::from_ref(&node), case, pressure, setup: &setup, behind: &behind };
         for _ in 0..3 {
-            hits.push(
-                rounds::run(std::slice::from_ref(&node), case, None, pressure, &setup, &behind)?.cpu_us,
-            );
+            hits.push(trial.run(Pace::Full)?.cpu_us);
         }
         let hit_us = rounds::median(hits).context("nothing was measured")?;
         print!("| {objects} | {miss_us:.0} | {hit_us:.1} | {} ", node.process.resident_bytes() >> 20);

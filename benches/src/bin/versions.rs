@@ -5,11 +5,13 @@ use std::{path::PathBuf, process::Command, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use starling_benches::{
+    cases::Case,
+    load::{Amount, Visitors},
     machine::{self, Cores},
-    origin::{self, Behind},
+    origin::Behind,
     process::Process,
     servers::{Identity, Kind, Server, Setup},
-    versions::{Client, Version, idle_bytes, load, serve_quic},
+    versions::{Client, Version, idle_bytes, serve_quic},
 };
 
 /// Measures HTTP/1.1, HTTP/2 and HTTP/3 side by side: the server on one core, the clients on another.
@@ -68,16 +70,17 @@ fn main() -> Result<()> {
                     _ => (&node.process, node.https.context("the node speaks TLS")?),
                 };
                 let client = Client::new(version, server, &setup.identity)?;
-                let (path, time) = (origin::path(bytes), Duration::from_secs(arguments.seconds));
+                let (case, time) = (Case { bytes, ..Case::SMALL }, Duration::from_secs(arguments.seconds));
                 behind.go_on()?;
                 // HTTP/1.1 has connections where others have streams.
                 let (connections, at_a_time) = match version {
                     Version::One => (CONNECTIONS * at_a_time, 1),
                     _ => (CONNECTIONS, at_a_time),
                 };
-                let connections = runtime.block_on(client.open(connections, &path))?;
+                let open = runtime.block_on(client.open(connections, &case.path(0)))?;
+                let visitors = Visitors { case, connections: vec![open; at_a_time].concat() };
                 let before = process.cpu_us()?;
-                let answered = runtime.block_on(load(&connections, at_a_time, (&path, bytes), time))?;
+                let answered = runtime.block_on(visitors.ask(Amount::During(time), 0))?.requests;
                 costs[which].push((process.cpu_us()? - before) / answered as f64);
             }
         }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::{Listening, Setup, free_addr, wait_until_listening};
 use crate::{cases::RESPONSE_HEADER, process::Process};
 
-pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
+pub(super) fn start(program: &Path, setup: &Setup, dir: &Path) -> Result<Listening> {
     let (http, https) = (free_addr()?, free_addr()?);
     // Certificate and key are one file there.
     let pair = dir.join("pair.pem");
@@ -44,10 +44,11 @@ pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     let text = format!(
         "global
   nbthread 1
-  maxconn 4096
-  tune.bufsize 131072
+  maxconn 6000
+  tune.bufsize {buffer}
 defaults
   mode http
+  http-reuse always
   timeout client 60s
   timeout server 60s
   timeout connect 5s
@@ -75,11 +76,12 @@ backend static
 backend pass
   server origin {origin}
 ",
+        buffer = if setup.object_bytes > 8 << 10 { 128 << 10 } else { 16 << 10 },
         pair = pair.display(),
         origin = setup.origin
     );
     std::fs::write(&config, text)?;
-    let mut command = Command::new(&setup.programs.haproxy);
+    let mut command = Command::new(program);
     command.arg("-db").arg("-f").arg(&config);
     let mut process = Process::start("haproxy", setup.cores.server, &command, dir)?;
     wait_until_listening(&mut process, http)?;

@@ -5,6 +5,7 @@
 //! | Starling | memory; the disk tier is on for the ordinary site | memory budget |
 //! | HAProxy | its cache in memory | one thread, larger buffers |
 //! | nginx | files in the page cache | one worker, large output buffers, open file cache, upstream keep-alive |
+//! | Traffic Server | its memory cache, and a file that it reads directly | one network thread, cache sizes |
 //! | Varnish | `malloc` storage | one thread pool, storage size; its shared memory log stays on, as in practice |
 
 mod haproxy;
@@ -25,15 +26,18 @@ pub use self::nginx::is_root;
 pub use self::starling::listening;
 use crate::{
     client,
+    fill::in_parallel,
     machine::{Cores, Programs},
     process::Process,
 };
 
 /// The servers, in the order of the tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
+    #[value(skip)]
     Starling,
     /// Another build of Starling.
+    #[value(skip)]
     Baseline,
     /// nginx with `proxy_cache`.
     Nginx,
@@ -41,10 +45,23 @@ pub enum Kind {
     Haproxy,
     /// Varnish, which speaks no TLS.
     Varnish,
+    /// Apache Traffic Server.
+    #[value(name = "trafficserver")]
+    TrafficServer,
+    /// A later nginx than the distribution has.
+    CurrentNginx,
 }
 
 impl Kind {
-    pub const ALL: [Self; 5] = [Self::Starling, Self::Baseline, Self::Nginx, Self::Haproxy, Self::Varnish];
+    pub const ALL: [Self; 7] = [
+        Self::Starling,
+        Self::Baseline,
+        Self::Nginx,
+        Self::Haproxy,
+        Self::Varnish,
+        Self::TrafficServer,
+        Self::CurrentNginx,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -53,6 +70,8 @@ impl Kind {
             Self::Nginx => "nginx",
             Self::Haproxy => "HAProxy",
             Self::Varnish => "Varnish",
+            Self::TrafficServer => "Traffic Server",
+            Self::CurrentNginx => "current nginx",
         }
     }
 
@@ -61,22 +80,31 @@ impl Kind {
         !matches!(self, Self::Starling | Self::Baseline)
     }
 
-    pub fn is_available(self, programs: &Programs) -> bool {
+    /// Whether it is a peer that Debian ships.
+    pub fn is_packaged(self) -> bool {
+        self.is_peer() && self != Self::CurrentNginx
+    }
+
+    pub fn program(self, programs: &Programs) -> Option<&Path> {
         match self {
-            Self::Baseline => programs.baseline.is_some(),
-            Self::Varnish => programs.varnishd.is_some(),
-            Self::Starling | Self::Nginx | Self::Haproxy => true,
+            Self::Starling => Some(&programs.starling),
+            Self::Baseline => programs.baseline.as_deref(),
+            Self::Nginx => Some(&programs.nginx),
+            Self::Haproxy => Some(&programs.haproxy),
+            Self::Varnish => programs.varnishd.as_deref(),
+            Self::TrafficServer => programs.traffic_server.as_deref(),
+            Self::CurrentNginx => programs.current_nginx.as_deref(),
         }
     }
 
     /// Whether its memory grows with what it stores.
     pub fn grows(self) -> bool {
-        self != Self::Haproxy
+        !matches!(self, Self::Haproxy | Self::TrafficServer)
     }
 }
 
 /// The settings that all servers share.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Setup {
     pub programs: Programs,
     pub cores: Cores,
@@ -99,6 +127,12 @@ pub struct Setup {
     pub has_limit: bool,
     /// More of the node's file, after the keys of its service.
     pub more: String,
+    /// The length of the objects, for which the peers' buffers are sized.
+    pub object_bytes: usize,
+    /// Where the caches of a PoP of nginx listen, beginning with this server's.
+    pub caches: Vec<SocketAddr>,
+    /// Whether nodes run under callgrind.
+    pub under_callgrind: bool,
 }
 
 impl Setup {
@@ -119,12 +153,15 @@ impl Setup {
             trusts_proxy: false,
             has_limit: false,
             more: String::new(),
+            object_bytes: 1 << 10,
+            caches: Vec::new(),
+            under_callgrind: false,
         })
     }
 }
 
 /// A certificate for [`client::HOST`] and its key.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Identity {
     /// The certificate, to be trusted by the client.
     pub certificate: CertificateDer<'static>,
@@ -183,16 +220,26 @@ impl Server {
         move |setup: &Setup| Self::start_in(dir, kind, setup, &[])
     }
 
+    /// Like a drop, but removes nginx's many files in parallel, since each removal may wait for the disk.
+    pub fn remove(self) -> Result<()> {
+        drop(self.process);
+        let levels = std::fs::read_dir(self.dir.path().join("cache")).into_iter().flatten().flatten();
+        in_parallel(levels, |level| Ok(std::fs::remove_dir_all(level.path())?))
+    }
+
     fn start_in(dir: tempfile::TempDir, kind: Kind, setup: &Setup, arguments: &[&str]) -> Result<Self> {
-        let node = |program, setup| starling::start(program, setup, dir.path(), arguments);
+        let program =
+            kind.program(&setup.programs).with_context(|| format!("{} is not installed", kind.name()))?;
+        let node = |setup| starling::start(program, setup, dir.path(), arguments);
         // An earlier release has no rules, and the same release shows what they cost.
         let plain = Setup { has_limit: false, more: String::new(), ..setup.clone() };
         let started = match kind {
-            Kind::Starling => node(&setup.programs.starling, setup),
-            Kind::Baseline => node(setup.programs.baseline.as_ref().context("there is no baseline")?, &plain),
-            Kind::Nginx => nginx::start(setup, dir.path()),
-            Kind::Haproxy => haproxy::start(setup, dir.path()),
-            Kind::Varnish => varnish::start(setup, dir.path()),
+            Kind::Starling => node(setup),
+            Kind::Baseline => node(&plain),
+            Kind::Nginx | Kind::CurrentNginx => nginx::start(program, setup, dir.path()),
+            Kind::Haproxy => haproxy::start(program, setup, dir.path()),
+            Kind::Varnish => varnish::start(program, setup, dir.path()),
+            Kind::TrafficServer => trafficserver::start(program, setup, dir.path()),
         };
         let Listening { process, http, https } =
             started.with_context(|| format!("{} does not run", kind.name()))?;
@@ -205,9 +252,14 @@ impl Server {
             .with_context(|| format!("the node has no listener `{kind}`"))
     }
 
-    /// The size of the server's files on disk, and thus in the page cache, in bytes.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// The size of the server's files on disk, and thus in the page cache, in bytes. The access log does not count.
     pub fn disk_bytes(&self) -> u64 {
-        tree_bytes(self.dir.path())
+        let log = self.dir().join("access.log").metadata().map_or(0, |log| log.len());
+        tree_bytes(self.dir()).saturating_sub(log)
     }
 }
 

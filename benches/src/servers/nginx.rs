@@ -10,10 +10,17 @@ use anyhow::Result;
 use super::{Listening, Setup, free_addr, wait_until_listening};
 use crate::{cases::RESPONSE_HEADER, process::Process};
 
-pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
+pub(super) fn start(program: &Path, setup: &Setup, dir: &Path) -> Result<Listening> {
     let (http, https) = (free_addr()?, free_addr()?);
-    let process = run(&setup.programs.nginx, setup.cores.server, dir, &proxy(setup, dir, http, https), http)?;
+    let quic = if has_http3(program) { &format!("listen {https} quic; quic_gso on;") } else { "" };
+    let listen = format!("listen {http} backlog=4096; listen {https} ssl http2 backlog=4096; {quic}");
+    let process = run(program, setup.cores.server, dir, &proxy(setup, dir, &listen), http)?;
     Ok(Listening { process, http, https: Some(https) })
+}
+
+pub fn has_http3(program: &Path) -> bool {
+    let built = Command::new(program).arg("-V").output();
+    built.is_ok_and(|built| String::from_utf8_lossy(&built.stderr).contains("http_v3_module"))
 }
 
 /// Starts nginx with these directives in its `http` block, and waits until it listens on `addr`.
@@ -45,7 +52,6 @@ http {{
     access_log off;
     default_type application/octet-stream;
     server_tokens off;
-    sendfile off;
     output_buffers 1 256k;
     keepalive_timeout 75s;
     keepalive_requests 1000000000;
@@ -62,7 +68,7 @@ http {{
     )
 }
 
-fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> String {
+fn proxy(setup: &Setup, dir: &Path, listen: &str) -> String {
     let dir = dir.display();
     let access_log =
         if setup.access_log { format!("{dir}/access.log combined buffer=64k") } else { "off".to_owned() };
@@ -73,8 +79,6 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
             r#"add_header {name} {value} always;
         proxy_cache_bypass $has_session;
         proxy_no_cache $has_session;
-        proxy_buffer_size 8k;
-        proxy_buffers 8 8k;
         location /api/ {{
             proxy_cache off;
             proxy_pass http://origin;
@@ -83,10 +87,6 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
             proxy_ignore_headers Cache-Control Expires;
             proxy_cache_valid 200 7d;
             proxy_pass http://origin;
-            location /static/8388608/ {{
-                sendfile on;
-                proxy_pass http://origin;
-            }}
         }}
         location / {{
             proxy_pass http://origin;
@@ -94,16 +94,18 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
         ),
         false => {
             r#"location / {
-            if ($arg_bytes = 1048576) {
-                sendfile on;
-            }
             proxy_pass http://origin;
             proxy_cache_lock on;
         }"#
         }
     };
+    let front = format!("{listen} access_log {access_log};");
+    let (router, listen) = match setup.caches.first() {
+        Some(own) => (router(&front, &setup.caches), format!("listen {own} ssl backlog=4096;")),
+        None => (String::new(), front),
+    };
     format!(
-        r#"proxy_cache_path {dir}/cache levels=1:2 keys_zone=objects:512m inactive=1d use_temp_path=off;
+        r#"proxy_cache_path {dir}/cache levels=2 keys_zone=objects:512m inactive=1d use_temp_path=off;
     ssl_certificate {cert};
     ssl_certificate_key {key};
     ssl_protocols TLSv1.3;
@@ -116,18 +118,23 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
         keepalive 64;
         keepalive_requests 1000000000;
     }}
+    sendfile {sendfile};
+    proxy_buffer_size {buffer};
+    proxy_buffers 8 {buffer};
+    proxy_max_temp_file_size 0;
+    proxy_http_version 1.1;
+    proxy_set_header Connection "";
+    {router}
     server {{
-        listen {http} backlog=4096;
-        listen {https} ssl http2 backlog=4096;
-        access_log {access_log};
-        proxy_http_version 1.1;
-        proxy_set_header Connection "";
+        {listen}
         proxy_cache objects;
         add_header X-Cache $upstream_cache_status;
         {real_ip}
         {limit}
         {locations}
     }}"#,
+        sendfile = if setup.object_bytes >= 1 << 20 { "on" } else { "off" },
+        buffer = if setup.object_bytes > 4 << 10 { "64k" } else { "8k" },
         limit = if setup.has_limit { "limit_req zone=clients burst=1000000 nodelay;" } else { "" },
         cert = setup.identity.cert_file.display(),
         key = setup.identity.key_file.display(),
@@ -137,6 +144,27 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
         } else {
             ""
         },
+    )
+}
+
+/// The server that takes a PoP's requests, and sends each over TLS to the cache that owns its URL.
+fn router(front: &str, caches: &[SocketAddr]) -> String {
+    let servers: Vec<_> = caches.iter().map(|cache| format!("server {cache};")).collect();
+    format!(
+        "upstream caches {{
+        hash $request_uri consistent;
+        {servers}
+        keepalive 192;
+        keepalive_requests 1000000000;
+    }}
+    server {{
+        {front}
+        location / {{
+            proxy_ssl_protocols TLSv1.3;
+            proxy_pass https://caches;
+        }}
+    }}",
+        servers = servers.concat()
     )
 }
 

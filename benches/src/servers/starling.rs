@@ -5,12 +5,13 @@ use std::{net::SocketAddr, path::Path, process::Command};
 use anyhow::Result;
 
 use super::{Listening, Setup};
-use crate::{cases::RESPONSE_HEADER, process::Process};
+use crate::{cases::RESPONSE_HEADER, counts::under_callgrind, process::Process};
 
 pub(super) fn start(program: &Path, setup: &Setup, dir: &Path, arguments: &[&str]) -> Result<Listening> {
     let config = dir.join("starling.toml");
     std::fs::write(&config, text(setup, dir))?;
-    let mut command = Command::new(program);
+    let mut command =
+        if setup.under_callgrind { under_callgrind(program, dir) } else { Command::new(program) };
     command.arg("node").arg("--config").arg(&config).args(arguments);
     let mut process = Process::start("starling", setup.cores.server, &command, dir)?;
     let (http, https) = process.wait_for(|process| {

@@ -2,12 +2,12 @@
 
 use std::{path::Path, process::Command};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::{Listening, Setup, free_addr, wait_until_listening};
 use crate::{cases::RESPONSE_HEADER, process::Process};
 
-pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
+pub(super) fn start(program: &Path, setup: &Setup, dir: &Path) -> Result<Listening> {
     let http = free_addr()?;
     let vcl = dir.join("side-by-side.vcl");
     let (host, port) = (setup.origin.ip(), setup.origin.port());
@@ -34,7 +34,7 @@ sub vcl_deliver {{
         );
     }
     std::fs::write(&vcl, text)?;
-    let mut command = Command::new(setup.programs.varnishd.as_ref().context("it is not installed")?);
+    let mut command = Command::new(program);
     // No jail: it would hand the working directory to users that may not exist.
     command.args(["-F", "-j", "none", "-p", "thread_pools=1", "-a", &http.to_string()]);
     command.arg("-n").arg(dir.join("work")).arg("-f").arg(&vcl);
