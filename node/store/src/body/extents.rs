@@ -372,6 +372,23 @@ impl Extents {
         }
     }
 
+    /// The first slices of `range`, as far as they follow each other in one segment.
+    pub fn run_on_disk(&self, range: Range<u64>) -> Vec<SliceRecord> {
+        let mut run: Vec<SliceRecord> = Vec::new();
+        for &Slice { start, len, place, .. } in &self.slices[self.overlapping(&range)] {
+            let follows = |place: &SliceLocation| match run.last() {
+                Some(last) => {
+                    (start, place.segment, place.offset)
+                        == (last.end(), last.place.segment, last.place.offset + last.len)
+                }
+                None => start <= range.start,
+            };
+            let Some(place) = place.filter(follows) else { break };
+            run.push(SliceRecord { start, len, place });
+        }
+        run
+    }
+
     /// Follows a slice that eviction has moved.
     pub fn relocate(&mut self, moved: &SliceRecord) {
         if let Some(slice) = self.slice_mut(moved.start).filter(|slice| slice.len == moved.len) {
@@ -428,8 +445,7 @@ impl Extents {
         match (&self.slices[..], self.total?, self.is_arriving()) {
             ([], 0, false) => Some(Bytes::new()),
             ([slice], total, false) if u64::from(slice.len) == total => {
-                // A copy needs one handle less than a shared slice.
-                slice.held.as_ref().map(|buf| Bytes::copy_from_slice(buf.as_slice()))
+                slice.held.as_ref().map(SliceBuf::bytes)
             }
             _ => None,
         }

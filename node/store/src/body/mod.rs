@@ -36,6 +36,17 @@ use super::{
 #[derive(Clone)]
 pub struct Body(Arc<Shared>);
 
+pub(super) struct WeakBody {
+    pub id: u64,
+    shared: Weak<Shared>,
+}
+
+impl WeakBody {
+    pub fn upgrade(&self) -> Option<Body> {
+        self.shared.upgrade().map(Body)
+    }
+}
+
 struct Shared {
     /// Unique on this node, across restarts: names its slices in memory and on disk.
     id: u64,
@@ -351,11 +362,18 @@ impl Body {
         self.with_extents(|extents| extents.hold_for_disk(start, oldest)).flatten().is_some()
     }
 
+    pub(super) fn downgrade(&self) -> WeakBody {
+        WeakBody { id: self.id(), shared: Arc::downgrade(&self.0) }
+    }
+
+    pub(super) fn has_readers(&self) -> bool {
+        self.0.readers.load(Relaxed) > 0
+    }
+
     /// Once its readers have left, its slices in transit give way to those that somebody waits for.
     fn yield_transit(&self) {
-        let is_left = |extents: &mut Extents| {
-            extents.is_in_transit && extents.was_read && self.0.readers.load(Relaxed) == 0
-        };
+        let is_left =
+            |extents: &mut Extents| extents.is_in_transit && extents.was_read && !self.has_readers();
         if self.with_extents(is_left) == Some(true)
             && let Some(tiers) = self.0.tiers.upgrade()
         {
@@ -379,6 +397,12 @@ impl Body {
         self.with_extents(|extents| extents.release(start));
     }
 
+    /// The bytes of a slice, which later readers share while they are in use.
+    pub(super) fn share(&self, start: u64, slice: &Arc<SliceBuf>) -> Bytes {
+        self.with_extents(|extents| extents.revive(start, slice));
+        slice.bytes()
+    }
+
     pub(super) fn lose(&self, start: u64, place: Option<SliceLocation>) {
         self.with_extents(|extents| extents.lose(start, place));
     }
@@ -390,8 +414,8 @@ impl Body {
 
     /// Memory use, excluding slices in the memory tier.
     pub(super) fn weight(&self) -> u64 {
-        // A shared handle, once cloned, has a count of its own.
-        let bytes = |bytes: &Bytes| bytes.len() as u64 + 2 * ALLOCATION as u64;
+        // The bytes, their slice and its handle are three allocations.
+        let bytes = |bytes: &Bytes| bytes.len() as u64 + 3 * ALLOCATION as u64;
         self.on(bytes, |extents| extents.weight()) + (size_of::<Shared>() + ALLOCATION) as u64
     }
 
