@@ -22,6 +22,7 @@ use std::{borrow::Cow, sync::Arc};
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_proto::{
+    FieldList,
     cache::{
         NoStoreReason,
         key::PrimaryKey,
@@ -130,9 +131,9 @@ impl Fill {
     }
 
     /// Runs the fill for one request, without collapsing.
-    pub async fn alone(self) -> FillResult {
+    pub async fn alone(&self) -> FillResult {
         let inflight = self.shared.fills.alone(self.key.key);
-        let guard = FetchGuard::of(&self, &inflight);
+        let guard = FetchGuard::of(self, &inflight);
         let filled = self.run(&inflight).await;
         drop(guard);
         if let FillResult::Uncacheable(reply, reason) = &filled {
@@ -186,13 +187,13 @@ impl Fill {
             let condition = stored.as_ref().filter(|object| {
                 (object.body.is_intact() || blocks::is_resumable(&self.service, object))
                     && self.may_validate(&object.head)
-                    && validate::add_validators(&object.head, &mut forward.to_mut().headers)
+                    && validate::set_validators(&object.head, &mut forward.to_mut().headers)
             });
             let mut is_cut = false;
             if let Part::Range(range) = &self.part {
                 let cut = range_cut(range, upstream.shard_end());
                 is_cut = cut.is_some();
-                forward.to_mut().headers.insert(header::RANGE, cut.unwrap_or_else(|| range.clone()));
+                forward.to_mut().headers.set(header::RANGE, cut.as_ref().unwrap_or(range));
             }
             let upstream_request = UpstreamRequest {
                 request: &self.request,
@@ -230,7 +231,7 @@ impl Fill {
                     source: None,
                 })));
             };
-            if let Some(outcome) = self.validated(old, &reply, inflight).await {
+            if let Some(outcome) = Box::pin(self.validated(old, &reply, inflight)).await {
                 let fields = outcome.object().map(|object| personal::fields_of(&object.head, &reply.headers));
                 return FillResult::Shared(outcome, fields.unwrap_or_default());
             }
@@ -333,7 +334,10 @@ impl Fill {
             Ok((head, part, total)) => {
                 let fields = personal::fields_of(&head, &reply.headers);
                 reply.verify_digest();
-                FillResult::Shared(self.store(head, part, total, reply, upstream, inflight).await, fields)
+                FillResult::Shared(
+                    Box::pin(self.store(head, part, total, reply, upstream, inflight)).await,
+                    fields,
+                )
             }
             Err(reason) => {
                 let now = self.shared.clock.now_ms();
@@ -341,7 +345,7 @@ impl Fill {
                     !reason.is_of_request() && !old.head.is_fresh(now) && replaces(reply.status)
                 });
                 if let Some(object) = outlived {
-                    self.shared.store.remove(object).await;
+                    Box::pin(self.shared.store.remove(object)).await;
                 }
                 FillResult::Uncacheable(Box::new(reply), reason)
             }
@@ -393,8 +397,8 @@ fn shared(outcome: FetchOutcome) -> FillResult {
     FillResult::Shared(outcome, HeaderMap::new())
 }
 
-pub fn content_length(headers: &HeaderMap) -> Option<u64> {
-    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
+pub fn content_length(headers: &FieldList) -> Option<u64> {
+    str::from_utf8(headers.get("content-length")?.trim_ascii()).ok()?.parse().ok()
 }
 
 /// Whether an unstored response invalidates the stored one. An error does so only if it says that the resource is gone.

@@ -1,7 +1,7 @@
 //! A client's request, from its head to its response.
 //!
 //! ```text
-//! route ──► checks ──► memory ┊─► disk ─► owner's memory ─► state machine
+//! route ──► checks ──► memory ┊─► owner ──────► disk ─────► state machine
 //!    │                   │    ┊     │          │                 │
 //!    ▼                   ▼    ┊     ▼          ▼                 ▼
 //!    └───────────────────┴────┊─ deliver ──────┴─────────────────┘
@@ -357,7 +357,15 @@ impl Received {
                 Some(change) => Box::pin(change.timed(wait(&mut ctx, body, has_shortcuts))).await,
                 None => wait(&mut ctx, body, has_shortcuts).await,
             };
-            sender.finish(service, &mut ctx, delivery).await
+            // Later versions leave their writes to the connection's task.
+            let lines_up =
+                delivery.result.fwd_status.is_some() && ctx.request.version <= http::Version::HTTP_11;
+            let response = sender.finish(service, &mut ctx, delivery).await;
+            drop(ctx);
+            if lines_up {
+                crate::writes::line_up().await;
+            }
+            response
         })
     }
 }
@@ -376,11 +384,18 @@ async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) 
     }
     let mut step = ctx.first_step();
     if has_shortcuts {
+        // The disk has another owner's object only after a failover or a change of the ring.
+        let is_owner_first = ctx.shared.mesh.is_some() && !ctx.shared.store.is_in_memory(&ctx.key.key);
+        if is_owner_first && let Some(found) = lookup::from_owner(ctx, FetchReason::UriMiss).await {
+            ctx.shared.store.count_memory_miss();
+            return found.by(Path::Owner);
+        }
         step = match from_disk(ctx).await {
             Ok(hit) => return hit.by(Path::Disk),
             Err(step) => step,
         };
         if let Step::Fetch(None, reason @ (FetchReason::UriMiss | FetchReason::VaryMiss)) = step
+            && !is_owner_first
             && let Some(found) = lookup::from_owner(ctx, reason).await
         {
             return found.by(Path::Owner);
@@ -399,7 +414,7 @@ async fn run_state_machine(
 ) -> Delivery {
     loop {
         step = match ctx.run(step, &mut body).await {
-            End::Object(object, result) => match respond::object(ctx, &object, result).await {
+            End::Object(object, result) => match Box::pin(respond::object(ctx, &object, result)).await {
                 Ok(delivery) => return delivery,
                 Err(respond::Unreadable(damaged)) => Box::pin(ctx.damaged(&damaged)).await,
             },

@@ -6,7 +6,7 @@ use std::{
     io,
     ops::Range,
     pin::pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -36,6 +36,9 @@ pub(super) const DISCARD_BYTES_MAX: u64 = 64 << 10;
 
 /// Bodies up to here are copied behind their heads: the kernel takes one piece quicker than two.
 const COPIED_BYTES_MAX: usize = 4 << 10;
+
+/// Chunks that are ready share a write, also with the last chunk, up to this length.
+const GATHERED_BYTES_MAX: usize = 32 << 10;
 
 /// The request properties that affect the response.
 pub(super) struct RequestInfo {
@@ -96,8 +99,17 @@ impl<T: Transport> Responder<'_, T> {
             }
             return self.whole(whole, body).await;
         }
-        while let Some(piece) = self.next(body).await? {
-            let piece = piece.map_err(|_| Abort::Source)?;
+        loop {
+            if let Some(left) = &mut left {
+                *left = left.checked_sub(self.files(body).await?).ok_or(Abort::Source)?;
+            }
+            let Some(piece) = self.next(body).await? else { break };
+            let Ok(piece) = piece else {
+                if framing == Framing::Chunked {
+                    self.send(Bytes::new(), b"").await?;
+                }
+                return Err(Abort::Source);
+            };
             let length = piece.len();
             if length == 0 {
                 continue;
@@ -107,7 +119,12 @@ impl<T: Transport> Responder<'_, T> {
             }
             if framing == Framing::Chunked {
                 write::chunk_size(&mut self.wire.output, length);
-                self.send(piece, b"\r\n").await?;
+                if self.wire.output.len() + length <= GATHERED_BYTES_MAX {
+                    self.wire.output.extend_from_slice(&piece);
+                    self.wire.output.extend_from_slice(b"\r\n");
+                } else {
+                    self.send(piece, b"\r\n").await?;
+                }
             } else {
                 self.send(piece, b"").await?;
             }
@@ -141,6 +158,31 @@ impl<T: Transport> Responder<'_, T> {
         let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;
         body.sent((rest.start - part.start) as usize);
         sent
+    }
+
+    /// Writes the next bytes of a stream for as long as it has them in files, and returns their number.
+    async fn files(&mut self, body: &mut ClientBody) -> Result<u64, Abort> {
+        let Some(stream) = body.as_file_stream().filter(|_| self.wire.io.as_cleartext().is_some()) else {
+            return Ok(0);
+        };
+        let mut bytes = 0;
+        let write = self.drive(|wire, cx, taken| {
+            loop {
+                // An offer holds only for the moment, so each wait is followed by a new one.
+                ready!(wire.io.socket().poll_write_ready(cx))?;
+                let mut sent = None;
+                stream.send_file(&mut |file, part| {
+                    let start = part.start;
+                    sent = Some(wire.poll_send_file(cx, file, part, taken));
+                    bytes += part.start - start;
+                });
+                let Some(sent) = sent else { return Poll::Ready(Ok(())) };
+                ready!(sent)?;
+            }
+        });
+        let written = write.await;
+        body.sent(bytes as usize);
+        written.map(|()| bytes)
     }
 
     /// Waits for the next piece of the body, and flushes buffered output meanwhile.
