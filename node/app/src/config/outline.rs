@@ -73,7 +73,7 @@ starling_proto::settings! {
     pub(crate) struct RequestsKeys {
         /// With `false` the node keeps none, and forgets those that it has.
         keep: bool = boolean().default(true),
-        /// They take this much memory, and at most a 64th of the node's limit.
+        /// They take this much memory, and at most a 256th of the node's limit.
         memory_bytes_max: u64 = bytes(1 << 20..=256 << 20).default("16MiB"),
     }
 }

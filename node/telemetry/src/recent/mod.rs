@@ -56,7 +56,7 @@ impl Recent {
     /// With `None`, as before the first call, it keeps nothing.
     pub fn configure(&self, bytes_max: Option<u64>) {
         let mut store = self.store.lock();
-        match (&*store, bytes_max.map(|bytes| budget().fit(bytes) as usize)) {
+        match (&*store, bytes_max.map(|bytes| bytes.min(budget().limit_bytes() / 256) as usize)) {
             (Some(kept), Some(bytes_max)) => kept.resize(bytes_max),
             (Some(kept), None) => {
                 self.log.replace_subscriber(Some(&**kept), None);
