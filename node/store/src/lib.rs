@@ -20,8 +20,8 @@
 //! while its body still arrives; it is recorded on disk when the body is complete. Whether it may be used is
 //! not decided here: the store says whether a purge names it, `proto::cache` says the rest.
 //!
-//! The store uses no sockets or HTTP, and reads the wall clock only for the age of a file. Any damage on disk costs a fetch, and never
-//! yields a wrong byte.
+//! The store uses no sockets or HTTP, and reads the wall clock only for the age of a file. Damage on disk costs a fetch and
+//! yields no wrong byte, except in the cases that the README lists under "Sending from segments".
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
