@@ -47,6 +47,24 @@ impl From<Request> for Box<parsed::Request> {
     }
 }
 
+impl From<Box<parsed::Request>> for Request {
+    fn from(request: Box<parsed::Request>) -> Self {
+        let parsed::Request {
+            method,
+            path_and_query,
+            host,
+            headers,
+            body,
+            body_bytes,
+            client,
+            upgrade,
+            interim,
+        } = *request;
+        let headers = headers.to_map();
+        Self { method, path_and_query, host, headers, body, body_bytes, client, upgrade, interim }
+    }
+}
+
 impl From<parsed::Response> for Response {
     fn from(parsed::Response { status, headers, body, origin, complete_by_close }: parsed::Response) -> Self {
         Self { status, headers: headers.to_map(), body, origin, complete_by_close }

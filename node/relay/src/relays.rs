@@ -160,6 +160,15 @@ impl Peers for Relays {
         self.0.with_relays.load_full()
     }
 
+    fn ask_origin<'a>(
+        &'a self,
+        service: &'a Service,
+        request: starling_origin::Request,
+        is_cacheable: bool,
+    ) -> BoxFuture<'a, Result<starling_origin::Response, FetchError>> {
+        self.send_to_origin(service, request.into(), is_cacheable).map(|sent| sent.map(Into::into)).boxed()
+    }
+
     fn send_to_origin<'a>(
         &'a self,
         service: &'a Service,

@@ -49,23 +49,23 @@ pub trait Peers: Send + Sync + 'static {
     }
 
     /// Asks the origins of a service, by whichever path works. Only a cacheable request may take two paths at once.
-    fn send_to_origin<'a>(
-        &'a self,
-        service: &'a Service,
-        request: Box<parsed::Request>,
-        _is_cacheable: bool,
-    ) -> BoxFuture<'a, Result<parsed::Response, FetchError>> {
-        service.pool.send(request)
-    }
-
-    /// The same with maps. The edge does not call it.
     fn ask_origin<'a>(
         &'a self,
         service: &'a Service,
         request: Request,
-        is_cacheable: bool,
+        _is_cacheable: bool,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
-        self.send_to_origin(service, request.into(), is_cacheable).map(|sent| sent.map(Into::into)).boxed()
+        service.pool.fetch(request)
+    }
+
+    /// What the edge calls. Override it too, to spare the conversion to maps and back.
+    fn send_to_origin<'a>(
+        &'a self,
+        service: &'a Service,
+        request: Box<parsed::Request>,
+        is_cacheable: bool,
+    ) -> BoxFuture<'a, Result<parsed::Response, FetchError>> {
+        self.ask_origin(service, request.into(), is_cacheable).map(|sent| sent.map(Into::into)).boxed()
     }
 
     /// The peer's usual time to accept a request; `None` before the first one.
