@@ -146,6 +146,9 @@ impl BodyDecoder {
         else {
             return incomplete(input, self.trailer_bytes_max);
         };
+        if length > self.trailer_bytes_max {
+            return Err(BadResponse::HeadTooLarge);
+        }
         let trailers = to_list(&input[..length], lines)?.to_map();
         input.advance(length);
         self.state = State::Length(0);
