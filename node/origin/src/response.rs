@@ -116,12 +116,14 @@ impl fmt::Debug for ResponseBody {
 impl ResponseBody {
     pub(super) fn new(mut open: Open, headers: &FieldList) -> Self {
         let origin = open.visit.origin().clone();
+        // A wrong digest counts against the origin, so its request stays open.
+        let has_digest = headers.has("content-digest") || headers.has("repr-digest");
         let state = if open.incoming.is_end_stream() {
             State::Ended
-        } else if let (Connection::Http1(connection), Incoming::Http1(body)) = (&mut open.connection, &open.incoming)
-// A wrong digest counts against the origin, so its request stays open.
-&& !(headers.has("content-digest") || headers.has("repr-digest"))
-&& let Some(whole) = connection.take_whole(body)
+        } else if let (Connection::Http1(connection), Incoming::Http1(body)) =
+            (&mut open.connection, &open.incoming)
+            && !has_digest
+            && let Some(whole) = connection.take_whole(body)
         {
             open.visit.received(whole.len(), true);
             State::Whole(whole)
