@@ -156,7 +156,12 @@ impl ResponseBody {
     }
 
     /// Makes the body end in an error, instead of its last bytes, if it differs from a digest in its head.
-    pub fn verify_digest(&mut self, status: StatusCode, headers: &impl Lines) {
+    pub fn verify_digest(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.verify_digest_in(status, headers);
+    }
+
+    /// The same for any form of the head.
+    pub fn verify_digest_in(&mut self, status: StatusCode, headers: &impl Lines) {
         self.digest = DigestCheck::of(status, headers).map(Box::new);
     }
 

@@ -284,7 +284,7 @@ impl Reply {
     /// Makes an origin's body fail at its end if it differs from the digest in the head.
     pub fn verify_digest(&mut self) {
         if let ReplyBody::Origin(body) = &mut self.body {
-            body.verify_digest(self.status, &self.headers);
+            body.verify_digest_in(self.status, &self.headers);
         }
     }
 
