@@ -21,6 +21,8 @@ mod date;
 pub(crate) mod head;
 mod incoming;
 mod respond;
+#[cfg(test)]
+mod tests;
 mod tunnel;
 mod wire;
 mod write;

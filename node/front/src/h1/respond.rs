@@ -192,16 +192,16 @@ impl<T: Transport> Responder<'_, T> {
             if let Poll::Ready(piece) = next.as_mut().poll(cx) {
                 return Poll::Ready(Ok(piece));
             }
-            if !self.wire.output.is_empty() {
-                let mut taken = 0;
-                match self.wire.poll_send(cx, &mut Bytes::new(), &mut &b""[..], &mut taken) {
-                    Poll::Ready(Ok(())) => self.timer.clear(),
-                    Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
-                    Poll::Pending if self.is_stalled(cx) => return Poll::Ready(Err(Abort::WriteIdle)),
-                    Poll::Pending => {}
-                }
-                self.client.shared.counters.bytes_out.add(taken as u64);
+            // TLS may hold bytes even if the output is empty.
+            let mut taken = 0;
+            match self.wire.poll_send(cx, &mut Bytes::new(), &mut &b""[..], &mut taken) {
+                Poll::Ready(Ok(())) => self.timer.clear(),
+                Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
+                Poll::Pending if self.is_stalled(cx) => return Poll::Ready(Err(Abort::WriteIdle)),
+                Poll::Pending => {}
             }
+            self.rate_guard.moved(taken);
+            self.client.shared.counters.bytes_out.add(taken as u64);
             self.poll_input(cx)
         })
         .await
