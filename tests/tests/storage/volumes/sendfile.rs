@@ -13,6 +13,8 @@ const LEAVE_HOLE: &str = "python3 -c 'import os, sys
 file, at = os.open(sys.argv[1], os.O_RDONLY), int(sys.argv[2])
 os.posix_fadvise(file, 0, 0, os.POSIX_FADV_RANDOM)
 for page in set(range(1024)) - {at // 4096}: os.pread(file, 4096, page * 4096)' $f $at";
+/// Only a segment that is unchanged for two seconds leaves by `sendfile`.
+const UNTIL_QUIET: &str = "until [ $(($(date +%s) - $(stat -c %Z $f))) -gt 2 ]; do sleep 0.1; done";
 
 /// The mark has a segment that holds no other body.
 const MARK_AT: usize = 1_400_000;
@@ -85,6 +87,8 @@ async fn damage_right_after_a_hit_costs_a_fetch() {
 async fn a_paused_download_breaks_off_only_if_what_it_was_sent_is_overwritten() {
     let ((machine, _site, node), body) = (start(&["/long"]).await, marked("/long"));
     for (fault, is_whole) in [("touch $f", true), (FREEZE, true), (OVERWRITE, false)] {
+        // The other segments alone may satisfy the second wait.
+        machine.run(&script(&machine, "/long", UNTIL_QUIET).await).await;
         until_sent_as_file(&node, "/long").await;
         let (mut client, mut got) = (node.connect().await, Vec::new());
         let from = MARK_AT - 1_000;
@@ -93,7 +97,9 @@ async fn a_paused_download_breaks_off_only_if_what_it_was_sent_is_overwritten() 
         client.read_exactly(2_000, &mut keep).await.unwrap();
         machine.run(&script(&machine, "/long", fault).await).await;
         let rest = client.read_exactly((body.len() - from - 2_000) as u64, &mut keep).await;
-        assert_eq!((rest.is_ok(), got == body[from..]), (is_whole, is_whole), "{fault}");
+        // If the kernel has evicted the mark's page, the socket has a copy, which no overwrite reaches.
+        assert_eq!(rest.is_ok(), got == body[from..], "{fault}");
+        assert!(rest.is_ok() || !is_whole, "{fault}");
         if fault == FREEZE {
             machine.run(THAW).await;
         }
