@@ -104,9 +104,7 @@ impl<'a> Tally<'a> {
         match self.search.ranking {
             None => self.add_line(record, labels),
             // These lines repeat a client's request.
-            Some(_)
-                if record.hop.is_some()
-                    || ["after-response", "render"].iter().any(|reason| record.reason == *reason) => {}
+            Some(_) if record.hop.is_some() || ["after-response", "render"].contains(&record.reason) => {}
             Some(_) => {
                 self.urls.push(UrlFigures::of(record));
                 if self.urls.len() >= URLS_MAX {
