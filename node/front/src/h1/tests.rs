@@ -7,6 +7,7 @@ use starling_proto::FieldList;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, BufWriter, DuplexStream, duplex},
     net::TcpStream,
+    task::JoinSet,
     time::timeout,
 };
 
@@ -36,7 +37,8 @@ async fn a_slow_client_gets_an_event_without_waiting_for_the_next() {
     let client =
         Client::new(shared, (handler, Offer::None), (address, address), (Scheme::Https, false), None);
     let (mut near, far) = duplex(8);
-    tokio::spawn(super::serve(BufWriter::new(far), Arc::new(client)));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(super::serve(BufWriter::new(far), Arc::new(client)));
     near.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
     let mut lines = BufReader::new(near).lines();
     let event = async { while lines.next_line().await.unwrap().unwrap() != "event" {} };
