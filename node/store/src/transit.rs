@@ -13,10 +13,11 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::{
+    clock,
     machine::Machine,
     memory::{Lease, Use, budget},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     body::{Body, WeakBody},
@@ -61,8 +62,9 @@ pub(super) fn is_memory_short() -> bool {
 
 /// Drops abandoned slices, for ever.
 pub(super) async fn expire(tiers: Arc<Tiers>) {
+    let mut ticks = clock::ticks(UNREAD_MAX / 2);
     loop {
-        sleep(UNREAD_MAX / 2).await;
+        ticks.tick().await;
         tiers.transit.0.iter().for_each(Queue::drop_abandoned);
     }
 }
