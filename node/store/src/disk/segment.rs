@@ -25,7 +25,7 @@ use rustix::{
 use super::{SliceError, buffer::Buffer};
 use crate::record::{SliceRecord, checksum};
 
-/// A verification holds no longer, since other processes can bring evicted pages back unnoticed.
+/// A verification expires after this time, since other processes can bring evicted pages back unnoticed.
 const VERIFIED_FOR: Duration = Duration::from_secs(30);
 /// A file must be unchanged for this long. Change times are coarse, and a write sets them before it copies its bytes.
 const QUIET_FOR: Duration = Duration::from_secs(2);
