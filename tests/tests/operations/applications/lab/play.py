@@ -1,0 +1,90 @@
+"""Installs a program once, and plays its script on a fresh copy of that installation behind each front."""
+
+import contextlib
+import dataclasses
+import pathlib
+import shutil
+import traceback
+
+from .counter import Counter, Exchange
+from .machine import HOST, free_port, run
+from .site import Site
+from .visitor import Result, Visitor
+
+
+@dataclasses.dataclass
+class Play:
+    """What the visitors and the counter saw behind one front."""
+
+    visitors: dict[str, Visitor]
+    # All results, in the order of their arrival.
+    results: list[Result]
+    exchanges: list[Exchange]
+    connections: int
+    # Why the script did not reach its end.
+    error: str | None
+
+
+class Lab:
+    def __init__(self, program, root: pathlib.Path, is_verbose: bool) -> None:
+        self.program = program
+        self.root = root
+        self.is_verbose = is_verbose
+        self.home = root / "home"
+        self.origin_port = free_port()
+        self.counter_port = free_port()
+        self.plain_port = free_port()
+        self.authority = root / "authority.pem"
+        self.certificate = root / "site.pem"
+        self.key = root / "site.key"
+        self.results: list[Result] = []
+        self.make_certificates()
+        self.install()
+
+    def make_certificates(self) -> None:
+        request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "90"]
+        authority_key = self.root / "authority.key"
+        run([*request, "-subj", "/CN=Lab", "-addext", "keyUsage=keyCertSign", "-keyout", authority_key, "-out", self.authority])
+        leaf = ["-subj", f"/CN={HOST}", "-addext", f"subjectAltName=DNS:{HOST}", "-addext", "basicConstraints=CA:FALSE"]
+        run([*request, *leaf, "-CA", self.authority, "-CAkey", authority_key, "-keyout", self.key, "-out", self.certificate])
+
+    def install(self) -> None:
+        self.home.mkdir()
+        site = Site(self)
+        try:
+            self.program.install(site)
+        finally:
+            site.stop()
+        self.home.rename(self.root / "installed")
+
+    def play(self, make_front) -> Play:
+        shutil.rmtree(self.home, ignore_errors=True)
+        run(["cp", "-a", self.root / "installed", self.home])
+        self.results = []
+        with contextlib.ExitStack() as running:
+            counter = Counter(self.counter_port, self.origin_port, self.is_verbose)
+            running.callback(counter.stop)
+            front = make_front(self)
+            site = Site(self, front, counter)
+            running.callback(site.stop)
+            running.callback(front.stop)
+            self.program.start(site)
+            front.start(site)
+            # Setting a service checks its origin, which is no work for visitors.
+            counter.reset()
+
+            error = None
+            try:
+                self.program.play(site, *map(site.visitor, ["alice", "bob", "guest"]))
+            except Exception:
+                # Behind a cache, a wrong response can leave the script without what its next step needs.
+                if site.is_direct:
+                    raise
+                error = traceback.format_exc()
+            return Play(site.visitors, self.results, counter.exchanges, counter.connections, error)
+
+    def saw(self, visitor: Visitor, result: Result) -> None:
+        self.results.append(result)
+        if self.is_verbose:
+            where = result.node if visitor.site.is_mesh else visitor.site.front.name
+            print(f"{where:6} {visitor.name:6} {result.seen.status} {result.seen.request[:100]} #{result.stamp} {result.hint}")
