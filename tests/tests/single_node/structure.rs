@@ -1,6 +1,7 @@
 //! Checks what the compiler cannot: that `proto` stays pure, that files stay small, and what a change selects.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -45,6 +46,19 @@ const PROTO_MAY_USE: &[&str] = &[
     "thiserror",
 ];
 
+/// Features that only other packages turn on, and that the node or the benchmarks are built without.
+const UNUSED_FEATURES: &[(&str, &[&str])] = &[
+    ("chrono", &["alloc", "clock", "default", "iana-time-zone", "now", "oldtime", "std"]),
+    ("chrono", &["js-sys", "wasm-bindgen", "wasmbind", "winapi", "windows-link"]),
+    ("futures-util", &["channel", "futures-channel", "futures-io", "io", "memchr"]),
+    ("nix", &["mount"]),
+    ("quinn", &["futures-io"]),
+    ("quinn-proto", &["bloom", "ring"]),
+    ("regex-automata", &["dfa-build", "dfa-search"]),
+    ("serde_json", &["raw_value"]),
+    ("tokio", &["test-util"]),
+];
+
 #[test]
 fn proto_touches_no_clock_socket_file_or_chance() {
     let mut wrong = Vec::new();
@@ -74,6 +88,27 @@ fn the_features_crate_lists_every_dependency_but_rocksdb_and_the_fuzzer() {
     };
     let missing: Vec<_> = all.filter(|name| !name.starts_with("starling") && !is_listed(name)).collect();
     assert_eq!(missing, ["libfuzzer-sys", "librocksdb-sys", "lz4-sys", "rocksdb"]);
+}
+
+/// Cargo unifies features among the packages of one command. So tests compile code that needs a feature which its crate
+/// has not declared, and a build of fewer packages fails.
+#[test]
+fn the_node_and_the_benchmarks_build_with_the_features_that_their_tests_have() {
+    let in_tests = Resolved::of(&["--workspace", "--edges", "normal,dev"]);
+    for package in ["starling", "starling-benches"] {
+        let alone = Resolved::of(&["--package", package, "--edges", "normal"]);
+        let lost = in_tests.features.difference(&alone.features).filter(|(dependency, feature)| {
+            let name = dependency.split(' ').next().unwrap_or_default();
+            let is_unused =
+                |(of, unused): &(&str, &[&str])| *of == name && unused.contains(&feature.as_str());
+            alone.direct_dependencies.contains(dependency) && !UNUSED_FEATURES.iter().any(is_unused)
+        });
+        let lost = Vec::from_iter(lost);
+        assert!(
+            lost.is_empty(),
+            "`cargo build -p {package}` lacks {lost:?}. Declare each in the crate that uses it, or list it in UNUSED_FEATURES"
+        );
+    }
 }
 
 #[test]
@@ -123,6 +158,49 @@ fn the_changes_since_a_commit_select_dependent_crates_and_modules_of_process_tes
         has_all_units(&filter_after("touch node/wasm/src/main.rs", "")),
         "nextest does not know this crate"
     );
+}
+
+/// What cargo resolves for a selection of packages. A dependency is its name and version.
+#[derive(Default)]
+struct Resolved {
+    /// What the selected crates of the workspace, and those that they import, name in their manifests.
+    direct_dependencies: BTreeSet<String>,
+    /// Each dependency with each of its features.
+    features: BTreeSet<(String, String)>,
+}
+
+impl Resolved {
+    fn of(selection: &[&str]) -> Self {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args([
+            "tree",
+            "--frozen",
+            "--edges",
+            "no-proc-macro",
+            "--prefix",
+            "depth",
+            "--format",
+            "|{p}|{f}|",
+        ]);
+        let output = cargo.args(selection).current_dir(workspace()).output().expect("cargo runs");
+        assert!(output.status.success(), "{output:?}");
+
+        let mut resolved = Self::default();
+        let tree = String::from_utf8_lossy(&output.stdout);
+        let mut ancestors: Vec<&str> = Vec::new();
+        for line in tree.lines() {
+            let [depth, package, features, _] = Vec::from_iter(line.split('|'))[..] else { continue };
+            ancestors.truncate(depth.parse().expect("a line begins with its depth"));
+            if ancestors.last().is_some_and(|parent| parent.starts_with("starling")) {
+                resolved.direct_dependencies.insert(package.to_owned());
+            }
+            ancestors.push(package);
+            let features = features.split_terminator(',');
+            resolved.features.extend(features.map(|feature| (package.to_owned(), feature.to_owned())));
+        }
+        assert!(!resolved.direct_dependencies.is_empty(), "{tree}");
+        resolved
+    }
 }
 
 fn manifest(path: &str) -> toml::Table {
