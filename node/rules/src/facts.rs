@@ -7,7 +7,7 @@ use percent_encoding::percent_decode;
 use starling_base::handler::{Request, Scheme};
 use starling_proto::{
     Authority, FieldList, UnixMs,
-    cache::{key::split_query, path::Reading},
+    cache::{cookies::are_all_harmless, key::split_query, path::Reading},
 };
 
 use crate::{
@@ -29,6 +29,7 @@ pub enum Fact {
     Path,
     DecodedPath,
     Extension,
+    IsStaticFile,
     Query,
     Uri,
     FullUri,
@@ -55,6 +56,7 @@ pub enum Fact {
     CrawlerCategory,
     HasPass,
     ForwardsAuthorization,
+    HasUnknownCookie,
     Seconds,
     Status,
     CacheStatus,
@@ -95,6 +97,7 @@ pub const FACTS: &[(&str, Fact, Shape)] = &[
     ("http.request.uri.path", Fact::Path, TEXT),
     ("http.request.uri.path.decoded", Fact::DecodedPath, TEXT),
     ("http.request.uri.path.extension", Fact::Extension, TEXT),
+    ("http.request.uri.path.is_static_file", Fact::IsStaticFile, BOOL),
     ("http.request.uri.query", Fact::Query, TEXT),
     ("http.request.uri", Fact::Uri, TEXT),
     ("http.request.full_uri", Fact::FullUri, TEXT),
@@ -122,6 +125,7 @@ pub const FACTS: &[(&str, Fact, Shape)] = &[
     ("cf.verified_bot_category", Fact::CrawlerCategory, TEXT),
     ("client.passed_challenge", Fact::HasPass, BOOL),
     ("http.request.forwards_authorization", Fact::ForwardsAuthorization, BOOL),
+    ("http.request.has_unknown_cookie", Fact::HasUnknownCookie, BOOL),
     ("http.request.timestamp.sec", Fact::Seconds, NUMBER),
     ("http.response.code", Fact::Status, NUMBER),
     ("http.response.cache_status", Fact::CacheStatus, TEXT),
@@ -169,6 +173,8 @@ pub struct Facts<'a> {
     pub response: Option<(u16, &'a FieldList)>,
     /// The hosts of the service.
     pub hosts: &'a [String],
+    /// The service's `policy.harmless_cookies`.
+    pub harmless_cookies: &'a [String],
     pub environment: &'a Environment,
     pub now: UnixMs,
 }
@@ -190,7 +196,10 @@ impl Fact {
 
     /// Whether origins may disagree on its value.
     pub fn is_of_path(self) -> bool {
-        matches!(self, Self::Path | Self::DecodedPath | Self::Extension | Self::Uri | Self::FullUri)
+        matches!(
+            self,
+            Self::Path | Self::DecodedPath | Self::Extension | Self::IsStaticFile | Self::Uri | Self::FullUri
+        )
     }
 
     /// Whether it holds the whole query.
@@ -223,7 +232,19 @@ impl Fact {
     /// Whether requests with the same cache key agree in it.
     pub fn is_keyed(self) -> bool {
         use Fact::*;
-        matches!(self, Host | Zone | Port | IsTls | Scheme | Path | DecodedPath | Extension | False | Empty)
+        matches!(
+            self,
+            Host | Zone
+                | Port
+                | IsTls
+                | Scheme
+                | Path
+                | DecodedPath
+                | Extension
+                | IsStaticFile
+                | False
+                | Empty
+        )
     }
 }
 
@@ -342,6 +363,7 @@ impl Subject<Fact> for Facts<'_> {
             Fact::Scheme => Value::of(request.scheme.as_str()),
             Fact::DecodedPath => Value::of(self.reading.path()),
             Fact::Extension => Value::Text(extension(self.path.as_bytes())),
+            Fact::IsStaticFile => Value::Bool(is_of_static_file(&extension(self.path.as_bytes()))),
             Fact::Uri if self.query.is_none() => Value::of(self.path),
             Fact::Uri => Value::owned(uri()),
             Fact::FullUri => Value::owned(origin() + &uri()),
@@ -370,6 +392,9 @@ impl Subject<Fact> for Facts<'_> {
             Fact::ForwardsAuthorization => {
                 Value::Bool(!self.hides_authorization && request.fields.has("authorization"))
             }
+            Fact::HasUnknownCookie => Value::Bool(
+                !request.fields.all("cookie").all(|line| are_all_harmless(line, self.harmless_cookies)),
+            ),
             Fact::CacheStatus => Value::of(self.cache_status),
             Fact::Seconds => Value::Number((self.now / 1_000) as f64),
             Fact::Status => self.response.map_or(Value::Missing, |(status, _)| Value::Number(status.into())),
@@ -497,6 +522,24 @@ fn languages(fields: &FieldList) -> impl Iterator<Item = &[u8]> {
 
 fn before_parameters(text: &[u8]) -> &[u8] {
     text.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
+}
+
+/// Documents and data, such as `html`, `json`, `xml`, `txt` and `csv`, are left out: applications often make them for one visitor.
+#[rustfmt::skip]
+fn is_of_static_file(extension: &[u8]) -> bool {
+    matches!(
+        extension,
+        // Scripts, styles and fonts
+        b"css" | b"js" | b"mjs" | b"wasm" | b"woff" | b"woff2" | b"ttf" | b"otf" | b"eot"
+        // Pictures
+        | b"png" | b"jpg" | b"jpeg" | b"gif" | b"webp" | b"avif" | b"jxl" | b"svg" | b"ico" | b"bmp"
+        // Video and sound
+        | b"mp4" | b"m4v" | b"m4s" | b"m4a" | b"webm" | b"mov" | b"mkv" | b"ts" | b"mp3" | b"aac" | b"ogg" | b"opus" | b"flac"
+        | b"wav" | b"vtt"
+        // Downloads
+        | b"pdf" | b"epub" | b"zip" | b"gz" | b"tgz" | b"bz2" | b"xz" | b"zst" | b"7z" | b"tar" | b"iso" | b"bin" | b"dmg"
+        | b"exe" | b"msi" | b"apk" | b"deb" | b"rpm" | b"jar" | b"whl"
+    )
 }
 
 /// What follows the last dot of the last segment, in lower case. A leading dot does not count.

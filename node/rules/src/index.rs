@@ -111,7 +111,7 @@ impl Candidates {
 pub fn reads_ending(condition: &Condition) -> bool {
     let is_of_path =
         condition.uses().fields.iter().any(|fact| fact.is_of_path() || *fact == Fact::RawExtension);
-    let marks = ["ends_with", ".extension", "*.", "$\"", "contains \"."];
+    let marks = ["ends_with", ".extension", ".is_static_file", "*.", "$\"", "contains \"."];
     is_of_path && marks.iter().any(|mark| condition.text().contains(mark))
 }
 

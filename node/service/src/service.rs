@@ -120,6 +120,12 @@ impl Service {
             || self.rules.keys_by_cookie(name)
     }
 
+    /// Whether `drop_harmless_cookies` removes this cookie. The origin must get a cookie that chooses the object.
+    pub(crate) fn can_drop_cookie(&self, name: &[u8]) -> bool {
+        starling_proto::cache::cookies::is_harmless(name, &self.settings.policy.harmless_cookies)
+            && !self.keys_by_cookie(name)
+    }
+
     /// Creates the origin pools without connecting. Reuses matching pools from `known`.
     fn set_up(
         settings: Arc<ServiceSettings>,

@@ -20,7 +20,7 @@ use super::{
     },
     error_page::ErrorPage,
     routes::{Redirect, Route},
-    rules::{ALL, Edit, PRESETS, Rule},
+    rules::{ALL, ALL_PRESETS, Edit, Rule},
     staging::Staged,
 };
 
@@ -65,8 +65,8 @@ starling_proto::settings! {
         dictionaries: Vec<VersionedPath> = VersionedPath::format().list(),
         routes: Vec<Route> = tables(),
         rules: Arc<[Arc<Rule>]> = Rule::list(),
-        /// The service gets the [rules for this application](rules.md#presets), after its own.
-        preset: Option<&'static str> = choice(&PRESETS.map(|(name, _)| (name, name))).optional(),
+        /// The service gets the [rules for this application](rules.md#presets), after its own. `"auto"` suits one that has none.
+        preset: Option<&'static str> = choice(&Vec::from_iter(ALL_PRESETS.iter().map(|(name, _)| (*name, *name)))).optional(),
         waf: Option<Arc<starling_firewall::Settings>> =
             optional_table::<starling_firewall::Settings>().convert(|waf, _| waf.map(Arc::new)),
         error_pages: Vec<ErrorPage> = tables(),
@@ -201,6 +201,8 @@ impl ServiceSettings {
         if self.rum_script().is_some() {
             self.html.get_or_insert_with(|| HtmlSettings { https_links: false, ..HtmlSettings::default() });
         }
+        // These presets let the files of members reach the cache with their sessions.
+        self.policy.confirms_default_ttl = matches!(self.preset, Some("auto" | "forge" | "nextjs"));
         let has_hosts = section.at("hosts").items().next().is_some();
         section.ensure(has_hosts, "hosts", "the list is empty, so no request would come here");
         if (self.bucket.is_none() && !self.only_answers()) || PoolSettings::is_set(section) {

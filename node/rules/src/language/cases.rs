@@ -61,6 +61,7 @@ impl Scene {
             cache_status: "miss",
             response: Some((403, &self.response)),
             hosts: &["*.example.org", "badexample.org"].map(str::to_owned),
+            harmless_cookies: &["seen_*".to_owned()],
             environment: &environment,
             now: 1_484_063_137_857,
         };

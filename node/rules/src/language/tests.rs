@@ -39,6 +39,7 @@ fn with_facts<T>(host: &str, target: &str, read: impl FnOnce(&Facts<'_>) -> T) -
         cache_status: "",
         response: None,
         hosts,
+        harmless_cookies: &[],
         environment,
         now: 0,
     })

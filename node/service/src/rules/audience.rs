@@ -38,7 +38,7 @@ impl Audience {
                 (Fact::Header(name), _) => name.into(),
                 (Fact::Languages, _) => "accept-language".into(),
                 (Fact::ForwardsAuthorization, _) => "authorization".into(),
-                (Fact::Pairs(Pairs::Cookies, _), _) => "cookie".into(),
+                (Fact::Pairs(Pairs::Cookies, _) | Fact::HasUnknownCookie, _) => "cookie".into(),
                 // No client can send it.
                 (Fact::Pairs(Pairs::Headers, _), Some(name)) if name == ESI_DEPTH.as_bytes() => continue,
                 // Such a request has another URL, or is not cached.

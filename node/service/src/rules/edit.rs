@@ -6,7 +6,6 @@ use starling_proto::cache::key::split_query;
 use starling_rules::{
     facts::{self, Fact, Facts},
     language::wildcard::Wildcard,
-    signature::{Invalid, Signatures},
     template::Template,
 };
 
@@ -33,7 +32,8 @@ impl Pass<'_> {
             let is_checked = found.guards
                 && self.cx.caller != Caller::Replay
                 && !self.decision.verified.contains(&position);
-            let verified = if is_checked { self.verify(position, signatures, request) } else { Ok(()) };
+            let verified =
+                if is_checked { self.verify_signature(position, signatures, request) } else { Ok(()) };
             if !is_known {
                 self.decision.signed.push(position);
             }
@@ -55,6 +55,7 @@ impl Pass<'_> {
             }
             facts::retain_cookies(&mut request.fields, |name| {
                 passes(name, &rule.keep_cookies, &rule.drop_cookies)
+                    && !(rule.drop_harmless_cookies && self.service.can_drop_cookie(name))
             });
         }
         if rule.keep_query.is_some() || rule.drop_query.is_some() {
@@ -78,27 +79,11 @@ impl Pass<'_> {
         signatures.remove(request);
     }
 
-    fn verify(&mut self, position: u32, signatures: &Signatures, request: &Request) -> Result<(), Invalid> {
-        let verify = |carrier: &Request, target| signatures.verify(carrier, target, self.scene.now / 1_000);
-        // An earlier rule may have removed the same token.
-        let carrier = if self.decision.signed.is_empty() { request } else { &self.decision.arrived(request) };
-        let verified = verify(carrier, &request.target).or_else(|why| {
-            let visitor = self.cx.visitor.ok_or(why)?;
-            let carrier = &Request { authority: request.authority.clone(), ..visitor.request.clone() };
-            match verify(carrier, &request.target) {
-                // Like a rewrite, a function serves the URL that was signed.
-                Err(_) if self.cx.caller.is_function() && visitor.verified.contains(&position) => Ok(()),
-                Err(_) if self.cx.caller.is_function() => verify(&visitor.request, &visitor.request.target),
-                verified => verified,
-            }
-        });
-        self.decision.verified.push(position);
-        // A token in the URL is part of every cache's key.
-        self.decision.dependence.is_private |= signatures.strip(&carrier.target).is_none();
-        verified
-    }
-
-    fn edit_targets(&mut self, request: &mut RoutedRequest, edit: impl Fn(&str) -> Option<String>) {
+    pub(super) fn edit_targets(
+        &mut self,
+        request: &mut RoutedRequest,
+        edit: impl Fn(&str) -> Option<String>,
+    ) {
         if let Some(target) = edit(&request.target) {
             let former = std::mem::replace(&mut request.target, target);
             self.decision.target.get_or_insert(former);
@@ -157,7 +142,7 @@ impl Pass<'_> {
 
 impl Rule {
     pub(super) fn filters_cookies(&self) -> bool {
-        self.keep_cookies.is_some() || self.drop_cookies.is_some()
+        self.keep_cookies.is_some() || self.drop_cookies.is_some() || self.drop_harmless_cookies
     }
 
     /// Whether the URL of an object may lack parameters that its request had.
@@ -177,9 +162,10 @@ impl Rule {
 
     pub(super) fn hash_of_dropped_cookies(&self, request: &Request) -> String {
         let mut hash = blake3::Hasher::new();
-        for (name, value) in facts::cookies(&request.fields)
-            .filter(|(name, _)| !passes(name, &self.keep_cookies, &self.drop_cookies))
-        {
+        // Only the service knows all harmless cookies, so each cookie counts as one.
+        let may_be_dropped =
+            |name: &[u8]| self.drop_harmless_cookies || !passes(name, &self.keep_cookies, &self.drop_cookies);
+        for (name, value) in facts::cookies(&request.fields).filter(|(name, _)| may_be_dropped(name)) {
             hash.update(name).update(b"=").update(value).update(b";");
         }
         hash.finalize().to_hex()[..32].to_owned()

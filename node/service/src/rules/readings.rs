@@ -36,6 +36,7 @@ pub(crate) const ANY_PATH: &str = "/~.~";
 pub struct Scene<'a> {
     pub protection: &'a Protection,
     pub hosts: &'a [String],
+    pub harmless_cookies: &'a [String],
     pub now: UnixMs,
     pub has_pass: bool,
 }
@@ -63,12 +64,13 @@ impl<'a> Scene<'a> {
     #[inline]
     pub fn new(service: &'a Service, protection: &'a Protection, now: Option<UnixMs>) -> Self {
         let now = now.unwrap_or_else(|| if service.rules.reads_time { unix_ms() } else { 0 });
-        Self { now, ..Self::bare(protection, &service.settings.hosts) }
+        let harmless_cookies = &service.settings.policy.harmless_cookies;
+        Self { now, harmless_cookies, ..Self::bare(protection, &service.settings.hosts) }
     }
 
     #[inline]
     pub(crate) fn bare(protection: &'a Protection, hosts: &'a [String]) -> Self {
-        Self { protection, hosts, now: 0, has_pass: false }
+        Self { protection, hosts, harmless_cookies: &[], now: 0, has_pass: false }
     }
 
     /// The readings of `target` in which a condition holds.
@@ -109,6 +111,7 @@ impl<'a> Paths<'a> {
             cache_status: "",
             response: None,
             hosts: scene.hosts,
+            harmless_cookies: scene.harmless_cookies,
             environment: &scene.protection.environment,
             now: scene.now,
         }

@@ -58,6 +58,8 @@ pub struct Rules {
     pub(super) names_parts: bool,
     /// Rules take cookies from only some visitors, which keys of 0.3.0 do not show.
     filters_some_cookies: bool,
+    /// Some rule may choose the object by a cookie.
+    may_key_by_cookies: bool,
     /// The key may have parts that are known only after the pass.
     pub(super) extends_key: bool,
     /// The conditions of the rules with `store = false`.
@@ -164,12 +166,16 @@ impl Rules {
             && all().any(|rule| !rule.key.is_empty());
         let filters_some_cookies =
             compiled().any(|one| one.reads_visitor && one.rule.filters_cookies() && !one.rule.bypass);
+        let chooses_object = |one: &Compiled| {
+            one.splits_key || one.is_last_for_some || one.rule.rewrite.is_some() || !one.rule.key.is_empty()
+        };
         Self {
             has_authenticator: authenticators().next().is_some(),
             copies_authorization: compiled().any(|one| {
                 one.input.reads("authorization")
                     && one.rule.request_headers.iter().any(|edit| edit.expression.is_some())
             }),
+            may_key_by_cookies: compiled().any(|one| chooses_object(one) && one.input.reads("cookie")),
             judges_names: compiled().any(|one| one.judges_names),
             // 0.3.0 let a client choose the identity that rules read, so its objects must not be found.
             names_parts: is_ambiguous || reads_identity,
@@ -218,7 +224,7 @@ impl Rules {
     }
 
     pub(crate) fn keys_by_cookie(&self, name: &[u8]) -> bool {
-        self.iter().any(|(_, compiled)| compiled.keys_by_cookie(name))
+        self.may_key_by_cookies && self.iter().any(|(_, compiled)| compiled.keys_by_cookie(name))
     }
 
     /// Whether one of these rules chooses the response by a request header.

@@ -14,7 +14,8 @@ async fn every_command_reads_what_a_command_has_printed() {
     let (_origin, node) = site("images = true\nrules = [{ ttl = '1h' }]").await;
     let mut refused = Vec::new();
     for preset in
-        "drupal magento mediawiki nextjs wordpress debian huggingface pypi registry tiles video".split(' ')
+        "auto forge drupal magento mediawiki nextjs wordpress debian huggingface pypi registry tiles video"
+            .split(' ')
     {
         let rules = starling(&["rules", "preset", preset]).await.stdout;
         assert!(rules.contains("[[rules]]") && !rules.contains("_ms"), "{rules}");
