@@ -11,6 +11,7 @@ use starling_proto::UnixMs;
 
 use super::{
     Analytics, Error, Inner, blocking,
+    cookies::Cookies,
     counts::{Block, ByService, Counts},
     places::{Places, TopAndPlaces},
     reasons::Reasons,
@@ -75,8 +76,9 @@ impl Analytics {
         });
         let Ok(mut collector) = reading.await else { return };
         let is_due = writes_all || at_ms >= collector.next_write_ms;
-        let TopAndPlaces { top, places, timings, .. } = &collector.top;
-        let with_top = writes_all && (top.weight + places.weight > 0 || !timings.0.is_empty());
+        let TopAndPlaces { top, places, timings, cookies, .. } = &collector.top;
+        let with_top =
+            writes_all && (top.weight + places.weight + cookies.weight > 0 || !timings.0.is_empty());
         if !with_top && (!is_due || collector.traffic.0.is_empty()) {
             return;
         }
@@ -128,7 +130,8 @@ impl Collector {
     async fn read_samples(&mut self, at_ms: UnixMs) {
         let (places, timings) = (Places::of(&self.edge.take_places()), self.edge.monitor().take());
         let reasons = Reasons::of(self.edge.take_miss_reasons());
-        self.top.merge(&TopAndPlaces { places, reasons, timings, ..TopAndPlaces::default() });
+        let cookies = Cookies::of(self.edge.take_costly_cookies(), &self.edge.take_set_cookies());
+        self.top.merge(&TopAndPlaces { places, reasons, timings, cookies, ..TopAndPlaces::default() });
         self.top.top.add_samples(self.edge.take_samples(), at_ms).await;
     }
 

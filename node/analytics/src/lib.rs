@@ -3,6 +3,7 @@
 
 mod codec;
 mod collector;
+mod cookies;
 mod counts;
 mod database;
 mod peers;
@@ -33,6 +34,8 @@ use tokio::{
     time::timeout,
 };
 
+#[doc(hidden)]
+pub use self::cookies::{OriginCookies, SET_COOKIE_DAYS, TopCookie, TopLists};
 use self::{
     collector::Collector,
     database::{Batch, Database},
@@ -118,6 +121,7 @@ enum Request {
     Timings(Scan),
     Probes(Scan),
     Speeds,
+    Cookies(Scan),
 }
 
 impl Analytics {
@@ -171,6 +175,7 @@ impl Analytics {
             Request::Reasons(scan) => self.scan::<reasons::Reasons>(scan).await,
             Request::Timings(scan) => self.scan::<starling_rum::Timings>(scan).await,
             Request::Probes(scan) => self.scan::<timings::Probes>(scan).await,
+            Request::Cookies(scan) => self.scan::<cookies::Cookies>(scan).await,
             Request::Speeds => codec::encode(&self.speeds_and_limits().await),
         }
     }

@@ -7,6 +7,7 @@ use starling_edge::Sample;
 use starling_rum::Timings;
 
 use super::{
+    cookies::Cookies,
     counts::Block,
     query::{Scan, Summary},
     reasons::Reasons,
@@ -29,6 +30,8 @@ pub(super) struct TopAndPlaces {
     pub reasons: Reasons,
     #[serde(deserialize_with = "unless_ended")]
     pub timings: Timings,
+    #[serde(deserialize_with = "unless_ended")]
+    pub cookies: Cookies,
 }
 
 /// The blocks of earlier releases end here.
@@ -67,6 +70,7 @@ impl Block for TopAndPlaces {
         self.places.merge(&other.places);
         self.reasons.merge(&other.reasons);
         self.timings.merge(&other.timings, Timings::SERIES_MAX);
+        self.cookies.merge(&other.cookies);
     }
 }
 
@@ -100,13 +104,16 @@ mod tests {
         let [service, metric, country, network] = ["shop", "ttfb", "DE", "7"].map(str::to_owned);
         let mut timings = Timings::default();
         timings.record(starling_rum::Series { service, metric, country, network }, 2);
-        let later = codec::encode(&TopAndPlaces { top: top(), places, reasons, timings }).unwrap();
+        let cookies = Cookies::default();
+        let later = codec::encode(&TopAndPlaces { top: top(), places, reasons, timings, cookies }).unwrap();
         let with_places = b"\x01\x07\0\0\0\x02\x01\x04shop\x02DE\x02\x02\x01\x04shop\x0564500\x02\x02";
         let with_reasons = [&with_places[..], b"\x03\x01\x04shop\x05stale\x03\x03"].concat();
-        assert_eq!(later, [&with_reasons[..], b"\x01\x04shop\x04ttfb\x02DE\x017\x01\x09\x01"].concat());
+        let with_timings = [&with_reasons[..], b"\x01\x04shop\x04ttfb\x02DE\x017\x01\x09\x01"].concat();
+        assert_eq!(later, [&with_timings[..], b"\0\0\0\0"].concat());
         let samples =
             |bytes| codec::decode(bytes).map(|all: TopAndPlaces| (all.reasons.weight, all.timings.samples()));
         assert_eq!([samples(&with_reasons).unwrap(), samples(&later).unwrap()], [(3, 0), (3, 1)]);
+        assert_eq!(samples(&with_timings).unwrap(), (3, 1));
         let weights =
             |bytes| codec::decode(bytes).map(|all: TopAndPlaces| (all.places.weight, all.reasons.weight));
         assert_eq!([weights(with_places).unwrap(), weights(&later).unwrap()], [(2, 0), (2, 3)]);

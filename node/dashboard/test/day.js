@@ -184,6 +184,7 @@ async function addAService(page) {
   await button(page, 'Continue').click();
   await page.getByLabel('Domains', { exact: true }).fill('blog.test');
   await button(page, 'Review').click();
+  await page.locator('dialog .diff').getByText('+preset = "auto"').waitFor();
   await save(page, '+name = "blog"');
   await button(page, 'Continue').click();
   await button(page, 'Upload certificate').click();

@@ -1,5 +1,7 @@
 //! What this node would do with a request, and what it holds for it. Nothing is fetched or counted.
 
+pub mod cookies;
+
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -226,7 +228,9 @@ fn lifetime_from(source: LifetimeSource) -> &'static str {
         LifetimeSource::SharedMaxAge => "the origin's `s-maxage`",
         LifetimeSource::MaxAge => "the origin's `max-age`",
         LifetimeSource::Expires => "the origin's `Expires`",
-        LifetimeSource::Heuristic => "`Last-Modified` and `policy.heuristic_percent`",
+        LifetimeSource::Heuristic => {
+            "a guess: `Last-Modified` and `policy.heuristic_percent`, or a preset's default"
+        }
         LifetimeSource::Default => "`policy.default_ttl`, or that of a rule",
         LifetimeSource::Unsaid => "no header or setting, so it is 0",
     }

@@ -37,7 +37,8 @@ impl Advice {
             Private => (
                 "The origin marks the response as `private`.",
                 "If it is the same for all visitors, remove `private` at the origin, or add \
-                 `CDN-Cache-Control: max-age=600` there. No setting overrides it.",
+                 `CDN-Cache-Control: max-age=600` there. For files that anybody may have, a rule with `ttl`, \
+                 `keep_cookies = []` and `shared = \"everybody\"` overrides it.",
             ),
             NotUnderstood => (
                 "The response has `must-understand` and an unknown status.",
@@ -105,7 +106,8 @@ impl Advice {
             ),
             "vary-miss" => (
                 "Only other variants were stored.",
-                "Have the origin name fewer headers in `Vary`. For `User-Agent`, set `device_classes = true`.",
+                "Have the origin name fewer headers in `Vary`. For `User-Agent`, set `device_classes = true`. For \
+                 `Cookie`, set `preset = \"auto\"`, or `keep_cookies` in a rule.",
             ),
             "stale" | "stale-while-revalidate" => (
                 "The stored response has expired.",
@@ -115,6 +117,12 @@ impl Advice {
             "no-cache" => (
                 "The response has `no-cache`, so each request revalidates it.",
                 "Remove `no-cache` at the origin, or set `ttl` and `ignore_no_cache` in a rule.",
+            ),
+            "unconfirmed" => (
+                "The response may be for one visitor: it answered credentials, or its lifetime is a guess. Each visitor's own \
+                 request revalidates it until the origin has sent the same to a stranger.",
+                "That is correct for a file behind a login. If it is public and stays unconfirmed, have the origin state a \
+                 lifetime, extend `policy.harmless_cookies`, or set `ttl` or `shared = \"stated\"` in a rule.",
             ),
             "purged" | "soft-purged" => {
                 ("The stored response was purged.", "The next request fetches it again.")
@@ -137,7 +145,7 @@ impl Advice {
             "bypass" => (
                 "A rule, route or preset keeps the request from the cache.",
                 "That is correct for sessions and personal pages. If the response is the same for all visitors, narrow the \
-                 `bypass`; `starling rules explain URL` shows why it matches.",
+                 `bypass`; `starling rules explain URL` shows why it matches, and `starling top` lists the cookies that cost hits.",
             ),
             "request" => {
                 ("The request has a body or asks for an upgrade.", "No setting caches such a request.")

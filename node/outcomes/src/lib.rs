@@ -3,6 +3,8 @@
 
 pub mod advice;
 pub mod cache_result;
+#[doc(hidden)]
+pub mod cookies;
 pub mod demand;
 pub mod fetch_history;
 pub mod latency;

@@ -5,7 +5,7 @@
 
 use std::{
     cell::Cell,
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering::Relaxed},
@@ -18,6 +18,7 @@ use starling_rules::geo;
 
 use crate::{
     cache_result::{CacheResult, Outcome},
+    cookies::SetCookieLog,
     service_counters::ServiceCounters,
 };
 
@@ -59,6 +60,8 @@ pub struct Sampler {
     misses: Stream,
     miss_reasons: Stream,
     places: Stream,
+    costly_cookies: Stream,
+    pub set_cookies: SetCookieLog,
     errors: Mutex<VecDeque<ErrorSample>>,
 }
 
@@ -110,6 +113,20 @@ impl Sampler {
             let place = [country, b" ", fields.get(geo::ASN).unwrap_or_default()].concat();
             self.places.keep(Sample::new(service, &String::from_utf8_lossy(&place), weight));
         }
+    }
+
+    /// Notes the cookies that have kept a request from a hit.
+    pub fn observe_cookies(&self, service: &Arc<str>, names: impl FnOnce() -> BTreeSet<String>) {
+        if let Some(weight) = self.costly_cookies.pick() {
+            for name in names() {
+                self.costly_cookies.keep(Sample { service: Arc::clone(service), url: name, weight });
+            }
+        }
+    }
+
+    /// Each sample has the name of a cookie in place of a URL.
+    pub fn take_costly_cookies(&self) -> Vec<Sample> {
+        self.costly_cookies.take()
     }
 
     /// Each sample has the country, a space and the AS number in place of a URL.

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use starling_steering::SteeringReport;
 
 use super::{AdminState, Answer, Api, ApiError, auth::Permit, extract::Params};
-use crate::analytics::{Analytics, Filter, TimingsReport, TopReport, TrafficReport, Window};
+use crate::analytics::{Analytics, Filter, TimingsReport, TopLists, TrafficReport, Window};
 
 const ROWS_DEFAULT: usize = 10;
 const ROWS_MAX: usize = 100;
@@ -54,9 +54,9 @@ pub(super) async fn top(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Params(query): Params<Parameters>,
-) -> Answer<Json<TopReport>> {
+) -> Answer<Json<TopLists>> {
     let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
-    Ok(Json(api.state.analytics()?.top(window, query.filter(&permit)?, limit).await))
+    Ok(Json(api.state.analytics()?.top_lists(window, query.filter(&permit)?, limit).await))
 }
 
 pub(super) async fn timings(

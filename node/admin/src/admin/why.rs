@@ -9,7 +9,7 @@ use starling_edge::{Advice, CachedCopy, Finding, Inspection};
 use super::{
     AdminState, Answer, Api, ApiError, TrialRequest, auth::Permit, extract::JsonBody, overview::Relayed,
 };
-use crate::analytics::Missing;
+use crate::analytics::{Missing, SET_COOKIE_DAYS};
 
 const BROWSERS_CODINGS: &str = "Accept-Encoding: gzip, deflate, br, zstd";
 /// The results that another coding does not improve.
@@ -36,23 +36,65 @@ pub struct WhyReport {
 pub(super) async fn why(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
-    JsonBody(mut trial): JsonBody<TrialRequest>,
+    JsonBody(trial): JsonBody<TrialRequest>,
 ) -> Answer<Json<WhyReport>> {
-    let report = ask(&api, &permit, trial.clone()).await?;
+    let mut report = ask_like_a_browser(&api, &permit, trial.clone()).await?;
+    name_costly_cookies(&api, &trial, &mut report).await?;
+    Ok(Json(report))
+}
+
+async fn ask_like_a_browser(api: &Api, permit: &Permit, mut trial: TrialRequest) -> Answer<WhyReport> {
+    let report = ask(api, permit, trial.clone()).await?;
     let is_coded = |copy: &CachedCopy| copy.variant.iter().any(|field| field.starts_with("accept-encoding:"));
     if !report.copies.iter().any(is_coded)
         || FINAL_REASONS.contains(&&*report.finding.reason)
         || trial.build()?.fields.has("accept-encoding")
     {
-        return Ok(Json(report));
+        return Ok(report);
     }
     trial.headers.push(BROWSERS_CODINGS.to_owned());
-    let mut for_browsers = ask(&api, &permit, trial).await?;
+    let mut for_browsers = ask(api, permit, trial).await?;
     if !for_browsers.copies.iter().any(|copy| copy.selected) {
-        return Ok(Json(report));
+        return Ok(report);
     }
     for_browsers.finding.summary += " This holds for browsers, which send `Accept-Encoding`.";
-    Ok(Json(for_browsers))
+    Ok(for_browsers)
+}
+
+/// Adds the cookies that keep the request from a hit, and replaces the remedy by theirs.
+async fn name_costly_cookies(api: &Api, trial: &TrialRequest, report: &mut WhyReport) -> Answer<()> {
+    let (Some(service), Ok(analytics)) = (&report.service, api.state.analytics()) else { return Ok(()) };
+    let finding = &mut report.finding;
+    let names = api.state.lists()?.edge().costly_cookies(trial.build()?, &finding.reason);
+    if names.is_empty() || (finding.reason == "vary-miss" && !report.copies.iter().any(varies_by_cookie)) {
+        return Ok(());
+    }
+
+    let of_origin = analytics.origin_cookies(vec![service.clone()]).await;
+    let mut described = Vec::new();
+    let mut remedies = Vec::<(&str, String)>::new();
+    for name in names {
+        let set_by_origin = of_origin.has(service, &name);
+        let source = match set_by_origin {
+            Some(true) => "the origin sets it".to_owned(),
+            Some(false) => format!("no node has seen the origin set it in {SET_COOKIE_DAYS} days"),
+            None => "it is not known whether the origin sets it".to_owned(),
+        };
+        described.push(format!("`{name}` ({source})"));
+        let remedy = analytics.cookie_source(service, &name, set_by_origin).remedy();
+        match remedies.iter_mut().find(|(known, _)| *known == remedy) {
+            Some((_, names)) => *names = format!("{names}, `{name}`"),
+            None => remedies.push((remedy, format!("`{name}`"))),
+        }
+    }
+    finding.summary += &format!(" These cookies cost the hit: {}.", described.join(", "));
+    let remedies: Vec<_> = remedies.iter().map(|(remedy, names)| format!("For {names}: {remedy}")).collect();
+    finding.remedy = Some(remedies.join(" "));
+    Ok(())
+}
+
+fn varies_by_cookie(copy: &CachedCopy) -> bool {
+    copy.variant.iter().any(|field| field == "no cookie" || field.starts_with("cookie:"))
 }
 
 async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyReport> {
@@ -159,10 +201,16 @@ fn conclude(nodes: &[(String, Inspection)]) -> Finding {
         return Finding::new(&copy.state, summary, advice.map(|advice| advice.remedy));
     }
     if copies().any(|copy| copy.state != "purged") {
+        let remedy = if copies().any(varies_by_cookie) {
+            "With `Vary: Cookie`, each visitor's cookies make a variant. Set `preset = \"auto\"`, or name the cookies that the \
+             origin needs in `keep_cookies` of a rule."
+        } else {
+            "Ask with the headers of a variant."
+        };
         return Finding::new(
             "vary-miss",
             "It is cached only for requests with other headers, which the origin names in `Vary`.",
-            Some("Ask with the headers of a variant."),
+            Some(remedy),
         );
     }
     last_fetch.unwrap_or_else(|| {

@@ -1,4 +1,4 @@
-// Why a URL is cached or not, and why requests miss.
+// Why a URL is cached or not, why requests miss, and which cookies cost hits.
 
 import { useState } from 'preact/hooks';
 import { useAnswer } from '../api.js';
@@ -6,13 +6,15 @@ import { bytes, count, duration, lines, moment } from '../format.js';
 import { Badge, Card, Failure, Meter, Missing, Prose, Table } from '../parts/basics.jsx';
 import { Field, Filter, Form } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
-import { navigate } from '../route.js';
+import { link, navigate } from '../route.js';
 
 const RESULTS = {
   cached: 'is a hit',
   bypass: 'bypasses the cache',
   'vary-miss': 'is cached, but not for this request',
 };
+
+const SET_BY_ORIGIN = { true: 'yes', false: 'not in 30 days', null: 'unknown' };
 
 const COPY_COLUMNS = [
   { title: 'Node', cell: ({ node }) => <b>{node}</b> },
@@ -42,7 +44,7 @@ const COPY_COLUMNS = [
 export const Cache = ({ route, mesh }) => (
   <>
     <Why url={route.url} />
-    <MissReasons route={route} services={mesh.services} />
+    <Misses route={route} services={mesh.services} />
   </>
 );
 
@@ -92,8 +94,39 @@ export const Verdict = ({ url, cached, reason, summary, remedy, missing }) => (
   </>
 );
 
-function MissReasons({ route, services = [] }) {
+function Misses({ route, services }) {
   const { data, error } = useAnalytics(route, 'v1/analytics/top?limit=50&');
+  return (
+    <>
+      <MissReasons {...{ route, services, data, error }} />
+      {data?.cookies?.length > 0 && <Cookies rows={data.cookies} />}
+    </>
+  );
+}
+
+function Cookies({ rows }) {
+  const columns = [
+    { title: 'Cookie', cell: ({ name }) => <b>{name}</b> },
+    {
+      title: 'Site',
+      cell: ({ service }) => <a href={link('services', { name: service, tab: 'caching' })}>{service}</a>,
+    },
+    {
+      title: 'Requests',
+      kind: 'number',
+      cell: ({ requests }) => <Meter ratio={requests / rows[0].requests}>{count(requests)}</Meter>,
+    },
+    { title: 'Set by the origin', cell: ({ set_by_origin }) => SET_BY_ORIGIN[set_by_origin] },
+    { title: 'Remedy', kind: 'long', cell: ({ remedy }) => <Prose text={remedy} /> },
+  ];
+  return (
+    <Card title="Cookies that cost hits" note="A request counts for each of its cookies.">
+      <Table columns={columns} rows={rows} pageSize={12} />
+    </Card>
+  );
+}
+
+function MissReasons({ route, services = [], data, error }) {
   const rows = data?.miss_reasons;
   const columns = [
     { title: 'Reason', cell: ({ reason }) => <b>{reason}</b> },

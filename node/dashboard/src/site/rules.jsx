@@ -33,7 +33,7 @@ const KINDS = {
   refuse: { label: 'Refuse requests', test: PREFIX, rule: { respond: 403 } },
   challenge: {
     label: 'Challenge bots',
-    note: 'Search engines are challenged too, unless the list verified_crawlers has their addresses.',
+    note: 'Programs such as curl are refused, except for feeds and /api/. Search engines are challenged too, unless the list verified_crawlers has their addresses.',
     test: PREFIX,
     rule: { challenge: 'misses' },
   },

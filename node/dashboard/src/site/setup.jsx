@@ -32,7 +32,7 @@ const Step = ({ step, done, title, children }) => (
 
 export function NewSite({ mesh, schema }) {
   const [step, setStep] = useState('origin');
-  const [draft, setDraft] = useState({ url: '', domains: '' });
+  const [draft, setDraft] = useState({ url: '', domains: '', preset: 'auto' });
   const [config, setConfig] = useState();
   const bind = (name) => ({
     value: draft[name],

@@ -107,7 +107,7 @@ function Caching({ site }) {
         title="Cache rules"
         note="What is cached already keeps its lifetime until you purge it."
         kinds={['cache', 'bypass']}
-        having={['ttl', 'default_ttl', 'browser_ttl', 'grace', 'bypass', 'store', 'key']}
+        having={['ttl', 'default_ttl', 'ttl_max', 'browser_ttl', 'grace', 'bypass', 'store', 'key']}
         empty="Without a rule, the origin's Cache-Control header decides."
       />
       <div class="columns">
@@ -120,10 +120,10 @@ function Caching({ site }) {
         <Section site={site} title="Compression" path="compression" names={['enabled']} />
         <Section
           site={site}
-          title="Lifetimes"
+          title="Lifetimes and cookies"
           path="policy"
-          names={['default_ttl', 'stale_while_revalidate', 'stale_if_error']}
-          about="These apply where the origin states none."
+          names={['default_ttl', 'stale_while_revalidate', 'stale_if_error', 'harmless_cookies']}
+          about="These lifetimes apply where the origin states none. A harmless cookie is not taken for a session."
         />
         <Section
           site={site}

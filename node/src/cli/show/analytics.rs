@@ -12,7 +12,7 @@ use super::{
 use crate::text::printable;
 use crate::{
     access_log::timestamp,
-    analytics::{Coverage, Figures, Group, TopReport, TopUrl, TrafficReport},
+    analytics::{Coverage, Figures, Group, SET_COOKIE_DAYS, TopCookie, TopReport, TopUrl, TrafficReport},
 };
 
 const BARS: [char; 9] = ['·', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -69,8 +69,45 @@ pub(in crate::cli) fn top(answer: &Value) -> String {
         let columns = [Right("MISSES"), Left("SERVICE"), Left("REASON"), Left("MEANING")];
         let reasons = table(columns, &reasons.collect::<Vec<_>>());
         let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), reasons];
-        lists.into_iter().chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
+        let lists = lists.into_iter().chain(cookies(&answer["cookies"]));
+        lists.chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
     })
+}
+
+/// The cookies that cost hits, and each of their remedies once. A node of an earlier release sends none.
+fn cookies(rows: &Value) -> Option<String> {
+    let rows: Vec<TopCookie> = serde_json::from_value(rows.clone()).unwrap_or_default();
+    if rows.is_empty() {
+        return None;
+    }
+    let mut remedies = Vec::<&str>::new();
+    let mut cells = Vec::new();
+    for row in &rows {
+        let known = remedies.iter().position(|remedy| *remedy == row.remedy);
+        let index = known.unwrap_or(remedies.len());
+        if known.is_none() {
+            remedies.push(&row.remedy);
+        }
+        let set_by_origin = match row.set_by_origin {
+            Some(true) => "yes".to_owned(),
+            Some(false) => format!("not in {SET_COOKIE_DAYS} days"),
+            None => "unknown".to_owned(),
+        };
+        let remedy = format!("({})", index + 1);
+        cells.push([
+            row.requests.to_string(),
+            row.service.clone(),
+            printable(&row.name),
+            set_by_origin,
+            remedy,
+        ]);
+    }
+    let columns = [Right("MISSES"), Left("SERVICE"), Left("COOKIE"), Left("SET BY ORIGIN"), Left("REMEDY")];
+    let mut text = table(columns, &cells);
+    text.extend(
+        remedies.iter().zip(1..).map(|(remedy, number)| format!("({number}) {}\n", printable(remedy))),
+    );
+    Some(text)
 }
 
 pub(super) fn heading(from: u64, to: u64, coverage: &Coverage) -> String {

@@ -25,7 +25,7 @@ pub(in crate::cli) fn why(answer: &Value) -> String {
             _ => "is not a hit",
         };
         let mut text = format!("{}{service} {result}.\n{}\n", report.url, printable(&report.finding.summary));
-        text.extend(report.finding.remedy.map(|remedy| format!("Remedy: {remedy}\n")));
+        text.extend(report.finding.remedy.map(|remedy| format!("Remedy: {}\n", printable(&remedy))));
         text.extend(report.missing.iter().map(|one| format!("{} was not asked: {}\n", one.node, one.reason)));
         if !report.copies.is_empty() {
             let columns = [
