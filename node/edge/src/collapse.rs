@@ -36,7 +36,7 @@ use super::{
     fill::Expected,
 };
 
-const UNSHAREABLE_MS: u64 = 2_000;
+pub const UNSHAREABLE_MS: u64 = 2_000;
 const RENEWAL_MS: u64 = 250;
 /// For this much longer, the `Vary` of an unshareable response keeps the fetches of its key apart.
 const VARY_MS: u64 = 60_000;

@@ -1,7 +1,7 @@
 //! A fill: fetches from upstream and stores the response if it is shareable.
 //!
 //! ```text
-//! ask the next candidate
+//! ask the next candidate; before the origin gets the visitor's request, a stranger's may confirm the copy
 //!    ├── error ──────► failed ─────► Stale if allowed, else Failed
 //!    ├── 304 ────────► validated ──► Object
 //!    ├── 5xx ────────► Stale if allowed, else as below
@@ -13,8 +13,10 @@
 //! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
 
 mod admission;
+mod comparison;
 mod confirmation;
 mod origin;
+mod withdrawal;
 mod write;
 
 use std::{borrow::Cow, sync::Arc};
@@ -35,6 +37,7 @@ use starling_proto::{
 use starling_store::Object;
 use tokio::sync::{mpsc, oneshot};
 
+use self::confirmation::Confirmation;
 pub use self::{admission::total_of, origin::Expected, write::pump};
 use super::{
     RoutedRequest, Shared, blocks,
@@ -186,7 +189,7 @@ impl Fill {
             let mut forward = Cow::Borrowed(&*self.forward);
             let condition = stored.as_ref().filter(|object| {
                 (object.body.is_intact() || blocks::is_resumable(&self.service, object))
-                    && self.may_validate(&object.head)
+                    && self.may_validate(object)
                     && validate::set_validators(&object.head, &mut forward.to_mut().headers)
             });
             let mut is_cut = false;
@@ -201,14 +204,39 @@ impl Fill {
                 purpose: Purpose::Object,
                 interim: self.interim.clone(),
             };
+            let sent_ms = self.shared.clock.now_ms();
+            let mut refusal = None;
             let reply = match upstream.ask_peers(&upstream_request).await {
                 Some(reply) => reply,
-                None => self.ask_origin(&upstream, upstream_request, stored.as_ref()).await,
+                None => {
+                    if let Some(old) = &stored {
+                        match Box::pin(self.confirm(&upstream, &forward, old, inflight)).await {
+                            Confirmation::Ended(result) => return result,
+                            Confirmation::NotDue => {}
+                            Confirmation::Refused(found) => refusal = Some(found),
+                        }
+                    }
+                    self.ask_origin(&upstream, upstream_request, stored.as_ref()).await
+                }
             };
             let reply = match reply {
                 Ok(reply) => reply,
                 Err(error) => return shared(self.failed(error, stored.as_ref())),
             };
+            // A peer may still have the version that this node's copy has replaced.
+            if reply.status != StatusCode::NOT_MODIFIED
+                && stored
+                    .as_ref()
+                    .is_some_and(|own| reply.is_older_than(own, sent_ms, self.shared.clock.now_ms()))
+            {
+                upstream.skip();
+                continue;
+            }
+            match (&stored, &refusal) {
+                (Some(old), Some(refusal)) => self.note_refusal(refusal, old, &reply),
+                (Some(old), None) => self.note_peers_refusal(old, &reply),
+                (None, _) => {}
+            }
             let is_as_sent = reply.asked == Asked::AsSent;
             if reply.status != StatusCode::NOT_MODIFIED || is_as_sent {
                 match self.receive(reply, stored.as_ref(), &upstream, inflight).await {
@@ -275,11 +303,7 @@ impl Fill {
         if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
             return None;
         }
-        let policy = &self.service.settings.policy;
-        let head = self.with_credentials(reply, |fetched, names| {
-            validate::freshen_with(&old.head, fetched, policy, names)
-        });
-        match head {
+        match self.freshened(old, reply) {
             // A later `Date` does not show that the file was final when it was fetched.
             Ok(head)
                 if blocks::is_large(old.body.total())
@@ -290,7 +314,7 @@ impl Fill {
             }
             Ok(head) => {
                 let object = self.shared.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;
-                if self.forget_if_outdated(&object, inflight).await {
+                if self.forget_if_outdated(&object, reply, inflight).await {
                     return None;
                 }
                 self.note(FetchEnd::Stored(Arc::clone(&reply.stamp)));
@@ -333,11 +357,13 @@ impl Fill {
         match admitted {
             Ok((head, part, total)) => {
                 let fields = personal::fields_of(&head, &reply.headers);
+                let is_unconfirmed_of_origin = head.rules.no_cache && !reply.is_of_cache();
                 reply.verify_digest();
-                FillResult::Shared(
-                    Box::pin(self.store(head, part, total, reply, upstream, inflight)).await,
-                    fields,
-                )
+                let outcome = Box::pin(self.store(head, part, total, reply, upstream, inflight)).await;
+                if is_unconfirmed_of_origin && let Some(object) = outcome.object() {
+                    self.note_unconfirmed(object, stored.is_none());
+                }
+                FillResult::Shared(outcome, fields)
             }
             Err(reason) => {
                 let now = self.shared.clock.now_ms();
@@ -346,6 +372,10 @@ impl Fill {
                 });
                 if let Some(object) = outlived {
                     Box::pin(self.shared.store.remove(object)).await;
+                } else if withdrawal::is_refusal(reply.status)
+                    && let Some(object) = stored
+                {
+                    Box::pin(self.forbid_stale(object, reply.fed_by)).await;
                 }
                 FillResult::Uncacheable(Box::new(reply), reason)
             }
@@ -370,8 +400,13 @@ impl Fill {
 
     /// Removes an object whose key was invalidated during the fetch. An invalidation marks the fetch before it checks
     /// the store, so one of the two always sees the other.
-    async fn forget_if_outdated(&self, object: &Arc<Object>, inflight: &InFlightFetch) -> bool {
-        let outdated = inflight.is_outdated();
+    async fn forget_if_outdated(
+        &self,
+        object: &Arc<Object>,
+        reply: &Reply,
+        inflight: &InFlightFetch,
+    ) -> bool {
+        let outdated = inflight.is_outdated() || self.exchange().is_overtaken_by_write(object, reply);
         if outdated {
             self.shared.store.remove(object).await;
         }

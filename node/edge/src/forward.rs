@@ -4,19 +4,22 @@
 //! with this node's values for client address, scheme and host. Fields that could select a resource other than the
 //! keyed one are removed.
 
+mod stranger;
+
 use std::net::IpAddr;
 
-use http::{HeaderName, HeaderValue, Method, Version, header::COOKIE};
+use http::{HeaderName, HeaderValue, Method, Version};
 pub use starling_origin::forwarding::{Vias, is_untrusted, overrides_method, reads_as, spelled};
 use starling_origin::{forwarding::METHOD_OVERRIDES, parsed::Request};
 use starling_proto::{
     FieldList,
-    cache::{StoredHead, credentials, encoding, fields, key, precondition},
+    cache::{StoredHead, encoding, fields, key, precondition},
 };
-use starling_rules::{facts::retain_cookies, geo};
+use starling_rules::geo;
 use tokio::sync::mpsc;
 
-use super::{HeaderEdit, RoutedRequest, Shared, service::Service, types::Interim};
+pub use self::stranger::STRANGER;
+use super::{RoutedRequest, Shared, service::Service, types::Interim};
 
 /// Fields that this node sets per client. A response that varies by one of them is not shared.
 const PER_CLIENT: [&str; 3] = ["x-forwarded-for", "via", "cdn-loop"];
@@ -67,52 +70,6 @@ impl Forward {
             client: request.peer.ip(),
             is_for_bucket: is_for_bucket(service, request),
         }
-    }
-
-    /// The fields that may identify the visitor. Those of the key select the object, and the operator's are the same for all.
-    pub fn credentials(&self, service: &Service) -> Vec<HeaderName> {
-        let settings = &service.settings;
-        let is_operators = |name: &HeaderName, value: &[u8]| {
-            settings.origin_edits.iter().any(|edit| match &edit.edit {
-                HeaderEdit::Set(own, set) | HeaderEdit::Add(own, set) => {
-                    edit.expression.is_none() && own == name && set == value
-                }
-                HeaderEdit::Remove(_) => false,
-            })
-        };
-        let mut names = credentials::named_in(&self.headers);
-        names.retain(|name| {
-            let mut values = self.headers.all(name);
-            let is_known = match *name == COOKIE {
-                true => {
-                    !settings.key.cookies.is_empty() && values.eq(self.keyed_cookies(service).all("cookie"))
-                }
-                false if name == starling_service::sharing::SHARED_AUTHORIZATION => true,
-                false => values.all(|value| is_operators(name, value)),
-            };
-            !(is_known || settings.key.headers.contains(name) || self.is_for_bucket)
-        });
-        names
-    }
-
-    /// The request without its [`credentials`](Self::credentials).
-    pub fn anonymous(&self, service: &Service) -> Self {
-        let mut anonymous = self.clone();
-        for name in self.credentials(service) {
-            anonymous.headers.remove(&name);
-            if name == COOKIE {
-                anonymous.headers.extend(self.keyed_cookies(service).iter());
-            }
-        }
-        anonymous
-    }
-
-    fn keyed_cookies(&self, service: &Service) -> FieldList {
-        let mut fields: FieldList = self.headers.all(COOKIE).map(|line| ("cookie", line)).collect();
-        retain_cookies(&mut fields, |name| {
-            service.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
-        });
-        fields
     }
 
     /// The client's target, if this one lacks or reorders its parameters.

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
-use starling_edge::{function::CacheSlot, types::Request};
+use starling_edge::{
+    function::{CacheSlot, Call},
+    types::Request,
+};
 use starling_proto::{
     FieldList,
     cache::{
@@ -134,22 +137,23 @@ impl<'a> Cache<'a> {
             let joined = lines.join(&b',');
             head.set("cache-control", joined);
         }
+        self.running.call.add_part_tags(&mut head);
         let (call, headers) = (&self.running.call, head.to_map());
         let Some(slot) = self.slot.as_ref().filter(|slot| call.may_write(slot, status, &headers)) else {
             return Ok(());
         };
         let head = self.admit(status, head, &call.service.settings.policy).and_then(|mut head| {
-            // The tags of rules are in this field, whichever fields the service names.
-            let fetched = tags::tags(&headers, &[fields::SURROGATE_KEY]).ok()?;
+            // The tags of rules and of parts are in these fields, whichever fields the service names.
+            let fetched = tags::tags(&headers, &[fields::SURROGATE_KEY, fields::CACHE_TAG]).ok()?;
             head.tags.extend(fetched.into_iter().chain(slot.service.settings.tags.iter().cloned()));
             head.tags.sort_unstable();
             head.tags.dedup();
-            Some(head)
+            call.has_part_tags(&head.tags).then_some(head)
         });
         let Some((object, mut writer)) = head.and_then(|head| self.begin(head, content.length())) else {
             return Ok(());
         };
-        self.store.commit(&object).await;
+        commit(self.store, call, &object).await;
         let (mut chunks, mut bytes) = (content.into_chunks(), 0);
         while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
             bytes += chunk.len() as u64;
@@ -168,23 +172,25 @@ impl<'a> Cache<'a> {
         else {
             return (status, fields, content);
         };
-        let state = (Stream::from(content), self.store.clone(), Some(fill), 0);
-        let chunks = stream::try_unfold(state, move |(mut chunks, store, mut fill, mut bytes)| async move {
-            let chunk = chunks.try_next().await?;
-            if let (Some(chunk), Some((_, writer))) = (&chunk, &mut fill) {
-                bytes += chunk.len() as u64;
-                if !store.fits(Some(bytes)) || writer.push(chunk.clone()).await.is_err() {
-                    fill = None;
+        let state =
+            (Stream::from(content), self.store.clone(), Arc::clone(&self.running.call), Some(fill), 0);
+        let chunks =
+            stream::try_unfold(state, move |(mut chunks, store, call, mut fill, mut bytes)| async move {
+                let chunk = chunks.try_next().await?;
+                if let (Some(chunk), Some((_, writer))) = (&chunk, &mut fill) {
+                    bytes += chunk.len() as u64;
+                    if !store.fits(Some(bytes)) || writer.push(chunk.clone()).await.is_err() {
+                        fill = None;
+                    }
                 }
-            }
-            // A reader that knows the length does not ask for the end.
-            if let Some((object, writer)) = fill.take_if(|_| chunk.is_none() || total == Some(bytes))
-                && writer.finish().await.is_ok()
-            {
-                store.commit(&object).await;
-            }
-            Ok(chunk.map(|chunk| (chunk, (chunks, store, fill, bytes))))
-        });
+                // A reader that knows the length does not ask for the end.
+                if let Some((object, writer)) = fill.take_if(|_| chunk.is_none() || total == Some(bytes))
+                    && writer.finish().await.is_ok()
+                {
+                    commit(&store, &call, &object).await;
+                }
+                Ok(chunk.map(|chunk| (chunk, (chunks, store, call, fill, bytes))))
+            });
         (status, fields, Content::of_stream(chunks.boxed(), total))
     }
 
@@ -196,6 +202,7 @@ impl<'a> Cache<'a> {
             ttl_ms: u64::from(*seconds) * 1_000,
             ignore_no_cache: true,
             spares_visitors: false,
+            is_guess: false,
         });
         let policy = self.running.call.service.settings.policy.clone();
         let policy = Policy { ttl_override: Vec::from_iter(lifetime), ..policy };
@@ -213,7 +220,7 @@ impl<'a> Cache<'a> {
             method: &Method::GET,
             request_headers: &self.request.fields,
             path: &self.request.target,
-            request_ms: self.now_ms(),
+            request_ms: self.running.call.began_ms(),
             response_ms: self.now_ms(),
             status,
             headers: &head,
@@ -240,7 +247,9 @@ impl<'a> Cache<'a> {
             fed_by: Hop::Origin,
             transient: false,
         });
-        (self.store.purged(&object) == Purged::No).then_some((object, writer))
+        let is_current =
+            self.store.purged(&object) == Purged::No && !self.running.call.is_overtaken_by_write(&object);
+        is_current.then_some((object, writer))
     }
 
     /// Returns whether there was a response.
@@ -259,5 +268,13 @@ impl<'a> Cache<'a> {
 
     fn now_ms(&self) -> u64 {
         self.running.program.parts.host.parts.clock.now_ms()
+    }
+}
+
+/// The notice of a write finds an object only once it is committed, so the writes until then count too.
+async fn commit(store: &Store, call: &Call, object: &Arc<Object>) {
+    store.commit(object).await;
+    if call.is_overtaken_by_write(object) {
+        store.remove(object).await;
     }
 }

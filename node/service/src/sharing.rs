@@ -12,11 +12,12 @@ use starling_proto::{
     FieldList,
     cache::{key::PrimaryKey, range::ContentRange},
 };
+use starling_rules::facts::{Fact, Pairs};
 
 use crate::{
     Action, RoutedRequest, Service, key,
     route::conclude,
-    rules::{Decision, Rules, overrides::Part},
+    rules::{Decision, Edit, Rules, overrides::Part},
 };
 
 /// The visitor's `Authorization` has this name until it leaves for the origin, so the cache takes it for no credential.
@@ -31,12 +32,16 @@ const CHECKED_PARTS: [&str; 6] = [
     "checked.followed=",
 ];
 
-/// If rules disagree, the later variant holds.
+/// If rules disagree, the later variant holds. The numbers are a part of the ids of rules, on which all releases agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Sharing {
-    Everybody,
-    Checked,
+    /// RFC 9111's own rule: a lifetime that the origin states is believed, whoever asked.
+    Stated = -2,
+    /// The default: a response to credentials is shared once a stranger's request has got the same.
+    Confirmed = -1,
+    Everybody = 0,
+    Checked = 1,
 }
 
 impl Rules {
@@ -70,7 +75,7 @@ impl Decision {
             }
             // The sharing ends with its rule.
             Some((Sharing::Everybody, _)) => request.notes.named_parts.push(b"shared=everybody".to_vec()),
-            None => {}
+            Some((Sharing::Stated | Sharing::Confirmed, _)) | None => {}
         }
     }
 }
@@ -79,6 +84,27 @@ impl Decision {
 impl Service {
     pub fn shares_authorized(&self) -> bool {
         self.fetching.sharing.is_some()
+    }
+
+    /// Whether a rule has put the whole of this request header into the cache key.
+    pub fn keys_by_header_value(&self, request: &RoutedRequest, name: &str, value: &[u8]) -> bool {
+        let is_read = |read: (Fact, Option<&[u8]>)| match read {
+            (Fact::Header(known), _) => known == name,
+            (Fact::Pairs(Pairs::Headers, _), Some(known)) => known == name.as_bytes(),
+            _ => false,
+        };
+        let keys = || self.rules.iter().flat_map(|(_, compiled)| &compiled.rule.key);
+        let is_computed = |edit: &Edit| edit.expression.is_some() && edit.name() == name;
+        is_key_part(request, value)
+            && (self.rules.vouched.iter().any(|known| known == name)
+                || self.settings.origin_edits.iter().any(is_computed)
+                || keys().any(|key| key.reads().into_iter().any(is_read)))
+    }
+
+    /// Whether the whole of this cookie is in the cache key.
+    pub fn keys_by_cookie_value(&self, request: &RoutedRequest, name: &[u8], value: &[u8]) -> bool {
+        self.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
+            || (is_key_part(request, value) && self.keys_by_cookie(name))
     }
 
     /// The key that the origin's response to a check opens to this request, if any.
@@ -116,6 +142,12 @@ impl Service {
             _ => true,
         }
     }
+}
+
+/// A key that only tests a value, or takes a piece of it, does not keep visitors with different values apart.
+fn is_key_part(request: &RoutedRequest, value: &[u8]) -> bool {
+    let mut parts = request.notes.bare_parts.iter().chain(&request.notes.named_parts);
+    parts.any(|part| part.strip_suffix(value).is_some_and(|name| name.is_empty() || name.ends_with(b"=")))
 }
 
 /// What a response says about its whole body, in the order of [`CHECKED_PARTS`].

@@ -1,24 +1,30 @@
-//! Requests that may identify their visitor.
+//! For whom a response is (guarantee P16).
 //!
-//! Without a lifetime from the origin or the operator, nothing says that the response to such a request is for others. The
-//! node shares it only if the origin sends the same to a request without credentials.
+//! Origins decide by cookies, addresses, queries and `Referer`, and state lifetimes all the same. So a lifetime says how long a
+//! response may be used, and a *stranger's request*, which has nothing of any visitor, shows whether it is for everybody.
+//!
+//! | the lifetime comes from | the response is shared |
+//! | --- | --- |
+//! | the origin, in answer to a request without credentials | at once |
+//! | the origin, in answer to credentials that are not in the key or `Vary` | once a stranger's request has got the same |
+//! | a guess | once a stranger's request has got the same, also without the query |
+//! | the operator | at once |
+//!
+//! Until then the copy is *unconfirmed*: it is stored as if it had `no-cache`, so each visitor's own request revalidates it.
+//! Under [`SharingRule::Stated`], only a guess in answer to credentials needs a confirmation.
 
-use std::{
-    borrow::Cow,
-    hash::{DefaultHasher, Hash, Hasher},
-};
+use std::borrow::Cow;
 
-use http::{
-    HeaderName,
-    header::{CONTENT_TYPE, ETAG, LAST_MODIFIED},
-};
+use http::{HeaderName, header::COOKIE};
 
 use super::{
     Policy, StoredHead,
     directives::Directives,
-    head::LifetimeSource::{Heuristic, Unsaid},
-    packed::{AllLines, Lines},
+    head::LifetimeSource::{self, Heuristic, Unsaid},
+    packed::AllLines,
     personal,
+    policy::SharingRule,
+    storing,
 };
 
 /// The names of the fields that may hold credentials.
@@ -56,28 +62,40 @@ pub fn is_harmless(name: impl AsRef<[u8]>) -> bool {
     ) || ["sec-ch-", "sec-fetch-", "cmcd-"].iter().any(|start| name.starts_with(start.as_bytes()))
 }
 
-/// Whether a revalidation would give the response a heuristic lifetime.
-pub fn is_guessed(head: &StoredHead, policy: &Policy) -> bool {
-    let says_no_cache =
-        || Directives::governing(&head.headers, policy.read_surrogate_control).0.no_cache.is_whole();
-    matches!(head.lifetime.source, Heuristic | Unsaid)
-        && head.headers.has(&LAST_MODIFIED)
-        && !(head.rules.no_cache && says_no_cache())
+/// Whether only a stranger's request can show that the response to a request with these `credentials` is for everybody.
+pub fn needs_confirmation(head: &StoredHead, credentials: &[HeaderName], policy: &Policy) -> bool {
+    // A variant reaches only requests with the same value.
+    let is_unkeyed = |name: &HeaderName| head.vary.iter().all(|(known, _)| known != name.as_str());
+    match (head.lifetime.source, policy.shared) {
+        (Heuristic, SharingRule::Confirmed) => true,
+        (Heuristic, SharingRule::Stated) => {
+            // A page changes within a session.
+            let is_page = personal::is_page_for(&head.headers, true) != Some(false);
+            credentials.iter().any(|name| is_unkeyed(name) || (name == COOKIE && is_page))
+        }
+        (source, SharingRule::Confirmed) => {
+            let is_doubted =
+                source.is_of_origin() || (source == LifetimeSource::Default && policy.confirms_default_ttl);
+            is_doubted && credentials.iter().any(is_unkeyed)
+        }
+        (_, SharingRule::Stated) => false,
+    }
 }
 
-/// Whether a stored response is shared for a heuristic lifetime.
-pub fn is_confirmed(head: &StoredHead) -> bool {
-    head.lifetime.source == Heuristic && !head.rules.no_cache
+/// Whether each request revalidates the copy because it may be for one visitor, although the origin did not say `no-cache`.
+pub fn is_unconfirmed(head: &StoredHead, policy: &Policy) -> bool {
+    head.rules.no_cache
+        && !Directives::governing(&head.headers, policy.read_surrogate_control).0.no_cache.is_whole()
 }
 
-/// What two responses with a body of `total` bytes have in common if they are the same. `None` if confirming the response
-/// gains nothing, or is impossible: the date of a page does not tell for whom it was made.
-pub fn fingerprint(head: &StoredHead, total: Option<u64>) -> Option<u64> {
-    let is_identified = head.headers.has(&ETAG) || personal::is_page(&head.headers) == Some(false);
-    let mut hasher = DefaultHasher::new();
-    (head.status, total).hash(&mut hasher);
-    [ETAG, LAST_MODIFIED, CONTENT_TYPE].iter().for_each(|name| head.headers.first(name).hash(&mut hasher));
-    (is_identified && head.lifetime.ms > 0).then(|| hasher.finish())
+/// Whether a confirmation would turn the copy into hits.
+pub fn awaits_confirmation(head: &StoredHead, policy: &Policy) -> bool {
+    is_unconfirmed(head, policy) && has_lifetime(head)
+}
+
+/// Whether the response may be served for some time without a revalidation, once it is shared.
+pub fn has_lifetime(head: &StoredHead) -> bool {
+    head.lifetime.ms > 0 || storing::grants_stale(&head.rules)
 }
 
 /// The head as the disk keeps it. Earlier releases wrote `Heuristic` whoever had asked. They never wrote `Unsaid` with a

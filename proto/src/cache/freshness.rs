@@ -138,6 +138,14 @@ fn implicit(
         .then_some(Lifetime { ms: policy.default_ttl_ms, source: LifetimeSource::Default })
 }
 
+/// Shortens a guessed lifetime to a tenth of the file's age, but not below a second. A file that was just written, such as
+/// a segment of a live stream, may soon be written again.
+pub(super) fn limited_by_age(lifetime_ms: u64, headers: &impl Lines, response_ms: UnixMs) -> u64 {
+    let Some(modified) = fields::date(headers, &LAST_MODIFIED, response_ms) else { return lifetime_ms };
+    let date = fields::date(headers, &DATE, response_ms).unwrap_or(response_ms);
+    lifetime_ms.min((date.saturating_sub(modified) / 10).max(1_000))
+}
+
 pub(super) fn is_forbidden_by_pragma(headers: &impl Lines, source: Source) -> bool {
     source == Source::CacheControl && !headers.has_field(&CACHE_CONTROL) && pragma_no_cache(headers)
 }

@@ -12,6 +12,8 @@
 //!
 //! Every decision names its reason; the reason is what `Cache-Status`, logs and metrics say.
 
+#[doc(hidden)]
+pub mod cookies;
 pub mod credentials;
 mod dates;
 pub mod directives;

@@ -15,8 +15,22 @@ crate::settings! {
         /// The operator's lifetimes for responses that state none. They are chosen like overrides, and outrank the
         /// heuristic and `default_ttl`.
         ttl_defaults: Vec<TtlOverride> = internal(Vec::new),
-        /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). A
-        /// response to a request with [credentials](caching.md#credentials) has none, and an error at most 10 seconds.
+        /// No lifetime that the origin states, or that the node guesses, is longer than this. Nor is the origin's
+        /// `stale-while-revalidate`.
+        ttl_max_ms: Option<u64> = millis(..).optional(),
+        /// With `"confirmed"`, a response to [credentials](caching.md#credentials), or one with a guessed lifetime, is
+        /// shared only once the origin has sent the same to a stranger. With `"stated"`, the node follows RFC 9111: it
+        /// believes a stated lifetime whoever asked, and guesses one for any request without credentials.
+        shared: SharingRule = choice(&[("confirmed", SharingRule::Confirmed), ("stated", SharingRule::Stated)]).default("confirmed"),
+        /// These cookies are [harmless](rules.md#harmless-cookies) too, like those of analytics: the origin's response
+        /// does not depend on them. A trailing `*` is a wildcard.
+        harmless_cookies: Vec<String> = text().rule("name a cookie, or the start of a name before one `*`", is_cookie_pattern).list(),
+        /// A rule has `shared = "everybody"`, so its `ttl` holds for a `private` response to a request without credentials.
+        overrides_private: bool = internal(|| false),
+        /// The service's preset lets sessions reach the cache, so a `default_ttl` in answer to credentials needs a confirmation.
+        confirms_default_ttl: bool = internal(|| false),
+        /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). It holds
+        /// once a [stranger's request](caching.md#credentials) has confirmed it. An error gets at most 10 seconds.
         heuristic_percent: u64 = percent().default(10),
         /// No heuristic lifetime is longer.
         heuristic_max_ms: u64 = millis(..).default("1d"),
@@ -63,7 +77,26 @@ crate::settings! {
         /// The override skips pages that were requested with a cookie. A rule for file endings needs this, because an
         /// origin may answer `/account/x.css` with the account page.
         spares_visitors: bool = internal(|| false),
+        /// The lifetime is a preset's default. No operator has vouched for these files, so it counts as a guess.
+        is_guess: bool = internal(|| false),
     }
+}
+
+/// What it takes for a response to be shared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SharingRule {
+    /// A lifetime says how long, and never for whom: see [`super::credentials`].
+    Confirmed,
+    /// A lifetime that the origin states is believed, as in RFC 9111.
+    Stated,
+}
+
+/// A lone `*` would make every session harmless.
+fn is_cookie_pattern(pattern: &impl AsRef<str>) -> bool {
+    let pattern = pattern.as_ref();
+    let stem = pattern.strip_suffix('*').unwrap_or(pattern);
+    !stem.contains('*') && crate::field_list::is_name(stem.to_ascii_lowercase().as_bytes())
 }
 
 /// How to handle a cacheable response that sets a cookie. The cookie itself goes only to the requesting visitor.

@@ -6,7 +6,7 @@
 //! | --- | --- | --- |
 //! | 1 | the method is neither `GET` nor `HEAD` | fetch |
 //! | 2 | hard purge, or older than any object may be | fetch |
-//! | 3 | the response says `no-cache` | revalidate |
+//! | 3 | the response says `no-cache`, or is [unconfirmed](super::credentials) | revalidate |
 //! | 4 | the request says `no-cache`, or asks for younger or longer fresh | revalidate |
 //! | 5 | the node does not trust what it has ([`Trust`]) | revalidate |
 //! | 6 | its purge status is unknown | revalidate |
@@ -28,7 +28,7 @@
 use http::{HeaderMap, Method, StatusCode};
 
 use super::{
-    Policy,
+    Policy, credentials,
     directives::RequestDirectives,
     packed::Lines,
     storing::{StaleRule, StoredHead},
@@ -99,6 +99,8 @@ pub enum FetchReason {
     Stale,
     /// The stored response has `no-cache`.
     NoCache,
+    /// The stored response may be for one visitor, and no stranger's request has got the same yet.
+    Unconfirmed,
     SoftPurged,
     Purged,
     /// The stored response's purge status is unknown.
@@ -128,6 +130,7 @@ impl FetchReason {
             Self::Method => "method",
             Self::Stale
             | Self::NoCache
+            | Self::Unconfirmed
             | Self::SoftPurged
             | Self::MayBePurged
             | Self::NotCaughtUp
@@ -148,6 +151,7 @@ impl FetchReason {
             Self::Method => "method",
             Self::Stale => "stale",
             Self::NoCache => "no-cache",
+            Self::Unconfirmed => "unconfirmed",
             Self::SoftPurged => "soft-purged",
             Self::Purged => "purged",
             Self::MayBePurged => "may-be-purged",
@@ -259,6 +263,9 @@ pub fn decide(reuse: &Reuse<'_>) -> Decision {
     }
     if is_too_old(reuse) {
         return Decision::Fetch(FetchReason::TooOld);
+    }
+    if credentials::awaits_confirmation(stored, policy) {
+        return Decision::Revalidate(FetchReason::Unconfirmed);
     }
     if stored.rules.no_cache {
         return Decision::Revalidate(FetchReason::NoCache);

@@ -24,6 +24,9 @@ use super::{
 };
 use crate::{FieldList, UnixMs};
 
+/// The name that a visitor's `Authorization` has under a rule with `shared`, until the request leaves for the origin.
+pub const SHARED_AUTHORIZATION: HeaderName = HeaderName::from_static("starling-authorization");
+
 /// An answer of the origin, and the request that it answers.
 #[derive(Debug)]
 pub struct Fetched<'a, H = HeaderMap> {
@@ -274,9 +277,28 @@ pub(super) fn evaluate(
             .filter(|_| !own.source.is_of_origin() && !freshness::is_forbidden_by_pragma(&headers, source));
         (default.map_or(own, |(default, _)| Lifetime { source: LifetimeSource::Default, ..default }), false)
     });
+    if directives.private.is_whole()
+        && (lifetime.source != LifetimeSource::Override || !credentials.is_empty())
+    {
+        return Err(NoStoreReason::Private);
+    }
+    let is_guess = lifetime.source == LifetimeSource::Default
+        && policy.ttl_defaults.first().is_some_and(|line| line.is_guess)
+        && chosen(&policy.ttl_defaults).is_some();
+    if is_guess {
+        lifetime.ms = freshness::limited_by_age(lifetime.ms, &headers, fetched.response_ms);
+    }
     // The operator's lifetimes count from now, and `Age` stays true.
     if lifetime.ms > 0 && matches!(lifetime.source, LifetimeSource::Override | LifetimeSource::Default) {
         lifetime.ms = lifetime.ms.saturating_add(initial_age_ms);
+    }
+    if is_guess {
+        lifetime.source = LifetimeSource::Heuristic;
+    }
+    if let Some(max_ms) = policy.ttl_max_ms
+        && (lifetime.source.is_of_origin() || lifetime.source == LifetimeSource::Heuristic)
+    {
+        lifetime.ms = lifetime.ms.min(if max_ms == 0 { 0 } else { max_ms.saturating_add(initial_age_ms) });
     }
     if sets_cookie && personal::cookie_forbids(lifetime, &directives, is_page, policy) {
         return Err(NoStoreReason::SetCookie);
@@ -288,6 +310,10 @@ pub(super) fn evaluate(
 
     let mut rules = reuse_rules(&directives);
     rules.no_cache &= !ignores_no_cache;
+    // Next.js grants a year, in which the first visitor after a deployment would get a page of any age.
+    if let Some(max_ms) = policy.ttl_max_ms {
+        rules.stale_while_revalidate_ms = rules.stale_while_revalidate_ms.map(|ms| ms.min(max_ms));
+    }
     check_use(status, &headers, lifetime, &directives, &rules)?;
     let is_always_asked_for = rules.no_cache || (lifetime.ms == 0 && !grants_stale(&rules));
     // A variant reaches only requests with the same value. But a page changes within a session.
@@ -341,7 +367,9 @@ pub fn permitted(
         (false, _) if directives.no_store => return Err(NoStoreReason::NoStore),
         _ => {}
     }
-    if directives.private.is_whole() {
+    // `evaluate` looks at the other credentials, and at the lifetime.
+    let may_override = || policy.overrides_private && !request.has_field(&SHARED_AUTHORIZATION);
+    if directives.private.is_whole() && !may_override() {
         return Err(NoStoreReason::Private);
     }
     Ok((directives, source))
@@ -410,7 +438,7 @@ fn check_use(
 }
 
 /// Whether the origin lets it be used when it is stale.
-fn grants_stale(rules: &ReuseRules) -> bool {
+pub(super) fn grants_stale(rules: &ReuseRules) -> bool {
     [rules.stale_while_revalidate_ms, rules.stale_if_error_ms].into_iter().flatten().any(|ms| ms > 0)
 }
 

@@ -17,7 +17,7 @@ use starling_origin::FetchError;
 use starling_proto::{
     FieldList,
     cache::{
-        NoStoreReason, StoredHead,
+        NoStoreReason, StoredHead, credentials,
         packed::Lines,
         range::ContentRange,
         storing::{self, Fetched},
@@ -39,7 +39,7 @@ use crate::{
     forward::Forward,
     request::RequestContext,
     service::Service,
-    upstream::{Purpose, Reply, Requester, Target, Upstream, UpstreamRequest},
+    upstream::{Asked, Purpose, Reply, Requester, Target, Upstream, UpstreamRequest},
 };
 
 /// Each server of an origin may have its own validator for a file. A fetch is repeated this often to find the right one.
@@ -238,15 +238,25 @@ impl Refill {
         }
     }
 
-    /// The visitor's request, or the anonymous one if only that can have stored the object.
+    /// The visitor's request, or the anonymous one if the visitor's bytes could not join a shared object.
     fn forward(&self, object: &Object) -> Forward {
-        let (head, forward) =
-            (&object.head, Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed));
-        if self
-            .admit(object, &forward, &head.headers.iter().collect())
-            .is_err_and(NoStoreReason::is_of_request)
-        {
-            let mut anonymous = forward.anonymous(&self.service);
+        let head = &object.head;
+        let policy = &self.service.settings.policy;
+        let forward = Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed);
+        if credentials::is_unconfirmed(head, policy) {
+            return forward;
+        }
+        let names = forward.credentials(&self.service, &self.request);
+        let may_be_personal = !names.is_empty()
+            && head.strong_etag().is_none()
+            && !head.rules.no_cache
+            && credentials::needs_confirmation(head, &names, policy);
+        let is_unshareable = || {
+            self.admit(object, &forward, &head.headers.iter().collect())
+                .is_err_and(NoStoreReason::is_of_request)
+        };
+        if may_be_personal || is_unshareable() {
+            let mut anonymous = forward.anonymous(&self.service, &self.request, head);
             anonymous.headers.remove(header::CACHE_CONTROL);
             if vary::matches(head, &anonymous.headers) {
                 return anonymous;
@@ -272,7 +282,11 @@ impl Refill {
             headers,
             initial_age_ms: None,
         };
-        storing::admit_with(&fetched, &self.service.settings.policy, &forward.credentials(&self.service))
+        storing::admit_with(
+            &fetched,
+            &self.service.settings.policy,
+            &forward.credentials(&self.service, &self.request),
+        )
     }
 
     /// Which bytes of the object the reply has.
@@ -294,12 +308,19 @@ impl Refill {
         let is_proven = object.head.strong_etag().is_some() && version::is_same(&object.head, &reply.headers);
         let is_shareable = || {
             !reply.is_private()
+                && (reply.asked != Asked::ForOne || object.head.rules.no_cache)
                 && self.admit(object, forward, &reply.headers).is_ok_and(|head| {
                     head.vary.iter().all(|field| object.head.vary.contains(field))
                         && self.shared.check_sharing(&self.service, &self.request, &head, reply).is_ok()
                 })
         };
-        if is_proven || is_shareable() { Ok(range) } else { Err(RefillError::NoRange(reply.status)) }
+        // An unconfirmed copy is read only by visitors for whom the origin has validated it.
+        let is_visitors = credentials::is_unconfirmed(&object.head, &self.service.settings.policy);
+        if is_proven || is_visitors || is_shareable() {
+            Ok(range)
+        } else {
+            Err(RefillError::NoRange(reply.status))
+        }
     }
 }
 

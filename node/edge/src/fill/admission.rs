@@ -47,14 +47,13 @@ impl Fill {
                 let is_due_to_conditions = sent.is_some_and(|sent| !sent.conditions.is_empty())
                     && matches!(reply.status.as_u16(), 304 | 400 | 412 | 416)
                     && !matches!(reason, NoStore | Private | SetCookie);
-                return Err(Unstored {
-                    reason: Some(reason),
-                    may_store_next: is_due_to_conditions || self.unconfirmed(reply, reason).is_some(),
-                });
+                return Err(Unstored { reason: Some(reason), may_store_next: is_due_to_conditions });
             }
             Ok((head, _)) if !is_usable => {
                 // Parameters that the key omits reach the origin as long as it decides on each request.
-                let is_reused = head.lifetime.ms > 0 && !head.rules.no_cache;
+                // A GET for a further HEAD would spend a link that works once, and its unconfirmed copy could not make up for that.
+                let is_head_of_one = head.rules.no_cache && sent.is_some_and(|sent| sent.is_head);
+                let is_reused = self.may_become_hit(&head) && !is_head_of_one;
                 let reason = sent.is_none().then_some(NoStoreReason::PartialUnusable);
                 return Err(Unstored { reason, may_store_next: is_reused });
             }
@@ -101,7 +100,7 @@ impl Fill {
         Ok((head, piece))
     }
 
-    pub(super) fn judge_with(
+    fn judge_with(
         &self,
         reply: &Reply,
         fetched: Fetched<'_, FieldList>,

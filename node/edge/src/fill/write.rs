@@ -64,12 +64,15 @@ impl Fill {
         writer.set_admission(admission, is_resumable);
         // An object purged during its fetch must not replace one that was fetched since.
         answered.stored &= self.exchange().purged(&object) == Purged::No;
+        answered.stored &= !self.exchange().is_overtaken_by_write(&object, &reply);
+        // Of two fetches that overlap, the slower one may have the older response.
+        answered.stored &= !(is_new && self.exchange().has_newer_than(&object));
         if answered.stored && is_new {
             if self.stored.is_none() {
                 self.shared.store.count_fetch(&object);
             }
             self.shared.store.commit(&object).await;
-            answered.stored = !self.forget_if_outdated(&object, inflight).await;
+            answered.stored = !self.forget_if_outdated(&object, &reply, inflight).await;
         }
         let outcome = self.completed(Arc::clone(&object), &reply, answered);
         let (body, request_id) = (reply.body, upstream.request_id());
@@ -127,8 +130,13 @@ impl Fill {
     /// Finds the fresh object whose body this head describes.
     fn same_version(&self, head: &StoredHead, total: Option<u64>, reply: &Reply) -> Option<Arc<Object>> {
         let variants = self.shared.store.peek(&self.key.key)?;
+        // Only an entity tag shows that one visitor's bytes are those of another, and a confirmed head must replace the other.
+        let may_mix = |known: &StoredHead| {
+            if head.rules.no_cache { head.headers.has(&header::ETAG) } else { !known.rules.no_cache }
+        };
         let is_same = |object: &&Arc<Object>| {
             object.key_text == self.key.text
+                && may_mix(&object.head)
                 && object.coding == Coding::Identity
                 && object.head.vary == head.vary
                 && object.head.is_fresh(self.shared.clock.now_ms())

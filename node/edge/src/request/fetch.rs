@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use http::{StatusCode, header};
 use starling_proto::{
     cache::{
-        Decision, NoStoreReason,
+        Decision, NoStoreReason, credentials,
         reuse::{self, FetchReason, StaleReason, Trust},
         vary,
     },
-    purge::Purged,
+    purge::{Purged, Subject},
     ring::Hop,
 };
 use starling_store::Object;
@@ -51,11 +51,12 @@ impl RequestContext {
         }
         let inflight = match self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop()) {
             Joined::Follower(inflight, number) => {
-                let is_new = matches!(reason, FetchReason::UriMiss | FetchReason::VaryMiss);
+                let may_be_for_one =
+                    matches!(reason, FetchReason::UriMiss | FetchReason::VaryMiss | FetchReason::Unconfirmed);
                 let outcome = tokio::select! {
                     biased;
                     outcome = collapse::completed(inflight) => outcome,
-                    Some(own) = self.credentials_after_timeout(&want), if is_new => {
+                    Some(own) = self.credentials_after_timeout(&want), if may_be_for_one => {
                         self.selecting = Some(own);
                         return Step::Fetch(stored, reason);
                     }
@@ -115,7 +116,7 @@ impl RequestContext {
     /// Ends the wait for what may be another visitor's long poll. The request then shares a fetch only with those that
     /// have the same credentials. `None` if it does so already, or has none.
     async fn credentials_after_timeout(&self, want: &CollapseKey) -> Option<Selecting> {
-        let names = self.forwarded().credentials(&self.service);
+        let names = self.forwarded().credentials(&self.service, &self.request);
         let known = want.selecting.as_deref().unwrap_or_default();
         let mut own = collapse::values_of(&names, &self.forwarded().headers);
         own.retain(|field| !known.contains(field));
@@ -125,6 +126,12 @@ impl RequestContext {
         let is_authorized = names.contains(&header::AUTHORIZATION);
         tokio::time::sleep(if is_authorized { AUTHORIZED_TIMEOUT } else { CREDENTIALS_TIMEOUT }).await;
         Some([known, &own].concat())
+    }
+
+    /// Whether the next fetch of an unconfirmed copy may confirm it, so that a crowd should wait for that one fetch.
+    pub(super) fn may_share_confirmation(&self) -> bool {
+        self.lookups <= RETRIES_MAX
+            && self.shared.fills.may_confirm(&self.key.key, self.shared.clock.now_ms())
     }
 
     pub(super) fn is_unshareable(&self) -> bool {
@@ -185,6 +192,11 @@ impl RequestContext {
                 if self.exchange().purged(&object) != Purged::No {
                     return self.missing(reason);
                 }
+                if credentials::awaits_confirmation(&object.head, &self.service.settings.policy)
+                    && self.may_share_confirmation()
+                {
+                    return Step::Lookup;
+                }
                 if !self.may_share(&object, Trust::Full) && !is_for_waiters(&object) {
                     return Step::FetchAlone(Some(object), reason);
                 }
@@ -227,7 +239,7 @@ impl RequestContext {
     fn is_particular(&self) -> bool {
         let forward = self.forwarded();
         [header::AUTHORIZATION, header::CACHE_CONTROL].iter().any(|name| forward.headers.has(name))
-            || !forward.credentials(&self.service).is_empty()
+            || !forward.credentials(&self.service, &self.request).is_empty()
     }
 
     /// The selecting fields for this request's collapse key.
@@ -340,10 +352,17 @@ impl RequestContext {
             upstream.try_holder_of(former.key);
         }
         upstream.sent = self.sent();
-        if self.shared.mesh.is_some() && self.is_unshareable() {
+        if self.shared.mesh.is_some() && self.is_unshareable() && !self.was_just_written() {
             upstream.go_to_origin();
         }
         upstream
+    }
+
+    /// Whether a write may have followed the unshareable response, as when a `PUT` creates the file that a 404 lacked.
+    fn was_just_written(&self) -> bool {
+        let subject = Subject { service: &self.service.name, url: &self.key.url, tags: &[] };
+        self.shared
+            .is_written_since(subject, self.shared.clock.now_ms().saturating_sub(collapse::UNSHAREABLE_MS))
     }
 
     fn offset_of(&self, part: &Part) -> u64 {

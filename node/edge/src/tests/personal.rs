@@ -79,26 +79,51 @@ async fn a_collapsed_request_gets_the_response_without_the_cookie() {
 }
 
 #[tokio::test]
-async fn a_crowd_with_cookies_shares_only_the_fetch_without_them() {
+async fn a_crowd_costs_one_fetch_and_one_confirmation() {
     let world = TestMesh::new(3).await;
-    let file = |body| {
-        Page::new(body).with("cache-control", "").with("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT")
-    };
-    let latch = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
-    world.origin.put("/a", Page { before_head: Some(latch.clone()), ..file("alice") });
-    let opens = async {
-        world.until_asked("/a", 1).await;
-        while world.edges.iter().map(|edge| edge.0.fills.waiting()).sum::<usize>() < 9 {
-            tokio::task::yield_now().await;
+    let guessed =
+        Page::new("file").with("cache-control", "").with("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT");
+    let cases = [
+        ("/guessed", guessed.clone(), "_ga=1"),
+        ("/guessed-for-members", guessed, "id=1"),
+        ("/stated", Page::new("file"), "id=1"),
+        ("/untagged", Page::new("file").with("etag", ""), "id=1"),
+    ];
+    for (path, file, cookie) in cases {
+        let latch = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
+        world.origin.put(path, Page { before_head: Some(latch.clone()), ..file });
+        let opens = async {
+            world.until_asked(path, 1).await;
+            while world.edges.iter().map(|edge| edge.0.fills.waiting()).sum::<usize>() < 9 {
+                tokio::task::yield_now().await;
+            }
+            latch.add_permits(100);
+        };
+        let fields = [("cookie", cookie)];
+        let crowd = (0..9).map(|visitor| world.ask(visitor % 3, Method::GET, path, &fields));
+        let (got, ()) = soon(async { tokio::join!(futures_util::future::join_all(crowd), opens) }).await;
+        assert!(got.iter().all(|got| got.whole() == "file"), "{path}");
+        let cookies: Vec<_> =
+            world.origin.asked(path).iter().map(|asked| asked.fields.contains_key("cookie")).collect();
+        assert_eq!(cookies, [true, false], "{path}");
+    }
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_members_page_reaches_no_guest_at_any_node() {
+    let world = TestMesh::new(3).await;
+    for (name, etag) in [("tagged", "\"alice\""), ("untagged", "")] {
+        for node in 0..3 {
+            let path = &format!("/{name}-{node}");
+            world.origin.put(path, Page::new("alice").with("etag", etag));
+            assert_eq!(world.ask(node, Method::GET, path, &[("cookie", "id=1")]).await.whole(), "alice");
+            let refusal = Page { status: "403 Forbidden", ..Page::new("no") };
+            world.origin.put(path, refusal.with("etag", "").with("cache-control", ""));
+            for guests_node in 0..3 {
+                assert_eq!(world.get(guests_node, path).await.status, 403, "{path}");
+            }
         }
-        world.origin.put("/a", file("guest"));
-        latch.add_permits(1);
-    };
-    let crowd = (0..9).map(|visitor| world.ask(visitor % 3, Method::GET, "/a", &[("cookie", "id=1")]));
-    let (got, ()) = soon(async { tokio::join!(futures_util::future::join_all(crowd), opens) }).await;
-    assert_eq!(got.iter().filter(|got| got.whole() == "alice").count(), 1);
-    let cookies: Vec<_> =
-        world.origin.asked("/a").iter().map(|asked| asked.fields.contains_key("cookie")).collect();
-    assert_eq!(cookies, [true, false]);
+    }
     world.close().await;
 }

@@ -87,7 +87,10 @@ async fn a_prefetch_has_only_the_cookies_of_the_key_and_an_offer_has_no_address(
     let fields = [("cookie", "sid=alice; lang=de"), ("x-real-ip", "192.0.2.1"), ("starling-function", "1")];
     world.origin.put("/a", Page::new("a"));
     world.origin.put("/varies", Page::new("a").with("vary", "cookie"));
-    soon(world.ask(0, Method::GET, "/a", &fields)).await;
+    // The second request confirms the response to the session.
+    for _ in 0..2 {
+        soon(world.ask(0, Method::GET, "/a", &fields)).await;
+    }
     soon(world.ask(0, Method::GET, "/varies", &[("cookie", "lang=de")])).await;
     assert!(wanted(&world, "/varies", &fields).unwrap().stored(edge).is_none(), "it is another variant");
     assert!(wanted(&world, "/a", &[("x-api-key", "1")]).is_none());

@@ -516,7 +516,10 @@ impl Upstream {
             return true;
         };
         let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
-        self.shared.is_outdated((&self.service, asked.request), subject, &reply.stamp, reply.request_ms)
+        // The origin answered after this request, so a write since then is concurrent with it.
+        let is_fetched = reply.shared().is_some_and(|shared| shared.fetched);
+        let asked_ms = if is_fetched { u64::MAX } else { reply.request_ms };
+        self.shared.is_outdated((&self.service, asked.request), subject, &reply.stamp, asked_ms)
     }
 }
 

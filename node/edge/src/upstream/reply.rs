@@ -14,7 +14,7 @@ use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     FieldList, UnixMs,
     cache::{
-        StoredHead, credentials, freshness,
+        StoredHead, freshness,
         packed::Lines,
         personal,
         range::ContentRange,
@@ -57,34 +57,37 @@ pub struct Reply {
     given: ReplySource,
 }
 
-/// How the origin was asked.
+/// How the origin was asked, which says for whom the response is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Asked {
     /// As the caller wanted.
     Plainly,
     /// With the client's method, target and conditions.
     AsSent,
-    /// Without credentials, so that the response may be shared for a heuristic lifetime.
-    Anonymously,
+    /// By a stranger's request, or the response is a stored one that is shared.
+    ForAll,
+    /// The response is a stored one that each visitor's own request revalidates.
+    ForOne,
 }
 
 impl Asked {
     pub fn of_stored(head: &StoredHead) -> Self {
-        if credentials::is_confirmed(head) { Self::Anonymously } else { Self::Plainly }
+        if head.rules.no_cache { Self::ForOne } else { Self::ForAll }
     }
 
     /// A peer's answer has this at the end of its `source`, which earlier releases do not read. They would pass a field on
-    /// to clients.
+    /// to clients. Release 0.4.0 reads and sends the last word of `ForAll` alone, for a guess that no stranger has confirmed.
     pub fn mark(self) -> &'static str {
         match self {
             Self::Plainly => "",
             Self::AsSent => " as-sent",
-            Self::Anonymously => " confirmed",
+            Self::ForAll => " for-all confirmed",
+            Self::ForOne => " for-one",
         }
     }
 
     fn of_source(source: &str) -> Self {
-        [Self::AsSent, Self::Anonymously]
+        [Self::AsSent, Self::ForAll, Self::ForOne]
             .into_iter()
             .find(|asked| source.ends_with(asked.mark()))
             .unwrap_or(Self::Plainly)

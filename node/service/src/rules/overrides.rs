@@ -10,7 +10,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use starling_proto::cache::fields::SURROGATE_KEY;
+use starling_proto::cache::{
+    fields::SURROGATE_KEY,
+    policy::{SharingRule, TtlOverride},
+};
 use starling_rules::rate::mix;
 
 use super::{Rule, Rules, Source};
@@ -31,6 +34,7 @@ pub struct Part {
 /// The overrides that are no keys of a service.
 #[derive(Default)]
 pub(crate) struct Fetching {
+    /// How responses to `Authorization` are shared, if a rule does that.
     pub sharing: Option<Sharing>,
     /// The names of `keep_from_redirect`, with spaces between them.
     pub kept: String,
@@ -53,10 +57,18 @@ impl Rules {
         parts.iter().filter(|part| !part.is_lifetime).map(|part| &*self.get(part.position).rule)
     }
 
+    fn shortest_cap(&self, parts: &[Part], is_wanted: impl Fn(Source) -> bool) -> Option<u64> {
+        let rules = parts.iter().filter(|part| part.is_lifetime).map(|part| &self.get(part.position).rule);
+        rules.filter(|rule| is_wanted(rule.source)).filter_map(|rule| rule.ttl_max_ms).min()
+    }
+
     fn fetching(&self, parts: &[Part]) -> Fetching {
         let kept = self.overriding(parts).flat_map(|rule| &rule.keep_from_redirect);
         Fetching {
-            sharing: self.sharing(parts).map(|(sharing, _)| sharing),
+            sharing: self
+                .sharing(parts)
+                .map(|(sharing, _)| sharing)
+                .filter(|sharing| *sharing >= Sharing::Everybody),
             kept: kept.map(|name| name.as_str()).collect::<Vec<_>>().join(" "),
             replacer: Replacer::new(self.overriding(parts).flat_map(|rule| &rule.replace)).map(Arc::new),
         }
@@ -115,10 +127,13 @@ impl Service {
                 let lines = &mut settings.policy.ttl_override;
                 let at = if matches!(rule.source, Source::Preset | Source::Keys) { lines.len() } else { 0 };
                 lines.splice(at..at, rule.lifetime.clone());
-                settings
-                    .policy
-                    .ttl_defaults
-                    .splice(..0, rule.default_ttl_ms.map(|ttl_ms| rule.lifetime_of(ttl_ms)));
+                if let Some(ttl_ms) = rule.default_ttl_ms {
+                    let is_guess = rule.source == Source::Preset && !rule.immutable;
+                    settings
+                        .policy
+                        .ttl_defaults
+                        .insert(0, TtlOverride { is_guess, ..rule.lifetime_of(ttl_ms) });
+                }
                 if let Some(grace_ms) = rule.grace_ms {
                     (settings.policy.stale_while_revalidate_ms, settings.policy.stale_if_error_ms) =
                         (grace_ms, grace_ms);
@@ -131,6 +146,15 @@ impl Service {
             }
             settings.origin_edits.extend_from_slice(&rule.request_headers);
             settings.tags.extend_from_slice(&rule.tags);
+        }
+        // The operator's caps outrank a preset's, also if they are longer.
+        let cap_of =
+            |is_preset| self.rules.shortest_cap(parts, |source| (source == Source::Preset) == is_preset);
+        settings.policy.ttl_max_ms = cap_of(false).or(settings.policy.ttl_max_ms).or(cap_of(true));
+        if let Some((sharing, _)) = self.rules.sharing(parts) {
+            settings.policy.shared =
+                if sharing == Sharing::Confirmed { SharingRule::Confirmed } else { SharingRule::Stated };
+            settings.policy.overrides_private = sharing == Sharing::Everybody;
         }
         if !settings.tags.is_empty() && !settings.policy.tag_headers.contains(&SURROGATE_KEY) {
             settings.policy.tag_headers.push(SURROGATE_KEY);

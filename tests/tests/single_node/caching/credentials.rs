@@ -7,7 +7,8 @@ use super::{HOST, get, get_with, site, site_with};
 #[tokio::test]
 async fn a_response_that_changes_a_cookie_of_its_key_is_not_stored() {
     for (keys, vary) in [("key.cookies = ['group']", "accept"), ("", "cookie")] {
-        let (origin, node) = site_with(keys, |_| Reply::new(500)).await;
+        let (origin, node) =
+            site_with(&format!("policy.shared = 'stated'\n{keys}"), |_| Reply::new(500)).await;
         let cases = [
             ("sid=1", "group=trade; Path=/", false),
             ("group=retail", "group=trade", false),

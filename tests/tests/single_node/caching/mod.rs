@@ -15,6 +15,7 @@ mod routes;
 mod services;
 mod sharing;
 mod stale;
+mod strangers;
 mod streaming;
 mod transparency;
 

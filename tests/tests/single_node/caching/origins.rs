@@ -131,7 +131,9 @@ async fn redirects_are_followed_to_listed_hosts_without_credentials() {
     })
     .await;
     for (target, is_shared) in [("/public", true), ("/mine", false)] {
-        assert_eq!(get_with(&node, target, &[("cookie", "a=1")]).await.expect_status(200).text(), "file");
+        for _ in 0..2 {
+            assert_eq!(get_with(&node, target, &[("cookie", "a=1")]).await.expect_status(200).text(), "file");
+        }
         assert_eq!(get(&node, target).await.is_hit(), is_shared, "{target}");
     }
     assert!(storage.requests().iter().all(|request| request.header("cookie").is_none()));

@@ -79,7 +79,7 @@ async fn fields_of_one_connection_stay_on_it() {
         assert_eq!(response.header("keep-alive"), None);
         assert_eq!(response.header("x-end"), Some("to end"));
     }
-    let asked = origin.last("/a").expect("the origin was asked");
+    let asked = &origin.requests()[0];
     assert_eq!(asked.header("x-mine"), None);
     assert_eq!(asked.header("x-other"), Some("1"));
     assert!(asked.header("via").is_some(), "RFC 9110 section 7.6.3");

@@ -84,8 +84,8 @@ async fn the_key_contains_what_its_rules_include() {
     let cases: [&[(&str, &str)]; 4] = [
         &[("x-country", "de")],
         &[("x-country", "fr")],
-        &[("cookie", "currency=eur; other=1")],
-        &[("cookie", "other=2; currency=usd")],
+        &[("cookie", "currency=eur; _ga=1")],
+        &[("cookie", "_ga=2; currency=usd")],
     ];
     for headers in cases {
         let headers = [&[("host", HOST)], headers].concat();

@@ -330,7 +330,9 @@ async fn nothing_is_shared_that_cloudflare_keeps_apart() {
     let session = [("cookie", "session=1")];
     for (requests, expected) in [
         ([("/pages/1", &session[..]), ("/pages/1", &[])], false),
-        ([("/public/1", &session), ("/public/1", &[])], true),
+        ([("/public/1", &[]), ("/public/1", &session)], true),
+        // Cloudflare shares this one, although no stranger has got it.
+        ([("/public/2", &session), ("/public/2", &[])], false),
         ([("/b.css", &[("origin", "https://a.example")]), ("/b.css", &[])], false),
         ([("/q/1?width=1&token=a", &[]), ("/q/1?width=1&token=b", &[])], true),
         ([("/q/2?width=1", &[]), ("/q/2?width=2", &[])], false),
