@@ -40,7 +40,7 @@ pub struct Roster {
 }
 
 /// It rises with each release whose rules have new keys or presets.
-pub const RULES_LEVEL: u8 = 2;
+pub const RULES_LEVEL: u8 = 3;
 
 /// A node as it last described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,6 +19,8 @@ pub struct Visitor {
     pub depends_on: Vec<u32>,
     /// It has missed the cache in front of its function, and has thus passed the checks of misses.
     pub has_missed: bool,
+    /// A challenge for one of its inner requests can still reach it. If not, those requests are not challenged.
+    pub can_be_challenged: bool,
     /// Each target that it has had.
     pub(crate) names: Vec<String>,
     /// The URLs by which purges name it.
@@ -43,6 +45,7 @@ impl Visitor {
             functions: outer.clone().flat_map(|outer| &outer.functions).cloned().collect(),
             depends_on: decision.dependence.rules.to_vec(),
             has_missed: false,
+            can_be_challenged: outer.clone().all(|outer| outer.can_be_challenged),
             names: names.chain(outer.clone().flat_map(|outer| &outer.names)).cloned().collect(),
             urls: request.notes.urls.iter().cloned().chain([url.to_owned()]).chain(written).collect(),
             checks: decision.checks.iter().chain(outer.flat_map(|outer| &outer.checks)).cloned().collect(),

@@ -24,7 +24,7 @@ use crate::{
     admin::{ListEntries, TrialRequest},
     clock::unix_ms,
     config,
-    edge::{ALL, PRESETS, Protection, Services, Simulator},
+    edge::{ALL, ALL_PRESETS, Protection, Services, Simulator},
     output::{complain, print_line},
 };
 
@@ -83,7 +83,7 @@ pub enum RulesCommand {
     Reset(ClientOptions),
     /// Print the rules of a preset
     Preset {
-        #[arg(value_parser = PRESETS.map(|(name, _)| name))]
+        #[arg(value_parser = clap::builder::PossibleValuesParser::new(ALL_PRESETS.iter().map(|(name, _)| *name)))]
         name: String,
     },
 }
@@ -136,7 +136,7 @@ pub(super) async fn run(options: RulesOptions, layout: Layout) -> Result<u8, Cli
             &client,
         ),
         RulesCommand::Preset { name } => {
-            PRESETS
+            ALL_PRESETS
                 .iter()
                 .filter(|(known, _)| *known == name)
                 .for_each(|(_, text)| print_line(text.trim_end()));

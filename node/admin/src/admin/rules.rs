@@ -185,14 +185,24 @@ const OF_SECOND_LEVEL: &str = "bandwidth default_ttl_ms every_name grace_ms immu
 const NESTED_OF_SECOND_LEVEL: [(&str, &str); 4] =
     [("cdns", "weight"), ("keys", "salt"), ("s3", "plus_is_space"), ("origin", "replace_location")];
 
+/// The keys of rules and the presets that `f36359c7` lacks.
+const OF_THIRD_LEVEL: [&str; 5] =
+    ["challenge_exempt", "drop_harmless_cookies", "ttl_max_ms", "auto", "forge"];
+
+/// The keys of a service's `policy` that `f36359c7` lacks.
+const POLICY_OF_THIRD_LEVEL: [&str; 3] = ["shared", "harmless_cookies", "ttl_max_ms"];
+
+/// The values of a rule's `shared` that `f36359c7` lacks, each with its text in a message.
+const SHARING_OF_THIRD_LEVEL: [(&str, &str); 2] =
+    [("stated", "shared = \"stated\""), ("confirmed", "shared = \"confirmed\"")];
+
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
     let table: toml::Table = definition.parse().unwrap_or_default();
     let has = |key: &str| table.contains_key(key);
-    if has("hosts") && (has("rules") || has("routes")) && !has("origins") && !has("bucket") {
-        return demand_level(state, 2, "understand a service without `origins`").await;
-    }
+    let only_answers = has("hosts") && (has("rules") || has("routes")) && !has("origins") && !has("bucket");
     match level_of(&table) {
+        (..=2, _) if only_answers => demand_level(state, 2, "understand a service without `origins`").await,
         (0, _) => Ok(()),
         (1, _) => demand_current_release(state, "enforce rules").await,
         (level, what) => demand_level(state, level, &format!("understand `{what}`")).await,
@@ -201,15 +211,32 @@ pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> 
 
 /// The level of rules that a definition needs, and the key or preset that raises it above the first.
 fn level_of(definition: &toml::Table) -> (u8, &'static str) {
-    if let Some(key) = NESTED_OF_SECOND_LEVEL.iter().find(|(parent, key)| has_nested(definition, parent, key))
-    {
-        return (2, key.1);
-    }
     let preset = definition.get("preset").and_then(toml::Value::as_str);
     let rules = definition.get("rules").and_then(toml::Value::as_array);
     let is_used = |name: &&str| {
         preset == Some(*name) || rules.into_iter().flatten().any(|rule| rule.get(*name).is_some())
     };
+    let is_shared = |value: &str| {
+        rules
+            .into_iter()
+            .flatten()
+            .any(|rule| rule.get("shared").and_then(toml::Value::as_str) == Some(value))
+    };
+
+    let of_third_level = OF_THIRD_LEVEL
+        .into_iter()
+        .find(is_used)
+        .or_else(|| POLICY_OF_THIRD_LEVEL.into_iter().find(|key| has_nested(definition, "policy", key)))
+        .or_else(|| {
+            SHARING_OF_THIRD_LEVEL.into_iter().find(|(value, _)| is_shared(value)).map(|(_, text)| text)
+        });
+    if let Some(name) = of_third_level {
+        return (3, name);
+    }
+    if let Some(key) = NESTED_OF_SECOND_LEVEL.iter().find(|(parent, key)| has_nested(definition, parent, key))
+    {
+        return (2, key.1);
+    }
     let has_rules = ["rules", "preset", "waf"].iter().any(|key| definition.contains_key(*key));
     OF_SECOND_LEVEL.split(' ').find(is_used).map_or((has_rules.into(), ""), |name| (2, name))
 }
@@ -270,6 +297,12 @@ mod tests {
             ("steering.cdns = [{ weight = 10 }]", (2, "weight")),
             ("rules = [{ signed.keys = [{ salt = 'a' }] }]", (2, "salt")),
             ("rules = [{ last = true }, { bandwidth.parallel = 1 }]", (2, "bandwidth")),
+            ("rules = [{ shared = 'everybody' }]", (2, "shared")),
+            ("rules = [{ shared = 'stated' }]", (3, "shared = \"stated\"")),
+            ("policy.shared = 'stated'\nsteering.cdns = [{ weight = 10 }]", (3, "shared")),
+            ("policy.harmless_cookies = ['theme']", (3, "harmless_cookies")),
+            ("preset = 'auto'\nrules = [{ store = false }]", (3, "auto")),
+            ("rules = [{ challenge = 'always', challenge_exempt = [] }]", (3, "challenge_exempt")),
         ] {
             assert_eq!(level_of(&definition.parse().unwrap()), level);
         }

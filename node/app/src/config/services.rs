@@ -13,7 +13,7 @@ use starling_proto::{
 
 use super::{ConfigError, Form, Place, Problem, document::Document, is_name};
 use crate::{
-    edge::{ALL, PRESETS, Rule, ServiceSettings, Source},
+    edge::{ALL, ALL_PRESETS, Rule, ServiceSettings, Source},
     lists,
     origin::{OriginSettings, PoolSettings},
 };
@@ -101,8 +101,10 @@ pub(super) fn check_shared_rules(rules: &[Arc<Rule>], section: &Section<'_>) {
 }
 
 fn preset_rules(name: &str) -> Arc<[Arc<Rule>]> {
-    static PARSED: [OnceLock<Arc<[Arc<Rule>]>>; PRESETS.len()] = [const { OnceLock::new() }; PRESETS.len()];
-    let Some(((_, text), parsed)) = PRESETS.iter().zip(&PARSED).find(|((known, _), _)| *known == name) else {
+    static PARSED: [OnceLock<Arc<[Arc<Rule>]>>; ALL_PRESETS.len()] =
+        [const { OnceLock::new() }; ALL_PRESETS.len()];
+    let Some(((_, text), parsed)) = ALL_PRESETS.iter().zip(&PARSED).find(|((known, _), _)| *known == name)
+    else {
         return Arc::default();
     };
     Arc::clone(parsed.get_or_init(|| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
+use starling_base::clock::unix_ms;
 use starling_proto::{FieldList, cache::key::PrimaryKey, field_list::is_value, purge::Versions, ring::Hop};
 use starling_store::Object;
 
@@ -16,9 +17,10 @@ use crate::{
     cache_result::{CacheResult, Path},
     check,
     content::recipe,
+    inspect::cookies::CookieExchange,
     mesh::Mesh,
     request_log::{Labels, LogEntry},
-    rules::{Decision, has_directive, response::ResponseRules},
+    rules::{Decision, has_directive, link_expiry::cap_lifetime, response::ResponseRules},
     synthetic::Synthetic,
     types::{ClientBody, Request, Response, Scheme},
     upstream::Requester,
@@ -133,6 +135,13 @@ impl Exit<'_> {
                 });
             }
             request.notes.renderer_name().inspect(|name| entry.note_function(name, ""));
+            if let Some(expires_s) = decision.link_expires_s {
+                cap_lifetime(&mut fields, expires_s, unix_ms());
+            }
+            if !entry.is_of_check() {
+                CookieExchange { service, request, decision, response: &fields, result: &result }
+                    .observe(shared);
+            }
             decision.dependence.limit(service, &mut fields);
             // It is never sent over cleartext (RFC 6797 section 7.2).
             if let (Some(hsts), Scheme::Https) = (&service.settings.hsts, request.scheme) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::StatusCode;
+use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use starling_markup::esi::Lifetime;
 use starling_proto::FieldList;
@@ -16,7 +16,10 @@ use super::{
 use crate::{
     Outcome, Service, Shared,
     cache_result::CacheResult,
-    rules::{Check, Decision, Dependence, checks::RATE_LIMIT},
+    rules::{
+        Challenge, Check, Decision, Dependence,
+        checks::{CHALLENGE, RATE_LIMIT},
+    },
     types::{Begun, ClientBody, Request, Response},
     upstream::Requester,
 };
@@ -38,6 +41,7 @@ pub(crate) struct Gathered {
     pub dependence: Dependence,
     /// A rule kept one of them from the cache, or another function made it.
     pub is_unshared: bool,
+    link_expires_s: Option<u64>,
     logged: Option<u32>,
     waf_rule: Option<String>,
     /// For a function: how the cache answered its latest request.
@@ -47,8 +51,8 @@ pub(crate) struct Gathered {
     /// The rest is for a page.
     pub lifetime: Lifetime,
     pub cached_bytes: u64,
-    /// A limit's refusal of a fragment, which the visitor gets instead of a page with holes.
-    pub limited: Option<Box<Delivery>>,
+    /// The refusal of a fragment by a limit or a challenge, which the visitor gets instead of a page with holes.
+    pub refusal: Option<Box<Delivery>>,
 }
 
 impl Parent {
@@ -60,12 +64,21 @@ impl Parent {
         sender: Option<&Sender>,
         caller: Caller,
     ) -> Self {
-        let visitor = Visitor::new(
+        let mut visitor = Visitor::new(
             outer.request,
             &outer.key.url,
             decision,
             sender.and_then(Sender::parent).map(|parent| &parent.visitor),
         );
+        if !caller.is_function() {
+            // A page holds its head back while a fragment may be challenged. The answer to a form is never replaced, since the
+            // origin has acted on it.
+            let is_active =
+                |when| when != Challenge::Pressure || outer.shared.is_under_pressure(outer.service);
+            visitor.can_be_challenged &= !decision.has_pass
+                && outer.request.method == Method::GET
+                && service.rules.challenges().any(is_active);
+        }
         let (shared, requester, has_shortcuts) =
             (Arc::clone(outer.shared), requester.clone(), sender.is_none_or(|sender| sender.has_shortcuts));
         Self { shared, service, requester, visitor, caller, gathered: Mutex::default(), has_shortcuts }
@@ -96,6 +109,9 @@ impl Parent {
     pub fn report_to(&self, outer: &mut Decision) {
         let mut gathered = self.gathered.lock();
         outer.dependence.include(&gathered.dependence);
+        if let Some(expires_s) = gathered.link_expires_s {
+            outer.note_link_expiry(expires_s);
+        }
         outer.logged = gathered.logged.or(outer.logged);
         outer.waf_rule = gathered.waf_rule.take();
     }
@@ -103,6 +119,7 @@ impl Parent {
     pub(super) fn note_guards(&self, inner: &Decision) {
         let mut gathered = self.gathered.lock();
         gathered.dependence.include(&inner.dependence);
+        gathered.link_expires_s = gathered.link_expires_s.into_iter().chain(inner.link_expires_s).min();
         gathered.ingredients.is_guarded |= inner.needs_more_than(&self.visitor);
     }
 
@@ -129,8 +146,8 @@ impl Parent {
         gathered.cached_bytes += body.bytes().filter(|_| is_from_cache(&result)).unwrap_or(0);
         if is_own && !status.is_success() {
             let body = std::mem::replace(&mut body, ClientBody::empty());
-            if result.detail == Some(RATE_LIMIT) {
-                gathered.limited =
+            if matches!(result.detail, Some(RATE_LIMIT | CHALLENGE)) {
+                gathered.refusal =
                     Some(Box::new(Delivery { status, fields: fields.clone(), body, result, ttl_s }));
             }
         }

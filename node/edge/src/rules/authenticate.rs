@@ -11,7 +11,7 @@ use starling_rules::password;
 use tokio::time::Instant;
 
 use super::{
-    BasicAuth, ForwardAuth,
+    BasicAuth, ForwardAuth, Kind,
     checks::{Checked, Step},
 };
 use crate::{
@@ -25,6 +25,31 @@ use crate::{
 const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A refusal of the server may have a body of this size.
 const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// The fields that browsers, WebDAV clients, git and proxies send whoever the user is. A name that ends with `-` is a prefix.
+const ORDINARY_FIELDS: &str = "accept accept- cache-control cdn-loop connection content- depth destination dnt expect forwarded \
+    git-protocol host if if- keep-alive lock-token origin overwrite pragma priority range referer sec- starling- te timeout \
+    traceparent tracestate transfer-encoding translate upgrade upgrade-insecure-requests user-agent via \
+    x-expected-entity-length x-forwarded- x-real-ip x-request-id x-requested-with";
+
+/// Whether this check is an authentication, and the request has nothing that it could have found wrong. Many clients ask without a
+/// password first, and send it after the 401.
+pub(super) fn lacks_credentials(check: &Kind, request: &Request) -> bool {
+    let is_ordinary = |name: &[u8]| {
+        let is = |known: &str| {
+            name == known.as_bytes() || (known.ends_with('-') && name.starts_with(known.as_bytes()))
+        };
+        ORDINARY_FIELDS.split(' ').any(is)
+    };
+    match check {
+        Kind::Password => !request.fields.has("authorization"),
+        // The node cannot know where the server looks, so a cookie, a query or any unusual field may be a guess.
+        Kind::Forward(asked) => {
+            !asked.target.contains('?') && asked.fields.iter().all(|(name, _)| is_ordinary(name))
+        }
+        Kind::Limit(_) | Kind::Bandwidth(_) | Kind::Challenge(_) => false,
+    }
+}
 
 pub(super) fn by_password(service: &Arc<Service>, position: u32, request: &Request) -> Step {
     let compiled = service.rules.get(position);

@@ -6,7 +6,12 @@ use futures_util::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, StatusCode, header};
 use starling_base::clock::unix_ms;
 use starling_proto::FieldList;
-use starling_rules::{bandwidth::Download, language::Value, rate::network_of};
+use starling_rules::{
+    bandwidth::Download,
+    challenge::{Shown, Token},
+    language::Value,
+    rate::network_of,
+};
 use std::sync::Arc;
 
 use super::{
@@ -58,6 +63,8 @@ impl Checks<'_> {
                     let rule = &self.service.rules.get(check.position).rule;
                     self.decision.logged = Some(check.position);
                     if !rule.log_only {
+                        self.decision.lacks_credentials =
+                            authenticate::lacks_credentials(&check.kind, request);
                         return Progress::Refused(refusal);
                     }
                 }
@@ -87,6 +94,8 @@ impl Checks<'_> {
                 Err(refusal) => {
                     self.decision.logged = Some(position);
                     if !self.service.rules.get(position).rule.log_only {
+                        self.decision.lacks_credentials =
+                            authenticate::lacks_credentials(&self.decision.checks[index].kind, request);
                         return Err(refusal);
                     }
                 }
@@ -130,23 +139,33 @@ impl Checks<'_> {
                     (Arc::clone(shared), Arc::clone(self.service), request.clone());
                 Step::Waits(authenticate::by_server(shared, service, check.position, request).boxed())
             }
-            (Kind::Challenge, _) => {
+            (Kind::Challenge(shown), _) => {
                 if compiled.rule.challenge == Some(Challenge::Pressure)
                     && !shared.is_under_pressure(self.service)
                 {
                     return Step::Passed;
                 }
-                let (page, cookie) = shared.protection.load().passes.challenge(request, unix_ms() / 1_000);
-                let mut answer = Synthetic::new(StatusCode::FORBIDDEN, CHALLENGE, "");
-                answer
-                    .headers
-                    .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
-                answer
-                    .headers
-                    .extend(HeaderValue::from_str(&cookie).map(|cookie| (header::SET_COOKIE, cookie)));
-                Step::Refused(Box::new(Synthetic { body: Some(page.into()), ..answer }))
+                Step::Refused(Box::new(self.challenge(request, *shown)))
             }
         }
+    }
+
+    fn challenge(&self, request: &Request, shown: Shown) -> Synthetic {
+        let text = "this URL needs a browser that has passed the site's challenge";
+        let mut answer = Synthetic::new(StatusCode::FORBIDDEN, CHALLENGE, text);
+        if shown == Shown::Nothing {
+            return answer;
+        }
+        let now_s = unix_ms() / 1_000;
+        let token = match &self.decision.token {
+            Some(token) => Token::clone(token),
+            None => self.shared.protection.load().passes.issue(request, now_s),
+        };
+        answer.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+        if let Some(cookie) = token.cookie().and_then(|cookie| HeaderValue::from_str(&cookie).ok()) {
+            answer.headers.insert(header::SET_COOKIE, cookie);
+        }
+        Synthetic { body: Some(token.page(shown, now_s).into()), ..answer }
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod authenticate;
 pub mod checks;
 pub mod limiter;
+pub(crate) mod link_expiry;
 pub mod pacer;
 pub mod response;
 

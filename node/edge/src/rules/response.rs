@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::header::VIA;
+use http::{StatusCode, header::VIA};
 use starling_proto::FieldList;
 use starling_rules::facts::Facts;
 
@@ -27,13 +27,18 @@ impl ResponseRules<'_> {
     #[inline]
     pub fn review(self, decision: &mut Decision, delivery: &mut Delivery) {
         let Self { shared, service, .. } = self;
+        // These responses say nothing about an attempt. Counting them would ban people who have done nothing wrong.
+        let is_counted = match delivery.result.detail {
+            Some(RATE_LIMIT | CHALLENGE) => false,
+            _ => !(decision.lacks_credentials && delivery.status == StatusCode::UNAUTHORIZED),
+        };
         for check in &decision.checks {
             if let (Kind::Limit(key), Some(limit)) =
                 (&check.kind, &service.rules.get(check.position).rule.limit)
                 && limit.statuses.contains(&delivery.status.as_u16())
                 && !check.is_inherited
                 && !(limit.is_of_misses && matches!(delivery.result.outcome, Outcome::Hit | Outcome::Stale))
-                && delivery.result.detail != Some(RATE_LIMIT)
+                && is_counted
             {
                 shared.limiter.admit(shared, limit, *key, Action::Add(1));
             }

@@ -19,7 +19,8 @@ pub(super) fn sign(grant: &Grant<'_>, key: &SigningKey) -> String {
     format!("{claim}~hmac={}", hex::encode(mac_of(key, &format!("{claim}{url}"), 32)))
 }
 
-pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> Result<(), Invalid> {
+/// Returns when the token expires.
+pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> Result<u64, Invalid> {
     // Some clients escape the whole token.
     let token =
         if token.contains("~hmac=") { token.into() } else { percent_decode_str(token).decode_utf8_lossy() };
@@ -42,8 +43,8 @@ pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> R
     // With a field `url`, the text that was signed for one path could pass for a token with the `acl` in that path.
     Invalid::Wrong.unless(field("url").is_none() && keys.iter().any(is_signed))?;
     let time = |name| field(name).map(|time| time.parse::<u64>().map_err(|_| Invalid::Wrong)).transpose();
-    Invalid::Expired
-        .unless((time("st")?.unwrap_or(0)..time("exp")?.ok_or(Invalid::Wrong)?).contains(&signed.now_s))?;
+    let valid_s = time("st")?.unwrap_or(0)..time("exp")?.ok_or(Invalid::Wrong)?;
+    Invalid::Expired.unless(valid_s.contains(&signed.now_s))?;
     let is_client = |ip: &str| {
         Networks::from_iter(range_of(&percent_decode_str(ip).decode_utf8_lossy())).contains(signed.address())
     };
@@ -53,7 +54,8 @@ pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> R
         let acl = if acl.contains('/') || acl.starts_with('*') { acl.to_owned() } else { unescaped() };
         acl.split('!').any(|pattern| signed.is_within(pattern))
     };
-    Invalid::Scope.unless(field("ip").is_none_or(is_client) && field("acl").is_none_or(is_covered))
+    Invalid::Scope.unless(field("ip").is_none_or(is_client) && field("acl").is_none_or(is_covered))?;
+    Ok(valid_s.end)
 }
 
 /// A `~` ends a value only before the name of a field, since a path may have one too.

@@ -14,7 +14,8 @@ use crate::list::{Networks, range_of};
 
 pub(super) const PARAMETERS: [&str; 5] = ["Expires", "Policy", "Signature", "Key-Pair-Id", "Hash-Algorithm"];
 
-pub(super) fn verify(signed: &Signed<'_>, keys: &[SigningKey]) -> Result<(), Invalid> {
+/// Returns when the signature expires.
+pub(super) fn verify(signed: &Signed<'_>, keys: &[SigningKey]) -> Result<u64, Invalid> {
     let is_in_url = signed.argument("Signature").is_some();
     let part = |name: &str| {
         if is_in_url { signed.argument(name) } else { signed.cookie(&format!("CloudFront-{name}")) }
@@ -47,7 +48,8 @@ pub(super) fn verify(signed: &Signed<'_>, keys: &[SigningKey]) -> Result<(), Inv
     Invalid::Scope.unless(
         statement["Condition"]["IpAddress"]["AWS:SourceIp"].as_str().is_none_or(is_client)
             && resource.is_none_or(|resource| covers(resource, &origin, signed)),
-    )
+    )?;
+    Ok(valid_s.end)
 }
 
 /// Matches origin, path and query each by itself, so that a wildcard for the host cannot take in a part of the path.

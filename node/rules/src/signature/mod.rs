@@ -95,6 +95,12 @@ impl Signatures {
 
     /// Checks whether the signature that a request carries covers `target`.
     pub fn verify(&self, request: &Request, target: &str, now_s: u64) -> Result<(), Invalid> {
+        self.expires_s(request, target, now_s).map(drop)
+    }
+
+    /// When the signature that a request carries expires, if it covers `target` now.
+    #[doc(hidden)]
+    pub fn expires_s(&self, request: &Request, target: &str, now_s: u64) -> Result<u64, Invalid> {
         let stripped = self.strip(target);
         let signed = Signed { request, target: stripped.as_deref().unwrap_or(target), now_s };
         match self.format {

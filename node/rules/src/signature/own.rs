@@ -15,7 +15,8 @@ pub(super) fn sign(grant: &Grant<'_>, key: &SigningKey) -> String {
     )
 }
 
-pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> Result<(), Invalid> {
+/// Returns when the token expires.
+pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> Result<u64, Invalid> {
     let (claim, mac) = token.rsplit_once('.').ok_or(Invalid::Wrong)?;
     let [id, expires_s, prefix] = claim.split('.').collect::<Vec<_>>()[..] else {
         return Err(Invalid::Wrong);
@@ -26,9 +27,11 @@ pub(super) fn verify(signed: &Signed<'_>, token: &str, keys: &[SigningKey]) -> R
         message(claim, &signed.request.authority, if prefix.is_empty() { signed.target } else { "" });
     hmac::verify(&hmac::Key::new(HMAC_SHA256, &key.key), message.as_bytes(), &decode(mac)?)
         .map_err(|_| Invalid::Wrong)?;
-    Invalid::Expired.unless(expires_s.parse().is_ok_and(|expires_s: u64| signed.now_s < expires_s))?;
+    let expires_s: u64 = expires_s.parse().map_err(|_| Invalid::Expired)?;
+    Invalid::Expired.unless(signed.now_s < expires_s)?;
     let prefix = String::from_utf8_lossy(&decode(prefix)?).into_owned();
-    Invalid::Scope.unless(prefix.is_empty() || signed.is_within(&format!("{prefix}*")))
+    Invalid::Scope.unless(prefix.is_empty() || signed.is_within(&format!("{prefix}*")))?;
+    Ok(expires_s)
 }
 
 fn message(claim: &str, authority: &str, target: &str) -> String {

@@ -38,6 +38,8 @@ pub struct Compiled {
     pub(super) acts: bool,
     /// It has a limit, an authentication or a challenge.
     pub(super) has_checks: bool,
+    /// Its limit counts a status with which an authentication may refuse a request.
+    pub(super) limits_logins: bool,
     pub(super) answers: bool,
     /// It may keep a visitor from the content.
     pub guards: bool,
@@ -113,6 +115,7 @@ impl Compiled {
             || !rule.replace.is_empty();
         let has_lifetime = rule.lifetime.is_some()
             || rule.default_ttl_ms.is_some()
+            || rule.ttl_max_ms.is_some()
             || rule.grace_ms.is_some()
             || rule.immutable
             || rule.shared.is_some();
@@ -183,6 +186,9 @@ impl Compiled {
                 && (!rule.response_headers.is_empty() || rule.browser_ttl_ms.is_some()),
             acts: has_checks || decides || edits_request || rule.log_only,
             has_checks,
+            limits_logins: rule.limit.as_ref().is_some_and(|limit| {
+                limit.statuses.iter().any(|status| matches!(status, 302 | 303 | 307 | 401 | 403))
+            }),
             answers,
             guards,
             judges_names: rule.every_name

@@ -1,15 +1,14 @@
 //! What the rules decide about a request: one [pass](super::pass) that shapes it, and one for each of its other names.
 
-use std::sync::LazyLock;
-
-use memchr::memmem::Finder;
 use smallvec::SmallVec;
-use starling_base::clock::unix_ms;
 use starling_proto::FieldList;
-use starling_rules::{bandwidth::Download, challenge, facts};
+use starling_rules::{
+    bandwidth::Download,
+    challenge::{Shown, Token},
+};
 
 use super::{
-    Dependence, ForwardAuth, RuleTrace,
+    Dependence, ForwardAuth, RuleTrace, Rules,
     names::Name,
     overrides::Part,
     pass::{Pass, Role},
@@ -22,9 +21,6 @@ use crate::{
 
 /// A request asks authenticating servers at most this often. Rules could give it a new name after each answer.
 const PROOFS_MAX: usize = 16;
-
-/// Most requests have no pass, and their cookies need no parsing.
-static PASS_COOKIE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(challenge::COOKIE));
 
 #[derive(Default)]
 pub struct Decision {
@@ -52,7 +48,13 @@ pub struct Decision {
     pub signed: SmallVec<[u32; 2]>,
     /// Those of them that have checked it.
     pub(crate) verified: SmallVec<[u32; 2]>,
+    /// When the signature in its URL expires.
+    pub link_expires_s: Option<u64>,
     pub has_pass: bool,
+    /// The token that a challenge hands out. Without one, it issues a new token for this request.
+    pub token: Option<Box<Token>>,
+    /// An authentication has refused the request, which had no credentials at all.
+    pub lacks_credentials: bool,
     /// A rule has set or removed `Via`, so the node adds no member of its own.
     pub has_edited_via: bool,
     pub dependence: Dependence,
@@ -107,7 +109,8 @@ pub enum Kind {
     Password,
     /// The request as its rule found it.
     Forward(Box<Request>),
-    Challenge,
+    /// What the visitor can be shown.
+    Challenge(Shown),
 }
 
 impl Check {
@@ -252,6 +255,9 @@ impl Decision {
             return action;
         }
         pass.run_all(request);
+        if pass.decision.checks.len() > 1 {
+            pass.decision.check_login_limits_first(rules);
+        }
         if rules.has_authenticator
             && cx.caller.can_identify()
             && pass.decision.awaits_identity(service, cx, request)
@@ -317,16 +323,23 @@ impl Decision {
         }
     }
 
-    #[inline]
-    fn take_pass(&mut self, cx: &Context<'_>, request: &mut Request) {
-        let has_pass = |request: &Request| cx.protection.passes.has_pass(request, unix_ms() / 1_000);
-        if request.fields.all("cookie").any(|line| PASS_COOKIE.find(line).is_some()) {
-            self.has_pass = has_pass(request);
-            self.note_cookies(request);
-            facts::retain_cookies(&mut request.fields, |name| name != challenge::COOKIE.as_bytes());
-        } else if let Some(visitor) = cx.visitor {
-            self.has_pass = has_pass(&visitor.request);
+    /// Moves the limits on failed logins before the first authentication, which would refuse a wrong password before they are
+    /// checked. Such a request never becomes a miss, so a limit on misses is checked on arrival too.
+    #[inline(never)]
+    fn check_login_limits_first(&mut self, rules: &Rules) {
+        let Some(first) = self.checks.iter().position(Check::authenticates) else { return };
+        let limits_logins =
+            |check: &Check| matches!(check.kind, Kind::Limit(_)) && rules.get(check.position).limits_logins;
+        for check in self.checks.iter_mut().filter(|check| limits_logins(check)) {
+            check.is_of_miss = false;
         }
+        self.checks[first..].sort_by_key(|check| !limits_logins(check));
+    }
+
+    /// Notes when a signature in the URL expires. The earliest time holds.
+    #[doc(hidden)]
+    pub fn note_link_expiry(&mut self, expires_s: u64) {
+        self.link_expires_s = Some(self.link_expires_s.map_or(expires_s, |known| known.min(expires_s)));
     }
 
     /// Whether an authenticating server must be asked first. The checks then end with it, and lack those that read its answer.
@@ -346,6 +359,7 @@ impl Decision {
             drop(pass);
             if blind.checks.iter().any(is_open) {
                 self.checks = blind.checks;
+                self.check_login_limits_first(rules);
             }
         }
         let Some(at) = self.checks.iter().position(is_open) else { return false };

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::UnixMs;
 use starling_rules::{
+    challenge::Shown,
     facts::{CRAWLERS, Fact, Facts},
     rate::{Table, Window},
     signature::Signatures,
@@ -170,13 +171,18 @@ pub fn describe(
             Kind::Bandwidth(_) => "bandwidth",
             Kind::Password => "password",
             Kind::Forward(_) => "authentication",
-            Kind::Challenge if rule.challenge == Some(Challenge::Pressure) => "challenge under pressure",
-            Kind::Challenge => "challenge",
+            Kind::Challenge(_) if rule.challenge == Some(Challenge::Pressure) => "challenge under pressure",
+            Kind::Challenge(_) => "challenge",
         };
         format!(
-            "{what} of {}{}",
+            "{what} of {}{}{}",
             service.rules.name(check.position),
-            if check.is_of_miss { ", on a miss" } else { "" }
+            if check.is_of_miss { ", on a miss" } else { "" },
+            if matches!(check.kind, Kind::Challenge(Shown::Nothing)) {
+                "; it cannot be shown the page, and gets 403"
+            } else {
+                ""
+            }
         )
     };
     let settings = &service.settings;

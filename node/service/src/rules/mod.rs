@@ -7,6 +7,7 @@
 //! | `compiled`, `set` | compiled rules, their index and their counters |
 //! | `decide` | what the rules decide about a request |
 //! | `pass`, `edit`, `query` | one pass over the rules, and its changes to the request |
+//! | `challenge`, `signed` | whom a challenge applies to, and what a signature covers |
 //! | `readings`, `names` | the readings of a path, and the other names of a request |
 //! | `audience` | who may reuse the response |
 //! | `overrides` | the service that a request gets from its rules |
@@ -14,6 +15,7 @@
 
 mod actions;
 mod audience;
+mod challenge;
 mod compiled;
 mod decide;
 mod edit;
@@ -28,6 +30,7 @@ mod query;
 pub mod readings;
 mod set;
 mod settings;
+mod signed;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -40,7 +43,7 @@ pub use self::{
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
     pass::field_value,
     set::{RuleSet, Rules},
-    settings::{PRESETS, Rule, Source},
+    settings::{ALL_PRESETS, PRESETS, Rule, Source},
 };
 use crate::{
     request::{ESI_DEPTH, remove_notes},

@@ -6,7 +6,6 @@
 use smallvec::SmallVec;
 use starling_proto::{cache::key::split_query, field_list::is_value};
 use starling_rules::{
-    challenge,
     facts::{Facts, cookies},
     index::Candidates,
     language::Value,
@@ -14,7 +13,7 @@ use starling_rules::{
 };
 
 use super::{
-    Challenge, Decision, Kind, RuleSet, RuleTrace, Source,
+    Check, Decision, Kind, RuleSet, RuleTrace, Source,
     actions::KeyPart,
     compiled::Compiled,
     names::Name,
@@ -191,6 +190,9 @@ impl<'a> Pass<'a> {
                 at.end(compiled, held, matched);
             }
             if !is_open || compiled.is_of_response {
+                if compiled.limits_logins && role.guards && matched != 0 && !at.is_unprotected {
+                    self.limit_logins(position, compiled, &facts);
+                }
                 continue;
             }
             let applies =
@@ -328,12 +330,20 @@ impl<'a> Pass<'a> {
             let target = name.unwrap_or(&facts.request.target).to_owned();
             add(Kind::Forward(Box::new(Request { target, ..facts.request.clone() })), false);
         }
-        if let Some(when) = rule.challenge
-            && !facts.has_pass
-            && challenge::is_navigation(facts.request)
-            && !facts.is_crawler()
+        if let Some(when) = rule.challenge {
+            self.add_challenge(position, when, facts);
+        }
+    }
+
+    /// Adds a limit on failed logins that stands after the rule which answers. The authentication is checked before that answer
+    /// leaves, so passwords could otherwise be tried at its URL without end.
+    #[inline(never)]
+    fn limit_logins(&mut self, position: u32, compiled: &Compiled, facts: &Facts<'_>) {
+        if let Some(limit) = &compiled.rule.limit
+            && self.decision.checks.iter().any(Check::authenticates)
         {
-            add(Kind::Challenge, when != Challenge::Always);
+            let key = key_of(&limit.by, self.cx.protection.seed ^ compiled.counter, facts);
+            self.decision.add_check(self.cx, position, Kind::Limit(key), limit.is_of_misses);
         }
     }
 

@@ -14,6 +14,7 @@ use starling_proto::{
 };
 use starling_rules::{
     Condition, Expression,
+    challenge::Exemption,
     facts::Fact,
     index,
     language::{Uses, wildcard::Wildcard},
@@ -24,8 +25,9 @@ use starling_rules::{
 use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys};
 use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
-/// The name and the rules of each preset.
-pub const PRESETS: [(&str, &str); 11] = [
+/// The name and the rules of each preset. New ones go at the end, since [`PRESETS`] takes the first rows.
+#[doc(hidden)]
+pub const ALL_PRESETS: &[(&str, &str)] = &[
     ("drupal", include_str!("presets/drupal.toml")),
     ("magento", include_str!("presets/magento.toml")),
     ("mediawiki", include_str!("presets/mediawiki.toml")),
@@ -37,10 +39,15 @@ pub const PRESETS: [(&str, &str); 11] = [
     ("registry", include_str!("presets/registry.toml")),
     ("tiles", include_str!("presets/tiles.toml")),
     ("video", include_str!("presets/video.toml")),
+    ("auto", include_str!("presets/auto.toml")),
+    ("forge", include_str!("presets/forge.toml")),
 ];
 
+/// The name and the rules of the first eleven presets. The length is a part of the released type, so later presets are missing.
+pub const PRESETS: [(&str, &str); 11] = *ALL_PRESETS.first_chunk().expect("no preset is removed");
+
 /// The keys that do something, in the order in which a rule does it.
-const ACTIONS: [&str; 33] = [
+const ACTIONS: [&str; 35] = [
     "limit",
     "bandwidth",
     "basic_auth",
@@ -54,6 +61,7 @@ const ACTIONS: [&str; 33] = [
     "store",
     "ttl_ms",
     "default_ttl_ms",
+    "ttl_max_ms",
     "grace_ms",
     "immutable",
     "key",
@@ -69,6 +77,7 @@ const ACTIONS: [&str; 33] = [
     "signed",
     "keep_cookies",
     "drop_cookies",
+    "drop_harmless_cookies",
     "keep_query",
     "drop_query",
     "rewrite",
@@ -107,6 +116,8 @@ starling_proto::settings! {
         ttl_ms: Option<u64> = millis(..).optional(),
         /// This is the lifetime of a response for which the origin states none.
         default_ttl_ms: Option<u64> = millis(..).optional(),
+        /// No lifetime that the origin states, or that the node guesses, is longer than this.
+        ttl_max_ms: Option<u64> = millis(..).optional(),
         /// An expired response is served for this long while it is revalidated or the origin fails, unless the origin
         /// states such times or forbids it.
         grace_ms: Option<u64> = millis(..).optional(),
@@ -127,9 +138,14 @@ starling_proto::settings! {
         query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
         /// Responses that are fetched from now on can be purged by these tags.
         tags: Vec<String> = text().rule("a tag has no spaces or commas", is_tag).list(),
-        /// Responses to requests with `Authorization` are [shared](mirrors.md#authorised-responses): with `"everybody"`, or
-        /// with the visitors whom the origin has `"checked"` by a HEAD request.
-        shared: Option<Sharing> = choice(&[("everybody", Sharing::Everybody), ("checked", Sharing::Checked)]).optional(),
+        /// A response to a request with [credentials](caching.md#credentials) is shared once a stranger's request has got the
+        /// same (`"confirmed"`), or whenever the origin has `"stated"` a lifetime, as in RFC 9111. Two more values also share
+        /// [responses to `Authorization`](mirrors.md#authorised-responses): with `"everybody"`, or with the visitors whom the
+        /// origin has `"checked"` by a HEAD request.
+        shared: Option<Sharing> = choice(&[
+            ("confirmed", Sharing::Confirmed), ("stated", Sharing::Stated),
+            ("everybody", Sharing::Everybody), ("checked", Sharing::Checked),
+        ]).optional(),
         /// A response keeps these fields of the [redirect that the node has followed](mirrors.md#redirects).
         /// `"cache-control"` stands for its lifetime.
         keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list(),
@@ -142,18 +158,23 @@ starling_proto::settings! {
         keep_cookies: Option<Vec<Wildcard>> = names(),
         /// The request loses these cookies.
         drop_cookies: Option<Vec<Wildcard>> = names(),
+        /// The request loses the [harmless cookies](rules.md#harmless-cookies), except those that are part of the key.
+        drop_harmless_cookies: bool = boolean().default(false),
         /// The request loses all query parameters but these. `*` is a wildcard.
         keep_query: Option<Vec<Wildcard>> = names(),
         /// The request loses these query parameters.
         drop_query: Option<Vec<Wildcard>> = names(),
         limit: Option<Limit> = optional_table(),
         bandwidth: Option<Bandwidth> = optional_table(),
-        /// Browsers must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
+        /// Clients must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
         /// `"pressure"` (or `true`), for all `"misses"`, or `"always"`.
         challenge: Option<Challenge> = choice(&[
             ("pressure", Some(Challenge::Pressure)), ("misses", Some(Challenge::Misses)), ("always", Some(Challenge::Always)),
             ("true", Some(Challenge::Pressure)), ("false", None),
         ]).default(false),
+        /// These requests are [exempt](protection.md#exemptions) from the rule's challenge. With `[]`, none is.
+        challenge_exempt: Option<Vec<Exemption>> = choice(&Exemption::ALL.map(|exemption| (exemption.as_str(), exemption)))
+            .list().convert(|exemptions, _| Some(exemptions)).shown("depends on `challenge`"),
         /// The service's [firewall](waf.md#rules) is `"off"` for the request, or only set to `"detect"`.
         waf: Option<Mode> = choice(&[("off", Mode::Off), ("detect", Mode::Detect)]).optional(),
         signed: Option<Signatures> = optional_table(),
@@ -244,6 +265,11 @@ impl Rule {
         );
         section.ensure(!self.actions.is_empty() || section.is_set("log_only"), "when", message);
         section.needs("body", "respond", "`respond` is missing: it names the status");
+        section.needs(
+            "challenge_exempt",
+            "challenge",
+            "`challenge` is missing: it says when clients are challenged",
+        );
         section.needs("redirect_status", "redirect", "`redirect` is missing: it names the target");
         for key in ["ttl_statuses", "ignore_no_cache"].into_iter().skip(self.default_ttl_ms.is_some().into())
         {

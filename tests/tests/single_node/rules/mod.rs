@@ -4,11 +4,13 @@ mod actions;
 mod bandwidth;
 mod cloudflare;
 mod commands;
+mod guards;
 mod import;
 mod mirrors;
 pub(crate) mod places;
 mod presets;
 mod protection;
+mod sessions;
 mod spelling;
 mod variants;
 

@@ -71,11 +71,20 @@ pub(crate) async fn assemble(
     let render = async {
         while let Some(part) = rendering.next().await {
             pieces.extend(part.into_iter().flatten().filter(|piece| !piece.is_empty()));
+            if parent.gathered.lock().refusal.is_some() {
+                break;
+            }
         }
     };
-    let is_whole = tokio::time::timeout(HEAD_TIMEOUT, render).await.is_ok();
+    // After the head, a challenge for a fragment could only leave a hole. The page's own deadline bounds the wait.
+    let is_whole = if parent.visitor.can_be_challenged {
+        render.await;
+        true
+    } else {
+        tokio::time::timeout(HEAD_TIMEOUT, render).await.is_ok()
+    };
     parent.report_to(&mut ctx.decision);
-    if let Some(refusal) = parent.gathered.lock().limited.take() {
+    if let Some(refusal) = parent.gathered.lock().refusal.take() {
         return *refusal;
     }
     let (lifetime, failure, has_waited) = page.outcome();
