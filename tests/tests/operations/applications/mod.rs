@@ -38,6 +38,7 @@ mod long {
         dokuwiki: ["dokuwiki"],
         live_stream: ["ffmpeg"],
         mediawiki: ["mediawiki", "crs"],
+        mediawiki_suggestions: ["mediawiki", "crs"],
         nextjs: ["nextjs", "crs"],
         redmine: ["redmine"],
         roundup: ["roundup"],
