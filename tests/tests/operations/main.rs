@@ -8,6 +8,7 @@ mod fleet;
 mod memory;
 mod mirrors;
 mod monitoring;
+mod scripts;
 mod service_manager;
 mod telemetry;
 mod vendors;
