@@ -1,10 +1,19 @@
 //! A minimal HTTP/3 client (RFC 9114) that shares no code with the node.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use quinn::{ClientConfig, Connection, Endpoint, SendStream, crypto::rustls::QuicClientConfig};
+use tokio::time::timeout;
 
-use super::{TestCa, tls::client};
+use super::{Head, Request, Response, TestCa, qpack, tls::client};
+use crate::TEST_TIMEOUT;
+
+const DATA: u8 = 0x0;
+const HEADERS: u8 = 0x1;
 
 /// A connection over QUIC.
 pub struct H3Client {
@@ -17,9 +26,19 @@ pub struct H3Client {
 impl H3Client {
     /// Connects to a node that shows a certificate of `ca` for `host`.
     pub async fn connect(ca: &TestCa, address: SocketAddr, host: &str) -> io::Result<Self> {
+        let local = if address.ip().is_loopback() { [127, 0, 0, 1] } else { [0; 4] };
+        Self::connect_from(local.into(), ca, address, host).await
+    }
+
+    /// Connects like [`Self::connect`], from this local address.
+    pub async fn connect_from(
+        local: IpAddr,
+        ca: &TestCa,
+        address: SocketAddr,
+        host: &str,
+    ) -> io::Result<Self> {
         let config = QuicClientConfig::try_from(client(ca.roots(), &["h3"]).map_err(io::Error::other)?);
         let config = ClientConfig::new(Arc::new(config.map_err(io::Error::other)?));
-        let local = if address.ip().is_loopback() { [127, 0, 0, 1] } else { [0; 4] };
         let endpoint = Endpoint::client(SocketAddr::from((local, 0)))?;
         let connecting = endpoint.connect_with(config, address, host).map_err(io::Error::other)?;
         let connection = connecting.await?;
@@ -43,30 +62,71 @@ impl H3Client {
             fields.extend_from_slice(value.as_bytes());
         }
         fields.extend_from_slice(more);
-        let length = u32::try_from(fields.len()).expect("few fields") | 0x8000_0000;
-        [&[0x1][..], &length.to_be_bytes(), &fields].concat()
+        frame(HEADERS, &fields)
     }
 
     /// The body of a 200; another status is an error.
     pub async fn get(&self, path: &str) -> io::Result<Vec<u8>> {
+        let response = self.exchange(&self.request(path, &[])).await?;
+        if response.status != 200 {
+            return Err(io::Error::other("the status is not 200"));
+        }
+        Ok(response.body.to_vec())
+    }
+
+    /// Sends a request and reads its response whole.
+    pub async fn send(&self, request: &Request) -> io::Result<Response> {
+        let control = [
+            (":method", request.method.as_str()),
+            (":scheme", "https"),
+            (":authority", request.host.as_deref().unwrap_or(&self.host)),
+            (":path", request.target.as_str()),
+        ];
+        let fields = request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut frames = frame(HEADERS, &qpack::encode(control.into_iter().chain(fields)));
+        if !request.body.is_empty() {
+            frames.extend(frame(DATA, &request.body));
+        }
+        timeout(TEST_TIMEOUT, self.exchange(&frames)).await?
+    }
+
+    async fn exchange(&self, frames: &[u8]) -> io::Result<Response> {
         let (mut send, mut receive) = self.connection.open_bi().await?;
-        send.write_all(&self.request(path, &[])).await?;
+        send.write_all(frames).await?;
         send.finish()?;
-        let answer = receive.read_to_end(1 << 20).await.map_err(io::Error::other)?;
-        let (mut rest, mut body, mut is_ok) = (&answer[..], Vec::new(), false);
+        let stream = receive.read_to_end(1 << 20).await.map_err(io::Error::other)?;
+
+        let mut rest = &stream[..];
+        let mut heads = Vec::new();
+        let mut body = Vec::new();
         while !rest.is_empty() {
             let (kind, length) = (integer(&mut rest), integer(&mut rest));
             let (payload, after) = rest.split_at(length);
-            match kind {
-                0x0 => body.extend_from_slice(payload),
-                // `:status: 200` comes first.
-                0x1 => is_ok = payload[2] == 0xc0 | 25,
+            match u8::try_from(kind) {
+                Ok(DATA) => body.extend_from_slice(payload),
+                Ok(HEADERS) => heads.extend(head_of(payload)?),
                 _ => {}
             }
             rest = after;
         }
-        if is_ok { Ok(body) } else { Err(io::Error::other("the status is not 200")) }
+        let head = heads.pop().ok_or_else(|| io::Error::other("the stream ended without a head"))?;
+        Ok(Response::new(head, body.into(), heads))
     }
+}
+
+fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).expect("a short frame") | 0x8000_0000;
+    [&[kind][..], &length.to_be_bytes(), payload].concat()
+}
+
+/// `None` for trailers, which have no status.
+fn head_of(section: &[u8]) -> io::Result<Option<Head>> {
+    let mut headers = qpack::decode(section).ok_or_else(|| io::Error::other("unreadable fields"))?;
+    if headers.first().is_none_or(|(name, _)| name != ":status") {
+        return Ok(None);
+    }
+    let status = headers.remove(0).1.parse().map_err(io::Error::other)?;
+    Ok(Some(Head { status, headers }))
 }
 
 /// RFC 9000 section 16.

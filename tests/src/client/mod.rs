@@ -4,6 +4,7 @@ mod conn;
 mod h2;
 mod h3;
 mod message;
+mod qpack;
 mod tls;
 
 pub use conn::{Closed, CutShort, End, RawConn};

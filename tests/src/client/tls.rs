@@ -70,6 +70,11 @@ impl TestCa {
         connect_tls(self.roots(), address, server_name, alpn).await
     }
 
+    /// Speaks TLS over an open connection, and offers one protocol.
+    pub async fn secure(&self, tcp: TcpStream, server_name: &str, alpn: &str) -> io::Result<RawConn> {
+        Ok(handshake(self.roots(), tcp, server_name, &[alpn]).await?.0)
+    }
+
     /// This authority alone.
     pub(super) fn roots(&self) -> RootCertStore {
         let mut roots = RootCertStore::empty();
@@ -95,9 +100,17 @@ pub async fn connect_tls(
     server_name: &str,
     alpn: &[&str],
 ) -> io::Result<(RawConn, Option<String>, Vec<u8>)> {
+    handshake(roots, TcpStream::connect(address).await?, server_name, alpn).await
+}
+
+async fn handshake(
+    roots: RootCertStore,
+    tcp: TcpStream,
+    server_name: &str,
+    alpn: &[&str],
+) -> io::Result<(RawConn, Option<String>, Vec<u8>)> {
     let config = client(roots, alpn).map_err(io::Error::other)?;
     let name = ServerName::try_from(server_name.to_owned()).map_err(io::Error::other)?;
-    let tcp = TcpStream::connect(address).await?;
     let tls = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
     let session = tls.get_ref().1;
     let chosen = session.alpn_protocol().map(|name| String::from_utf8_lossy(name).into_owned());
