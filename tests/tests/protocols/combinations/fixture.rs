@@ -1,24 +1,18 @@
-//! One node or three with many services, their origin, and connections that stay open.
+//! One node or three with many services, and their origin.
 
-use std::{
-    cell::RefCell,
-    collections::HashMap,
-    fs,
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, fs, sync::Arc};
 
 use async_compression::tokio::bufread::GzipDecoder;
 use serde_json::{Value, json};
-use starling_tests::{Mesh, Node, RawConn, Reply, Request, Response, TestOrigin, require};
+use starling_tests::{Mesh, Node, Reply, Request, Response, TestOrigin, free_port, require};
 use tempfile::TempDir;
-use tokio::{io::AsyncReadExt, net::TcpSocket};
+use tokio::io::AsyncReadExt;
 
 use super::{
+    connections::{Connections, Endpoints},
     origin::{self, BUCKET, Site},
     service::{Mark, SECRET, Service},
-    visit::Visit,
+    visit::{Protocol, Visit},
 };
 
 pub struct Fixture {
@@ -27,13 +21,8 @@ pub struct Fixture {
     /// The service at position 7 has the name `s7`, and all hosts below `s7.test`.
     pub sites: Arc<Vec<Site>>,
     logs: TempDir,
-    idle: RefCell<HashMap<(&'static str, SocketAddr), Vec<Idle>>>,
+    connections: Connections,
 }
-
-type Idle = (RawConn, Instant);
-
-/// The admin listener closes a connection after ten idle seconds, and a request sent at that moment would be reset.
-const IDLE_MAX: Duration = Duration::from_secs(5);
 
 pub enum Nodes {
     One(Box<Node>),
@@ -43,6 +32,7 @@ pub enum Nodes {
 const NAMES: [&str; 3] = ["lon-1", "lon-2", "ams-1"];
 
 impl Fixture {
+    /// All services must have the same rules for all services.
     pub async fn start(services: Vec<Service>, nodes: usize) -> Self {
         Self::start_under(&[], services, nodes).await
     }
@@ -66,20 +56,41 @@ impl Fixture {
         let table = |(id, site): (usize, &Site)| {
             "[[services]]\n".to_owned() + &site.service.toml(&format!("s{id}"), &address)
         };
-        let (toml, logs) = (String::from_iter(sites.iter().enumerate().map(table)), TempDir::new().unwrap());
+        let for_all = sites.first().map(|site| site.service.toml_for_all(&address)).unwrap_or_default();
+        let toml = for_all + &String::from_iter(sites.iter().enumerate().map(table));
+        let logs = TempDir::new().unwrap();
         let log = |name| format!("[log]\naccess = 'full'\naccess_file = {:?}\n", logs.path().join(name));
+
+        let connections = Connections::default();
+        let hosts: Vec<_> = (0..sites.len()).map(|id| format!("*.s{id}.test")).collect();
+        let files =
+            connections.ca.issue(logs.path(), "all", &Vec::from_iter(hosts.iter().map(String::as_str)));
+        let tls = ["--cert", files.cert.to_str().unwrap(), "--key", files.key.to_str().unwrap()];
+        // HTTP/3 needs the UDP port of the same number.
+        let https = || format!("--https=127.0.0.1:{}", free_port());
+
         let nodes = if nodes == 1 {
-            let node = Node::builder().under(command).args(&["--region", "eu", "--pop", "lon"]);
-            Nodes::One(node.toml(toml + &log(NAMES[0])).start().await.into())
+            let node = Node::builder().under(command).args(&["--region", "eu", "--pop", "lon", &https()]);
+            Nodes::One(node.args(&tls).toml(toml + &log(NAMES[0])).start().await.into())
         } else {
-            let mesh = Mesh::builder().patient().pop("eu", "lon", 2).pop("eu", "ams", 1).toml(&toml);
-            let mesh =
-                NAMES.into_iter().fold(mesh, |mesh, name| mesh.toml_of(name, &log(name))).start().await;
+            let mut mesh = Mesh::builder().toml(&toml).patient().pop("eu", "lon", 2).pop("eu", "ams", 1);
+            for name in NAMES {
+                mesh = mesh.toml_of(name, &log(name)).args_of(name, &[&https()]);
+            }
+            let mesh = mesh.args(&tls).start().await;
             mesh.led("eu", 3).await;
             mesh.converged().await;
             Nodes::Three(mesh.into())
         };
-        Self { nodes, origin, sites, logs, idle: RefCell::default() }
+        Self { nodes, origin, sites, logs, connections }
+    }
+
+    /// The number of nodes.
+    pub fn size(&self) -> usize {
+        match self.nodes {
+            Nodes::One(_) => 1,
+            Nodes::Three(_) => NAMES.len(),
+        }
     }
 
     pub fn node(&self, number: usize) -> &Node {
@@ -94,7 +105,7 @@ impl Fixture {
         let service = &self.sites[id].service;
         for (path, text) in BUCKET.into_iter().filter(|_| service.has(Mark::Bucket)) {
             let upload = Request::new("PUT", &format!("/v1/buckets/s{id}/files/{path}")).body(text);
-            self.exchange("127.0.0.1", self.node(0).admin(), &upload).await.expect_status(200);
+            self.send_to_admin(0, &upload).await.expect_status(200);
         }
         if let Some((script, when)) = service.function() {
             let variables = json!({"STARLING_CACHE": service.has(Mark::Renders).then_some("true")});
@@ -115,7 +126,10 @@ impl Fixture {
         if !matches!(visit.method, "GET" | "HEAD") {
             request = request.header("content-length", "0");
         }
-        let mut response = self.exchange(visit.visitor.address, self.node(visit.node).http(), &request).await;
+        let node = self.node(visit.node);
+        let to = if visit.protocol.is_secure() { node.https() } else { node.http() };
+        let endpoints = Endpoints { from: visit.visitor.address, to, protocol: visit.protocol };
+        let mut response = self.connections.exchange(endpoints, &request).await;
         if response.header("content-encoding") == Some("gzip") && !response.body.is_empty() {
             let mut body = Vec::new();
             GzipDecoder::new(&response.body[..]).read_to_end(&mut body).await.unwrap();
@@ -126,7 +140,7 @@ impl Fixture {
 
     /// The result of `why`, `rules/explain` or `ring` for a request.
     pub async fn predict(&self, tool: &str, id: usize, host: &str, visit: &Visit) -> Value {
-        let url = format!("http://{host}{}", visit.target_at(host));
+        let url = format!("{}://{host}{}", visit.protocol.scheme(), visit.target_at(host));
         if tool == "ring" {
             return self.admin(visit.node, "GET", &starling_tests::Ring::query(&url), &Value::Null).await;
         }
@@ -145,7 +159,7 @@ impl Fixture {
     pub async fn admin(&self, node: usize, method: &str, target: &str, body: &Value) -> Value {
         let request = Request::new(method, target).header("content-type", "application/json");
         let request = if body.is_null() { request } else { request.body(body.to_string()) };
-        let response = self.exchange("127.0.0.1", self.node(node).admin(), &request).await;
+        let response = self.send_to_admin(node, &request).await;
         assert_eq!(response.status / 100, 2, "{method} {target} {body}: {}", response.text());
         serde_json::from_slice(&response.body).unwrap()
     }
@@ -161,31 +175,10 @@ impl Fixture {
         lines.filter_map(|line| Some((id(line)?, line.to_owned()))).collect()
     }
 
-    /// A broken response has the status 0.
-    async fn exchange(&self, from: &'static str, to: SocketAddr, request: &Request) -> Response {
-        let mut connection = loop {
-            let idle = self.idle.borrow_mut().get_mut(&(from, to)).and_then(Vec::pop);
-            let Some((mut idle, _)) = idle.filter(|(_, since)| since.elapsed() < IDLE_MAX) else {
-                let socket = TcpSocket::new_v4().unwrap();
-                socket.bind(SocketAddr::new(from.parse().unwrap(), 0)).unwrap();
-                break RawConn::over(socket.connect(to).await.unwrap(), &to.to_string());
-            };
-            // The node may have closed it without notice.
-            if futures_util::FutureExt::now_or_never(idle.read_head()).is_none() {
-                break idle;
-            }
-        };
-        let response = connection.send(request).await.unwrap_or_else(|error| Response {
-            status: 0,
-            headers: Vec::new(),
-            body: error.to_string().into(),
-            interim: Vec::new(),
-            trailers: Vec::new(),
-        });
-        if response.status != 0 && response.header("connection") != Some("close") {
-            self.idle.borrow_mut().entry((from, to)).or_default().push((connection, Instant::now()));
-        }
-        response
+    async fn send_to_admin(&self, node: usize, request: &Request) -> Response {
+        let endpoints =
+            Endpoints { from: "127.0.0.1", to: self.node(node).admin(), protocol: Protocol::Http1 };
+        self.connections.exchange(endpoints, request).await
     }
 }
 

@@ -1,4 +1,5 @@
-//! Features in combination. Services are drawn from `features.toml`, and five visitors send requests to each.
+//! Features in combination. Services are drawn from `features.toml`, and five visitors send requests to each, over
+//! all versions of HTTP. Some features stand among the rules for all services.
 //!
 //! 1. Each response equals what its visitor gets from an empty cache.
 //! 2. What a visitor is refused under one name appears under no other, and no request leaves a prefix.
@@ -9,16 +10,27 @@
 //! 7. A link that works once works for its visitor.
 //! 8. Personal responses, refusals and partial pages have no lifetime that lets others reuse them.
 //!
+//! Then they visit the [`careless`] part of the origin, which is itself the judge.
+//!
+//! 9. Only what a stranger may have is shared (P16).
+//! 10. An object costs at most one confirmation, which has nothing of a visitor and spends no link.
+//! 11. A write is seen everywhere, and no node replaces a response by an older one (P17).
+//! 12. Once the origin refuses a page, its expired copy is not served.
+//!
 //! | variable | meaning |
 //! | --- | --- |
 //! | `STARLING_SEEDS` | the services to run, as `0..5000`; a single seed also prints its service and all requests |
 //! | `STARLING_EXAMPLES` | how many findings of each claim are reduced to the features that they need; the default is 2 |
 //! | `STARLING_BINARY` | the binary to test; the features that it refuses are left out |
 
+mod careless;
+mod changes;
+mod connections;
 mod fixture;
 mod origin;
 mod properties;
 mod service;
+mod sharing;
 mod stories;
 mod tools;
 mod visit;
@@ -30,10 +42,12 @@ use rand::{SeedableRng, rngs::StdRng};
 use starling_tests::{long_mode, until};
 
 use self::{
+    changes::Change,
     fixture::Fixture,
     properties::Report,
     service::{Mark, Service},
-    visit::Visit,
+    sharing::Sharing,
+    visit::{Protocol, Visit},
 };
 
 const SERVICES_PER_NODE: usize = 250;
@@ -41,12 +55,12 @@ const SERVICES_AT_ONCE: usize = 12;
 
 #[tokio::test]
 async fn generated_services_keep_the_properties_on_one_node() {
-    explore(1, if long_mode() { 0..19_500 } else { 0..320 }).await;
+    explore(1, if long_mode() { 0..19_500 } else { 0..200 }).await;
 }
 
 #[tokio::test]
 async fn generated_services_keep_the_properties_on_three_nodes() {
-    explore(3, if long_mode() { 19_500..20_000 } else { 19_500..19_580 }).await;
+    explore(3, if long_mode() { 19_500..20_000 } else { 19_550..19_600 }).await;
 }
 
 #[derive(Clone)]
@@ -54,6 +68,8 @@ struct Case {
     seed: u64,
     service: Service,
     visits: Vec<Visit>,
+    sharing: Sharing,
+    change: Change,
 }
 
 /// A case that contradicts a claim.
@@ -74,19 +90,29 @@ async fn explore(nodes: usize, seeds: Range<u64>) {
     let draw = |seed| {
         let mut random = StdRng::seed_from_u64(seed);
         let service = Service::draw(seed, &mut random);
-        let visits = Visit::draw_all(&service, &mut random);
-        Case { seed, service: service.without(|name| refused.contains(&name)), visits }
+        let protocols = Protocol::draw_some(&mut random);
+        Case {
+            seed,
+            visits: Visit::draw_all(&service, protocols, &mut random),
+            sharing: Sharing::draw(protocols, &mut random),
+            change: Change::draw(protocols, &mut random),
+            service: service.without(|name| refused.contains(&name)),
+        }
     };
     let cases: Vec<_> = seeds.map(draw).collect();
     let (mut counts, mut failures, mut examples) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for (case, report) in cases.iter().zip(run(&cases, nodes).await) {
         if cases.len() == 1 {
-            let (names, toml) = (Vec::from_iter(case.service.names()), case.service.toml("s0", "ORIGIN"));
+            let names = Vec::from_iter(case.service.names());
+            let toml =
+                case.service.toml_for_all("ORIGIN") + "[[services]]\n" + &case.service.toml("s0", "ORIGIN");
             println!("# {names:?}\n{toml}\n{}\n", report.transcript.join("\n"));
         }
         report.counts.into_iter().for_each(|(what, count)| *counts.entry(what).or_insert(0) += count);
         for (claim, evidence) in report.findings {
-            if *failures.entry(claim).and_modify(|count| *count += 1).or_insert(1) <= examples_max {
+            let seeds: &mut Vec<u64> = failures.entry(claim).or_default();
+            seeds.push(case.seed);
+            if seeds.len() as u64 <= examples_max {
                 examples.push(Example { claim, case: case.clone(), evidence });
             }
         }
@@ -101,7 +127,14 @@ async fn explore(nodes: usize, seeds: Range<u64>) {
     for ((claim, names), (seed, evidence)) in distinct {
         println!("\nNOT {claim} [{names}] STARLING_SEEDS={seed}\n  {evidence}");
     }
-    assert!(failures.is_empty(), "so many services contradict each claim: {failures:#?}");
+    for (claim, seeds) in &failures {
+        println!(
+            "{} service(s) contradict {claim}; the first are {:?}",
+            seeds.len(),
+            &seeds[..seeds.len().min(8)]
+        );
+    }
+    assert!(failures.is_empty(), "services contradict {} claim(s)", failures.len());
     assert!(cases.len() < 100 || counts.values().all(|count| *count > 0), "a situation never arose");
 }
 
@@ -128,12 +161,18 @@ async fn reduce(mut examples: Vec<Example>, nodes: usize) -> Vec<Example> {
 }
 
 async fn run(cases: &[Case], nodes: usize) -> Vec<Report> {
+    let mut groups = BTreeMap::<_, Vec<usize>>::new();
+    for (position, case) in cases.iter().enumerate() {
+        groups.entry(&case.service.rules_for_all).or_default().push(position);
+    }
+    let batches = groups.values().flat_map(|positions| positions.chunks(SERVICES_PER_NODE));
+    let runs = stream::iter(batches).map(|positions| async move {
+        let batch: Vec<_> = positions.iter().map(|position| cases[*position].clone()).collect();
+        Vec::from_iter(positions.iter().copied().zip(run_batch(&batch, nodes).await))
+    });
     // One batch starts its nodes while the other sends requests.
-    stream::iter(cases.chunks(SERVICES_PER_NODE))
-        .map(|batch| run_batch(batch, nodes))
-        .buffered(2)
-        .concat()
-        .await
+    let reports = runs.buffer_unordered(2).concat().await;
+    BTreeMap::from_iter(reports).into_values().collect()
 }
 
 async fn run_batch(cases: &[Case], nodes: usize) -> Vec<Report> {

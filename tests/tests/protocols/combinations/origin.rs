@@ -14,7 +14,10 @@ use std::{
 
 use starling_tests::{Received, Reply, content};
 
-use super::service::{Mark, Service};
+use super::{
+    careless::{FORMS, File},
+    service::{Mark, Service},
+};
 
 pub const BUCKET: [(&str, &str); 5] = [
     ("_redirects", "/alias /report.html 200"),
@@ -42,12 +45,25 @@ pub struct Site {
     pub links: Mutex<HashMap<(String, String), Vec<String>>>,
     /// The targets that no visitor should have been able to cause.
     pub escapes: Mutex<Vec<String>>,
+    /// The careless part of the application, by name. What this module says of responses does not hold for it.
+    pub files: Mutex<HashMap<String, File>>,
 }
 
 impl Site {
     pub fn new(service: Service) -> Self {
         let reads = service.reads();
-        Self { service, reads, version: 0.into(), links: Mutex::default(), escapes: Mutex::default() }
+        Self {
+            service,
+            reads,
+            version: 0.into(),
+            links: Mutex::default(),
+            escapes: Mutex::default(),
+            files: Mutex::default(),
+        }
+    }
+
+    pub fn with_file<T>(&self, name: &str, action: impl FnOnce(&mut File) -> T) -> T {
+        action(self.files.lock().unwrap().get_mut(name).expect("the file is published"))
     }
 
     pub fn respond(&self, request: &Received, own_url: &str) -> Reply {
@@ -56,6 +72,9 @@ impl Site {
             self.escapes.lock().unwrap().push(request.target.clone());
         }
         let (file, session) = (unmounted(&path), cookie(request, "session"));
+        if let Some(name) = FORMS.iter().chain(&["/files/"]).find_map(|folder| file.strip_prefix(folder)) {
+            return self.with_file(name, |careless| careless.respond(file, request));
+        }
         let has = |mark| self.service.has(mark);
         let (mut status, mut fields, mut extra) = (200, Vec::new(), String::new());
         let (control, is_personal) = match file {
@@ -210,7 +229,7 @@ fn includes(targets: &[&str]) -> String {
     targets.iter().map(|target| ["{<esi:include src=\"", target, "\"/>}"].concat()).collect()
 }
 
-fn cookie<'a>(request: &'a Received, name: &str) -> Option<&'a str> {
+pub fn cookie<'a>(request: &'a Received, name: &str) -> Option<&'a str> {
     request.header("cookie")?.split(';').find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 

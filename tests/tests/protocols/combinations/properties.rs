@@ -1,6 +1,6 @@
 //! The run of one service, and what must hold in it.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst};
+use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Instant};
 
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -8,11 +8,13 @@ use starling_tests::Response;
 
 use super::{
     Case,
+    careless::File,
+    changes::await_write,
     fixture::{Fixture, is_hit, parameter, text},
     origin::{Site, link_code, resolve},
     service::Mark,
     tools::Prediction,
-    visit::{VISITORS, Visit, token},
+    visit::{Protocol, VISITORS, Visit, token},
 };
 
 #[derive(Default)]
@@ -33,7 +35,11 @@ impl Report {
     }
 
     pub fn count(&mut self, what: &'static str, happened: bool) {
-        *self.counts.entry(what).or_default() += usize::from(happened);
+        self.add(what, usize::from(happened));
+    }
+
+    pub fn add(&mut self, what: &'static str, times: usize) {
+        *self.counts.entry(what).or_default() += times;
     }
 }
 
@@ -45,14 +51,16 @@ pub struct Seen {
     essence: String,
 }
 
-struct Run<'a> {
-    fixture: &'a Fixture,
-    id: usize,
-    site: &'a Site,
+pub struct Run<'a> {
+    pub fixture: &'a Fixture,
+    pub id: usize,
+    pub site: &'a Site,
     /// All visitors share this host. Any other gets one request, which thus finds an empty cache.
-    host: String,
+    pub host: String,
     hosts_used: usize,
-    report: Report,
+    /// In some runs all requests come at once, so that they share fetches.
+    pub is_concurrent: bool,
+    pub report: Report,
 }
 
 /// `twin` is the same service without its function.
@@ -61,9 +69,18 @@ pub async fn run(fixture: &Fixture, case: &Case, id: usize, twin: Option<usize>)
         fixture.deploy(id).await;
     }
     let (site, host) = (&fixture.sites[id], format!("www.s{id}.test"));
-    let mut run = Run { fixture, id, site, host: host.clone(), hosts_used: 0, report: Report::default() };
-    // In some runs all requests come at once, so that they share fetches.
-    let at_once = case.visits.iter().filter(|_| case.seed % 7 == 6);
+    let is_concurrent = case.seed % 7 == 6;
+    let mut run = Run {
+        fixture,
+        id,
+        site,
+        host: host.clone(),
+        hosts_used: 0,
+        is_concurrent,
+        report: Report::default(),
+    };
+    run.report.count("services with rules for all services", !site.service.rules_for_all.is_empty());
+    let at_once = case.visits.iter().filter(|_| is_concurrent);
     let mut responses = join_all(at_once.map(|visit| fixture.send(id, &host, visit))).await.into_iter();
     let mut stored = Vec::new();
     for (visit, turn) in case.visits.iter().zip(case.seed..) {
@@ -80,6 +97,8 @@ pub async fn run(fixture: &Fixture, case: &Case, id: usize, twin: Option<usize>)
     if !stored.is_empty() {
         run.invalidate(stored[case.seed as usize / 5 % stored.len()], &stored, case.seed).await;
     }
+    case.sharing.play(&mut run).await;
+    case.change.play(&mut run).await;
     let escapes = site.escapes.lock().unwrap().clone();
     run.report.check(
         "2: a target stays below its prefix, and gains no parameter",
@@ -90,7 +109,13 @@ pub async fn run(fixture: &Fixture, case: &Case, id: usize, twin: Option<usize>)
 }
 
 impl Run<'_> {
-    async fn send(&mut self, visit: &Visit) -> Seen {
+    /// Gives the careless origin a file.
+    pub fn publish(&mut self, file: &File) {
+        self.report.transcript.push(format!("the origin publishes {file:?}"));
+        self.site.files.lock().unwrap().insert(file.name.clone(), file.clone());
+    }
+
+    pub async fn send(&mut self, visit: &Visit) -> Seen {
         let response = self.fixture.send(self.id, &self.host, visit).await;
         self.judge(self.id, &self.host.clone(), visit, response)
     }
@@ -161,7 +186,12 @@ impl Run<'_> {
             } else {
                 &VISITORS[seed as usize / 5 % 5]
             };
-            let write = Visit { method: "POST", node: chosen.node, ..Visit::new(writer, &chosen.target) };
+            let write = Visit {
+                method: "POST",
+                node: chosen.node,
+                protocol: chosen.protocol,
+                ..Visit::new(writer, &chosen.target)
+            };
             if self.send(&write).await.response.status != 200 {
                 return;
             }
@@ -169,13 +199,14 @@ impl Run<'_> {
             self.report.transcript.push(format!("purge {kind} {selector}"));
             self.fixture.purge(self.id, kind, selector).await;
         }
-        // A write concerns only the caches on its way (RFC 9111 section 4.4).
-        let node = |visit: &Visit| self.fixture.node(visit.node).name();
-        let is_covered = |visit: &&&Visit| {
-            visit.target == chosen.target && (!kind.is_empty() || node(visit) == node(chosen))
-        };
-        for visit in Vec::from_iter(stored.iter().filter(is_covered)) {
-            let seen = self.send(visit).await;
+        let written = Instant::now();
+        for visit in stored.iter().filter(|visit| visit.target == chosen.target) {
+            let is_elsewhere = self.fixture.node(visit.node).name() != self.fixture.node(chosen.node).name();
+            let (claim, seen) = if kind.is_empty() && is_elsewhere {
+                ("11: a POST is seen everywhere", await_write(self, visit, written).await)
+            } else {
+                (claim, self.send(visit).await)
+            };
             self.report.count("requests after a purge", true);
             self.report.check(claim, seen.version() != Some("v0]"), || {
                 format!("after {selector}: {visit}\n  got {seen}")
@@ -184,7 +215,7 @@ impl Run<'_> {
     }
 
     /// Properties 2, 7 and 8, which need only one response.
-    fn judge(&mut self, id: usize, host: &str, visit: &Visit, response: Response) -> Seen {
+    pub fn judge(&mut self, id: usize, host: &str, visit: &Visit, response: Response) -> Seen {
         let ignores_parameters = self.site.service.any(|feature| !feature.ignores.is_empty());
         let seen = Seen::new(host, visit, response, ignores_parameters);
         let (Seen { response, detail, essence }, service, name) =
@@ -200,6 +231,9 @@ impl Run<'_> {
             report.count("guarded files served", is_secret);
         }
         report.count("requests", true);
+        report.count("requests over TLS", visit.protocol.is_secure());
+        report.count("requests over HTTP/2", matches!(visit.protocol, Protocol::Http2 | Protocol::Http2Tls));
+        report.count("requests over HTTP/3", visit.protocol == Protocol::Http3);
         let mut check = |claim, holds| report.check(claim, holds, || format!("{visit}\n  got {seen}"));
 
         check("1: the node does not fail", (200..=500).contains(&status) || detail == "maintenance");
@@ -235,8 +269,9 @@ impl Run<'_> {
                 Mark::Waf,
                 Mark::HidesErrors,
             ];
-            let is_excused =
-                may_refuse.into_iter().any(|mark| service.has(mark)) || visit.field("accept").is_some();
+            // No visitor solves a challenge.
+            let is_challenged = service.names().any(|name| name.starts_with("challenge"));
+            let is_excused = may_refuse.into_iter().any(|mark| service.has(mark)) || is_challenged;
             check("2: guards admit who has the credentials", is_excused || (status != 200 && !seen.is_own()));
         }
         check(
@@ -342,7 +377,7 @@ impl Seen {
             && (self.detail.starts_with("signature") || reasons.split(' ').any(|one| one == self.detail))
     }
 
-    fn version(&self) -> Option<&str> {
+    pub fn version(&self) -> Option<&str> {
         self.response.header("x-echo")?.rsplit(' ').next()
     }
 }

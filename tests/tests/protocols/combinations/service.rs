@@ -13,6 +13,9 @@ use starling_tests::{starling, workspace};
 /// The key of signed URLs and of JSON Web Tokens.
 pub const SECRET: &str = "a secret of the test";
 
+/// So many consecutive seeds have the same rules for all services, and can thus share a node.
+const SEEDS_PER_BLOCK: u64 = 25;
+
 pub static FEATURES: LazyLock<BTreeMap<String, Feature>> =
     LazyLock::new(|| toml::from_str(include_str!("features.toml")).unwrap());
 
@@ -32,7 +35,8 @@ const LEFT_OUT: [&str; 4] = [
      policy.read_surrogate_control compression.bytes_max images.quality images.pixels_max images.bytes_max \
      images.variants_max html.https_links html.https_hosts html.eager_images rum.sample_percent rum.beacons_per_minute \
      rules.signed.keys.salt rules.forward_auth.timeout rules.limit.statuses rules.request_headers.statuses waf.paranoia waf.threshold \
-     waf.body_bytes_max waf.body_timeout waf.parameters_max waf.oversize waf.timeout waf.fail waf.exclusions",
+     waf.body_bytes_max waf.body_timeout waf.parameters_max waf.oversize waf.timeout waf.fail waf.exclusions \
+     waf.allow_methods waf.allow_content_types waf.allow_extensions waf.allow_headers",
     // It changes the state of other services.
     "rules.limit.list",
 ];
@@ -81,6 +85,12 @@ pub enum Mark {
     StoresNoDraft,
     /// The operator declares that responses without a lifetime are shared.
     Lifetime,
+    /// That lifetime does not replace one that the origin states.
+    OnlyDefault,
+    /// The operator declares that responses to credentials are shared.
+    Shares,
+    /// The operator chooses the rule of RFC 9111, which believes a stated lifetime whoever has asked.
+    Stated,
     DropsCookies,
     Tags,
     HidesErrors,
@@ -97,27 +107,61 @@ pub struct Service {
     pub features: Vec<(&'static str, &'static Feature)>,
     /// Each rule with the name of its feature.
     rules: Vec<(&'static str, &'static str)>,
+    /// Those that stand among the rules for all services instead.
+    pub rules_for_all: Vec<(&'static str, &'static str)>,
     keys: Vec<&'static str>,
+}
+
+impl Feature {
+    /// Whether it consists of rules that may apply to all services. A limit would count the requests of them all.
+    fn suits_all_services(&self) -> bool {
+        let is_for_one = |rule: &String| rule.contains("origins") || rule.contains("limit =");
+        !self.rules.is_empty() && self.keys.is_empty() && !self.is_rare && !self.rules.iter().any(is_for_one)
+    }
 }
 
 impl Service {
     /// Consecutive seeds begin with consecutive features, so that a short run has them all.
     pub fn draw(seed: u64, random: &mut StdRng) -> Self {
         let all: Vec<_> = FEATURES.iter().collect();
-        let mut service = Self::default();
-        service.add(all[seed as usize % all.len()].0);
+        let mut service = Self::with_rules_for_all(seed / SEEDS_PER_BLOCK);
+        service.add_if_new(all[seed as usize % all.len()].0);
         // A costly service meets more features.
         let count =
             random.random_range(if service.any(|first| first.script.is_some()) { 6..=14 } else { 2..=10 });
         while service.features.len() < count {
             let (name, feature) = all.choose(random).unwrap();
-            let is_taken = service.names().any(|known| known.split(':').next() == name.split(':').next());
-            if !is_taken && (!(feature.is_rare || feature.script.is_some()) || random.random_ratio(1, 30)) {
-                service.add(name);
+            if !(feature.is_rare || feature.script.is_some()) || random.random_ratio(1, 30) {
+                service.add_if_new(name);
             }
+        }
+        // By default, the origin revalidates a response to credentials, which would hide a wrong key.
+        if random.random_ratio(1, 4) {
+            service.add_if_new("policy-stated");
         }
         service.rules.shuffle(random);
         service
+    }
+
+    /// The nodes of every fourth block of seeds have rules for all services.
+    fn with_rules_for_all(block: u64) -> Self {
+        let mut service = Self::default();
+        if block % 4 == 3 {
+            let suitable = FEATURES.iter().filter(|(_, feature)| feature.suits_all_services());
+            let suitable: Vec<_> = suitable.map(|(name, _)| name).collect();
+            for name in suitable.choose_multiple(&mut StdRng::seed_from_u64(block), 3) {
+                service.add_if_new(name);
+            }
+            service.rules_for_all = std::mem::take(&mut service.rules);
+        }
+        service
+    }
+
+    /// Adds a feature, unless the service has one of its family.
+    fn add_if_new(&mut self, name: &'static str) {
+        if self.names().all(|known| known.split(':').next() != name.split(':').next()) {
+            self.add(name);
+        }
     }
 
     /// Adds a feature by its name, a rule in braces, or a key.
@@ -136,6 +180,7 @@ impl Service {
         let mut service = self.clone();
         service.features.retain(|(name, _)| !is_removed(name));
         service.rules.retain(|(name, _)| !is_removed(name));
+        service.rules_for_all.retain(|(name, _)| !is_removed(name));
         service
     }
 
@@ -149,6 +194,13 @@ impl Service {
 
     pub fn has(&self, mark: Mark) -> bool {
         self.any(|feature| feature.marks.contains(&mark))
+    }
+
+    /// Whether the operator's lifetime replaces the origin's.
+    pub fn overrides_lifetimes(&self) -> bool {
+        self.any(|feature| {
+            feature.marks.contains(&Mark::Lifetime) && !feature.marks.contains(&Mark::OnlyDefault)
+        })
     }
 
     /// The cookies and fields that the operator has dealt with, so that any page may depend on them.
@@ -175,6 +227,15 @@ impl Service {
             .replace("ORIGIN", "http://ADDRESS")
             .replace("ADDRESS", origin)
             .replace("NAME", name)
+    }
+
+    /// The start of its node's file, for the origin at this address.
+    pub fn toml_for_all(&self, origin: &str) -> String {
+        let rules: Vec<_> = self.rules_for_all.iter().map(|(_, rule)| format!("  {{ {rule} }},\n")).collect();
+        if rules.is_empty() {
+            return String::new();
+        }
+        expand(&format!("rules = [\n{}]\n", rules.concat())).replace("ORIGIN", &format!("http://{origin}"))
     }
 
     /// The script of its function, and the condition.

@@ -34,7 +34,10 @@ async fn an_upgrade_drops_only_the_objects_with_wrong_keys() {
 
 #[tokio::test]
 async fn a_refresh_repeats_nothing_that_identifies_a_visitor() {
-    let fixture = Fixture::start(vec![Service::default()], 1).await;
+    // By default, the first request of the node's own would be a confirmation.
+    let mut service = Service::default();
+    service.add("policy-stated");
+    let fixture = Fixture::start(vec![service], 1).await;
     let visit = visit("eve GET /short | x-access-key: of-eve | referer: http://of-eve.test/");
     let mut ids = Vec::new();
     let refresh = until("the object is refreshed, or fetched twice more", async || {

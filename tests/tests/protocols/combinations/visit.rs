@@ -45,6 +45,35 @@ const fn visitor(
     Visitor { name, address, cookies, group, is_staff }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Protocol {
+    Http1,
+    Http2,
+    Http1Tls,
+    Http2Tls,
+    Http3,
+}
+
+impl Protocol {
+    /// Draws the protocols of a service's visitors. Most keep to one scheme, since each scheme has its own objects.
+    pub fn draw_some(random: &mut StdRng) -> &'static [Self] {
+        use Protocol::{Http1, Http1Tls, Http2, Http2Tls, Http3};
+        match random.random_range(0..10) {
+            0..4 => &[Http1, Http1, Http2],
+            4..9 => &[Http1Tls, Http2Tls, Http3],
+            _ => &[Http1, Http2, Http1Tls, Http2Tls, Http3],
+        }
+    }
+
+    pub fn is_secure(self) -> bool {
+        !matches!(self, Self::Http1 | Self::Http2)
+    }
+
+    pub fn scheme(self) -> &'static str {
+        if self.is_secure() { "https" } else { "http" }
+    }
+}
+
 type Field = (&'static str, &'static str);
 
 const TARGETS: [&str; 10] = [
@@ -93,6 +122,7 @@ pub struct Visit {
     pub forged: &'static [Field],
     pub is_spelled_oddly: bool,
     pub node: usize,
+    pub protocol: Protocol,
 }
 
 impl Visit {
@@ -106,11 +136,17 @@ impl Visit {
             forged: &[],
             is_spelled_oddly: false,
             node: 0,
+            protocol: Protocol::Http1,
         }
     }
 
+    /// Draws the node, and one of these protocols.
+    pub fn placed(self, protocols: &[Protocol], random: &mut StdRng) -> Self {
+        Self { node: random.random_range(0..3), protocol: *protocols.choose(random).unwrap(), ..self }
+    }
+
     /// Draws a few targets, and several requests for each, so that visitors meet each other's objects.
-    pub fn draw_all(service: &Service, random: &mut StdRng) -> Vec<Self> {
+    pub fn draw_all(service: &Service, protocols: &[Protocol], random: &mut StdRng) -> Vec<Self> {
         let mut targets: Vec<&str> = TARGETS.choose_multiple(random, 3).copied().collect();
         for (_, feature) in &service.features {
             targets.extend(feature.targets.choose_multiple(random, 3).map(String::as_str));
@@ -121,7 +157,7 @@ impl Visit {
         for plain in targets.into_iter().take(4) {
             let target = if random.random_ratio(1, 4) { respell(plain, random) } else { plain.to_owned() };
             for _ in 0..if plain == "/once" { 2 } else { random.random_range(3..=4) } {
-                let mut visit = Self::draw(service, &target, random);
+                let mut visit = Self::draw(service, &target, protocols, random);
                 visit.is_spelled_oddly = target != plain || plain.contains("..");
                 if plain == "/once" {
                     let spelling = ["a", "%2b", "%7E", "%2D"].choose(random).unwrap();
@@ -137,9 +173,8 @@ impl Visit {
         visits
     }
 
-    fn draw(service: &Service, target: &str, random: &mut StdRng) -> Self {
-        let mut visit = Self::new(VISITORS.choose(random).unwrap(), target);
-        visit.node = random.random_range(0..3);
+    fn draw(service: &Service, target: &str, protocols: &[Protocol], random: &mut StdRng) -> Self {
+        let mut visit = Self::new(VISITORS.choose(random).unwrap(), target).placed(protocols, random);
         if random.random_ratio(1, 12) {
             visit.method = "HEAD";
         }
@@ -153,6 +188,10 @@ impl Visit {
         if random.random_ratio(1, 3) && visit.field("rsc").is_none() {
             visit.forged = FORGERIES.choose(random).unwrap();
         }
+        // Only HTTP/1.1 has this field.
+        if visit.forged.iter().any(|(name, _)| *name == "Connection") {
+            visit.protocol = if visit.protocol.is_secure() { Protocol::Http1Tls } else { Protocol::Http1 };
+        }
         if service.has(Mark::Signed) && visit.visitor.is_staff && random.random() {
             match visit.node {
                 0 => visit.target.insert_str(0, "/starling_token=TOKEN"),
@@ -162,7 +201,7 @@ impl Visit {
         visit
     }
 
-    fn add_parameter(&mut self, parameter: &str) {
+    pub fn add_parameter(&mut self, parameter: &str) {
         self.target += if self.target.contains('?') { "&" } else { "?" };
         self.target += parameter;
     }
@@ -187,10 +226,11 @@ impl Visit {
             cookies.push(with_token("starling_token=TOKEN", host));
         }
         head.extend((!cookies.is_empty()).then(|| ("cookie", cookies.join("; "))));
-        if is_staff && service.has(Mark::Jwt) {
+        let needs_authorization = is_staff && self.field("authorization").is_none();
+        if needs_authorization && service.has(Mark::Jwt) {
             let claims = format!("e30.{}", BASE64_URL_SAFE_NO_PAD.encode(r#"{"exp":9999999999}"#));
             head.push(("authorization", format!("Bearer {claims}.{}", mac(&claims))));
-        } else if is_staff && service.names().any(|name| name.starts_with("password")) {
+        } else if needs_authorization && service.names().any(|name| name.starts_with("password")) {
             head.push(("authorization", format!("Basic {}", BASE64_STANDARD.encode("staff:secret"))));
         }
         if self.field("dictionary-id").is_some() {
@@ -207,6 +247,7 @@ impl Visit {
 impl fmt::Display for Visit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.visitor.name, self.method, self.target)?;
+        write!(f, " ({:?}, node {})", self.protocol, self.node)?;
         self.fields.iter().chain(self.forged).try_for_each(|(name, value)| write!(f, " | {name}: {value}"))
     }
 }
