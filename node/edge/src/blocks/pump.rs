@@ -3,6 +3,7 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use starling_store::{BodyWriter, Object};
 use tokio::{
     sync::OwnedSemaphorePermit,
@@ -55,7 +56,13 @@ impl Pump {
 
     async fn copy(&mut self) -> Result<(), &'static str> {
         let (mut chunk, mut waiting) = (Bytes::new(), Waiting::default());
+        let block_bytes = self.shared.store.slice_bytes();
         while let Some(room) = self.writer.room() {
+            // A reader leaves as soon as it has its bytes, but peers ask for whole blocks. So a block that has begun is
+            // completed, or its last bytes would cost the origin a request of their own.
+            let block_rest_bytes = block_bytes - self.writer.position() % block_bytes;
+            let may_leave =
+                block_rest_bytes == block_bytes && self.rest.end - self.rest.start > REST_BYTES_MAX;
             if room == 0 {
                 if !self.wait_for_claim(&mut waiting).await {
                     return Ok(());
@@ -63,7 +70,7 @@ impl Pump {
             } else if chunk.is_empty() {
                 chunk = tokio::select! {
                     biased;
-                    () = self.writer.deserted(), if self.rest.end - self.rest.start > REST_BYTES_MAX => return Ok(()),
+                    () = self.writer.deserted(), if may_leave => return Ok(()),
                     next = self.body.next() => next.ok_or(BAD_RESPONSE)?.map_err(|error| error.why)?,
                 };
                 let unwanted = (self.writer.position() - self.rest.start).min(chunk.len() as u64);
@@ -72,8 +79,10 @@ impl Pump {
                     return Err(BAD_RESPONSE);
                 }
                 chunk = chunk.slice(unwanted as usize..);
+            } else if may_leave && self.writer.deserted().now_or_never().is_some() {
+                return Ok(());
             } else {
-                let claimed = chunk.split_to(room.min(chunk.len() as u64) as usize);
+                let claimed = chunk.split_to(room.min(block_rest_bytes).min(chunk.len() as u64) as usize);
                 self.writer.push(claimed).await.map_err(|_| "store-failed")?;
             }
         }

@@ -69,8 +69,10 @@ class Files(http.server.BaseHTTPRequestHandler):
         for name, value in (fields | ({} if status == 304 else {"content-length": len(body)})).items():
             self.send_header(name, value)
         self.end_headers()
-        for at in range(0, 0 if self.command == "HEAD" else len(body), PIECE_BYTES):
-            piece = body[at : at + PIECE_BYTES]
+        # A short body is counted before its first byte leaves. A client that needs only its start may end before its last.
+        piece_bytes = MIB if len(body) <= MIB else PIECE_BYTES
+        for at in range(0, 0 if self.command == "HEAD" else len(body), piece_bytes):
+            piece = body[at : at + piece_bytes]
             with counting:
                 sent[self.path.split("?")[0]] += len(piece)
             self.wfile.write(piece)

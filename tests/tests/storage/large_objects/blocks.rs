@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde_json::json;
-use starling_tests::{Check, Node, Reply, Request, Response, TestOrigin};
+use starling_tests::{Check, Latch, Node, Reply, Request, Response, TestOrigin};
 
 use super::film::{BLOCK, Film, IMMUTABLE, KINDS, MIB, range_field, service};
 
@@ -84,6 +84,26 @@ async fn a_download_fetches_only_what_is_missing() {
 }
 
 #[tokio::test]
+async fn a_block_is_completed_after_its_last_reader_has_left() {
+    let setup = Setup::with("").await;
+    let (film, latch) = (setup.film.clone(), Latch::new());
+    let held = latch.clone();
+    setup.origin.answer(move |request| match request.range(TOTAL as u64) {
+        None => film.reply(request).body_waits_at(4 * BLOCK - 100, &held),
+        Some(_) => film.reply(request),
+    });
+    // The origin answers several ranges with the whole file.
+    let field = format!("bytes=0-9,{}-{}", 3 * BLOCK, 3 * BLOCK + 9);
+    let ranges = Request::get("/strong/a").host("site.test").header("range", &field);
+    setup.node.send(ranges).await.expect_status(206);
+    latch.reached(1).await;
+    latch.open();
+
+    setup.get("/strong/a", 0..4 * BLOCK).await;
+    assert_eq!(setup.origin.total(), 1);
+}
+
+#[tokio::test]
 async fn a_changed_file_comes_whole_although_its_beginning_is_stored() {
     let setup = Setup::with("").await;
     for (target, stored) in [("/strong/a", MIB), ("/weak/a", MIB), ("/dated/a", 6 * MIB)] {
@@ -142,9 +162,9 @@ async fn a_purge_keeps_a_corrected_immutable_file_out_of_a_running_download() {
 #[tokio::test]
 async fn blocks_that_were_made_for_one_visitor_join_no_shared_file() {
     for (name, value) in [("cache-control", "private"), ("vary", "cookie"), ("x-own", "1")] {
-        let setup =
-            Setup::with(r#"rules = [{ when = 'http.response.headers["x-own"][0] eq "1"', store = false }]"#)
-                .await;
+        // By default, the node would ask for the blocks without the visitor's cookie.
+        let rules = r#"rules = [{ when = 'http.response.headers["x-own"][0] eq "1"', store = false }]"#;
+        let setup = Setup::with(&format!("policy.shared = 'stated'\n{rules}")).await;
         setup.get("/dated/a", 0..100).await;
         let film = setup.film.clone();
         setup.origin.answer(move |request| match (request.header("cookie"), request.range(TOTAL as u64)) {
