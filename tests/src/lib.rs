@@ -66,14 +66,14 @@ pub fn long_mode() -> bool {
 
 /// Polls until the result is `Ok`, and panics with the last error after the timeout.
 pub async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<T, String>) -> T {
-    /// The pause leaves the CPU to the nodes.
-    const BETWEEN: Duration = Duration::from_millis(20);
+    // Each question costs an unoptimised node some milliseconds, so the pause grows with the wait.
+    let pause = |waited: Duration| (waited / 10).clamp(Duration::from_millis(20), Duration::from_millis(100));
     let begun = Instant::now();
     loop {
         match ask().await {
             Ok(answer) => return answer,
             Err(wrong) if begun.elapsed() > TEST_TIMEOUT => panic!("not yet: {what}; at last: {wrong}"),
-            Err(_) => tokio::time::sleep(BETWEEN).await,
+            Err(_) => tokio::time::sleep(pause(begun.elapsed())).await,
         }
     }
 }
