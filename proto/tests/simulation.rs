@@ -11,10 +11,11 @@ use starling_proto::{
     },
 };
 
-/// Runs a scenario once for each seed.
+/// Runs a scenario with one seed, or with three under `STARLING_LONG=1`. The variables are read when the test is built.
 fn on_every_seed(story: impl Fn(u64)) {
     let named = option_env!("STARLING_SEED");
-    let seeds = named.map_or(vec![1, 2, 3], |seed| vec![seed.parse().expect("STARLING_SEED is a number")]);
+    let usual = if option_env!("STARLING_LONG") == Some("1") { vec![1, 2, 3] } else { vec![1] };
+    let seeds = named.map_or(usual, |seed| vec![seed.parse().expect("STARLING_SEED is a number")]);
     for seed in seeds {
         let _tells = Repro(seed);
         story(seed);

@@ -15,7 +15,7 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
 #[test]
 fn no_purge_is_undone_in_any_seed() {
     let (mut served, mut stored, mut purges) = (0, 0, 0);
-    for seed in seeds(2_000) {
+    for seed in seeds(if option_env!("STARLING_LONG") == Some("1") { 2_000 } else { 500 }) {
         let run = run(seed, None);
         assert_eq!(run.broken, None, "STARLING_SEED={seed} cargo test -p starling-proto --lib sim::purge");
         served += run.served;
