@@ -27,7 +27,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     require("bird");
     let (scenarios, rounds) = match long_mode() {
         true => (Scenario::value_variants(), 3),
-        false => (&[Scenario::NodeKilled, Scenario::PopDrain][..], 1),
+        false => (&[Scenario::PopDrain][..], 1),
     };
     let bed = Testbed::new(0);
     let mut topology = Topology::load("anycast").unwrap();

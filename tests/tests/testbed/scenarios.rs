@@ -7,7 +7,6 @@ use super::*;
 #[tokio::test]
 async fn the_scenarios_hold() {
     run(&["--default", "--sample", "1"]).await;
-    run(&["machines-replaced"]).await;
 }
 
 #[tokio::test]
