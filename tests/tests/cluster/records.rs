@@ -80,11 +80,12 @@ async fn one_log_orders_the_edits_of_three_regions_also_with_one_away() {
     let mut mesh = builder.pop("ap", "sin", 1).pop("eu", "lon", 1).pop("us", "nyc", 1).start().await;
     mesh.converged().await;
     change(mesh.node("lon-1"), "PUT", SHOP, shop("shop.example")).await;
-    for round in 0..12 {
-        if round == 8 {
+    let rounds_per_pair = if starling_tests::long_mode() { 4 } else { 2 };
+    for round in 0..3 * rounds_per_pair {
+        if round == 2 * rounds_per_pair {
             mesh.stop("sin-1").await;
         }
-        race(&mesh, ["nyc-1", if round < 4 { "sin-1" } else { "lon-1" }], round).await;
+        race(&mesh, ["nyc-1", if round < rounds_per_pair { "sin-1" } else { "lon-1" }], round).await;
     }
     all_show(&mesh, "/v1/records", ("conflicts", "key"), &[]).await;
 }

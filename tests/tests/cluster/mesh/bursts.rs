@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use starling_tests::{Mesh, Request, TestOrigin, try_send, until};
+use starling_tests::{Mesh, Request, TestOrigin, long_mode, try_send, until};
 
 const PURGES: usize = 1_024;
 /// Twice the default, because these nodes are unoptimised and share their cores. `purges::admission` tests the default.
@@ -14,7 +14,9 @@ const TIMEOUT_MS: u64 = 10_000;
 /// started a new epoch, and receipts were wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_burst_of_purges_each_is_committed_or_refused_for_now() {
-    for nodes in 1..=3 {
+    // Two nodes have one voter, as a lone node has.
+    let fewest = if long_mode() { 1 } else { 2 };
+    for nodes in fewest..=3 {
         burst(nodes).await;
     }
 }

@@ -159,27 +159,6 @@ async fn joins_leaves_and_deaths_do_not_storm_the_origin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_client_notices_a_rolling_restart() {
-    let site = Site::new(0);
-    let origin = site.origin().await;
-    let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(origin.url()).start().await;
-    let mut loads = Loads::begin(&mesh, &site);
-    loads.goes_on().await;
-    for name in mesh.names() {
-        loads.go(&name).await;
-        assert!(mesh.stop(&name).await.success(), "{name} ends in order");
-        loads.goes_on().await;
-        mesh.restart(&name).await;
-        mesh.settled().await;
-        loads.come(&mesh, &name);
-        loads.goes_on().await;
-    }
-    let tally = loads.ends().await;
-    tally.expect_whole();
-    not_stormed(&origin, &tally, 1 + 6);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_draining_node_is_passed_over_until_it_is_ready_again() {
     let site = Site::new(0);
     let origin = site.origin().await;
@@ -206,5 +185,30 @@ async fn a_draining_node_is_passed_over_until_it_is_ready_again() {
                 response.joined("cache-status")
             );
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_client_notices_a_rolling_restart() {
+        let site = Site::new(0);
+        let origin = site.origin().await;
+        let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(origin.url()).start().await;
+        let mut loads = Loads::begin(&mesh, &site);
+        loads.goes_on().await;
+        for name in mesh.names() {
+            loads.go(&name).await;
+            assert!(mesh.stop(&name).await.success(), "{name} ends in order");
+            loads.goes_on().await;
+            mesh.restart(&name).await;
+            mesh.settled().await;
+            loads.come(&mesh, &name);
+            loads.goes_on().await;
+        }
+        let tally = loads.ends().await;
+        tally.expect_whole();
+        not_stormed(&origin, &tally, 1 + 6);
     }
 }

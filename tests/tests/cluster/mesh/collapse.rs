@@ -7,14 +7,31 @@ use starling_tests::{Latch, Mesh, Reply, Site, TestOrigin, content, until};
 const NODES: usize = 4;
 const CLIENTS: usize = 100;
 
-/// Has [`CLIENTS`] clients ask each of [`NODES`] nodes for an object that comes only when all of them wait.
-async fn all_ask_at_once(what: &str, body: Bytes, reply: impl Fn(Bytes) -> Reply + Send + Sync + 'static) {
-    let latch = Latch::new();
-    let (closed, sent) = (latch.clone(), body.clone());
-    let origin = TestOrigin::start(move |_| reply(sent.clone()).head_waits_at(&closed)).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_is_fetched_once_with_or_without_a_validator_or_a_length() {
+    let origin = TestOrigin::start(|_| Reply::new(404)).await;
     let mesh = Mesh::builder().pop("eu", "lon", NODES).patient().origin(origin.url()).start().await;
     mesh.converged().await;
-    let asking = mesh.running().flat_map(|node| (0..CLIENTS).map(|_| node.try_send(Site::get("/cold"))));
+
+    let with_ranges = |body| Reply::cacheable(body).header("etag", "\"1\"").header("accept-ranges", "bytes");
+    all_ask_at_once(&mesh, &origin, "/ranges", content(2, 1 << 20), with_ranges).await;
+    all_ask_at_once(&mesh, &origin, "/no-validator", content(3, 300_000), Reply::cacheable).await;
+    let chunked = |body| Reply::cacheable(body).chunked();
+    all_ask_at_once(&mesh, &origin, "/no-length", content(4, 2_000_000), chunked).await;
+}
+
+/// Has [`CLIENTS`] clients ask each node for an object that comes only when all of them wait.
+async fn all_ask_at_once(
+    mesh: &Mesh,
+    origin: &TestOrigin,
+    target: &str,
+    body: Bytes,
+    reply: fn(Bytes) -> Reply,
+) {
+    let latch = Latch::new();
+    let (closed, sent) = (latch.clone(), body.clone());
+    origin.answer(move |_| reply(sent.clone()).head_waits_at(&closed));
+    let asking = mesh.running().flat_map(|node| (0..CLIENTS).map(|_| node.try_send(Site::get(target))));
     let opens = async {
         for node in mesh.running() {
             until("all clients wait", async || {
@@ -31,27 +48,8 @@ async fn all_ask_at_once(what: &str, body: Bytes, reply: impl Fn(Bytes) -> Reply
     };
     let (answers, ()) = tokio::join!(join_all(asking), opens);
     for answer in answers {
-        let answer = answer.unwrap_or_else(|error| panic!("{what}: {error}")).expect_status(200);
-        assert!(answer.body == body, "{what}: {} bytes of {}", answer.body.len(), body.len());
+        let answer = answer.unwrap_or_else(|error| panic!("{target}: {error}")).expect_status(200);
+        assert!(answer.body == body, "{target}: {} bytes of {}", answer.body.len(), body.len());
     }
-    assert_eq!(origin.count("/cold"), 1, "{what}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_mebibyte_is_fetched_once() {
-    all_ask_at_once("1 MiB", content(2, 1 << 20), |body| {
-        Reply::cacheable(body).header("etag", "\"1\"").header("accept-ranges", "bytes")
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_body_without_a_validator_is_fetched_once() {
-    all_ask_at_once("300 kB without an ETag", content(3, 300_000), Reply::cacheable).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_body_of_unknown_length_is_fetched_once() {
-    all_ask_at_once("2 MB of unknown length", content(4, 2_000_000), |body| Reply::cacheable(body).chunked())
-        .await;
+    assert_eq!(origin.count(target), 1, "{target}");
 }

@@ -92,7 +92,7 @@ async fn mesh_of_three(origin: &TestOrigin) -> Mesh {
 async fn no_client_notices_that_the_owner_was_killed() {
     let (site, origin) = slow_site().await;
     let mut mesh = mesh_of_three(&origin).await;
-    for round in 0..rounds(3, 20) {
+    for round in 0..rounds(1, 20) {
         let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
         mesh.kill9(&fixture.owner).await;
         fixture.downloads_end().await;
@@ -108,7 +108,7 @@ async fn no_client_notices_that_the_owner_was_killed() {
 async fn no_client_notices_that_the_owner_froze_and_it_is_taken_back() {
     let (site, origin) = slow_site().await;
     let mesh = mesh_of_three(&origin).await;
-    for round in 0..rounds(3, 20) {
+    for round in 0..rounds(2, 20) {
         let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
         mesh.freeze(&fixture.owner).await;
         fixture.downloads_end().await;

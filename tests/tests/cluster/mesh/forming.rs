@@ -17,7 +17,9 @@ async fn peers_command_shows(mesh: &Mesh, node: &str, names: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_with_one_peer_each_form_one_mesh_in_any_order() {
-    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+    // The seeds form a circle, so the later orders repeat the first two under other names.
+    let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+    for order in orders.into_iter().take(super::rounds(2, orders.len())) {
         // Each node's seed is the next one, so in every order some seed is not running yet.
         let mut mesh = Mesh::builder()
             .pop("eu", "lon", 3)

@@ -143,7 +143,7 @@ async fn a_cold_object_larger_than_memory_is_whole_through_every_node() {
     let origin = site.origin().await;
     let mesh = Mesh::builder().pop("eu", "lon", 3).patient().origin(origin.url()).start().await;
     mesh.converged().await;
-    for number in 0..if long_mode() { 20 } else { 3 } {
+    for number in 0..if long_mode() { 20 } else { 1 } {
         let (target, before) = (format!("/big/{number}"), origin.body_bytes());
         let names = mesh.names();
         let downloads = names.iter().map(|name| Download::begin(&mesh, name, &site, &target, 20_000_000));

@@ -17,7 +17,7 @@ mod logins;
 mod slow_clients;
 mod strangers;
 mod transparency;
-mod twelve;
+pub mod twelve;
 
 use starling_tests::{Check, Mesh, RawConn, Response, Site, long_mode};
 

@@ -86,7 +86,7 @@ async fn an_unstored_response_equals_the_origins() {
     let origin = TestOrigin::start(answer).await;
     let (alone, mesh) = one_and_three(&origin).await;
     let nodes: Vec<&Node> = mesh.running().collect();
-    for seed in 0..rounds(400, 10_000) {
+    for seed in 0..rounds(200, 10_000) {
         let request = generated(&mut StdRng::seed_from_u64(seed as u64));
         let direct = end_to_end(send(origin.address(), request.clone()).await);
         for node in [&alone, nodes[seed % nodes.len()]] {

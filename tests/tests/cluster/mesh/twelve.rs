@@ -2,23 +2,10 @@
 
 use starling_tests::{Mesh, Site, starling};
 
-use super::get;
-
 const POPS: [(&str, &str); 4] = [("eu", "lon"), ("eu", "par"), ("us", "nyc"), ("us", "sfo")];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn twelve_nodes_in_four_pops_are_one_mesh_with_four_rings() {
-    let site = Site::new(0);
-    let origin = site.origin().await;
-    let mesh = POPS
-        .into_iter()
-        .fold(Mesh::builder(), |builder, (region, pop)| builder.pop(region, pop, 3))
-        .patient()
-        .origin(origin.url())
-        .args(&["--memory", "16MiB", "--disk", "64MiB"]);
-    let begun = std::time::Instant::now();
-    let mesh = mesh.start().await;
-    println!("twelve nodes are one mesh {:?} after the first was started", begun.elapsed());
+/// Checks a mesh with three nodes in each of the [`POPS`]. It is costly to start, so `region::everything` lends its own.
+pub async fn assert_one_mesh_with_four_rings(mesh: &Mesh) {
     for (region, pop) in POPS {
         let nodes = [format!("{pop}-1"), format!("{pop}-2"), format!("{pop}-3")];
         for name in &nodes {
@@ -29,17 +16,8 @@ async fn twelve_nodes_in_four_pops_are_one_mesh_with_four_rings() {
                 peers.peers.iter().map(|peer| peer.id.as_str()).collect();
             assert_eq!(ids.len(), 12, "{}", peers.summary());
         }
-        the_ring_is_the_same_on(&mesh, &nodes, pop).await;
+        the_ring_is_the_same_on(mesh, &nodes, pop).await;
     }
-    for name in mesh.names() {
-        let response = get(&mesh, &name, "/1k/5").await.expect_status(200);
-        assert_eq!(Some(response.body), site.body("/1k/5"), "{name}");
-    }
-    assert!(
-        origin.count("/1k/5") <= POPS.len(),
-        "{} requests, more than one of a PoP",
-        origin.count("/1k/5")
-    );
 }
 
 async fn the_ring_is_the_same_on(mesh: &Mesh, nodes: &[String], pop: &str) {

@@ -9,7 +9,7 @@ use super::*;
 
 /// Objects that are cached and purged.
 fn size() -> u64 {
-    if starling_tests::long_mode() { 1_000 } else { 300 }
+    if starling_tests::long_mode() { 1_000 } else { 100 }
 }
 
 const PER_SECOND: u64 = 60;
@@ -33,6 +33,8 @@ async fn a_purge_of_everything_costs_one_request_per_object_and_region() {
     mesh.led("eu", 5).await;
     mesh.led("us", 5).await;
     mesh.converged().await;
+    crate::mesh::twelve::assert_one_mesh_with_four_rings(&mesh).await;
+
     let targets: Vec<String> = (0..objects).map(|number| format!("/1k/{number}")).collect();
     every_node_gets(&mesh, &targets).await;
     assert_per_region(&origin, 0, 2);

@@ -23,11 +23,6 @@ async fn networks_leave_the_nearest_pop_for_one_that_is_80_ms_faster() {
     networks_move(true).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn networks_find_their_fastest_pop_without_a_geoip_file() {
-    networks_move(false).await;
-}
-
 async fn networks_move(has_file: bool) {
     let (net, dir, ca) = (
         Arc::new(Net::of_sites(&[&POPS[..], &CLIENTS].concat())),
@@ -116,4 +111,13 @@ async fn visit(resolver: &Resolver, client: IpAddr, ports: &[SocketAddr], quic: 
             .expect_status(200);
     }
     address
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn networks_find_their_fastest_pop_without_a_geoip_file() {
+        networks_move(false).await;
+    }
 }
