@@ -72,13 +72,17 @@ async fn the_client_of_akamai_purges_what_it_names() {
     purges_what_it_names("akamai", "401 Client Error").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_command_line_of_aws_purges_what_it_names() {
-    purges_what_it_names("aws_cli", "InvalidClientTokenId").await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_command_line_of_fastly_purges_what_it_names() {
-    require("fastly_cli");
-    purges_what_it_names("fastly_cli", "401 Unauthorized").await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_command_line_of_aws_purges_what_it_names() {
+        purges_what_it_names("aws_cli", "InvalidClientTokenId").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_command_line_of_fastly_purges_what_it_names() {
+        require("fastly_cli");
+        purges_what_it_names("fastly_cli", "401 Unauthorized").await;
+    }
 }

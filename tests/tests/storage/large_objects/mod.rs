@@ -21,7 +21,7 @@ const NODE_BYTES_MAX: u64 = 200 << 20;
 const CLIENTS: usize = 1000;
 
 fn object_bytes() -> usize {
-    if long_mode() { 100 * MB } else { 20 * MB }
+    if long_mode() { 100 * MB } else { 6 * MB }
 }
 
 /// Starts a node whose origin pauses after the first megabyte until the latch opens.

@@ -139,7 +139,7 @@ fn distinct_bytes(readers: &[Reader]) -> usize {
 /// Plays a round for each seed. A request passes at most `hops` nodes.
 async fn play(nodes: &[&Node], hops: usize, (film, origin): (&Film, &TestOrigin), evicts: bool) {
     let mut all_read = 0;
-    for seed in 0..if long_mode() { 200 } else { 8 } {
+    for seed in 0..if long_mode() { 200 } else { KINDS.len() as u64 } {
         let mut rng = StdRng::seed_from_u64(seed + 1_000 * (hops + 10 * usize::from(evicts)) as u64);
         let target = format!("/{}/{seed}", KINDS[seed as usize % KINDS.len()]);
         let round = Round { nodes, film, target, purged_before: AtomicUsize::new(0) };

@@ -22,7 +22,7 @@ fn node(origin: &TestOrigin, memory: &str) -> NodeBuilder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_served_after_a_restart() {
-    let objects = if long_mode() { 1250 } else { 125 };
+    let objects = if long_mode() { 1250 } else { 25 };
     let dataset = Arc::new(Dataset::new(objects, 8 * MB));
     let origin = dataset.origin().await;
     let mut node = node(&origin, "64MiB").start().await;
@@ -49,13 +49,13 @@ async fn a_full_disk_is_served_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_9_during_writes_leaves_no_wrong_and_no_purged_body() {
-    const ROUNDS: usize = 15;
     const OBJECTS: usize = 48;
+    let rounds = if long_mode() { 15 } else { 5 };
     let dataset = Arc::new(Dataset::new(OBJECTS, MB));
     let origin = dataset.origin().await;
     let mut node = node(&origin, "4MiB").start().await;
     let mut found = 0;
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         // Each round starts with a full purge and new bodies, so older versions count as wrong.
         dataset.turn_to(round as u64);
         node.purge(json!({"all": true})).await;
@@ -85,7 +85,7 @@ async fn kill_9_during_writes_leaves_no_wrong_and_no_purged_body() {
         assert_eq!(after.wrong + after.failed, 0, "round {round}: {after:?}");
         found += after.hits;
     }
-    println!("{found} objects were found on disk after {ROUNDS} kills");
+    println!("{found} objects were found on disk after {rounds} kills");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -95,12 +95,6 @@ async fn boto3_makes_a_round_trip_to_a_store_behind_a_mesh() {
 }
 
 #[tokio::test]
-async fn rclone_makes_a_round_trip_to_a_store_behind_a_mesh() {
-    require("rclone");
-    round_trip_through_a_mesh("Rclone").await;
-}
-
-#[tokio::test]
 async fn s3cmd_makes_a_round_trip() {
     round_trip("S3cmd").await;
 }
@@ -135,4 +129,14 @@ async fn another_node_completes_the_upload_of_one_that_was_killed() {
     }
     script(mesh.node("lon-2"), &["operations.py", "Failover.test_complete"]).await;
     assert_eq!(mesh.node("lon-3").get("/film").await.expect_status(200).text(), "first,second");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn rclone_makes_a_round_trip_to_a_store_behind_a_mesh() {
+        require("rclone");
+        round_trip_through_a_mesh("Rclone").await;
+    }
 }

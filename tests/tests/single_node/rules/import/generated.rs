@@ -63,7 +63,7 @@ struct Results {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_configurations_differ_only_as_reported() {
-    compare(0..50).await;
+    compare(0..25).await;
 }
 
 mod long {
