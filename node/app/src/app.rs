@@ -231,6 +231,7 @@ impl Running {
         let core = self.core;
         tracing::info!("draining");
         core.draining.send_replace(true);
+        core.edge.flush_writes().await;
         let resign = OptionFuture::from(core.mesh.as_ref().map(|mesh| mesh.replication.group.resign()));
         tokio::join!(self.routing.leave(), resign);
         core.ending.send_replace(true);

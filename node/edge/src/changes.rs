@@ -1,18 +1,13 @@
-//! The URLs that unsafe requests through this node have changed (RFC 9111 section 4.4).
+//! The URLs of large files that changed during a download at this node.
 //!
-//! A URL may have many keys, and copies at peers. Its writer knows none of them, so readers compare their age with this table.
+//! Peers may still have the beginning of the former version, so readers compare the age of a response with this table.
 
-use std::{
-    borrow::Cow,
-    sync::atomic::{
-        AtomicU64,
-        Ordering::{Acquire, Release},
-    },
-    time::Duration,
+use std::sync::atomic::{
+    AtomicU64,
+    Ordering::{Acquire, Release},
 };
 
 use quick_cache::sync::Cache;
-use starling_base::clock::Clock;
 use starling_proto::UnixMs;
 use starling_rules::rate::mix;
 
@@ -42,13 +37,5 @@ impl Changes {
     pub fn outdate(&self, url: &str, asked_ms: UnixMs) -> bool {
         asked_ms <= self.latest_ms.load(Acquire)
             && self.urls.get(&mix(0, url.as_bytes())).is_some_and(|changed_ms| asked_ms <= changed_ms)
-    }
-
-    /// Waits out the millisecond of a change, in which a fetch would count as preceding it.
-    pub async fn settle<'a>(&self, mut urls: impl Iterator<Item = Cow<'a, str>>, clock: Clock) {
-        let now = clock.now_ms();
-        if now <= self.latest_ms.load(Acquire) && urls.any(|url| self.outdate(&url, now)) {
-            Box::pin(tokio::time::sleep(Duration::from_millis(1))).await;
-        }
     }
 }

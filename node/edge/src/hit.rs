@@ -15,7 +15,7 @@ use starling_proto::{
         packed::lines_of,
         reuse::{self, Reuse, Trust},
     },
-    purge::Purged,
+    purge::{Purged, Subject},
 };
 use starling_store::{Body, CachedHead, Object, Packed, Variants};
 
@@ -77,7 +77,12 @@ impl Exchange<'_> {
             && head.key_text == self.key.text.as_bytes()
             && self.selects(head.vary.iter().copied())
             && self.coding_to_undo(&fields).is_none();
-        let purged = self.invalidated(|| packed.stamp_and_tags().0, head.times.request_ms);
+        let mut purged = self.invalidated(|| packed.stamp_and_tags().0, head.times.request_ms);
+        if self.request.notes.renderer.is_some() {
+            let tags = packed.stamp_and_tags().1;
+            let subject = Subject { service: &self.service.name, url: &self.key.url, tags: &tags };
+            purged = purged.max(self.shared.parts_written(subject, head.times.request_ms));
+        }
         if !is_selected || !self.may_serve(&head.times, purged, trust, now) {
             return Err(Declined::Other);
         }
@@ -111,7 +116,7 @@ impl Exchange<'_> {
     ) -> Result<Hit<'v>, Declined> {
         let store = &self.shared.store;
         let is_servable = |object: &&Arc<Object>| {
-            let purged = store.purged(object).max(self.invalidated(|| &object.stamp, object.head.request_ms));
+            let purged = store.purged(object).max(self.object_invalidated(object));
             self.may_serve(&object.head, purged, trust, now)
                 && object.body.is_whole()
                 && self.coding_to_undo(&object.head.headers).is_none()

@@ -12,8 +12,9 @@
 //! | `lookup`, `futility` | hits through the owner, in batches, while they find something |
 //! | `request`, `respond` | the state machine of a request that has to wait, and its responses |
 //! | `collapse`, `fill` | request collapsing, and fetching into the store |
-//! | `pass`, `changes` | requests that bypass the cache, and invalidation by unsafe methods |
-//! | `forward`, `writes` | the request as the origin sees it, and when a busy thread sends it |
+//! | `pass`, `writes` | requests that bypass the cache, and how an unsafe one invalidates its URLs in the mesh |
+//! | `changes` | large files that changed during a download |
+//! | `forward` | the request as the origin sees it |
 //! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
 //! | `peer` | requests from other nodes |
 //! | `mesh` | mesh members and popular keys |
@@ -59,6 +60,7 @@ mod rules;
 mod tests;
 mod trust;
 mod upstream;
+mod writes;
 
 use std::{
     future::Future,
@@ -91,6 +93,8 @@ use self::{
     types::{Begun, ClientRequest, ClientResponse, Handler, Request},
 };
 pub use starling_base::handler as types;
+#[doc(hidden)]
+pub use starling_outcomes::cookies;
 pub use starling_outcomes::latency;
 
 pub use self::{
@@ -107,8 +111,8 @@ pub use self::{
     request::prefetch::Wanted,
     routes::{Matcher, Pattern, Redirect, Route},
     rules::{
-        ALL, BasicAuth, Challenge, Comparison, Edit, Explanation, ForwardAuth, Limit, PRESETS, Protection,
-        Rule, RuleReport, RuleTrace, Scope, Simulator, Source, limiter::Bans,
+        ALL, ALL_PRESETS, BasicAuth, Challenge, Comparison, Edit, Explanation, ForwardAuth, Limit, PRESETS,
+        Protection, Rule, RuleReport, RuleTrace, Scope, Simulator, Source, limiter::Bans,
     },
     sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
@@ -118,6 +122,8 @@ pub use self::{
     types::Scheme,
     upstream::{Accepted, PeerAnswer, PeerBody, Peers},
 };
+
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The edge of this node; a cheap handle.
 #[derive(Clone)]
@@ -157,6 +163,7 @@ struct Shared {
     services: ArcSwap<Services>,
     protection: ArcSwap<protection::Current>,
     changes: changes::Changes,
+    writes: writes::Writes,
     checks: check::State,
     limiter: rules::limiter::Limiter,
     pacer: rules::pacer::Pacer,
@@ -219,6 +226,7 @@ impl Edge {
             services: ArcSwap::from_pointee(parts.services),
             protection: ArcSwap::default(),
             changes: Default::default(),
+            writes: Default::default(),
             checks: check::State::new(),
             limiter: Default::default(),
             pacer: Default::default(),
@@ -346,6 +354,15 @@ impl Edge {
     pub fn hottest(&self, count: usize) -> Vec<Key> {
         let now = self.0.clock.now_ms();
         self.0.mesh.as_ref().map(|mesh| mesh.hottest(count, now)).unwrap_or_default()
+    }
+
+    /// Commits the writes that wait for their service's budget. Call it while the node can still reach a log.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn flush_writes(&self) {
+        if tokio::time::timeout(FLUSH_TIMEOUT, self.0.flush_writes()).await.is_err() {
+            tracing::warn!("the purges for the latest writes were abandoned at shutdown");
+        }
     }
 
     /// Waits up to `limit` for running fills, then cancels the rest. Call it after the last request.

@@ -3,13 +3,14 @@
 //! The response may still change the cache. A successful unsafe method invalidates its target (RFC 9111 section 4.4), a
 //! HEAD updates the stored GET (section 4.3.5), and a POST response may be reusable for GET (RFC 9110 section 9.3.3).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::FetchError;
 use starling_proto::{
     FieldList,
     cache::{
+        StoredHead, credentials,
         encoding::Coding,
         invalidate, key, personal,
         storing::{self, Fetched},
@@ -21,12 +22,9 @@ use starling_proto::{
 use starling_store::{Admission, NewObject, Object};
 
 use super::{
-    Caller,
+    Caller, RoutedRequest,
     cache_result::{CacheResult, Outcome},
-    content::{
-        Derivation,
-        recipe::{self, Recipe},
-    },
+    content::{Derivation, recipe::Recipe},
     fill,
     forward::{self, Forward},
     pipeline::trial,
@@ -34,6 +32,7 @@ use super::{
     synthetic::Synthetic,
     types::{Request, RequestBody},
     upstream::{Purpose, Reply, UpstreamRequest},
+    writes::{Write, WrittenUrl},
 };
 
 pub enum PassOutcome {
@@ -96,6 +95,7 @@ pub async fn pass(
         && !reply.changes_key(&ctx.service, &ctx.request)
         && let Ok(head) =
             storing::post_stores_for_get(&fetched(), &ctx.request.authority, &ctx.service.settings.policy)
+        && !needs_confirmation(ctx, &head)
     {
         let own = personal::fields_of(&head, &reply.headers);
         let (object, mut writer) = ctx.shared.store.begin(NewObject {
@@ -145,6 +145,12 @@ async fn ask(
     ctx.shared.ask_source(&ctx.requester, &ctx.service, request, ctx.shared.store.stamp(), false).await
 }
 
+/// Whether the response may be for this visitor alone (guarantee P16).
+fn needs_confirmation(ctx: &RequestContext, head: &StoredHead) -> bool {
+    let names = ctx.forwarded().credentials(&ctx.service, &ctx.request);
+    credentials::needs_confirmation(head, &names, &ctx.service.settings.policy)
+}
+
 /// Whether the key covers the whole target sent to the origin. Otherwise the response must not be shared.
 fn is_keyed_whole(ctx: &RequestContext) -> bool {
     let target = &ctx.request.target;
@@ -161,7 +167,9 @@ async fn update_by_head(
     fetched: &Fetched<'_, FieldList>,
     stamp: Stamp,
 ) {
-    if fetched.status != StatusCode::OK {
+    // A HEAD cannot show that an unconfirmed body is this visitor's too.
+    let policy = &ctx.service.settings.policy;
+    if fetched.status != StatusCode::OK || credentials::is_unconfirmed(&object.head, policy) {
         return;
     }
     if !validate::head_agrees(&object.head, fetched.headers) {
@@ -172,7 +180,9 @@ async fn update_by_head(
     if !ctx.shared.has_applied(&stamp) || ctx.exchange().purged(object) != Purged::No {
         return;
     }
-    match validate::freshen(&object.head, fetched, &ctx.service.settings.policy) {
+    match validate::freshen(&object.head, fetched, policy) {
+        // The next GET revalidates the copy, and can confirm it.
+        Ok(head) if needs_confirmation(ctx, &head) => {}
         Ok(head) => {
             ctx.shared.store.freshen(object, head, stamp).await;
         }
@@ -202,7 +212,7 @@ async fn purge(ctx: &RequestContext, selectors: Vec<Selector>) {
     }
 }
 
-/// RFC 9111 section 4.4. In-flight fetches of these targets are invalidated too.
+/// RFC 9111 section 4.4, for the whole mesh. In-flight fetches of these targets are invalidated too.
 async fn invalidate_targets(ctx: &RequestContext, status: StatusCode, headers: &FieldList) {
     let mut targets = invalidate::targets(
         &ctx.request.method,
@@ -211,39 +221,37 @@ async fn invalidate_targets(ctx: &RequestContext, status: StatusCode, headers: &
         &ctx.request.target,
         headers,
     );
+    if targets.is_empty() {
+        return;
+    }
+    let RoutedRequest { head: request, notes } = &*ctx.request;
+    targets.extend(invalidate::destination(
+        &request.method,
+        &request.authority,
+        &request.target,
+        &request.fields,
+    ));
+    let is_read_next = request.method != Method::POST || status.is_redirection() || targets.len() > 1;
+
+    // Rules may leave other visitors other parameters of each URL.
+    let named = targets.iter().skip(1).map(String::as_str).chain([ctx.decision.asked_target(&ctx.request)]);
+    let urls = named.map(|target| key::normalise_url(&request.authority, target, &ctx.service.settings.key));
+    let mut forms: Vec<_> = urls.chain(notes.urls.iter().cloned()).map(Selector::Url).collect();
+    ctx.service.complete_purge(&mut forms);
+    targets.extend(forms.iter().filter_map(|form| match form {
+        Selector::Url(url) => Some(url[url.find('/')?..].to_owned()),
+        _ => None,
+    }));
+    targets.extend(ctx.request.notes.target.clone());
+    targets.sort_unstable();
+    targets.dedup();
+
     // Each spelling has its own key, and most clients use the normal one.
     let normal =
         |target: &String| Some(key::origin_target(target).into_owned()).filter(|normal| normal != target);
-    if !targets.is_empty() {
-        // Rules may leave other visitors other parameters of the URL.
-        let asked = ctx.decision.asked_target(&ctx.request);
-        let mut forms =
-            vec![Selector::Url(key::normalise_url(&ctx.request.authority, asked, &ctx.service.settings.key))];
-        forms.extend(ctx.request.notes.urls.iter().cloned().map(Selector::Url));
-        ctx.service.complete_purge(&mut forms);
-        targets.extend(forms.iter().filter_map(|form| match form {
-            Selector::Url(url) => Some(url[url.find('/')?..].to_owned()),
-            _ => None,
-        }));
-        targets.extend(ctx.request.notes.target.clone());
-        targets.sort_unstable();
-        targets.dedup();
-    }
     let mut keys = Vec::new();
     for target in targets.into_iter().flat_map(|target| [normal(&target), Some(target)]).flatten() {
-        // Other nodes find derived objects only by a purge. Any visitor can send a POST, so that is not worth one.
-        if ctx.request.method != Method::POST && recipe::may_be_original(&ctx.service.settings, &target) {
-            purge(
-                ctx,
-                vec![Selector::Url(key::normalise_url(
-                    &ctx.request.authority,
-                    &target,
-                    &ctx.service.settings.key,
-                ))],
-            )
-            .await;
-        }
-        // These are the keys of the writer's next GET, and the plain one. `changes` covers all others.
+        // These are the keys of the writer's next GET, and the plain one. The marks of `writes` cover all others.
         let Request { scheme, authority, fields, peer, .. } = &ctx.request.head;
         let reader = Request::get(*scheme, authority.clone(), target, fields.clone(), *peer);
         let caller =
@@ -254,9 +262,20 @@ async fn invalidate_targets(ctx: &RequestContext, status: StatusCode, headers: &
         keys.push(starling_service::key::of(&ctx.service, &plain));
     }
     keys.dedup();
-    for key in keys {
-        ctx.shared.fills.invalidate(&key.key);
-        ctx.shared.changes.note(&key.url, ctx.shared.clock.now_ms());
-        ctx.shared.store.invalidate(&key.key).await;
-    }
+
+    let urls: BTreeSet<&String> = keys.iter().map(|key| &key.url).chain(&notes.urls).collect();
+    let written = |url: &String| WrittenUrl { service: ctx.service.name.to_string(), url: url.clone() };
+    let write = Write {
+        urls: urls.into_iter().map(written).collect(),
+        has_hidden_names: !notes.urls.is_empty(),
+        is_read_next,
+    };
+    // Unlike a mark, a removal outlasts a restart that comes before the purge is committed.
+    let remove = async {
+        for key in &keys {
+            ctx.shared.fills.invalidate(&key.key);
+            ctx.shared.store.invalidate(&key.key).await;
+        }
+    };
+    tokio::join!(ctx.shared.invalidate_written(write), remove);
 }

@@ -46,6 +46,7 @@ use super::{
     respond::{self, Unreadable},
     types::{BodyError, Request, Scheme},
     upstream::{Asked, Purpose, Reply, Requester, Sent},
+    writes::notice,
 };
 
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
@@ -110,6 +111,9 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
 pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<PeerReply, Refusal> {
     if fetch.request.method == FullLookups::METHOD {
         return lookup::owner::answer_fetch(shared, &fetch);
+    }
+    if fetch.request.method == notice::METHOD {
+        return notice::answer(shared, &fetch).await;
     }
     // The box keeps the task of a batch small.
     Box::pin(serve_object(shared, from, fetch)).await

@@ -127,6 +127,7 @@ pub struct RequestContext {
     since: Option<u64>,
     /// It has waited for the fetch of another part.
     has_queued: bool,
+    arrived_ms: u64,
     lookups: u32,
 }
 
@@ -143,6 +144,7 @@ impl RequestContext {
             is_admitted: requester.hop != starling_proto::ring::Hop::Client,
             is_inspected: requester.hop != starling_proto::ring::Hop::Client,
             decision: rules::Decision::default(),
+            arrived_ms: shared.clock.now_ms(),
             shared,
             service: service.into_owned(),
             key: Arc::new(key),
@@ -202,7 +204,10 @@ impl RequestContext {
                     self.missing(FetchReason::UriMiss)
                 }
                 Step::Evaluate(object) | Step::Inspect(object) => self.evaluate(object),
-                Step::Fetch(stored, reason) => Box::pin(self.fetch(stored, reason)).await,
+                Step::Fetch(stored, reason) => {
+                    let next = Box::pin(self.fetch(stored, reason)).await;
+                    self.unless_overtaken(next)
+                }
                 Step::FetchAlone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
                 Step::Pass(reason, stored) => {
                     match Box::pin(pass::pass(self, body.take(), reason, stored)).await {
@@ -262,7 +267,9 @@ impl RequestContext {
 
     fn decide(&self, object: &Object) -> Decision {
         let (trust, purged) = self.exchange().validity(object);
-        reuse::decide(&self.reuse(object, purged, trust))
+        // A node that has dropped marks of writes revalidates all that they may have covered.
+        let written = self.shared.written(&self.service.name, &self.key.url, object.head.request_ms);
+        reuse::decide(&self.reuse(object, purged.max(written), trust))
     }
 
     pub async fn lookup(&mut self) -> Step {
@@ -295,7 +302,22 @@ impl RequestContext {
     }
 
     fn invalidated(&self, object: &Object) -> Purged {
-        self.exchange().invalidated(|| &object.stamp, object.head.request_ms)
+        self.exchange().object_invalidated(object)
+    }
+
+    /// Begins again if the request has joined a fetch that was under way before it, and that a write has overtaken. The next
+    /// fetch begins after the request, so a stream of writes cannot starve it.
+    fn unless_overtaken(&self, step: Step) -> Step {
+        let (Step::Deliver(object, result) | Step::Complete(object, result) | Step::Await(object, result, _)) =
+            &step
+        else {
+            return step;
+        };
+        let was_under_way = result.collapsed && object.head.request_ms < self.arrived_ms;
+        if was_under_way && self.exchange().is_written_since(object) {
+            return self.missing(FetchReason::UriMiss);
+        }
+        step
     }
 
     fn choose(&self, variants: &Variants) -> Option<Arc<Object>> {
@@ -335,6 +357,9 @@ impl RequestContext {
             }
             Decision::Revalidate(reason) if self.request.method == Method::HEAD => {
                 self.only_if_cached().unwrap_or(Step::Pass(reason.as_fwd(), Some(object)))
+            }
+            Decision::Revalidate(reason @ FetchReason::Unconfirmed) if self.may_share_confirmation() => {
+                self.only_if_cached().unwrap_or(Step::Fetch(Some(object), reason))
             }
             // Every request must revalidate, so collapsing gains nothing.
             Decision::Revalidate(reason) if object.head.rules.no_cache || object.head.lifetime.ms == 0 => {

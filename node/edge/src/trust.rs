@@ -17,6 +17,8 @@
 //!   it waits for the next one ([`RequestContext::since`](super::request::RequestContext));
 //! - a strict service returns an error if no upstream is reachable.
 
+use std::borrow::Cow;
+
 use starling_proto::{
     UnixMs,
     cache::reuse::Trust,
@@ -61,9 +63,14 @@ impl Shared {
         stamp: &Versions,
         asked_ms: UnixMs,
     ) -> bool {
+        let is_changed = |url: Cow<'_, str>| {
+            self.changes.outdate(&url, asked_ms)
+                || self.is_written_after_peers(subject.service, &url, asked_ms)
+        };
+        let mut urls = request.other_urls(service).chain(subject.part_urls()).chain([subject.url.into()]);
         self.store.purged_subject(subject, stamp) != Purged::No
-            || self.purged_by_other_name(service, request, stamp, asked_ms) != Purged::No
-            || self.changes.outdate(subject.url, asked_ms)
+            || self.purged_by_other_name(service, request, stamp, UnixMs::MAX) != Purged::No
+            || urls.any(is_changed)
     }
 
     /// An object has one URL, but a purge of any name of a request covers what that request would get. So does a change
@@ -76,9 +83,13 @@ impl Shared {
         stamp: &Versions,
         asked_ms: UnixMs,
     ) -> Purged {
-        let purged = |url: &str| match self.changes.outdate(url, asked_ms) {
-            true => Purged::Hard,
-            false => self.store.purged_subject(Subject { service: &service.name, url, tags: &[] }, stamp),
+        self.note_other_names(service, request);
+        let purged = |url: &str| {
+            if self.changes.outdate(url, asked_ms) {
+                return Purged::Hard;
+            }
+            let subject = Subject { service: &service.name, url, tags: &[] };
+            self.store.purged_subject(subject, stamp).max(self.written(&service.name, url, asked_ms))
         };
         request.other_urls(service).map(|url| purged(&url)).max().unwrap_or(Purged::No)
     }
@@ -124,18 +135,31 @@ impl Exchange<'_> {
         self.shared.store.purged(object).max(by_other_name)
     }
 
-    /// What the store cannot know of an object: a purge of another name, or a change by an unsafe request with another key.
+    /// What the store cannot know of an object: a purge of another name, or a write that no purge covers yet.
     #[inline(always)]
     pub(super) fn invalidated<'v>(&self, stamp: impl FnOnce() -> &'v Versions, asked_ms: UnixMs) -> Purged {
         let Self { shared, service, request, key } = *self;
+        let written = shared.written(&service.name, &key.url, asked_ms);
         if !request.is_particular(service) {
-            Purged::No
+            written
         } else if shared.changes.outdate(&key.url, asked_ms) {
             Purged::Hard
         } else if request.notes.target.is_none() && request.notes.urls.is_empty() {
-            Purged::No
+            written
         } else {
-            shared.purged_by_other_name(service, request, stamp(), asked_ms)
+            written.max(shared.purged_by_other_name(service, request, stamp(), asked_ms))
         }
+    }
+
+    /// [`Self::invalidated`] for an unpacked object, with the writes to its parts.
+    #[inline]
+    pub(super) fn object_invalidated(&self, object: &Object) -> Purged {
+        let asked_ms = object.head.request_ms;
+        let invalidated = self.invalidated(|| &object.stamp, asked_ms);
+        // Only a function's page is made from parts.
+        if self.request.notes.renderer.is_none() {
+            return invalidated;
+        }
+        invalidated.max(self.shared.parts_written(object.subject(), asked_ms))
     }
 }

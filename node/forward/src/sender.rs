@@ -173,6 +173,10 @@ impl Sender {
                 batch.end.set(region.clone(), entry.version);
                 batch.entries += 1;
                 batch.oldest_ms.get_or_insert(entry.at_ms);
+                // Any visitor can cause these, and other CDNs limit or bill their purges.
+                if entry.is_of_writes() {
+                    continue;
+                }
                 let purge = entry.purge().filter(|purge| purge.service == self.target.service);
                 let Some(purge) = purge.filter(|_| found.is_open(&source.id)) else { continue };
                 // A release purges by tags that only this mesh knows.

@@ -50,6 +50,7 @@ mod record;
 mod reserve;
 mod settings;
 mod stall;
+mod stored_urls;
 mod stripe;
 mod survey;
 mod sweeper;
@@ -101,6 +102,7 @@ use index::Index;
 use purges::Purges;
 use reserve::Reserve;
 use stall::DiskHealth;
+use stored_urls::StoredUrls;
 use tiers::{Keep, Tiers};
 use volumes::Disks;
 
@@ -118,6 +120,7 @@ struct Inner {
     files: Arc<HotFiles>,
     health: Arc<DiskHealth>,
     reserve: Arc<Reserve>,
+    urls: Arc<StoredUrls>,
     /// Serialises log writes without blocking a thread per waiter.
     writing: Arc<tokio::sync::Mutex<()>>,
     surveying: Arc<tokio::sync::Mutex<()>>,
@@ -291,6 +294,8 @@ impl Store {
         let arriving = object.body.commit(object);
         object.set_unrecorded(!arriving);
         self.0.tiers.put(object, beside);
+        // A scan that begins between these two lines finds the object in memory.
+        self.0.urls.add(&object.key_text, object.subject());
         if !arriving {
             self.0.tiers.record(object).await;
         }

@@ -69,7 +69,7 @@ impl Store {
         tasks.keep_until("transit", &stop, crate::transit::expire(tiers.clone()));
         let reserve = Arc::new(Reserve::new(&dir));
         tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
-        let (writing, surveying) = Default::default();
+        let (urls, writing, surveying) = Default::default();
         Ok(Self(Arc::new(Inner {
             tiers,
             disks,
@@ -77,6 +77,7 @@ impl Store {
             files,
             health,
             reserve,
+            urls,
             writing,
             surveying,
             tasks,

@@ -149,6 +149,13 @@ impl Packed {
         (&self.stamp, self.decode().1.tags.into_owned())
     }
 
+    /// Calls `read` with the text of the key, and with what purges match against.
+    pub(super) fn with_names(&self, read: impl FnOnce(&str, Subject<'_>)) {
+        let (head, details) = self.decode();
+        let subject = Subject { service: &self.service, url: &head.url(&details), tags: &details.tags };
+        read(&String::from_utf8_lossy(head.key_text), subject);
+    }
+
     pub(super) fn service(&self) -> &str {
         &self.service
     }

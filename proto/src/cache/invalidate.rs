@@ -1,7 +1,7 @@
 //! Invalidation by unsafe requests (RFC 9111 section 4.4, RFC 9875 section 3).
 
 use http::{
-    Method, StatusCode,
+    HeaderName, Method, StatusCode,
     header::{CONTENT_LOCATION, LOCATION},
 };
 
@@ -10,8 +10,13 @@ use super::{fields::CACHE_GROUP_INVALIDATION, locations, packed::Lines, tags};
 /// Methods that are safe beside those of RFC 9110 section 9.2.1, by the IANA registry.
 const SAFE_EXTENSIONS: [&str; 4] = ["PROPFIND", "QUERY", "REPORT", "SEARCH"];
 
+/// Next.js names the target of a server action's redirect in this field, and sends no `Location` to its own router.
+static X_ACTION_REDIRECT: HeaderName = HeaderName::from_static("x-action-redirect");
+/// What WebDAV's `COPY` and `MOVE` write to (RFC 4918 section 10.3).
+static DESTINATION: HeaderName = HeaderName::from_static("destination");
+
 /// The paths with queries, on this host, whose stored responses an answer makes invalid: its own, and those
-/// that `Location` and `Content-Location` name. None when the method is safe or the answer is an error.
+/// that `Location`, `Content-Location` and `X-Action-Redirect` name. None when the method is safe or the answer is an error.
 pub fn targets(
     method: &Method,
     status: StatusCode,
@@ -23,14 +28,36 @@ pub fn targets(
         return Vec::new();
     }
     let mut targets = vec![path_and_query.to_owned()];
-    for name in [LOCATION, CONTENT_LOCATION] {
-        let target = response_headers
-            .first(&name)
-            .and_then(|value| locations::resolve(host, path_and_query, value))
-            .filter(|target| !targets.contains(target));
-        targets.extend(target);
+    let [location, content_location] = &[LOCATION, CONTENT_LOCATION];
+    let named = [
+        response_headers.first(location),
+        response_headers.first(content_location),
+        response_headers.first(&X_ACTION_REDIRECT).map(without_redirect_type),
+    ];
+    for reference in named.into_iter().flatten() {
+        let target = locations::resolve(host, path_and_query, reference);
+        targets.extend(target.filter(|target| !targets.contains(target)));
     }
     targets
+}
+
+/// Next.js appends how the redirect enters the browser's history.
+fn without_redirect_type(value: &[u8]) -> &[u8] {
+    value.strip_suffix(b";push").or_else(|| value.strip_suffix(b";replace")).unwrap_or(value)
+}
+
+/// The path with query, on this host, that a `COPY` or `MOVE` writes to. Only a 201 names it in the response.
+#[doc(hidden)]
+pub fn destination(
+    method: &Method,
+    host: &str,
+    path_and_query: &str,
+    request_headers: &impl Lines,
+) -> Option<String> {
+    if !matches!(method.as_str(), "COPY" | "MOVE") {
+        return None;
+    }
+    locations::resolve(host, path_and_query, request_headers.first(&DESTINATION)?)
 }
 
 /// The groups, which are tags, whose stored responses of this host an answer makes invalid.
@@ -81,6 +108,23 @@ mod tests {
         let response = [("location", "http://other/x"), ("content-location", "//other/y")];
         assert_eq!(invalidated_by("POST", 201, &response), ["/a/b?c"]);
         assert_eq!(invalidated_by("POST", 200, &[("content-location", "")]), ["/a/b?c"]);
+    }
+
+    #[test]
+    fn the_redirect_of_a_server_action_counts() {
+        for value in ["/x", "/x;push", "/x;replace", "https://h/x#top;push"] {
+            assert_eq!(invalidated_by("POST", 303, &[("x-action-redirect", value)]), ["/a/b?c", "/x"]);
+        }
+    }
+
+    #[test]
+    fn only_copy_and_move_have_a_destination() {
+        let of = |method: &str, value| {
+            destination(&method.parse().expect("a method"), "h", "/a", &headers(&[("destination", value)]))
+        };
+        assert_eq!(of("MOVE", "https://h/b").as_deref(), Some("/b"));
+        assert_eq!(of("COPY", "http://other/b"), None);
+        assert_eq!(of("POST", "/b"), None);
     }
 
     #[test]

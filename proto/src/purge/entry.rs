@@ -101,7 +101,23 @@ pub struct EntryId {
 #[error("{0:?} names no purge: an id is `region/epoch/index`, such as `eu/0000019a3f5c2b10/42`")]
 pub struct EntryIdError(String);
 
+/// The upper half of the key of each entry that visitors' writes caused. An entry cannot grow by a field, since earlier
+/// releases store and relay it.
+const KEYS_OF_WRITES: u128 = u64::from_be_bytes(*b"\0writes\0") as u128;
+
 impl Entry {
+    /// The key for an entry that visitors' unsafe requests caused.
+    #[doc(hidden)]
+    pub fn key_of_writes(unique: u64) -> u128 {
+        (KEYS_OF_WRITES << 64) | u128::from(unique)
+    }
+
+    /// Whether visitors' unsafe requests caused the entry, and no operator.
+    #[doc(hidden)]
+    pub fn is_of_writes(&self) -> bool {
+        self.key >> 64 == KEYS_OF_WRITES
+    }
+
     pub fn id(&self) -> EntryId {
         EntryId { region: self.region.clone(), version: self.version }
     }

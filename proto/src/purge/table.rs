@@ -19,6 +19,9 @@ use crate::{Authority, UnixMs, cache::key::encode};
 /// A selector's overhead beyond its name and marks: a slot in a half-full map, and two allocations.
 const SELECTOR_BYTES: usize = 128;
 
+/// Begins a tag that holds the URL of a part which the object was made from.
+const PART_URL: &str = "starling-part:";
+
 /// An object's purge status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purged {
@@ -73,6 +76,20 @@ impl<'a> Subject<'a> {
     /// The host without its port.
     pub fn host(&self) -> &'a str {
         Authority::split(self.authority()).host()
+    }
+
+    /// The tag by which purges of `url` also cover an object that was made from it. A comma would end the tag, so `|` stands
+    /// for it, which no normalised URL has.
+    #[doc(hidden)]
+    pub fn tag_for_part(url: &str) -> String {
+        format!("{PART_URL}{}", url.replace(',', "|"))
+    }
+
+    /// The URLs that [`Self::tag_for_part`] has put among the tags.
+    #[doc(hidden)]
+    pub fn part_urls(self) -> impl Iterator<Item = Cow<'a, str>> {
+        let escaped = self.tags.iter().filter_map(|tag| tag.strip_prefix(PART_URL));
+        escaped.map(|url| if url.contains('|') { url.replace('|', ",").into() } else { url.into() })
     }
 
     /// What prefixes are compared with: the URL without its query.
@@ -211,7 +228,10 @@ impl PurgeTable {
         let unknown =
             if self.is_reborn(stamp) || self.is_below_floor(stamp) { Purged::Unknown } else { Purged::No };
         let Some(service) = self.services.get(subject.service) else { return unknown };
-        let named = service.matching(subject).map(|mark| mark.judge(stamp)).max();
+        let judge = |subject: Subject<'_>| service.matching(subject).map(|mark| mark.judge(stamp)).max();
+        let of_parts =
+            subject.part_urls().filter_map(|url| judge(Subject { url: &url, tags: &[], ..subject }));
+        let named = judge(subject).max(of_parts.max());
         named.map_or(unknown, |named| named.max(unknown))
     }
 

@@ -15,3 +15,4 @@ mod routes;
 mod rules;
 mod settings;
 mod variants;
+mod writes;

@@ -50,7 +50,7 @@ use starling_base::{
 };
 use starling_proto::{
     NodeId,
-    purge::{Change, EntryId, Purge, Versions},
+    purge::{Change, Entry, EntryId, Purge, Versions},
 };
 use starling_store::Store;
 use tokio::time::Instant;
@@ -148,6 +148,14 @@ impl Purges {
     pub async fn purge_without_receipt(&self, purge: Purge) -> Result<EntryId, CommitError> {
         let (_, commit) = self.commit_purge(purge, None, Instant::now() + TIMEOUT).await?;
         self.require_applied(&commit)
+    }
+
+    /// Commits the purge that visitors' writes have caused. It gets no receipt, and goes to no other CDN.
+    #[doc(hidden)]
+    pub async fn purge_for_writes(&self, purge: Purge) -> Result<(), CommitError> {
+        let key = Some(Entry::key_of_writes(rand::random()));
+        self.commit(Change::Purge(purge), key, Instant::now() + TIMEOUT, Regions::Any).await?;
+        Ok(())
     }
 
     /// Returns a function that commits a change of the catalog, and waits until this node has applied it.

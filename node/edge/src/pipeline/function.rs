@@ -88,6 +88,7 @@ pub struct Call {
     function: Arc<dyn Function>,
     pub(super) parent: Arc<Parent>,
     pub(super) key: VisitorsKey,
+    pub(super) began_ms: u64,
 }
 
 impl Edge {
@@ -180,6 +181,7 @@ impl Call {
             function,
             parent: Arc::new(parent),
             key: VisitorsKey::new(exchange.request, decision),
+            began_ms: exchange.shared.clock.now_ms(),
         }
     }
 
@@ -252,10 +254,14 @@ impl Call {
         last.iter_mut().for_each(|last| last.1.has_own_body = true);
     }
 
-    /// Whether an object that a function stored is fresh, and no purge covers it.
+    /// Whether an object that a function stored is fresh, and no purge or write covers it.
     pub fn may_serve(&self, object: &Object) -> bool {
         let (trust, policy) = (self.parent.shared.trust(&self.service), &self.service.settings.policy);
-        let (purged, now) = (self.parent.shared.store.purged(object), self.parent.shared.clock.now_ms());
+        let (shared, asked_ms) = (&self.parent.shared, object.head.request_ms);
+        let written = shared.written(&object.service, &object.url, asked_ms);
+        let purged =
+            shared.store.purged(object).max(written).max(shared.parts_written(object.subject(), asked_ms));
+        let now = shared.clock.now_ms();
         let (method, request_headers) = (&Method::GET, &HeaderMap::new());
         let reuse = Reuse { method, request_headers, stored: &object.head, purged, trust, policy, now };
         reuse::decide(&reuse) == reuse::Decision::Serve

@@ -112,6 +112,18 @@ impl Call {
             && !slot.service.forbids_storing(&current, &slot.request, status.as_u16(), &headers.into())
     }
 
+    /// When the call began. What it stores may be as old as that.
+    pub fn began_ms(&self) -> u64 {
+        self.began_ms
+    }
+
+    /// Whether a write may have followed what the function has read for this object.
+    pub fn is_overtaken_by_write(&self, object: &Object) -> bool {
+        let shared = &self.parent.shared;
+        shared.is_written_since(object.subject(), self.began_ms)
+            || shared.has_forgotten_writes_since(self.began_ms)
+    }
+
     /// Logs the call as a hit, if its response has this status.
     pub fn note_hit(&self, status: StatusCode, object: &Object) {
         let shared = &self.parent.shared;

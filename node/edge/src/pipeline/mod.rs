@@ -19,6 +19,7 @@ pub mod function;
 mod function_cache;
 mod function_files;
 mod loops;
+mod parts;
 mod purge;
 pub mod receive;
 mod redirect;

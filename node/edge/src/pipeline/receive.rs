@@ -179,7 +179,14 @@ impl Sender {
             let caller = if self.caller == Caller::Operator { self.caller } else { Caller::Fragment };
             let parent =
                 Parent::new(ctx.exchange(), service, &ctx.requester, &ctx.decision, Some(&self), caller);
-            delivery = Box::pin(esi::assemble(ctx, Arc::new(parent), delivery)).await;
+            let page = Arc::new(parent);
+            page.note_part(ctx.exchange(), &delivery.fields);
+            delivery = Box::pin(esi::assemble(ctx, Arc::clone(&page), delivery)).await;
+            if let Some(function) = self.parent() {
+                function.adopt_parts(&page);
+            }
+        } else if let Some(page) = self.parent() {
+            page.note_part(ctx.exchange(), &delivery.fields);
         }
         let RequestContext { shared, service, request, key, requester, decision, .. } = ctx;
         Exchange::new(shared, service, request, key).exit(requester).finish(delivery, decision, &mut self)
@@ -213,6 +220,7 @@ impl Sender {
 
 impl Received {
     pub fn begin(mut self, site: Site<'_>) -> Begun {
+        self.request.notes.is_for_function |= self.sender.parent().is_some_and(Parent::is_page_for_function);
         let routed = self.route(site);
         self.start(site, &routed).map_or_else(|progress| self.go_on(site, routed, progress), Begun::Answered)
     }
@@ -303,6 +311,9 @@ impl Received {
             self.held = Some(Box::new(hit));
             return None;
         }
+        if let Some(page) = self.sender.parent() {
+            page.note_part(exchange, &hit.fields);
+        }
         Some(exchange.exit(&self.requester).finish(hit, &mut self.decision, &mut self.sender))
     }
 
@@ -371,8 +382,7 @@ async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) 
         None => None,
     };
     if ctx.bypass.is_none() {
-        let urls = ctx.request.other_urls(&ctx.service).chain([ctx.key.url.as_str().into()]);
-        ctx.shared.changes.settle(urls, ctx.shared.clock).await;
+        ctx.exchange().settle_writes().await;
     }
     let mut step = ctx.first_step();
     if has_shortcuts {

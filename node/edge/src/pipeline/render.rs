@@ -3,7 +3,7 @@
 //! That node routes the visitor's request once more, to learn which guards it has passed. A response is shared only if the
 //! function says so, and if nothing that it was made from depends on the visitor in another way than its key does.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use starling_markup::esi::vary_by;
@@ -14,6 +14,7 @@ use starling_proto::{
         NoStoreReason,
         directives::{Directives, Source},
         fields::{SURROGATE_KEY, list},
+        tags::tags,
     },
 };
 use starling_rules::geo::COUNTRY;
@@ -45,6 +46,10 @@ pub(crate) struct Ingredients {
     pub is_guarded: bool,
     /// A response was private or stale, or it is a file that each node has anyway.
     pub is_unfit: bool,
+    /// The tags and URLs of the parts of the assembled pages among them.
+    pub part_tags: BTreeSet<String>,
+    /// The tags of a part could not be read.
+    pub lacks_part_tags: bool,
     /// The [`directives`] of each response.
     directives: Vec<blake3::Hash>,
 }
@@ -135,13 +140,18 @@ impl Call {
         if !service.settings.tags.is_empty() && (status != 304 || fields.has(SURROGATE_KEY.as_str())) {
             fields.add(SURROGATE_KEY.as_str(), service.settings.tags.join(" "));
         }
+        if status != 304 {
+            self.add_part_tags(&mut fields);
+        }
+        let tags = tags(&fields, &service.settings.policy.tag_headers).unwrap_or_default();
+        let lacks_tags = status != 304 && !self.has_part_tags(&tags);
         // Only the function sees these fields.
         if varies_by(&fields, "cf-ipcountry") {
             vary_by(&mut fields, COUNTRY);
         }
         let is_by_address = varies_by(&fields, "cf-connecting-ip") || varies_by(&fields, "x-real-ip");
         let is_passed_on = self.parent.gathered.lock().ingredients.is_passed_on(&fields);
-        let is_public = !is_by_address && !is_passed_on && says_public(service, &fields);
+        let is_public = !is_by_address && !is_passed_on && !lacks_tags && says_public(service, &fields);
         if is_public && service.rules.judges_names {
             body = held_back(body).await;
         }

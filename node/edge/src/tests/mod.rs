@@ -22,3 +22,4 @@ mod targets;
 mod trust;
 mod upstream;
 mod variants;
+mod writes;

@@ -337,13 +337,6 @@ pub(crate) fn original_url<'a>(
     ))
 }
 
-/// Whether this is the name of a file that objects are derived from.
-pub fn may_be_original(settings: &ServiceSettings, target: &str) -> bool {
-    let path = split_query(target).0;
-    (settings.images.is_some() && has_extension(path, &RESIZED))
-        || dictionaries::pattern_of(settings, path).is_some()
-}
-
 fn is_converted(images: &ImageSettings, request: &Request) -> bool {
     images.convert && has_extension(split_query(&request.target).0, &CONVERTED)
 }

@@ -70,6 +70,16 @@ impl Volumes {
         self.members.load().iter().filter_map(|member| member.volume.load_full()).collect()
     }
 
+    /// All volumes, unless one is away and may return with its objects.
+    pub fn all_open(&self) -> Option<Vec<Arc<Volume>>> {
+        let members = self.members.load();
+        members
+            .iter()
+            .filter(|member| !member.is_forgotten())
+            .map(|member| member.volume.load_full())
+            .collect()
+    }
+
     /// Whether bodies are kept in memory only.
     pub fn is_empty(&self) -> bool {
         self.members.load().iter().all(|member| member.volume.load().is_none())

@@ -141,6 +141,24 @@ async fn the_method_purge_sends_a_url_as_it_was_written_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_write_of_a_visitor_goes_to_no_other_cdn_and_gets_no_receipt() {
+    let cdn = TestOrigin::start(|_| accepted()).await;
+    let origin = TestOrigin::start(|_| Reply::cacheable("page")).await;
+    let toml = services().replace("http://127.0.0.1:1", &origin.url());
+    let node = Node::builder().toml(toml + &table("cloudflare", &cdn.url(), "")).start().await;
+    for method in ["GET", "POST"] {
+        node.send(Request::new(method, "/written").host(HOST)).await.expect_status(200);
+    }
+    node.metric_is("starling_write_purges_total", &[("result", "urls")], 1.0).await;
+    assert!(!node.admin_get("/v1/purges").await.text().contains("committed_at"));
+
+    node.send(Request::new("PURGE", "/purged").host(HOST)).await.expect_status(200);
+    until("the purge is sent", async || bodies(&cdn).pop().ok_or_else(String::new)).await;
+    let sent = bodies(&cdn).concat();
+    assert!(sent.contains("/purged") && !sent.contains("/written"), "{sent}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_node_sends_another_takes_over_and_a_new_epoch_purges_everything() {
     let cdn = TestOrigin::start(|_| accepted()).await;
     let mesh = Mesh::builder().args(&["--region-expect", "3"]).pop("eu", "lon", 3);

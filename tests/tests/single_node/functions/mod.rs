@@ -4,6 +4,7 @@ mod commands;
 mod examples;
 mod limits;
 mod pages;
+mod parts;
 mod projects;
 mod requests;
 mod storage;

@@ -1,0 +1,143 @@
+//! Promise P17: a successful unsafe request is seen at every node, and visitors cannot fill the log.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Instant,
+};
+
+use futures_util::future::join_all;
+use starling_tests::{Mesh, Node, Received, Reply, Request, Site, TestOrigin, long_mode, until};
+
+const NODES: [&str; 4] = ["lon-1", "lon-2", "ams-1", "nyc-1"];
+/// Each has a key of its own.
+const LANGUAGES: [&str; 2] = ["de", "en"];
+
+/// Every page shows how often it has been written to. A write may name further pages in its query.
+async fn application() -> TestOrigin {
+    let versions = Arc::new(Mutex::new(HashMap::<String, u32>::new()));
+    TestOrigin::start(move |request: &Received| {
+        let mut versions = versions.lock().expect("no handler panics");
+        if request.method == "GET" {
+            return Reply::cacheable(versions.get(request.path()).copied().unwrap_or(0).to_string());
+        }
+        let named = request.target.split_once('?').and_then(|(_, query)| query.split_once('='));
+        let copy = request.header("destination").and_then(|url| url.split_once(Site::HOST));
+        let written = named.or(copy).map_or(request.path(), |(_, path)| path.trim_end_matches(";push"));
+        *versions.entry(written.to_owned()).or_default() += 1;
+        match named {
+            Some((field, value)) => Reply::new(303).header(field, value),
+            None => Reply::new(204),
+        }
+    })
+    .await
+}
+
+fn write(method: &str, target: &str) -> Request {
+    Request::new(method, target).host(Site::HOST)
+}
+
+/// Waits until every running node serves this version under each key, and has thus stored it if it can.
+async fn all_serve(mesh: &Mesh, path: &str, version: u32) {
+    for node in mesh.running() {
+        for language in LANGUAGES {
+            until(&format!("{} serves version {version} of {path}", node.name()), async || {
+                let response = node.send(Site::get(path).header("x-language", language)).await;
+                let text = response.text();
+                if text == version.to_string() { Ok(()) } else { Err(text + " " + &response.cache_status()) }
+            })
+            .await;
+        }
+    }
+}
+
+async fn counter(node: &Node, name: &str, labels: &[(&str, &str)]) -> f64 {
+    node.metrics().await.get(name, labels).unwrap_or_else(|| panic!("{name} is exposed"))
+}
+
+/// Sends POSTs to distinct URLs through all nodes, and waits until each node has decided on them.
+async fn flood(mesh: &Mesh) {
+    let each = if long_mode() { 2_000 } else { 15 };
+    let send = async |node: &Node, connection: usize| {
+        let mut conn = node.connect().await;
+        for number in 0..each {
+            let request = write("POST", &format!("/never/{}/{connection}/{number}", node.name()));
+            conn.send(&request).await.expect("a response").expect_status(204);
+        }
+    };
+    let at_node = async |node: &Node| {
+        let decided = async || node.metrics().await.sum_where("starling_written_urls_total");
+        let expected = decided().await + f64::from(8 * each);
+        join_all((0..8).map(|connection| send(node, connection))).await;
+        until("every URL is decided on", async || match decided().await {
+            count if count >= expected => Ok(()),
+            count => Err(format!("{count} of {expected}")),
+        })
+        .await;
+    };
+    let begun = Instant::now();
+    join_all(mesh.running().map(at_node)).await;
+    println!("{} POSTs took {:?}", 8 * each as usize * NODES.len(), begun.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_seen_at_every_node_and_only_stored_urls_reach_the_log() {
+    let origin = application().await;
+    let service = format!(
+        "[[services]]\nname = \"site\"\nhosts = [{:?}]\norigins = [{:?}]\nkey.headers = [\"x-language\"]\n",
+        Site::HOST,
+        origin.url()
+    );
+    let mesh = Mesh::builder().pop("eu", "lon", 2).pop("eu", "ams", 1).pop("us", "nyc", 1);
+    let mut mesh = mesh.patient().toml(&service).start().await;
+    mesh.converged().await;
+
+    let copy = write("COPY", "/source").header("destination", &Site::url("/copy"));
+    let stories = [
+        (write("PUT", "/file"), "/file"),
+        (write("POST", "/form?location=/article"), "/article"),
+        (write("POST", "/form?content-location=/item"), "/item"),
+        (write("POST", "/edit?x-action-redirect=/next;push"), "/next"),
+        (copy, "/copy"),
+    ];
+    for ((request, path), writer) in stories.into_iter().zip(NODES.into_iter().cycle()) {
+        all_serve(&mesh, path, 0).await;
+        mesh.node(writer).send(request).await;
+        all_serve(&mesh, path, 1).await;
+    }
+
+    let purges = async |mesh: &Mesh| {
+        let of_nodes =
+            mesh.running().map(|node| counter(node, "starling_write_purges_total", &[("result", "urls")]));
+        join_all(of_nodes).await.into_iter().sum::<f64>()
+    };
+    until("each story is logged", async || match purges(&mesh).await {
+        5.0 => Ok(()),
+        count => Err(count.to_string()),
+    })
+    .await;
+    mesh.converged().await;
+    let entries =
+        async |mesh: &Mesh| mesh.node("lon-1").metrics().await.sum_where("starling_purge_log_index");
+    let before = entries(&mesh).await;
+    flood(&mesh).await;
+    mesh.converged().await;
+    assert_eq!((entries(&mesh).await - before, purges(&mesh).await), (0.0, 5.0));
+
+    // The only node of its region has these on its disk alone. It misses one write, and gets the other after its start.
+    for path in ["/missed", "/later"] {
+        assert_eq!(mesh.node("nyc-1").send(Site::get(path)).await.text(), "0");
+    }
+    mesh.stop("nyc-1").await;
+    mesh.node("lon-1").send(write("PUT", "/missed")).await.expect_status(204);
+    mesh.restart("nyc-1").await;
+    mesh.settled().await;
+    mesh.node("lon-2").send(write("PUT", "/later")).await.expect_status(204);
+    for path in ["/missed", "/later"] {
+        until("the node that restarted serves the new version", async || {
+            let response = mesh.node("nyc-1").send(Site::get(path)).await;
+            if response.text() == "1" { Ok(()) } else { Err(format!("{path}: {}", response.cache_status())) }
+        })
+        .await;
+    }
+}
