@@ -24,6 +24,7 @@ use crate::{
     body::{self, End},
     history::History,
     metrics::Counters,
+    policy,
     stored::Stored,
 };
 
@@ -171,16 +172,6 @@ struct Job {
 impl Job {
     fn run(self, is_late: &dyn Fn() -> bool) -> (Option<Event>, Option<Limit>) {
         let Outgoing { service, settings, application, request, target, .. } = &self.outgoing;
-        let added = self.stored.exclusions.get(&**service).into_iter().flatten();
-        let exclusions: Vec<_> =
-            settings.exclusions.iter().chain(added).flat_map(Exclusion::for_engine).collect();
-        let options = waf::Options {
-            paranoia: settings.paranoia,
-            threshold: settings.threshold,
-            arguments_max: settings.parameters_max,
-            exclusions: &exclusions,
-            application: *application,
-        };
         // The front has taken these two fields, and the rules expect them.
         let mut fields = vec![(&b"host"[..], request.authority.as_bytes())];
         fields.extend(request.fields.iter());
@@ -201,6 +192,17 @@ impl Job {
             client: request.peer.ip().to_canonical(),
             body: &self.start,
             is_truncated: self.end != End::Whole,
+        };
+        let added = self.stored.exclusions.get(&**service).into_iter().flatten();
+        let mut exclusions: Vec<_> =
+            settings.exclusions.iter().chain(added).flat_map(Exclusion::for_engine).collect();
+        exclusions.extend(policy::exclusions(settings, &seen));
+        let options = waf::Options {
+            paranoia: settings.paranoia,
+            threshold: settings.threshold,
+            arguments_max: settings.parameters_max,
+            exclusions: &exclusions,
+            application: *application,
         };
         let inspection @ Inspection { is_blocked, exceeded, .. } =
             &self.set.engine.inspect(&seen, &options, is_late);

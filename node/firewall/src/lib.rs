@@ -7,6 +7,7 @@ mod exclusion;
 mod history;
 mod inspect;
 mod metrics;
+mod policy;
 mod set;
 mod settings;
 mod stored;

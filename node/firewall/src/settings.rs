@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use starling_proto::settings::{Section, formats};
 
-use crate::{Exclusion, Set};
+use crate::{Exclusion, Set, policy};
 
 starling_proto::settings! {
     /// The [web application firewall](waf.md) inspects the requests that go to the origin.
@@ -30,6 +30,15 @@ starling_proto::settings! {
         timeout as "timeout_ms": Duration = duration().default("2s"),
         /// A request that cannot be inspected in time gets 503 if this is `"closed"`, and goes to the origin if it is `"open"`.
         fails_closed as "fail": bool = choice(&[("closed", true), ("open", false)]).default("closed"),
+        /// These methods are [allowed](waf.md#methods-content-types-and-extensions) beside those of the set. `"*"` allows all,
+        /// also in the next three lists.
+        allow_methods: Vec<String> = text().rule("a method is one word, such as `PUT`", is_word).list_or(&policy::METHODS),
+        /// These content types are allowed beside those of the set. Their bodies are not parsed.
+        allow_content_types: Vec<String> = text().rule("a content type has no parameters, as in `text/plain`", is_media_type).list(),
+        /// Paths may end in these extensions, although the set restricts them.
+        allow_extensions: Vec<String> = text().rule("an extension is one word without its dot, such as `ini`", is_word).list(),
+        /// Requests may have these headers, although the set restricts them.
+        allow_headers: Vec<String> = text().rule("a header's name is one word, such as `content-range`", is_word).list_or(&policy::HEADERS),
         /// An [exclusion](waf.md#exclusions) keeps rules from some requests, or from one part of them.
         exclusions: Vec<Exclusion> = tables_of(ExclusionKeys::build),
         /// The set in the directory, which the reader of the configuration fills in.
@@ -85,6 +94,18 @@ impl Settings {
             section.ensure(formats::is_name(&self.rules), "rules", message);
         }
     }
+}
+
+fn is_word(text: &impl AsRef<str>) -> bool {
+    let text = text.as_ref();
+    text == "*"
+        || (!text.is_empty()
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)))
+}
+
+fn is_media_type(text: &impl AsRef<str>) -> bool {
+    let text = text.as_ref();
+    text == "*" || (text.contains('/') && !text.contains([';', ' ', '*']))
 }
 
 impl ExclusionKeys {

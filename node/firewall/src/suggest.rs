@@ -14,7 +14,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClientCounts, Event, Exclusion, Match, Observed, history::client_of};
+use crate::{ClientCounts, Event, Exclusion, Match, Observed, history::client_of, policy::is_policy_rule};
 
 /// The Core Rule Set recognises scanners with these rules.
 const SCANNER_RULES: Range<u32> = 913_000..914_000;
@@ -154,14 +154,18 @@ impl Suggestion {
 
 /// Why a request does not look like ordinary use.
 fn objection(event: &Event, scanners: &HashSet<Client<'_>>) -> Option<&'static str> {
-    match () {
-        () if scanners.contains(&client(event)) => Some("the client behaves like a scanner"),
-        () if event.blocked => Some("blocked, so the origin's response is unknown"),
-        () if event.status.is_none_or(|status| status >= 400) => {
-            Some("the origin did not accept the request")
-        }
-        () if !event.has_session => Some("no cookie, credentials or page of the site is behind the request"),
-        () => None,
+    // A request that only the set's lists have stopped shows no sign of an attack, so it needs no verdict of the origin.
+    let is_only_policy = event.matches.iter().all(|found| is_policy_rule(found.rule));
+    if scanners.contains(&client(event)) {
+        Some("the client behaves like a scanner")
+    } else if event.blocked && !is_only_policy {
+        Some("blocked, so the origin's response is unknown")
+    } else if !event.blocked && event.status.is_none_or(|status| status >= 400) {
+        Some("the origin did not accept the request")
+    } else if !event.has_session {
+        Some("no cookie, credentials or page of the site is behind the request")
+    } else {
+        None
     }
 }
 
