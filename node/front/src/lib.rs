@@ -15,6 +15,7 @@
 //! | [`target`] | the host and the path of a request, the same for all |
 //! | [`forwarded`], [`proxy_protocol`] | the client's address behind a trusted proxy |
 //! | [`refusal`] | reasons for rejecting a request |
+//! | [`refused_connects`] | the clients that take the node for a forward proxy |
 //! | [`round_trips`] | samples from which DNS learns |
 //! | [`metrics`] | what is counted |
 
@@ -32,6 +33,7 @@ mod h3;
 pub mod metrics;
 mod proxy_protocol;
 pub mod refusal;
+mod refused_connects;
 mod respond;
 mod round_trips;
 pub mod settings;

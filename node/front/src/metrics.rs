@@ -3,12 +3,13 @@
 use http::Version;
 use starling_base::metrics::{By, Collector, Counter, Scrape, counters, expose};
 
-use super::{Certificates, refusal::Refusal, round_trips::RoundTrips};
+use super::{Certificates, refusal::Refusal, refused_connects::RefusedConnects, round_trips::RoundTrips};
 
 counters! {
     /// The counters of all listeners together.
     pub struct Counters {
         refusals: [Counter; Refusal::ALL.len()],
+        pub(crate) refused_connects: RefusedConnects,
         pub(crate) round_trips: RoundTrips,
     }
 

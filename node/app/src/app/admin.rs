@@ -131,6 +131,7 @@ impl Deps<'_> {
             edge: core.edge.clone(),
             services: self.reconciler.views(),
             certificates: self.listeners.certificates(),
+            front_counters: self.listeners.front.counters(),
             acme: self.acme.clone(),
             checker: self.checker(),
             forwarder: self.forwarder.clone(),

@@ -2,6 +2,7 @@
 
 mod observation;
 mod problems;
+mod purge_senders;
 
 use std::{
     net::SocketAddr,
@@ -53,6 +54,7 @@ pub struct Reporter {
     pub services: watch::Receiver<Arc<ServiceViews>>,
     /// The certificates for clients come first, then those of the admin API.
     pub certificates: Vec<front::Certificates>,
+    pub(crate) front_counters: Arc<front::Counters>,
     pub acme: Acme,
     pub checker: crate::admin::Checker,
     pub telemetry: Telemetry,

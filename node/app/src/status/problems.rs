@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use starling_base::problem::Problem;
 use starling_proto::{NodeId, members::View};
 
-use super::Reporter;
+use super::{Reporter, purge_senders};
 use crate::{
     admin::{ServiceView, without_rules},
     anycast::Routes,
@@ -26,6 +26,8 @@ impl Reporter {
         let mut problems = self.tasks.diagnosis();
         problems.extend(crate::admin::RecordsReport::diagnosis(&self.records.catalog()));
         problems.extend(self.edge.firewall().kept_sets());
+        let refused = self.front_counters.clients_of_refused_connects();
+        problems.extend(purge_senders::diagnosis(&self.edge.services(), &refused));
         problems.extend(self.buckets.diagnosis());
         problems.extend(self.checker.diagnosis());
         problems.extend(self.settings.diagnosis());

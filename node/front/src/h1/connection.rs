@@ -420,6 +420,9 @@ impl<T: Transport> Connection<T> {
     /// Sends a refusal, which ends the connection.
     async fn refuse(&mut self, refusal: Refusal, is_head: bool) -> After {
         self.shared().counters.refuse(refusal);
+        if refusal == Refusal::Connect {
+            self.shared().counters.refused_connects.record(self.client.peer.ip());
+        }
         write::refusal(&mut self.wire.output, refusal, is_head);
         self.timer.set(LINGER_TIME);
         let mut taken = 0;

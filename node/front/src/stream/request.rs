@@ -19,7 +19,10 @@ pub(super) fn read(
 ) -> Result<(Request, bool), Refusal> {
     let limits = &client.shared.limits;
     match head.method {
-        Method::CONNECT => return Err(Refusal::Connect),
+        Method::CONNECT => {
+            client.shared.counters.refused_connects.record(client.peer.ip());
+            return Err(Refusal::Connect);
+        }
         Method::TRACE => return Err(Refusal::Trace),
         _ => {}
     }
