@@ -218,16 +218,19 @@ async fn viewers_with_tokens_in_their_paths_share_one_object() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tiles_and_video_are_stored_without_a_lifetime_and_fetched_without_cookies() {
+async fn tiles_and_video_are_stored_without_a_lifetime_and_only_video_passes_cookies_on() {
     let tiles = ["/osm/3/4/5@2x.png", "/3/0/0", "/fonts/a/0-255.pbf", "/world.pmtiles"];
     for (preset, targets) in [("tiles", &tiles[..]), ("video", &["/1.m4s?CMCD=bl%3DN", "/film.mp4"])] {
         let (origin, node) = site(&format!("preset = '{preset}'")).await;
         origin.answer(|request| Reply::new(if request.path() == "/3/0/0" { 204 } else { 200 }));
         for target in targets {
             get(&node, &target.replace('N', "1"), &[("cookie", "session=ann")]).await;
-            assert!(get(&node, &target.replace('N', "2"), &[]).await.is_hit(), "{target}");
+            // The second visitor makes the node confirm the preset's guess.
+            get(&node, &target.replace('N', "2"), &[]).await;
+            assert!(get(&node, &target.replace('N', "3"), &[]).await.is_hit(), "{target}");
         }
-        assert!(origin.requests().iter().all(|request| request.header("cookie").is_none()));
+        let has_cookie = origin.requests().iter().any(|request| request.header("cookie").is_some());
+        assert_eq!(has_cookie, preset == "video");
     }
 }
 

@@ -1,5 +1,7 @@
 //! The presets, before an origin that would let everything be stored.
 
+use std::time::{Duration, SystemTime};
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,4 +115,96 @@ async fn why_asks_as_a_browser_and_calls_the_bypass_of_a_session_correct() {
         assert!(!said.contains("Remedy"), "{said}");
     }
     assert_has(&why("/live", &[]).await, &["Remedy:", "If the response is the same for all visitors"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connect_from_an_application_that_may_purge_is_a_problem_with_its_remedy() {
+    let other = "[[services]]\nname = 'other'\nhosts = ['other']\norigins = ['http://127.0.0.1:1']";
+    let (_origin, node) =
+        site(&format!("purge_from = ['127.0.0.0/8']\n{other}\npurge_from = ['192.0.2.1']")).await;
+    let problems = async || {
+        let status = node.admin_json("/v1/status").await;
+        let all = status["diagnosis"].as_array().cloned().unwrap_or_default();
+        Vec::from_iter(all.into_iter().filter(|problem| problem["code"] == "PurgeByConnect"))
+    };
+    assert!(problems().await.is_empty());
+
+    node.send(request("CONNECT", &format!("{HOST}:443"), &[])).await.expect_status(501);
+    let found = problems().await;
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_has(&found[0].to_string(), &["127.0.0.1, which may purge service site", "$wgInternalServer"]);
+    starling_tests::until("the log names the client", async || {
+        let log = node.stderr();
+        let is_logged =
+            log.lines().any(|line| line.contains("refused a CONNECT") && line.contains("127.0.0.1"));
+        if is_logged { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
+
+/// The `ttl` in `Cache-Status` of a third visitor's response. The second one has made the node confirm a guess.
+async fn shared_ttl_s(node: &Node, target: &str) -> i64 {
+    for _ in 0..2 {
+        get(node, target, &[]).await;
+    }
+    let status = get(node, target, &[]).await.cache_status();
+    let ttl = status.split("; ").find_map(|parameter| parameter.strip_prefix("ttl=")?.parse().ok());
+    ttl.unwrap_or_else(|| panic!("{target}: {status}"))
+}
+
+/// A file that was written so many seconds ago. It states no lifetime.
+fn file_of_age(request: &Received, age_s: u64) -> Reply {
+    let modified = SystemTime::now() - Duration::from_secs(age_s);
+    let is_known = request.header("if-none-match") == Some("\"1\"");
+    let file = if is_known { Reply::new(304) } else { Reply::new(200).body("bytes") };
+    file.header("etag", "\"1\"").header("last-modified", &httpdate::fmt_http_date(modified))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_files_that_a_restarted_encoder_writes_again_get_a_second() {
+    let (origin, node) = site("preset = 'video'").await;
+    origin
+        .answer(|request| file_of_age(request, if request.path() == "/live7.ts" { 3 } else { 30 * 86_400 }));
+    for target in ["/live7.ts", "/live.m3u8", "/init.mp4", "/init-stream0.m4s", "/720p_init.mp4"] {
+        assert!(shared_ttl_s(&node, target).await <= 1, "{target}");
+    }
+    for target in ["/film/7.ts", "/infinity.mp4", "/initiation.mp4", "/init.d/film.mp4"] {
+        assert!(shared_ttl_s(&node, target).await > 80_000, "{target}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preset_caps_the_lifetime_of_pages() {
+    for preset in ["drupal", "magento", "mediawiki"] {
+        let (origin, node) = site(&format!("preset = '{preset}'")).await;
+        origin.answer(|_| Reply::new(200).header("cache-control", "public, max-age=31536000"));
+        assert!((80_000..=86_400).contains(&shared_ttl_s(&node, "/a").await), "{preset}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lifetime_that_a_preset_gives_files_passes_no_guard_of_the_origin() {
+    let files =
+        [("video", "/film.mp4"), ("tiles", "/3/4/5.png"), ("wordpress", "/wp-content/uploads/film.mp4")];
+    for (preset, path) in files {
+        let (origin, node) = site(&format!("preset = '{preset}'")).await;
+        let answer_if = |is_admitted: fn(&Received) -> bool| {
+            origin.answer(move |request| {
+                if is_admitted(request) { file_of_age(request, 30 * 86_400) } else { Reply::new(403) }
+            });
+        };
+
+        answer_if(|request| request.joined("x-forwarded-for").starts_with("10.0.0.7"));
+        for (address, status) in [("10.0.0.7", 200), ("10.0.0.7", 200), ("10.0.0.8", 403)] {
+            assert_eq!(get_from(&node, path, address).await.status, status, "{preset}");
+        }
+
+        let link = format!("{path}?signature=1");
+        answer_if(|request| request.target.ends_with("?signature=1"));
+        for _ in 0..3 {
+            get(&node, &link, &[]).await.expect_status(200);
+        }
+        answer_if(|_| false);
+        assert_eq!(get(&node, &link, &[]).await.status, 403, "{preset}: the link has expired");
+    }
 }
