@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { chromium } from 'playwright-core';
 import { FLAGS, given } from './browser.js';
 
-const SITE = 'http://site.test';
+const SITE = 'https://site.test';
 const CODE = "GET /a HTTP/1.1\ncat ../../etc/passwd | grep root\nSELECT * FROM users WHERE name = '' or '1'='1'";
 
 /** Runs in the editor. It saves as the editor's own buttons and timers do. */
@@ -28,7 +28,8 @@ async function write({ title, code }) {
   return wp.data.select('core/editor').getCurrentPost();
 }
 
-const args = FLAGS.map((flag) => flag.replace('MAP *', `MAP site.test ${given.nodes[0]}, MAP *`));
+const args = FLAGS.filter((flag) => flag !== '--no-proxy-server');
+args.push(`--proxy-server=${process.env.https_proxy}`, '--ignore-certificate-errors');
 const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args });
 try {
   const [page, guest, blocked] = [await browser.newPage(), await browser.newPage(), []];

@@ -4,12 +4,13 @@ import assert from 'node:assert/strict';
 import { chromium } from 'playwright-core';
 import { FLAGS, given } from './browser.js';
 
-const SITE = 'http://site.test';
+const SITE = 'https://site.test';
 const USERS = ['alice', 'bobby'];
 const PATHS = ['/', '/birds/', '/scripted/', '/members/'];
 
 async function why(request) {
-  const headers = (await request.headersArray()).map(({ name, value }) => `${name}: ${value}`);
+  const fields = (await request.headersArray()).filter(({ name }) => !name.startsWith(':'));
+  const headers = fields.map(({ name, value }) => `${name}: ${value}`);
   const body = JSON.stringify({ url: request.url(), headers, ip: '127.0.0.1' });
   const options = { method: 'POST', headers: { 'content-type': 'application/json' }, body };
   return (await fetch(`${given.admin}/v1/why`, options)).json();
@@ -42,7 +43,8 @@ async function read(page, user, path, round) {
   assert.match(headers['cache-status'], result[reason], context);
   if (said.cached) assert.ok(headers['starling-debug'].includes(said.key), context);
   if (path === '/birds/') assert.equal(await page.locator('#logo').evaluate((image) => image.naturalWidth), 40);
-  if (loaded) assert.equal((await why((await loaded).request())).reason, 'cached');
+  // A file's lifetime is a guess, which is confirmed once a second browser has loaded it.
+  if (loaded) assert.match((await why((await loaded).request())).reason, /^(cached|unconfirmed)$/);
 }
 
 async function browse(browser, user) {
@@ -55,6 +57,7 @@ async function browse(browser, user) {
 
 function launch(node) {
   const args = FLAGS.map((flag) => flag.replace('MAP *', `MAP site.test ${node}, MAP *`));
+  args.push('--ignore-certificate-errors');
   return chromium.launch({ executablePath: process.env.CHROMIUM, args });
 }
 
