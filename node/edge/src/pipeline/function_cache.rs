@@ -105,11 +105,13 @@ impl Call {
     pub fn may_write(&self, slot: &CacheSlot, status: StatusCode, headers: &HeaderMap) -> bool {
         let (gathered, current) = (self.parent.gathered.lock(), self.parent.shared.protection.load());
         let mut seen = gathered.dependence.rules.iter().chain(&self.parent.visitor.depends_on);
+        let fields = headers.into();
         slot.is_open
             && !gathered.is_unshared
+            && !gathered.ingredients.lends_unconfirmed_lifetime(&fields)
             && !gathered.dependence.is_transient
             && seen.all(|rule| slot.rules.contains(rule))
-            && !slot.service.forbids_storing(&current, &slot.request, status.as_u16(), &headers.into())
+            && !slot.service.forbids_storing(&current, &slot.request, status.as_u16(), &fields)
     }
 
     /// When the call began. What it stores may be as old as that.

@@ -52,6 +52,8 @@ pub(crate) struct Ingredients {
     pub lacks_part_tags: bool,
     /// The [`directives`] of each response.
     directives: Vec<blake3::Hash>,
+    /// The same of the responses that may be for this visitor alone.
+    unconfirmed: Vec<blake3::Hash>,
 }
 
 impl Ingredients {
@@ -60,6 +62,16 @@ impl Ingredients {
             || result.outcome == Outcome::Stale
             || result.detail == Some(NoStoreReason::Private.as_str());
         self.directives.push(directives(fields));
+    }
+
+    pub fn add_unconfirmed(&mut self, fields: &FieldList) {
+        self.unconfirmed.push(directives(fields));
+    }
+
+    /// Whether a response has its lifetime from one that may be for this visitor alone (guarantee P16). A script that states
+    /// another lifetime speaks for the operator.
+    pub fn lends_unconfirmed_lifetime(&self, fields: &FieldList) -> bool {
+        self.unconfirmed.contains(&directives(fields))
     }
 
     /// Whether the response is one that the function has fetched, so that only the origin calls it public. The function may

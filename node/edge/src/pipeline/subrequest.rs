@@ -132,6 +132,9 @@ impl Parent {
         gathered.logged = decision.logged.or(gathered.logged);
         gathered.waf_rule = decision.waf_rule.take().or(gathered.waf_rule.take());
         if self.caller.is_function() {
+            if decision.has_unconfirmed_response {
+                gathered.ingredients.add_unconfirmed(&fields);
+            }
             if self.visitor.has_missed {
                 gathered.ingredients.add(&fields, &result, decision.limits_reuse(&self.service, &fields));
             }
@@ -141,7 +144,8 @@ impl Parent {
         let is_guarded = !decision.signed.is_empty() || decision.checks.iter().any(Check::authenticates);
         let has_own_rules =
             decision.dependence.rules.iter().any(|rule| !self.visitor.depends_on.contains(rule));
-        gathered.lifetime.is_personal |= is_guarded || has_own_rules || ttl_s.is_none();
+        gathered.lifetime.is_personal |=
+            is_guarded || has_own_rules || ttl_s.is_none() || decision.has_unconfirmed_response;
         gathered.lifetime.include(&fields, ttl_s);
         gathered.cached_bytes += body.bytes().filter(|_| is_from_cache(&result)).unwrap_or(0);
         if is_own && !status.is_success() {

@@ -261,6 +261,8 @@ impl RequestContext {
             self.lookups += 1;
             return self.missing(reason);
         }
+        self.decision.has_unconfirmed_response =
+            credentials::awaits_confirmation(&object.head, &self.service.settings.policy);
         let mut result =
             CacheResult::new(if answered.validated { Outcome::Revalidated } else { Outcome::Miss });
         result.fwd = Some(reason.as_fwd());

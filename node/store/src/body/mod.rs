@@ -278,7 +278,8 @@ impl Body {
         if has_split { self.writer(range, fed_by) } else { None }
     }
 
-    pub(super) fn id(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn id(&self) -> u64 {
         self.0.id
     }
 
