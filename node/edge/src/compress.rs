@@ -42,7 +42,9 @@ type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
 /// Finds or creates the sibling in this coding.
 pub async fn choose(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Option<Arc<Object>> {
-    let variants = ctx.shared.store.peek(&ctx.key.key);
+    // A sibling names its source by its times, which two visitors' personal responses may share. Nor would it be used again,
+    // since each revalidation changes them.
+    let variants = if object.head.rules.no_cache { None } else { ctx.shared.store.peek(&ctx.key.key) };
     if let Some(sibling) = variants.as_ref().and_then(|variants| sibling(variants, object, coding)) {
         return Some(Arc::clone(sibling));
     }

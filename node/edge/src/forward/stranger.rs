@@ -19,6 +19,9 @@ use crate::{HeaderEdit, RoutedRequest, service::Service};
 /// A stranger's address is from a range for documentation (RFC 5737), because the origin may trust the node's own.
 pub const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 254));
 
+/// Functions see the visitor's country in this field too, as on Cloudflare, and pass it on with the request.
+const WORKERS_COUNTRY: &str = "cf-ipcountry";
+
 impl Forward {
     /// The fields that may identify the visitor. Those of the key select the object, and the operator's are the same for all.
     pub fn credentials(&self, service: &Service, request: &RoutedRequest) -> Vec<HeaderName> {
@@ -28,6 +31,7 @@ impl Forward {
         let mut names = credentials::named_in(&self.headers);
         names.retain(|name| {
             name != SHARED_AUTHORIZATION
+                && name != WORKERS_COUNTRY
                 && !service.settings.key.headers.contains(name)
                 && self.headers.all(name).any(|value| self.may_identify(service, request, name, value))
         });
@@ -84,7 +88,7 @@ impl Forward {
         if !is_keyed(COOKIE.as_str()) {
             keep_keyed_cookies(service, request, &mut stranger.headers);
         }
-        for name in [REFERER.as_str(), geo::COUNTRY, geo::ASN] {
+        for name in [REFERER.as_str(), geo::COUNTRY, geo::ASN, WORKERS_COUNTRY] {
             if !varies_by(head, name) && !is_keyed(name) {
                 stranger.headers.remove(name);
             }

@@ -3,7 +3,7 @@
 use http::Method;
 
 use super::{
-    fixture::{Fetched, TestMesh, soon},
+    fixture::{Fetched, TestMesh, key_of, soon},
     origin::Page,
 };
 
@@ -125,5 +125,15 @@ async fn a_members_page_reaches_no_guest_at_any_node() {
             }
         }
     }
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_members_page_leaves_no_compressed_copy_that_another_page_could_take_for_its_own() {
+    let world = TestMesh::new(1).await;
+    world.origin.put("/a", Page::new("alice ".repeat(1_000)).with("content-type", "text/html"));
+    let got = world.ask(0, Method::GET, "/a", &[("cookie", "id=1"), ("accept-encoding", "gzip")]).await;
+    assert_eq!(got.field("content-encoding"), "gzip");
+    assert_eq!(world.stores[0].peek(&key_of("/a")).expect("it is stored").objects.len(), 1);
     world.close().await;
 }
