@@ -64,7 +64,9 @@ async fn any_node_explains_an_object_and_previews_a_purge_for_the_whole_mesh() {
     mesh.converged().await;
     let [near, far] = ["lon-1", "nyc-1"].map(|name| mesh.node(name));
     for target in ["/news/1", "/news/2", "/about", "/private", "/old", "/personal", "/large"] {
-        near.send(Request::get(target).host(HOST).header("x-session", "secret")).await.expect_status(200);
+        let request = Request::get(target).host(HOST);
+        let request = if target == "/personal" { request.header("x-session", "secret") } else { request };
+        near.send(request).await.expect_status(200);
     }
 
     let cached = why(far, "/news/1?utm_source=mail", &[], "cached", "max-age").await;

@@ -6,9 +6,7 @@ use serde_json::json;
 use starling_tests::{Mesh, MeshBuilder, Node, Reply, Request, Response, TestOrigin, content, until};
 
 async fn get(node: &Node, target: &str) -> Response {
-    node.send(Request::get(target).host("site.test").header("cookie", "session=alice"))
-        .await
-        .expect_status(200)
+    node.send(Request::get(target).host("site.test").header("cookie", "_ga=alice")).await.expect_status(200)
 }
 
 async fn count(node: &Node, name: &str, labels: &[(&str, &str)]) -> f64 {
@@ -94,7 +92,7 @@ async fn a_popular_object_is_revalidated_through_the_shield_while_it_is_fresh() 
     // The visitor passes both rules, but a request without cookies only the first.
     let keys = r#"shield_region = "us"
         rules = [{ when = 'http.cookie contains "admin="', bypass = true },
-            { when = 'http.request.uri.path eq "/members" and not http.cookie contains "session="', bypass = true }]"#;
+            { when = 'http.request.uri.path eq "/members" and not http.cookie contains "_ga="', bypass = true }]"#;
     let mesh = start(builder, &origin, keys).await;
     let (node, mut waited) = (mesh.node("lon-1"), 0);
     get(node, "/members").await;

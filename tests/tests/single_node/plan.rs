@@ -85,8 +85,9 @@ async fn a_node_has_the_hit_ratio_that_is_predicted_for_a_trace() {
     let [trace, sizes] = ["STARLING_TRACE", "STARLING_SIZES"].map(|name| std::env::var(name).expect(name));
     let lines = std::fs::read_to_string(&trace).expect("the trace is text");
     for (memory, disk) in sizes.split(' ').filter_map(|sizes| sizes.split_once('/')) {
+        // The size travels in a header that is no credential.
         let size =
-            |request: &Received| request.header("size").and_then(|size| size.parse().ok()).unwrap_or(2000);
+            |request: &Received| request.header("width").and_then(|size| size.parse().ok()).unwrap_or(2000);
         // A node can fetch an evicted slice again only with a validator.
         let origin = TestOrigin::start(move |request| match vec![b'x'; size(request)] {
             body if body.len() > 256 << 10 => Reply::file(request, body.into(), "\"1\""),
@@ -99,7 +100,7 @@ async fn a_node_has_the_hit_ratio_that_is_predicted_for_a_trace() {
         let (mut connection, mut hits) = (node.connect().await, 0);
         for line in lines.lines() {
             let (object, size) = line.split_once(' ').unwrap_or((line, "-"));
-            let response = connection.send(&Request::get(&format!("/{object}")).header("size", size)).await;
+            let response = connection.send(&Request::get(&format!("/{object}")).header("width", size)).await;
             hits += u32::from(response.expect("a response").expect_status(200).is_hit());
         }
         let arguments = ["plan", "hit-ratio", "--json", "--log", &trace, "--object-size", "2000"];
@@ -118,7 +119,9 @@ fn news(request: &Received) -> Reply {
     match request.path().split('/').nth(1).unwrap_or_default() {
         "live" => page.header("cache-control", "no-store"),
         "account" => page.header("cache-control", "private"),
-        "articles" => page.header("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT"),
+        "articles" => {
+            page.header("cache-control", "no-cache").header("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT")
+        }
         "shop" => page.header("cache-control", "max-age=600").header("vary", "User-Agent"),
         _ => page.header("cache-control", "max-age=600"),
     }
@@ -129,7 +132,9 @@ fn visits() -> Vec<Request> {
     let visit = |at: u32| match at % 20 {
         0..=8 => Request::get(&format!("/static/{}.css", next(20))),
         9..=12 => Request::get(&format!("/offers/{}?utm_source=mail&fbclid={at}", next(10))),
-        13..=15 => Request::get(&format!("/articles/{}", next(10))).header("cookie", &format!("_ga={at}")),
+        13..=15 => {
+            Request::get(&format!("/articles/{}", next(10))).header("cookie", &format!("visitor={at}"))
+        }
         16 | 17 => Request::get(&format!("/live/{}", next(5))),
         18 => Request::get(&format!("/shop/{}", next(2)))
             .header("user-agent", &format!("Mozilla/5.0 Build/{at}")),

@@ -95,7 +95,8 @@ async fn credentials_that_cover_one_request_keep_connections_and_the_cache() {
     let origin =
         TestOrigin::start(|_: &Received| Reply::new(200).header("cache-control", "public, max-age=60")).await;
     let rules = r#"rules = [{ when = 'http.request.uri.path eq "/own"', request_headers = [{ set = "authorization", value = "Own key" }] }]"#;
-    let node = Node::builder().toml(service(&[&origin], rules)).start().await;
+    let keys = format!("policy.shared = 'stated'\n{rules}");
+    let node = Node::builder().toml(service(&[&origin], &keys)).start().await;
     for (target, credentials) in [
         ("/1", "Basic YTpi"),
         ("/2", "bearer b"),

@@ -146,10 +146,15 @@ async fn the_write_of_a_visitor_goes_to_no_other_cdn_and_gets_no_receipt() {
     let origin = TestOrigin::start(|_| Reply::cacheable("page")).await;
     let toml = services().replace("http://127.0.0.1:1", &origin.url());
     let node = Node::builder().toml(toml + &table("cloudflare", &cdn.url(), "")).start().await;
-    for method in ["GET", "POST"] {
+    // The first write makes the node note what it stores. Its own removal could come before that, and leave nothing to purge.
+    for method in ["POST", "GET", "POST"] {
         node.send(Request::new(method, "/written").host(HOST)).await.expect_status(200);
     }
-    node.metric_is("starling_write_purges_total", &[("result", "urls")], 1.0).await;
+    until("the write is in the log", async || {
+        let purges = node.metrics().await.get("starling_write_purges_total", &[("result", "urls")]);
+        if purges >= Some(1.0) { Ok(()) } else { Err(format!("{purges:?}")) }
+    })
+    .await;
     assert!(!node.admin_get("/v1/purges").await.text().contains("committed_at"));
 
     node.send(Request::new("PURGE", "/purged").host(HOST)).await.expect_status(200);

@@ -32,7 +32,7 @@ const LEFT_OUT: [&str; 4] = [
      rules.signed.keys.key_file",
     // They tune a feature that is drawn.
     "policy.heuristic_percent policy.heuristic_max policy.stale_when_disconnected policy.object_lifetime_max \
-     policy.read_surrogate_control compression.bytes_max images.quality images.pixels_max images.bytes_max \
+     policy.ttl_max policy.read_surrogate_control compression.bytes_max images.quality images.pixels_max images.bytes_max \
      images.variants_max html.https_links html.https_hosts html.eager_images rum.sample_percent rum.beacons_per_minute \
      rules.signed.keys.salt rules.forward_auth.timeout rules.limit.statuses rules.request_headers.statuses waf.paranoia waf.threshold \
      waf.body_bytes_max waf.body_timeout waf.parameters_max waf.oversize waf.timeout waf.fail waf.exclusions \

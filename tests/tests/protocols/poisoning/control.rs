@@ -82,7 +82,10 @@ async fn a_clients_cache_headers_are_not_reflected() {
         ("Cache-Tag", "evil"),
         ("CDN-Cache-Control", "max-age=1"),
     ];
-    node.get_with("/page", &claims).await.expect_status(200);
+    // Unusual headers count as credentials, so the second request has the copy confirmed.
+    for _ in 0..2 {
+        node.get_with("/page", &claims).await.expect_status(200);
+    }
     let victim = node.get("/page").await.expect_status(200);
     let repeated: Vec<_> = victim
         .headers

@@ -1,6 +1,6 @@
 //! Private responses stay private: cache deception, cookies and credentials.
 
-use starling_tests::{Received, Reply, Request};
+use starling_tests::{Node, Received, Reply, Request};
 
 use super::fixture;
 
@@ -79,11 +79,18 @@ async fn a_response_to_credentials_is_shared_only_if_it_allows_that() {
         ("s-maxage=600", true),
         ("max-age=600, must-revalidate", true),
     ] {
-        let (_origin, node) = fixture(move |request| account(request, Some(directives))).await;
-        node.get_with("/page", &[("Authorization", "Basic victim")]).await.expect_status(200);
-        let attacker = node.get("/page").await.text();
-        let expected = if shared { "account of Basic victim" } else { "account of nobody" };
-        assert_eq!(attacker, expected, "{directives}");
+        let (origin, by_default) = fixture(move |request| account(request, Some(directives))).await;
+        let service = format!(
+            "[[services]]\nname = 'site'\nhosts = ['*']\norigins = ['{}']\npolicy.shared = 'stated'",
+            origin.url()
+        );
+        let by_rfc = Node::builder().toml(service).start().await;
+        for (node, shared) in [(by_default, false), (by_rfc, shared)] {
+            node.get_with("/page", &[("Authorization", "Basic victim")]).await.expect_status(200);
+            let attacker = node.get("/page").await.text();
+            let expected = if shared { "account of Basic victim" } else { "account of nobody" };
+            assert_eq!(attacker, expected, "{directives}");
+        }
     }
 }
 

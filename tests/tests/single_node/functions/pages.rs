@@ -67,11 +67,11 @@ async fn a_function_that_admits_visitors_to_a_public_file_of_the_origin_judges_e
         &CACHE,
     )
     .await;
-    for _ in 0..2 {
+    for _ in 0..3 {
         assert_eq!(text(&node, "/a", ("key", "1")).await, "file");
         get(&node, "/a").await.expect_status(403);
     }
-    assert_eq!(origin.count("/a"), 1);
+    assert_eq!(origin.count("/a"), 2, "one fetch and its confirmation");
 }
 
 #[tokio::test(flavor = "multi_thread")]

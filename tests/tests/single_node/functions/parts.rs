@@ -10,7 +10,7 @@ use super::*;
 const SCRIPT: &str = r#"
     if (path !== "/kept" && path !== "/rendered") return fetch(request);
     const kept = await caches.default.match(request);
-    if (kept) return kept;
+    if (kept) return new Response(kept.body, { headers: { "x-kept": "1" } });
     const text = await (await fetch(new URL("/page", url))).text();
     if (path === "/rendered") return new Response(text, { headers: { "cache-control": "public, max-age=600" } });
     await caches.default.put(request, new Response(text, { headers: { "cache-control": "max-age=600" } }));
@@ -45,7 +45,8 @@ async fn a_purge_of_a_part_or_a_write_to_it_reaches_the_stored_page() {
             // A page that is slow to assemble is not stored.
             until("the page is stored", async || {
                 let response = get(&node, target).await;
-                let is_stored = response.is_hit() && response.header("age").is_some();
+                let is_stored = response.header("x-kept").is_some()
+                    || (target == "/rendered" && response.is_hit() && response.header("age").is_some());
                 if is_stored { Ok(()) } else { Err(format!("{target}: {}", response.cache_status())) }
             })
             .await;

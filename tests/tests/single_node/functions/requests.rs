@@ -169,11 +169,15 @@ async fn rules_guard_the_function_and_shape_its_requests() {
     for (query, status) in [(1, 200), (1, 200), (2, 200), (3, 429), (1, 200)] {
         get(&node, &format!("/limited?{query}")).await.expect_status(status);
     }
-    for user in ["ann", "bob", "ann"] {
+    for user in ["ann", "bob", "ann", "ann"] {
         let request = Request::get("/mine").host(HOST).header("x-token", user).header("x-user", "root");
         assert_eq!(node.send(request).await.text(), format!("/profile {user}|null"));
     }
-    assert_eq!(origin.count("/profile"), 2);
+    assert_eq!(
+        origin.count("/profile"),
+        3,
+        "one fetch for each user, and one confirmation without the token"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
