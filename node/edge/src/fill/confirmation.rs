@@ -35,7 +35,7 @@ use starling_store::Object;
 use super::{
     Fill, FillResult, answered,
     comparison::{self, Likeness},
-    shared,
+    shared, withdrawal,
 };
 use crate::{
     blocks,
@@ -113,6 +113,9 @@ impl Fill {
             Err(error) => return Confirmation::Ended(shared(self.failed(error, Some(old)))),
         };
         reply.asked = Asked::ForAll;
+        if withdrawal::is_refusal(reply.status) {
+            self.end_stale_windows(old).await;
+        }
         let refusal = Refusal {
             etag: reply.headers.get(header::ETAG).map(Vec::from),
             is_temporary: reply.status.is_server_error() || reply.status == StatusCode::TOO_MANY_REQUESTS,

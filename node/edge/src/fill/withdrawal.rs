@@ -21,16 +21,24 @@ pub(super) fn is_refusal(status: StatusCode) -> bool {
 }
 
 impl Fill {
-    /// Ends the stale windows of a copy whose revalidation was refused at the hop `refused_at`. The copy stays stored, since the
-    /// refusal may be meant for one visitor.
-    pub(super) async fn forbid_stale(&self, object: &Arc<Object>, refused_at: Hop) {
+    /// Ends the stale windows of this node's copy, and returns whether it had any. The copy stays stored, since the refusal may be
+    /// meant for one visitor.
+    pub(super) async fn end_stale_windows(&self, object: &Arc<Object>) -> bool {
         let rules = &object.head.rules;
         if rules.no_cache || matches!(rules.stale, StaleRule::MustRevalidate | StaleRule::ProxyRevalidate) {
-            return;
+            return false;
         }
         let mut head = StoredHead::clone(&object.head);
         head.rules.stale = StaleRule::MustRevalidate;
         self.shared.store.freshen(object, head, Arc::clone(&object.stamp)).await;
+        true
+    }
+
+    /// Ends the stale use of a copy whose revalidation for a visitor was refused at the hop `refused_at`.
+    pub(super) async fn forbid_stale(&self, object: &Arc<Object>, refused_at: Hop) {
+        if !self.end_stale_windows(object).await {
+            return;
+        }
 
         // Other nodes would serve their copies until their own revalidations fail. Without a window they ask first, and a
         // crawler that the origin refuses must not purge every page that it visits.

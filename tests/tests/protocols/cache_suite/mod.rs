@@ -39,7 +39,7 @@ mod long {
     use super::{Kind, Score, Suite, node_before, refusals};
 
     /// The tests that pass with the default policy. The manual has these numbers.
-    const REQUIRED_HELD: usize = 141;
+    const REQUIRED_HELD: usize = 148;
     const OPTIMAL_HELD: usize = 74;
 
     #[tokio::test(flavor = "multi_thread")]

@@ -166,10 +166,14 @@ impl Sharing {
         check("10: only visitors spend links", file.state.spent_links.is_subset(&direct.state.spent_links));
         for (position, read) in reads.iter().enumerate().filter(|(_, read)| read.is_of_stranger()) {
             let has = |name| read.request.header(name).is_some();
-            let follows_visitor = reads[..position].iter().any(|read| read.was_admitted);
+            // A refusal may be a login page, which is stored and confirmed like any other. It has only a date.
+            let follows_visitor = reads[..position].iter().any(|read| !read.is_of_stranger());
             check("10: a confirmation follows a visitor's request", follows_visitor);
             // A date is the same for all visitors, so without an entity tag the node may have to compare bodies.
-            check("10: a confirmation is conditional", has("if-none-match") || !file.has_etag);
+            check(
+                "10: a confirmation is conditional",
+                has("if-none-match") || has("if-modified-since") || !file.has_etag,
+            );
             // It keeps the cookies that are part of the key, and a password whose responses the operator shares.
             let shares_passwords = is_shared_by_operator && has("authorization");
             let is_personal =
