@@ -26,6 +26,7 @@ use crate::{
 
 /// The time for the connection and the signer's proof.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKES_MAX: usize = 3;
 /// A member names at most this many signers.
 pub(super) const SIGNERS_MAX: usize = 8;
 /// The time for the answer, which takes a commit.
@@ -200,6 +201,20 @@ async fn ask_one(
     Ok(Answer::Granted(Box::new(Granted { grant, ticket, local: connection.local.ip().to_canonical() })))
 }
 
+/// A node closes a connection whose handshake is slow, as on a machine that has just booted. Nothing has been sent by then, so
+/// the handshake is repeated.
+async fn connect(address: &str, keypair: &Keypair) -> io::Result<JoinConnection> {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
+    for _ in 1..HANDSHAKES_MAX {
+        match JoinConnection::open(address, keypair).await {
+            Err(error)
+                if matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof) => {}
+            opened => return opened,
+        }
+    }
+    JoinConnection::open(address, keypair).await
+}
+
 /// Connects, and returns the other side's proof.
 pub(super) async fn open(
     address: &str,
@@ -207,7 +222,7 @@ pub(super) async fn open(
     within: Duration,
 ) -> anyhow::Result<(JoinConnection, Vec<u8>)> {
     let opened = timeout(within, async {
-        let connection = JoinConnection::open(address, keypair).await;
+        let connection = connect(address, keypair).await;
         let mut connection = connection.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => {
                 anyhow::Error::new(error).context("is not a node that takes invites")
@@ -237,4 +252,29 @@ pub(super) async fn exchange<T: DeserializeOwned>(
         .context("gave no answer; try again")?;
     let answer: Result<T, String> = serde_json::from_slice(&answer).context("gave an unreadable answer")?;
     answer.map_err(anyhow::Error::msg).context("refuses")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_handshake_that_the_node_cuts_off_is_repeated() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let keypair = Keypair::generate_ed25519();
+        let mut handshakes = 0;
+        let cut_off = async {
+            while listener.accept().await.is_ok() {
+                handshakes += 1;
+            }
+        };
+        tokio::select! {
+            opened = connect(&address, &keypair) => assert!(opened.is_err()),
+            () = cut_off => panic!("the listener has failed"),
+        }
+        assert_eq!(handshakes, HANDSHAKES_MAX);
+    }
 }
