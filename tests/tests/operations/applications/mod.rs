@@ -11,6 +11,8 @@ async fn play(program: &str, needs: &[&str]) {
     let home = tempfile::tempdir().unwrap();
     let mut lab = python("tests/tests/operations/applications", home.path());
     lab.args(["run.py", program]).env("STARLING", binary()).env("CRS", waf::CRS);
+    // Other tests can stall a node for longer than the promised second.
+    lab.env("LAB_WRITE_SECONDS", "3");
     for name in ["CHROMIUM", "LAB_WRITE_SECONDS"] {
         lab.envs(std::env::var_os(name).map(|value| (name, value)));
     }

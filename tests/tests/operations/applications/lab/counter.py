@@ -104,7 +104,9 @@ class Relay(http.server.BaseHTTPRequestHandler):
 
     def pass_on(self, response: http.client.HTTPResponse) -> None:
         exchange = Exchange(str(next(self.server.stamps)), self.command, self.path, response.status, bool(self.server.tools))
-        self.server.exchanges.append(exchange)
+        # The check after `services set` is no work for visitors, and a slow node's part of it may come late.
+        if not self.headers.get("user-agent", "").startswith("starling-check"):
+            self.server.exchanges.append(exchange)
         if self.server.is_verbose:
             shown = [f"{name}: {self.headers[name][:60]}" for name in HEADERS_SHOWN if name in self.headers]
             print(f"{'':6} origin {response.status} {self.command} {self.path[:100]} #{exchange.stamp} {shown}")
