@@ -24,8 +24,8 @@ use crate::{
     link::JoinConnection,
 };
 
-/// The time for the connection and the signer's proof.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the connection, with its repeated handshakes, and the signer's proof.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKES_MAX: usize = 3;
 /// A member names at most this many signers.
 pub(super) const SIGNERS_MAX: usize = 8;
