@@ -21,7 +21,7 @@
 //! not decided here: the store says whether a purge names it, `proto::cache` says the rest.
 //!
 //! The store uses no sockets or HTTP, and reads the wall clock only for the age of a file. Damage on disk costs a fetch and
-//! yields no wrong byte, except in the cases that the README lists under "Sending from segments".
+//! yields no wrong byte, except in the cases that `docs/reference/disks.md` lists under "Damaged data".
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

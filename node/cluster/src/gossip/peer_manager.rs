@@ -3,6 +3,9 @@
 //! The swarm admits only known nodes, so connecting takes a greeting over the link and then a dial. The node with the
 //! lower id starts. The other tries after [`grace_ms`](PeerManager::new), since the path may be open in only one
 //! direction. Reconnecting starts with a new greeting, since the peer may have restarted.
+//!
+//! A node starts with any configured peer or address in its roster, whose greeting has the member list. It then
+//! connects to six nodes of its PoP, and to some of every other PoP.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},

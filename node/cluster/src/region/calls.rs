@@ -3,6 +3,9 @@
 //! Invariants: group calls from outside the region are refused. Another group's messages change nothing. No candidate
 //! gets a vote if it lacks an entry known to be committed. A node that may have lost acknowledged entries does not
 //! vote.
+//!
+//! A node learns of committed entries by gossip too, and remembers them while it runs. A restarted leader must win a
+//! later term, so that one restored from a backup never reuses its followers' log ids.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},

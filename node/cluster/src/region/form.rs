@@ -4,6 +4,9 @@
 //! promise is synced before it is sent. It holds until the group exists, or the initiator gives up or stays silent for
 //! long. Only the initiator forms the group, and only with all promises, so there is one membership. No node belongs to
 //! two groups, or forms one while it knows of another.
+//!
+//! A node without peers first listens for a mesh that knows it. If none reaches it, it takes an epoch below every
+//! earlier one, so that it cannot overrule a group that still exists (P10).
 
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed, time::Duration};
 

@@ -2,6 +2,8 @@
 //!
 //! A leader never takes away its own vote. If it were deposed before that entry arrived, the others could need its vote,
 //! which it would refuse to their shorter logs. And openraft lets only voters campaign.
+//!
+//! A leader that learns of a later epoch acknowledges nothing and grants no lease, until it has started a higher one.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

@@ -2,6 +2,8 @@
 //!
 //! This state may lag behind the node's logs, which apply entries idempotently. Snapshots are small: a node that
 //! installs one fetches the entries from peers, and skips unavailable ones.
+//!
+//! Every Raft entry becomes an entry of the node's log, which thus has no gaps: its index is the Raft index plus one.
 
 use std::{
     io::{self, Cursor},

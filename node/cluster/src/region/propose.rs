@@ -2,6 +2,9 @@
 //!
 //! A key is written once per epoch. The leader looks it up after applying all entries of earlier terms, and locks it
 //! until the write's outcome is known.
+//!
+//! Proposals wait during a transfer, so that the successor has the whole log. An entry carries the later of the
+//! proposer's and the leader's time, so that a slow clock cannot expire a purge early.
 
 use std::{
     pin::pin,

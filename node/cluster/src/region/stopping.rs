@@ -2,6 +2,8 @@
 //!
 //! A node that stops notifies its leader, and keeps voting until the leader has made the changes that follow. Any number
 //! of nodes can thus stop together. A leader that stops first transfers the leadership to a node that stays.
+//!
+//! A region's only voter promotes a learner, transfers the leadership to it, and is then demoted by it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,6 +9,9 @@
 //!
 //! Once a second, it checks the space reserved for the purge logs. If it is short, the oldest segments are
 //! deleted immediately. The index is updated gradually afterwards, because a full disk rejects index writes too.
+//!
+//! The cap uses an estimate of the records because RocksDB frees space only at a later compaction. Evicting until its
+//! files shrink would empty the cache.
 
 use std::{
     collections::BTreeMap,

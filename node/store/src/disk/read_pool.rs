@@ -2,6 +2,9 @@
 //!
 //! With one thread per read, waking the thread costs more than a read from the page cache, and every thread keeps megabytes of
 //! the allocator.
+//!
+//! A request first reads on its own thread what RocksDB's caches and the page cache have (`RWF_NOWAIT`). Only the rest
+//! comes here, or every read on a file system without that flag.
 
 use std::{
     collections::VecDeque,
