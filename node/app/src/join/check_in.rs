@@ -3,6 +3,8 @@
 //! The answers show whether another process has the key, and at which address this one can be reached. A member notes the
 //! caller's address before it calls the others, so of two processes that start together, at least one finds the other. If no member
 //! answers, the process starts anyway. It checks in again when its record in the roster shows another address.
+//!
+//! A member that is switched off delays a start by 1.5 seconds.
 
 use std::{
     collections::BTreeSet,
