@@ -2,6 +2,9 @@
 //!
 //! A hit is a fresh, whole object whose requested bytes are in memory. Rules, variants, preconditions and ranges are
 //! the pipeline's, so they apply here as in the state machine.
+//!
+//! These take the state machine: stale or arriving objects, several ranges, more than 1 MiB that does not leave as a
+//! file, a coding that is not stored yet, and `Starling-Debug`.
 
 use std::{ops::Range, sync::Arc};
 

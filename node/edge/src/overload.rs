@@ -2,6 +2,8 @@
 //!
 //! Each resource gives a level from 0 to 1. Above 0 the node refuses the misses of the networks that ask for the most, and
 //! of ever lighter ones as the level rises. At 1 it refuses all misses. Hits never come here.
+//!
+//! During a flood, the process also takes no new huge pages, whose first use can stall a virtual machine.
 
 use std::{
     net::IpAddr,

@@ -1,4 +1,8 @@
 //! The encoders. Each slow method has a size above which a quicker one takes its place.
+//!
+//! libwebp runs its SSE2 or NEON code. Its features `sse41` and `avx2` are off, because they compile the whole library
+//! for such processors, and would speed up under a tenth of the work. rav1e runs without its assembly, which needs
+//! `nasm`.
 
 use jpeg_encoder::{ChromaSubsamplingMethod, QuantizationTableType};
 
@@ -61,6 +65,8 @@ fn webp(picture: &Picture, encoding: &Encoding, is_thorough: bool) -> Result<Vec
         (config.lossless, config.quality, config.method) = (1, 50.0, 3);
     } else {
         config.quality = f32::from(encoding.quality);
+        // Method 5 saves about 1 % of the bytes of the default at the same score. Stronger noise shaping saves bytes
+        // on some photographs and adds them on others.
         config.method = if is_thorough { 5 } else { 2 };
         config.use_sharp_yuv = i32::from(is_thorough && encoding.is_pristine);
     }

@@ -1,4 +1,7 @@
 //! Writes a response into a body as far as readers claim it.
+//!
+//! The first response stays open while it is useful: it has a grown congestion window, and outlasts a change of the
+//! file. It gives way to another fetch only once that has brought bytes.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 

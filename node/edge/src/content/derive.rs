@@ -3,6 +3,9 @@
 //! The node that would ask the origin gets the original by a subrequest through the cache. Its answer has the original's
 //! stamp, times and fields, so it expires and is purged with the original at every hop. A subrequest has no recipe and
 //! never waits for a derived object, so it may start again at the client's hop.
+//!
+//! A peer is asked under a path of its own, so that a client's field which an earlier release forwards is no recipe. A
+//! reply without the mark of a derived object is skipped.
 
 use std::{borrow::Cow, pin::pin, sync::Arc};
 

@@ -2,6 +2,10 @@
 //!
 //! That node routes the visitor's request once more, to learn which guards it has passed. A response is shared only if the
 //! function says so, and if nothing that it was made from depends on the visitor in another way than its key does.
+//!
+//! The function's version is in the key, and only peers with that version take the fetch. Inner requests, derived
+//! objects, and targets that both lose parameters and get a key from rules call the function directly. Guarded content
+//! that arrives after a page was admitted fails its body.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

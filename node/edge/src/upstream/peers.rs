@@ -1,4 +1,8 @@
 //! The edge's interface to the link. Tests replace it with in-process edges.
+//!
+//! A peer responds or acknowledges within 1 ms, or 5 ms inside a PoP, and sends keep-alives while it has no data. A
+//! late acknowledgement causes a hedge. A broken body resumes from another node by range if its strong validator
+//! matches.
 
 use std::{sync::Arc, time::Duration};
 

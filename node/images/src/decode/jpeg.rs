@@ -12,6 +12,7 @@ use crate::picture::{Picture, area};
 use crate::{Format, ImageError};
 
 /// The decoder's reduction averages blocks, which is a poor filter. At least this factor is left to a good one.
+/// Leaving less saves a sixth of the time and costs a point of SSIMULACRA 2.
 const SHRINK_LEFT_MIN: f64 = 2.0;
 const SCANS_MAX: usize = 64;
 
