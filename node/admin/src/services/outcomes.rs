@@ -1,8 +1,8 @@
 //! Whether a staged change has raised the errors of its PoP, and whether enough is known to promote it.
 //!
-//! The baseline is the service's share of errors at that PoP in the ten minutes before. If another staged change ended in
-//! that time, the baseline is that one's, or its own outcomes if it was promoted. One node adds up the PoP's errors, and the
-//! next takes over if it dies. Each node also judges its own requests.
+//! The baseline is the service's share of errors at that PoP in the ten minutes before. If another staged change
+//! ended in that time, the baseline is that one's, or its own outcomes if it was promoted. One node adds up the PoP's
+//! errors, and the next takes over if it dies. Each node also judges its own requests.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The check by real requests: each host is requested at each node's public addresses, from another node.
 //!
-//! That node is in another PoP if there is one. A node requests itself if it is alone, shares its address with other nodes,
-//! or listens on loopback behind `node.trusted_proxies`.
+//! That node is in another PoP if there is one. A node requests itself if it is alone, shares its address with other
+//! nodes, or listens on loopback behind `node.trusted_proxies`.
 //!
 //! | file | job |
 //! | --- | --- |
