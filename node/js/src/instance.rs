@@ -35,8 +35,11 @@ const STACK_BYTES: usize = 4 << 20;
 const LOAD_CPU: Duration = Duration::from_secs(2);
 /// What the lazy parts of the API may use in all to load, without a charge to any call.
 const SPARED_CPU_MAX: Duration = Duration::from_secs(1);
-/// After an interruption, so many more jobs are interrupted before the runtime is given up.
-const LEFT_JOBS_MAX: usize = 1_000;
+/// The runtime is given up once this many jobs of one turn have failed.
+const FAILED_JOBS_MAX: usize = 1_000;
+/// It is also given up if jobs go on for this long after the deadline. An interruption ends only one job, which may have
+/// queued its successor already.
+const OVERRUN_CPU_MAX: Duration = Duration::from_millis(100);
 
 type SavedValue = Persistent<Value<'static>>;
 
@@ -129,7 +132,9 @@ impl Instance {
             }
             while let Err(error) = ctx.drain_jobs() {
                 thrown.push(error.into_value(&ctx).unwrap_or_else(|_| ctx.catch()));
-                turn.is_lost = thrown.len() > LEFT_JOBS_MAX;
+                let has_overrun =
+                    thrown.len() > 1 && cpu_time() > self.watch.deadline.get() + OVERRUN_CPU_MAX;
+                turn.is_lost = has_overrun || thrown.len() > FAILED_JOBS_MAX;
                 if turn.is_lost {
                     break;
                 }
