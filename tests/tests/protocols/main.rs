@@ -2,6 +2,7 @@
 
 mod cache_suite;
 mod combinations;
+mod early_responses;
 mod harness;
 mod hops;
 mod http1_accepted;

@@ -4,6 +4,7 @@ use std::{
     future::poll_fn,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use starling_proto::{
     http2::{Code, Session, StreamGone},
     http3::request::CheckedHead,
 };
+use tokio::{sync::oneshot, time::timeout};
 
 use super::upload::{RequestBody, Uploads};
 use crate::{
@@ -26,6 +28,10 @@ use crate::{
     stream::{self, Started, Wire},
     timer::Timer,
 };
+
+/// After an early response, a client has this long to end its request. RFC 9113 section 8.1 allows a reset at once, but
+/// curl 7.88 then loses the response.
+const LINGER_TIME: Duration = Duration::from_secs(2);
 
 /// The state that a connection's task shares with its streams' tasks.
 pub(super) struct SharedSession {
@@ -48,8 +54,18 @@ pub(super) async fn serve_with_body(stream: StreamRef, head: Result<CheckedHead,
     let client = &stream.shared.client;
     let has_body = !stream.with(|session, id| session.is_body_read(id));
     let started = Started::new(head, has_body, Version::HTTP_2, client);
-    let body = has_body.then(|| RequestBody::new(Arc::clone(&stream)));
+    let (in_use, dropped) = oneshot::channel();
+    let body = has_body.then(|| RequestBody::new(Arc::clone(&stream), in_use));
     stream::serve(started, body, &mut ResponseSender::new(&stream), client).await;
+
+    let is_open = stream.with(|session, id| session.has_stream(id) && !session.is_body_read(id));
+    if is_open {
+        // An origin may go on reading the body after its response.
+        let _ = dropped.await;
+        // The session discards what still arrives, and opens no window for more. So this is ready only at the end.
+        let ended = poll_fn(|cx| stream.with(|session, id| session.poll_body(cx, id)));
+        let _ = timeout(LINGER_TIME, ended).await;
+    }
 }
 
 /// Serves a request without a body, whose response has to wait.

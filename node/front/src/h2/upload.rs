@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use starling_proto::http2::{STREAM_WINDOW, Session};
-use tokio::time::Instant;
+use tokio::{sync::oneshot, time::Instant};
 
 use super::stream::StreamRef;
 use crate::stream::{
@@ -48,16 +48,19 @@ pub(super) struct RequestBody {
     window: u32,
     round_ends: Instant,
     read_in_round: u32,
+    /// Its drop tells the stream's task that nobody reads the body any more.
+    _in_use: oneshot::Sender<()>,
 }
 
 impl RequestBody {
-    pub fn new(stream: Arc<StreamRef>) -> Self {
+    pub fn new(stream: Arc<StreamRef>, in_use: oneshot::Sender<()>) -> Self {
         Self {
             stream,
             backlog: Bytes::new(),
             window: STREAM_WINDOW,
             round_ends: Instant::now(),
             read_in_round: 0,
+            _in_use: in_use,
         }
     }
 
