@@ -31,6 +31,7 @@ use super::{
     request::{RequestContext, Step},
     types::{ClientBody, Scheme},
     upstream::UpstreamKind,
+    writes::PeerTimes,
 };
 
 /// A request with longer fields takes a fetch, so that a full batch fits into a call.
@@ -73,7 +74,7 @@ pub(super) async fn from_owner(ctx: &RequestContext, reason: FetchReason) -> Opt
     if is_ahead {
         return None;
     }
-    if shared.is_outdated((service, request), subject, &found.stamp, asked_ms) {
+    if shared.is_outdated((service, request), subject, &found.stamp, PeerTimes { asked_ms, sent_ms }) {
         mesh.counters.stale_responses.increment();
         return None;
     }

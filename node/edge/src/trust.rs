@@ -32,6 +32,7 @@ use super::{
     pipeline::Exchange,
     service::Service,
     settings::Freshness,
+    writes::PeerTimes,
 };
 
 impl Shared {
@@ -54,18 +55,17 @@ impl Shared {
         self.has_applied(&object.stamp) && self.store.purged_subject(object.subject(), stamp) == Purged::No
     }
 
-    /// Whether a peer's response predates a purge (P1) or an unsafe request that this node knows of. The origin was asked
-    /// for it at `asked_ms`.
+    /// Whether a peer's response predates a purge (P1) or an unsafe request that this node knows of.
     pub(super) fn is_outdated(
         &self,
         (service, request): (&Service, &RoutedRequest),
         subject: Subject<'_>,
         stamp: &Versions,
-        asked_ms: UnixMs,
+        times: PeerTimes,
     ) -> bool {
         let is_changed = |url: Cow<'_, str>| {
-            self.changes.outdate(&url, asked_ms)
-                || self.is_written_after_peers(subject.service, &url, asked_ms)
+            self.changes.outdate(&url, times.asked_ms)
+                || self.is_written_after_peers(subject.service, &url, times)
         };
         let mut urls = request.other_urls(service).chain(subject.part_urls()).chain([subject.url.into()]);
         self.store.purged_subject(subject, stamp) != Purged::No

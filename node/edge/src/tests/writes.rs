@@ -1,6 +1,6 @@
 //! Promise P17. No log is replicated here, so other nodes learn of a write by its notice alone.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use http::Method;
 use tokio::{sync::Semaphore, task::JoinSet};
@@ -15,7 +15,22 @@ const ALL: [usize; 4] = [0, 1, 2, 3];
 /// Two PoPs of two nodes, with a shield in the second.
 async fn two_pops() -> TestMesh {
     let places = [("eu", "lon"), ("eu", "lon"), ("eu", "fra"), ("eu", "fra")];
-    TestMesh::of(Setup { shields: vec![("eu", vec![3])], ..Setup::at(places) }).await
+    scanned(TestMesh::of(Setup { shields: vec![("eu", vec![3])], ..Setup::at(places) }).await).await
+}
+
+/// Until a store has scanned its URLs, it takes every written URL for a stored one.
+async fn scanned(world: TestMesh) -> TestMesh {
+    for store in &world.stores {
+        store.prepare_stored_urls().await;
+        until(|| !store.may_have_url("shop", "shop.test/never")).await;
+    }
+    world
+}
+
+async fn advance_clocks(by: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(by).await;
+    tokio::time::resume();
 }
 
 fn version(number: usize) -> Page {
@@ -107,6 +122,35 @@ async fn a_fetch_that_a_write_overtakes_serves_no_later_request_and_is_not_store
 }
 
 #[tokio::test]
+async fn a_late_answer_of_a_peer_that_missed_a_write_is_refused() {
+    let world = scanned(TestMesh::new(3).await).await;
+    let path = world.path_of("page", 0);
+    world.origin.put(&path, version(0));
+    world.get(0, &path).await;
+
+    // The owner gets no notice.
+    world.net.fail(0, Fault::Gone);
+    world.origin.put(&path, version(1));
+    write(&world, 2, &path).await;
+
+    let latch = Arc::new(Semaphore::new(0));
+    world.net.fail(0, Fault::Slow(Arc::clone(&latch)));
+    let answer_late = async {
+        until(|| world.net.peer_requests(0).iter().any(|request| request.from == 1)).await;
+        advance_clocks(Duration::from_millis(2_100)).await;
+        // Only the request that waits gets an answer.
+        world.net.fail(0, Fault::Gone);
+        latch.add_permits(1);
+    };
+    // With a range, the node fetches at once and looks nothing up.
+    let (got, ()) = tokio::join!(world.ask(1, Method::GET, &path, &[("range", "bytes=0-")]), answer_late);
+
+    assert_eq!(got.whole(), "1");
+    assert_eq!(world.upstream(1).stale_responses.get(), 1);
+    world.close().await;
+}
+
+#[tokio::test]
 async fn a_node_does_not_go_back_to_the_older_response_of_a_peer() {
     let mut setup = Setup::at([("eu", "lon"); 2]);
     setup.service = |service| service.policy.honour_request_directives = true;
@@ -116,7 +160,7 @@ async fn a_node_does_not_go_back_to_the_older_response_of_a_peer() {
     world.get(0, &path).await;
 
     // The requester can order two responses only if they are further apart than its request to the peer takes.
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    advance_clocks(Duration::from_secs(60)).await;
     world.origin.put(&path, version(1).with("cache-control", "no-cache"));
     world.show(1, &[1], None);
     assert_eq!(world.get(1, &path).await.whole(), "1");

@@ -46,6 +46,7 @@ use super::{
     content::{DERIVED, recipe},
     mesh::Mesh,
     service::Service,
+    writes::PeerTimes,
 };
 
 /// A healthy peer answers a stored-only fetch immediately.
@@ -508,18 +509,16 @@ impl Upstream {
 
     /// Whether the reply predates a purge or an unsafe request known to this node.
     fn is_outdated(&self, asked: &UpstreamRequest<'_>, reply: &Reply) -> bool {
-        if reply.shared().is_none() {
-            return false;
-        }
+        let Some(peers) = reply.shared() else { return false };
         let Ok(tags) = tags::tags(&reply.headers, &self.service.settings.policy.tag_headers) else {
             // Purges cannot be matched against this reply. Only older releases share such replies.
             return true;
         };
         let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
         // The origin answered after this request, so a write since then is concurrent with it.
-        let is_fetched = reply.shared().is_some_and(|shared| shared.fetched);
-        let asked_ms = if is_fetched { u64::MAX } else { reply.request_ms };
-        self.shared.is_outdated((&self.service, asked.request), subject, &reply.stamp, asked_ms)
+        let asked_ms = if peers.fetched { u64::MAX } else { reply.request_ms };
+        let times = PeerTimes { asked_ms, sent_ms: peers.sent_ms };
+        self.shared.is_outdated((&self.service, asked.request), subject, &reply.stamp, times)
     }
 }
 

@@ -110,6 +110,8 @@ pub struct Shared {
     pub initial_age_ms: u64,
     /// Whether this request caused an origin fetch.
     pub fetched: bool,
+    /// When this node sent its request to the peer.
+    pub sent_ms: UnixMs,
     /// Which bytes follow.
     pub range: Range<u64>,
 }
@@ -265,6 +267,7 @@ impl Reply {
             shared = Some(Shared {
                 initial_age_ms: provenance.initial_age_ms,
                 fetched: provenance.fetched,
+                sent_ms,
                 range: head.range.0..head.range.1,
             });
         }

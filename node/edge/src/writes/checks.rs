@@ -15,6 +15,15 @@ use crate::{RoutedRequest, Service, Shared, pipeline::Exchange, upstream::Reply}
 /// times it knows exactly.
 const SPREAD_MS: u64 = 2_000;
 
+/// What is known of the age of a peer's response, on this node's clock.
+#[derive(Clone, Copy)]
+pub(crate) struct PeerTimes {
+    /// When the origin was asked for it, at the earliest.
+    pub asked_ms: UnixMs,
+    /// When this node asked the peer. The peer may have answered at once, however late the answer arrives.
+    pub sent_ms: UnixMs,
+}
+
 impl Shared {
     /// What writes to a URL mean for a stored object that was requested from the origin at `asked_ms`.
     #[inline]
@@ -35,11 +44,11 @@ impl Shared {
         }
     }
 
-    /// Whether a peer's stored response may precede a write that the peer does not know of.
-    pub(crate) fn is_written_after_peers(&self, service: &str, url: &str, asked_ms: UnixMs) -> bool {
-        let written_ms = self.writes.marks.recent_since(service, url, asked_ms);
-        written_ms.is_some_and(|written_ms| self.clock.now_ms() <= written_ms + SPREAD_MS)
-            || self.written(service, url, asked_ms) == Purged::Hard
+    /// Whether a peer's stored response may precede a write that the peer did not know of when it answered.
+    pub(crate) fn is_written_after_peers(&self, service: &str, url: &str, times: PeerTimes) -> bool {
+        let written_ms = self.writes.marks.recent_since(service, url, times.asked_ms);
+        written_ms.is_some_and(|written_ms| times.sent_ms <= written_ms + SPREAD_MS)
+            || self.written(service, url, times.asked_ms) == Purged::Hard
     }
 
     /// Whether a write may have followed a request that this node sent at `asked_ms`.
@@ -73,7 +82,8 @@ impl Exchange<'_> {
         match reply.shared() {
             Some(peers) if !peers.fetched => {
                 let mut urls = self.request.other_urls(self.service).chain([Cow::Borrowed(&*object.url)]);
-                urls.any(|url| self.shared.is_written_after_peers(&object.service, &url, asked_ms))
+                let times = PeerTimes { asked_ms, sent_ms: peers.sent_ms };
+                urls.any(|url| self.shared.is_written_after_peers(&object.service, &url, times))
             }
             // A derived object has the time of its original, which may be old.
             None if reply.is_of_cache() => self.is_written_since(object),

@@ -31,6 +31,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
+pub(crate) use self::checks::PeerTimes;
 use self::{log::Backlogs, marks::Marks, notice::Notice};
 use crate::{Shared, metrics::WriteCounters};
 
