@@ -189,8 +189,20 @@ const NESTED_OF_SECOND_LEVEL: [(&str, &str); 4] =
 const OF_THIRD_LEVEL: [&str; 5] =
     ["challenge_exempt", "drop_harmless_cookies", "ttl_max_ms", "auto", "forge"];
 
-/// The keys of a service's `policy` that `f36359c7` lacks.
-const POLICY_OF_THIRD_LEVEL: [&str; 3] = ["shared", "harmless_cookies", "ttl_max_ms"];
+/// The same for keys of other tables, each after the name of its table.
+const NESTED_OF_THIRD_LEVEL: [(&str, &str); 7] = [
+    ("policy", "shared"),
+    ("policy", "harmless_cookies"),
+    ("policy", "ttl_max_ms"),
+    ("waf", "allow_methods"),
+    ("waf", "allow_content_types"),
+    ("waf", "allow_extensions"),
+    ("waf", "allow_headers"),
+];
+
+/// The fields of expressions that `f36359c7` lacks.
+const FIELDS_OF_THIRD_LEVEL: [&str; 2] =
+    ["http.request.has_unknown_cookie", "http.request.uri.path.is_static_file"];
 
 /// The values of a rule's `shared` that `f36359c7` lacks, each with its text in a message.
 const SHARING_OF_THIRD_LEVEL: [(&str, &str); 2] =
@@ -222,20 +234,22 @@ fn level_of(definition: &toml::Table) -> (u8, &'static str) {
             .flatten()
             .any(|rule| rule.get("shared").and_then(toml::Value::as_str) == Some(value))
     };
+    let is_nested = |(parent, key): &(&str, &str)| has_nested(definition, parent, key);
+    let text = definition.to_string();
 
     let of_third_level = OF_THIRD_LEVEL
         .into_iter()
         .find(is_used)
-        .or_else(|| POLICY_OF_THIRD_LEVEL.into_iter().find(|key| has_nested(definition, "policy", key)))
+        .or_else(|| NESTED_OF_THIRD_LEVEL.into_iter().find(is_nested).map(|(_, key)| key))
+        .or_else(|| FIELDS_OF_THIRD_LEVEL.into_iter().find(|field| text.contains(field)))
         .or_else(|| {
             SHARING_OF_THIRD_LEVEL.into_iter().find(|(value, _)| is_shared(value)).map(|(_, text)| text)
         });
     if let Some(name) = of_third_level {
         return (3, name);
     }
-    if let Some(key) = NESTED_OF_SECOND_LEVEL.iter().find(|(parent, key)| has_nested(definition, parent, key))
-    {
-        return (2, key.1);
+    if let Some((_, key)) = NESTED_OF_SECOND_LEVEL.into_iter().find(is_nested) {
+        return (2, key);
     }
     let has_rules = ["rules", "preset", "waf"].iter().any(|key| definition.contains_key(*key));
     OF_SECOND_LEVEL.split(' ').find(is_used).map_or((has_rules.into(), ""), |name| (2, name))
@@ -303,6 +317,11 @@ mod tests {
             ("policy.harmless_cookies = ['theme']", (3, "harmless_cookies")),
             ("preset = 'auto'\nrules = [{ store = false }]", (3, "auto")),
             ("rules = [{ challenge = 'always', challenge_exempt = [] }]", (3, "challenge_exempt")),
+            ("waf = { rules = 'crs', allow_methods = [] }", (3, "allow_methods")),
+            (
+                "rules = [{ when = 'http.request.has_unknown_cookie' }]",
+                (3, "http.request.has_unknown_cookie"),
+            ),
         ] {
             assert_eq!(level_of(&definition.parse().unwrap()), level);
         }

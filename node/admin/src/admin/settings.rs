@@ -21,7 +21,7 @@ starling_proto::settings! {
         tokens: Vec<Token> = tables_of(TokenKeys::build),
     }
 
-    /// Without tokens the API is open to whoever reaches it, which is allowed only on loopback. Each token has exactly
+    /// Without tokens in this file the API is open to all, which is allowed only on loopback. Each token has exactly
     /// one of `token`, `token_file` and `token_blake3`.
     #[derive(Clone)]
     struct TokenKeys {
