@@ -256,14 +256,25 @@ impl<'a> Cache<'a> {
     pub async fn delete(&self) -> bool {
         let objects = self.objects().await;
         let was_stored = objects.iter().any(|object| self.running.call.may_serve(object));
-        self.store.invalidate(&self.key.key).await;
+        for key in self.keys() {
+            self.store.invalidate(&key.key).await;
+        }
         was_stored
     }
 
+    /// The keys that the call reads, with its own first.
+    fn keys(&self) -> Vec<&PrimaryKey> {
+        let wider = self.slot.as_ref().and_then(|slot| slot.wider_key.as_ref());
+        [&self.key].into_iter().chain(wider).collect()
+    }
+
     async fn objects(&self) -> Vec<Arc<Object>> {
-        let variants = self.store.lookup(&self.key.key).await;
-        let objects = variants.iter().flat_map(|variants| variants.objects.iter());
-        objects.filter(|object| object.key_text == self.key.text).cloned().collect()
+        let mut found = Vec::new();
+        for key in self.keys() {
+            let Some(variants) = self.store.lookup(&key.key).await else { continue };
+            found.extend(variants.objects.iter().filter(|object| object.key_text == key.text).cloned());
+        }
+        found
     }
 
     fn now_ms(&self) -> u64 {

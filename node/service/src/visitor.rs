@@ -10,6 +10,7 @@ use crate::{
     types::Request,
 };
 
+#[derive(Clone)]
 pub struct Visitor {
     /// The request as it came, with the proven identity. For a variant of an image it has the original's target.
     pub request: Request,
@@ -55,5 +56,18 @@ impl Visitor {
             waf: decision.waf,
             request: arrived,
         }
+    }
+
+    /// The rules to which it has shown a password, a login or a signature.
+    #[doc(hidden)]
+    pub fn proven_guards(&self) -> impl Iterator<Item = u32> {
+        let logins = self.checks.iter().filter(|check| check.authenticates());
+        logins.map(|check| check.position).chain(self.verified.iter().copied())
+    }
+
+    /// The same visitor, as if it had come by no URL. Rules then judge an inner request by its own names alone.
+    #[doc(hidden)]
+    pub fn without_names(&self) -> Self {
+        Self { names: Vec::new(), ..self.clone() }
     }
 }

@@ -1,10 +1,10 @@
 //! What a service's keys, guards, tags and purges mean for the responses that a function stores by itself.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, StatusCode};
 use starling_proto::{cache::key::PrimaryKey, purge::Purged};
-use starling_service::{Action, Context, RoutedRequest, key, request::Notes, route};
+use starling_service::{Action, Context, RoutedRequest, key, request::Notes, route, rules::Protection};
 use starling_store::Object;
 
 use super::{Exchange, function::Call};
@@ -21,6 +21,8 @@ pub(super) struct VisitorsKey {
 #[non_exhaustive]
 pub struct CacheSlot {
     pub key: PrimaryKey,
+    /// The URL's key for visitors who have passed fewer rules. The call reads and deletes there too, and stores nothing.
+    pub wider_key: Option<PrimaryKey>,
     /// It has the tags of the URL's rules.
     pub service: Arc<Service>,
     request: RoutedRequest,
@@ -52,14 +54,17 @@ impl Call {
             .filter(|(name, _)| !asked.fields.has(name))
             .for_each(|(name, value)| head.fields.add(name, value));
         let mut request = RoutedRequest::clean(head, &current);
+        let mut inherited: BTreeSet<u32> = parent.visitor.proven_guards().collect();
         let mut slot = if self.owns(&asked.authority) {
             let cx = Context { visitor: Some(&parent.visitor), ..Context::new(&current, parent.caller) };
+            inherited.extend(self.rules_beyond(&request, &current));
             let mut decision = Decision::default();
             let routed = route(&self.service, &cx, &mut request, &mut decision);
             let is_open = matches!(routed.action, Action::Cache)
                 && decision.checks.iter().all(|check| check.is_passed || !check.authenticates());
             CacheSlot {
                 key: routed.key,
+                wider_key: None,
                 service: routed.service.into_owned(),
                 request,
                 is_open,
@@ -75,6 +80,7 @@ impl Call {
                 .extend(passed.iter().map(|rule| format!("passed={}", rules.name(*rule)).into()));
             CacheSlot {
                 key: key::of(&self.service, &request),
+                wider_key: None,
                 service: Arc::clone(&self.service),
                 request,
                 is_open: true,
@@ -90,7 +96,27 @@ impl Call {
         if rules.has_written || rules.judges_names || self.service.settings.derives() {
             slot.key.extend([('n', &b"routed"[..])]);
         }
+        // Others may reach this URL without these rules, and must not find what the call has seen under them.
+        if !inherited.is_empty() {
+            slot.wider_key = Some(slot.key.clone());
+            for rule in inherited {
+                slot.key.extend([('u', rules.name(rule).as_bytes())]);
+            }
+        }
         slot
+    }
+
+    /// The rules that apply to the visitor's own URL, and not to the URL of `request`.
+    fn rules_beyond(&self, request: &RoutedRequest, protection: &Protection) -> Vec<u32> {
+        let mut rules = self.parent.visitor.depends_on.clone();
+        if !rules.is_empty() {
+            let visitor = self.parent.visitor.without_names();
+            let cx = Context { visitor: Some(&visitor), ..Context::new(protection, self.parent.caller) };
+            let mut decision = Decision::default();
+            route(&self.service, &cx, &mut request.clone(), &mut decision);
+            rules.retain(|rule| !decision.dependence.rules.contains(rule));
+        }
+        rules
     }
 
     /// Whether the visitor may get an object of this slot.

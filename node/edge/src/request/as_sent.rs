@@ -37,7 +37,9 @@ impl RequestContext {
     }
 
     /// The step after this request's own fetch brought a response that is not stored.
-    pub(super) fn not_stored(&self, reply: Box<Reply>, reason: FetchReason, unstored: Unstored) -> Step {
+    pub(super) fn not_stored(&mut self, reply: Box<Reply>, reason: FetchReason, unstored: Unstored) -> Step {
+        // Without a reason against storing it, the response answers the client's own target, which may hold a signature.
+        self.decision.has_unconfirmed_response = unstored.reason.is_none();
         match unstored.reason {
             Some(no_store) if self.asks_for_client() && !self.is_answered_by(&reply) => {
                 Step::AsSent(reason, no_store)

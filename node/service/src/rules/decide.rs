@@ -55,7 +55,7 @@ pub struct Decision {
     pub token: Option<Box<Token>>,
     /// An authentication has refused the request, which had no credentials at all.
     pub lacks_credentials: bool,
-    /// The response is a copy that no stranger's request has confirmed, so it may be for this visitor alone.
+    /// No stranger's request has confirmed the response, so it may be for this visitor alone.
     pub has_unconfirmed_response: bool,
     /// A rule has set or removed `Via`, so the node adds no member of its own.
     pub has_edited_via: bool,

@@ -71,6 +71,62 @@ async fn a_stored_response_obeys_its_fields_and_purges_and_stays_in_its_service(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn what_a_guarded_call_stores_under_an_open_url_stays_behind_the_guard() {
+    let origin = TestOrigin::start(echo).await;
+    let script = r#"
+        const key = new URL("/summary", url);
+        if (path.endsWith("/write")) {
+            const text = path === "/write" ? "public" : await (await fetch(new URL("/staff/plan", url))).text();
+            await caches.default.put(key, new Response(text, { headers: { "cache-control": "max-age=600" } }));
+        }
+        if (path.endsWith("/delete")) await caches.default.delete(key);
+        return (await caches.default.match(key)) ?? new Response("nothing");"#;
+    // The second guard covers every URL, though not for these visitors.
+    for condition in ["", " or not ip.src in {127.0.0.0/8}"] {
+        let guard = format!(
+            r#"[[services.rules]]
+            when = 'starts_with(http.request.uri.path, "/staff/"){condition}'
+            basic_auth.users = ["staff:{{PLAIN}}secret"]"#
+        );
+        let node = builder(&origin, &guard).start().await;
+        set(&node, script, &[]).await;
+        for (target, expected) in [
+            ("/staff/write", "/staff/plan"),
+            ("/staff/read", "/staff/plan"),
+            ("/news", "nothing"),
+            ("/summary", "nothing"),
+            ("/staff/delete", "nothing"),
+            // A guarded call still reads and deletes what is open to all.
+            ("/write", "public"),
+            ("/staff/read", "public"),
+            ("/staff/delete", "nothing"),
+            ("/news", "nothing"),
+        ] {
+            let mut request = Request::get(target).host(HOST);
+            if target.starts_with("/staff/") {
+                request = request.header("authorization", "Basic c3RhZmY6c2VjcmV0");
+            }
+            assert_eq!(node.send(request).await.text(), expected, "{target}{condition}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guess_for_a_link_that_the_key_ignores_is_not_put() {
+    let origin = TestOrigin::start(|_: &Received| {
+        Reply::new(200).header("last-modified", "Mon, 01 Jan 2018 00:00:00 GMT").body("file")
+    })
+    .await;
+    let node = builder(&origin, "key.query_allow = ['a']").start().await;
+    let script = r#"
+        const key = "https://elsewhere.invalid/file";
+        await caches.default.put(key, await fetch(request));
+        return new Response(String(await caches.default.match(key)));"#;
+    set(&node, script, &[]).await;
+    assert_eq!(get(&node, "/file?signature=1").await.text(), "undefined");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_options_of_a_fetch_cache_the_responses_of_other_hosts() {
     let count = AtomicU32::new(0);
     let origin = TestOrigin::start(move |request| {
