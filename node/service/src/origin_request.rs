@@ -2,13 +2,9 @@
 
 use http::header;
 use starling_origin::redirects;
-use starling_proto::FieldList;
+use starling_proto::{FieldList, cache::storing::SHARED_AUTHORIZATION};
 
-use crate::{
-    HeaderEdit, RoutedRequest, Service, devices,
-    rules::Edit,
-    sharing::{SHARED_AUTHORIZATION, Sharing},
-};
+use crate::{HeaderEdit, RoutedRequest, Service, devices, rules::Edit, sharing::Sharing};
 
 #[doc(hidden)]
 impl Service {

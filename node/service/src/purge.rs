@@ -49,7 +49,16 @@ impl Service {
             Selector::Prefix(prefix) => original(prefix).map(Selector::Prefix),
             _ => None,
         });
-        selectors.extend(originals.collect::<Vec<_>>());
+        // Where no rule asks for a signature, the stored URL has the token in its query.
+        let moved_url = |selector: &Selector| {
+            let Selector::Url(url) = selector else { return None };
+            let (host, target) = url.split_at(url.find('/')?);
+            let mut moved = target.to_owned();
+            self.rules.move_tokens(&mut moved);
+            (moved != target).then(|| key::normalise_url(host, &moved, &self.settings.key))
+        };
+        let moved_urls: BTreeSet<_> = selectors.iter().filter_map(moved_url).collect();
+        selectors.extend(originals.chain(moved_urls.into_iter().map(Selector::Url)).collect::<Vec<_>>());
         let (mut urls, mut prefixes) = (BTreeSet::new(), BTreeSet::new());
         let forms_max = (Purge::SELECTORS_MAX / selectors.len().max(1)).saturating_sub(1).clamp(1, FORMS_MAX);
         for selector in &*selectors {

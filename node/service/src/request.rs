@@ -11,7 +11,7 @@ use std::{
 use http::Method;
 use starling_proto::{
     FieldList,
-    cache::{fields, key, purging},
+    cache::{fields, key, purging, storing::SHARED_AUTHORIZATION},
     wire::SERVICE_FIELD,
 };
 
@@ -19,7 +19,6 @@ use crate::{
     Service,
     content::recipe::{RECIPE, Remarks},
     rules::Protection,
-    sharing::SHARED_AUTHORIZATION,
     types::Request,
 };
 

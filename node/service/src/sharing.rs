@@ -20,8 +20,6 @@ use crate::{
     rules::{Decision, Edit, Rules, overrides::Part},
 };
 
-/// The visitor's `Authorization` has this name until it leaves for the origin, so the cache takes it for no credential.
-pub const SHARED_AUTHORIZATION: &str = "starling-authorization";
 /// The parts of a key that hold a [`Version`].
 const CHECKED_PARTS: [&str; 6] = [
     "checked.digest=",
@@ -86,6 +84,11 @@ impl Service {
         self.fetching.sharing.is_some()
     }
 
+    /// Whether the origin admits each visitor to the stored version before the cache serves it.
+    pub fn checks_each_visitor(&self) -> bool {
+        self.fetching.sharing == Some(Sharing::Checked)
+    }
+
     /// Whether a rule has put the whole of this request header into the cache key.
     pub fn keys_by_header_value(&self, request: &RoutedRequest, name: &str, value: &[u8]) -> bool {
         let is_read = |read: (Fact, Option<&[u8]>)| match read {
@@ -93,18 +96,28 @@ impl Service {
             (Fact::Pairs(Pairs::Headers, _), Some(known)) => known == name.as_bytes(),
             _ => false,
         };
-        let keys = || self.rules.iter().flat_map(|(_, compiled)| &compiled.rule.key);
         let is_computed = |edit: &Edit| edit.expression.is_some() && edit.name() == name;
         is_key_part(request, value)
             && (self.rules.vouched.iter().any(|known| known == name)
                 || self.settings.origin_edits.iter().any(is_computed)
-                || keys().any(|key| key.reads().into_iter().any(is_read)))
+                || self.has_key_that_reads(is_read))
     }
 
     /// Whether the whole of this cookie is in the cache key.
     pub fn keys_by_cookie_value(&self, request: &RoutedRequest, name: &[u8], value: &[u8]) -> bool {
+        let is_read = |read: (Fact, Option<&[u8]>)| match read {
+            (Fact::Pairs(Pairs::Cookies, _), known) => known.is_none_or(|known| known == name),
+            (Fact::Header("cookie"), _) | (Fact::Pairs(Pairs::Headers, _), Some(b"cookie")) => true,
+            _ => false,
+        };
+        // Another part of the key, such as the user's name, may have the same value by chance.
         self.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
-            || (is_key_part(request, value) && self.keys_by_cookie(name))
+            || (is_key_part(request, value) && self.has_key_that_reads(is_read))
+    }
+
+    fn has_key_that_reads(&self, is_read: impl Fn((Fact, Option<&[u8]>)) -> bool) -> bool {
+        let mut keys = self.rules.iter().flat_map(|(_, compiled)| &compiled.rule.key);
+        keys.any(|key| key.reads().into_iter().any(&is_read))
     }
 
     /// The key that the origin's response to a check opens to this request, if any.

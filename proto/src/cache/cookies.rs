@@ -44,10 +44,14 @@ pub fn are_all_harmless(cookie_line: &[u8], further: &[String]) -> bool {
     unknown_in(cookie_line, further).next().is_none()
 }
 
+/// The cookies of a line of `Cookie`, each as it is written.
+pub fn all_in(cookie_line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    cookie_line.split(|byte| *byte == b';').map(<[u8]>::trim_ascii).filter(|cookie| !cookie.is_empty())
+}
+
 /// The cookies of a line of `Cookie` that are not harmless, each as it is written.
 pub fn unknown_in<'a>(cookie_line: &'a [u8], further: &[String]) -> impl Iterator<Item = &'a [u8]> {
-    let cookies = cookie_line.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-    cookies.filter(move |cookie| !cookie.is_empty() && !is_harmless_cookie(cookie, further))
+    all_in(cookie_line).filter(move |cookie| !is_harmless_cookie(cookie, further))
 }
 
 /// The name in `name=value`, or in a line of `Set-Cookie`. A cookie without a proper name has none, since its text may be a secret.

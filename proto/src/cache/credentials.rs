@@ -57,6 +57,8 @@ pub fn is_harmless(name: impl AsRef<[u8]>) -> bool {
         // Starling
         | b"starling-asn" | b"starling-country" | b"starling-debug" | b"starling-esi-depth" | b"starling-function-depth"
         | b"starling-request-id"
+        // Functions see the visitor's country in this field too, as on Cloudflare, and pass it on with the request.
+        | b"cf-ipcountry"
         // The labels of requests from cache-tests.fyi
         | b"req-num" | b"test-id" | b"test-name"
     ) || ["sec-ch-", "sec-fetch-", "cmcd-"].iter().any(|start| name.starts_with(start.as_bytes()))
@@ -65,7 +67,7 @@ pub fn is_harmless(name: impl AsRef<[u8]>) -> bool {
 /// Whether only a stranger's request can show that the response to a request with these `credentials` is for everybody.
 pub fn needs_confirmation(head: &StoredHead, credentials: &[HeaderName], policy: &Policy) -> bool {
     // A variant reaches only requests with the same value.
-    let is_unkeyed = |name: &HeaderName| head.vary.iter().all(|(known, _)| known != name.as_str());
+    let is_unkeyed = |name: &HeaderName| !head.varies_by(name.as_str());
     match (head.lifetime.source, policy.shared) {
         (Heuristic, SharingRule::Confirmed) => true,
         (Heuristic, SharingRule::Stated) => {

@@ -102,6 +102,12 @@ pub enum StaleRule {
 }
 
 impl StoredHead {
+    /// Whether the request field with this name in lower case selects the variant.
+    #[doc(hidden)]
+    pub fn varies_by(&self, name: &str) -> bool {
+        self.vary.iter().any(|(known, _)| known == name)
+    }
+
     /// Time since the origin generated or last confirmed it (`current_age`, RFC 9111 section 4.2.3).
     pub fn age_ms(&self, now: UnixMs) -> u64 {
         self.initial_age_ms.saturating_add(self.resident_ms(now))

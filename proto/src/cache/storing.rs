@@ -24,8 +24,10 @@ use super::{
 };
 use crate::{FieldList, UnixMs};
 
-/// The name that a visitor's `Authorization` has under a rule with `shared`, until the request leaves for the origin.
-pub const SHARED_AUTHORIZATION: HeaderName = HeaderName::from_static("starling-authorization");
+/// Under a rule with `shared`, a visitor's `Authorization` has this name until the request leaves for the origin, so the cache
+/// takes it for no credential.
+#[doc(hidden)]
+pub const SHARED_AUTHORIZATION: &str = "starling-authorization";
 
 /// An answer of the origin, and the request that it answers.
 #[derive(Debug)]
@@ -368,7 +370,8 @@ pub fn permitted(
         _ => {}
     }
     // `evaluate` looks at the other credentials, and at the lifetime.
-    let may_override = || policy.overrides_private && !request.has_field(&SHARED_AUTHORIZATION);
+    let may_override =
+        || policy.overrides_private && !request.has_field(&HeaderName::from_static(SHARED_AUTHORIZATION));
     if directives.private.is_whole() && !may_override() {
         return Err(NoStoreReason::Private);
     }

@@ -8,10 +8,9 @@ use http::{
 };
 use starling_proto::{
     FieldList,
-    cache::{StoredHead, cookies, credentials},
+    cache::{StoredHead, cookies, credentials, storing::SHARED_AUTHORIZATION},
 };
 use starling_rules::geo;
-use starling_service::sharing::SHARED_AUTHORIZATION;
 
 use super::Forward;
 use crate::{HeaderEdit, RoutedRequest, service::Service};
@@ -19,19 +18,16 @@ use crate::{HeaderEdit, RoutedRequest, service::Service};
 /// A stranger's address is from a range for documentation (RFC 5737), because the origin may trust the node's own.
 pub const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 254));
 
-/// Functions see the visitor's country in this field too, as on Cloudflare, and pass it on with the request.
-const WORKERS_COUNTRY: &str = "cf-ipcountry";
-
 impl Forward {
     /// The fields that may identify the visitor. Those of the key select the object, and the operator's are the same for all.
     pub fn credentials(&self, service: &Service, request: &RoutedRequest) -> Vec<HeaderName> {
-        if self.is_for_bucket {
+        // A bucket answers all visitors alike, and a visitor who has passed a check may have the version that it named.
+        if self.is_for_bucket || service.checks_each_visitor() {
             return Vec::new();
         }
         let mut names = credentials::named_in(&self.headers);
         names.retain(|name| {
             name != SHARED_AUTHORIZATION
-                && name != WORKERS_COUNTRY
                 && !service.settings.key.headers.contains(name)
                 && self.headers.all(name).any(|value| self.may_identify(service, request, name, value))
         });
@@ -74,7 +70,7 @@ impl Forward {
         for name in self.credentials(service, request) {
             if name == COOKIE {
                 keep_keyed_cookies(service, request, &mut anonymous.headers);
-            } else if name == AUTHORIZATION || !varies_by(head, name.as_str()) {
+            } else if name == AUTHORIZATION || !head.varies_by(name.as_str()) {
                 anonymous.headers.remove(&name);
             }
         }
@@ -88,8 +84,8 @@ impl Forward {
         if !is_keyed(COOKIE.as_str()) {
             keep_keyed_cookies(service, request, &mut stranger.headers);
         }
-        for name in [REFERER.as_str(), geo::COUNTRY, geo::ASN, WORKERS_COUNTRY] {
-            if !varies_by(head, name) && !is_keyed(name) {
+        for name in [REFERER.as_str(), geo::COUNTRY, geo::ASN, "cf-ipcountry"] {
+            if !head.varies_by(name) && !is_keyed(name) {
                 stranger.headers.remove(name);
             }
         }
@@ -105,17 +101,13 @@ impl Forward {
     }
 }
 
-fn varies_by(head: &StoredHead, name: &str) -> bool {
-    head.vary.iter().any(|(known, _)| known == name)
-}
-
 fn is_keyed_cookie(service: &Service, request: &RoutedRequest, cookie: &[u8]) -> bool {
     cookies::name_of(cookie)
         .is_some_and(|name| service.keys_by_cookie_value(request, name, &cookie[name.len() + 1..]))
 }
 
 fn keep_keyed_cookies(service: &Service, request: &RoutedRequest, fields: &mut FieldList) {
-    let all = fields.all(COOKIE).flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii);
+    let all = fields.all(COOKIE).flat_map(cookies::all_in);
     let keyed: Vec<&[u8]> = all.filter(|cookie| is_keyed_cookie(service, request, cookie)).collect();
     let line = keyed.join(&b"; "[..]);
     fields.remove(COOKIE);

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use starling_outcomes::cookies::{SetCookies, shown_names};
-use starling_proto::{FieldList, cache::cookies::unknown_in};
+use starling_proto::{
+    FieldList,
+    cache::cookies::{all_in, unknown_in},
+};
 use starling_rules::facts::Fact;
 use starling_service::{Caller, Context, RoutedRequest, route};
 
@@ -106,10 +109,7 @@ impl Blamed {
             Self::Unknown => shown_names(
                 lines.flat_map(|line| unknown_in(line, &service.settings.policy.harmless_cookies)),
             ),
-            Self::All => {
-                let cookies = lines.flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii);
-                shown_names(cookies.filter(|cookie| !cookie.is_empty()))
-            }
+            Self::All => shown_names(lines.flat_map(all_in)),
         }
     }
 }

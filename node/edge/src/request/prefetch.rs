@@ -153,7 +153,7 @@ impl Wanted {
         let variants = shared.store.peek(&self.key.key)?;
         let object = Exchange::new(shared, &self.service, &self.request, &self.key).choose(&variants)?;
         let is_fresh = object.head.is_fresh(shared.clock.now_ms()) && !object.head.rules.no_cache;
-        let is_visitors = !(self.lacks_cookies && varies_by(object, "cookie"));
+        let is_visitors = !(self.lacks_cookies && object.head.varies_by("cookie"));
         (is_fresh && is_visitors && object.body.is_whole() && shared.store.purged(object) == Purged::No)
             .then(|| Arc::clone(object))
     }
@@ -161,7 +161,7 @@ impl Wanted {
     /// The request for an offer of `object`. It lacks the visitor's address, and computed values that select no variant.
     pub fn for_peers(&self, object: &Object) -> HttpRequest {
         let mut request = self.request.clone();
-        if !computed(&self.service).any(|name| varies_by(object, name)) {
+        if !computed(&self.service).any(|name| object.head.varies_by(name)) {
             request.notes.values.clear();
         }
         for_peers(&request, Method::GET, request.fields_for_peers(&self.service))
@@ -219,10 +219,6 @@ impl Wanted {
 fn computed(service: &Service) -> impl Iterator<Item = &str> {
     let edits = service.settings.origin_edits.iter();
     edits.filter(|edit| edit.expression.is_some()).map(|edit| edit.name().as_str())
-}
-
-fn varies_by(object: &Object, name: &str) -> bool {
-    object.head.vary.iter().any(|(known, _)| known == name)
 }
 
 impl RequestContext {

@@ -151,10 +151,13 @@ impl Service {
         let cap_of =
             |is_preset| self.rules.shortest_cap(parts, |source| (source == Source::Preset) == is_preset);
         settings.policy.ttl_max_ms = cap_of(false).or(settings.policy.ttl_max_ms).or(cap_of(true));
-        if let Some((sharing, _)) = self.rules.sharing(parts) {
+        if let Some((sharing, position)) = self.rules.sharing(parts) {
             settings.policy.shared =
                 if sharing == Sharing::Confirmed { SharingRule::Confirmed } else { SharingRule::Stated };
-            settings.policy.overrides_private = sharing == Sharing::Everybody;
+            // While cookies reach the origin, a member would get the guests' version of a private page.
+            let drops_cookies =
+                self.rules.get(position).rule.keep_cookies.as_ref().is_some_and(Vec::is_empty);
+            settings.policy.overrides_private = sharing == Sharing::Everybody && drops_cookies;
         }
         if !settings.tags.is_empty() && !settings.policy.tag_headers.contains(&SURROGATE_KEY) {
             settings.policy.tag_headers.push(SURROGATE_KEY);

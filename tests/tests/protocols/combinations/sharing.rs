@@ -11,7 +11,10 @@
 //! | the origin, with `shared = "stated"` | always, but a response to `Authorization` needs `public` or `s-maxage` |
 //! | a guess, with `shared = "stated"` | once the origin has sent the file in answer to a request without credentials |
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
 use rand::{prelude::*, rngs::StdRng};
@@ -44,6 +47,8 @@ pub const LIFETIMES: [Lifetime; 5] = [
     Lifetime::Stated("s-maxage=31536000"),
 ];
 pub const ENDINGS: [&str; 3] = ["", ".jpg", ".txt"];
+/// A request with credentials may wait only this long for another visitor's fetch. Then it fetches an object of its own.
+const COLLAPSING_MIN: Duration = Duration::from_secs(1);
 
 /// A file, and the requests for it before and after its links expire.
 #[derive(Clone)]
@@ -86,11 +91,15 @@ impl Sharing {
     pub async fn play(&self, run: &mut Run<'_>) {
         run.publish(&self.file);
         let mut direct = self.file.clone();
-        let mut objects = BTreeSet::new();
+        let (mut objects, mut own_fetches) = (BTreeSet::new(), 0);
         for visits in [&self.early, &self.late] {
             let at_once = visits.iter().filter(|_| run.is_concurrent);
             let at_once = at_once.map(|visit| run.fixture.send(run.id, &run.host, visit));
+            let begun = Instant::now();
             let mut responses = join_all(at_once).await.into_iter();
+            if begun.elapsed() >= COLLAPSING_MIN {
+                own_fetches += responses.len().saturating_sub(1);
+            }
             for visit in visits {
                 let seen = match responses.next() {
                     Some(response) => run.judge(run.id, &run.host.clone(), visit, response),
@@ -109,7 +118,7 @@ impl Sharing {
             direct.state.have_links_expired = true;
             run.site.with_file(&self.file.name, |file| file.state.have_links_expired = true);
         }
-        self.check_confirmations(run, &direct, objects.len());
+        self.check_confirmations(run, &direct, objects.len() + own_fetches);
     }
 
     /// Property 9.
@@ -154,10 +163,19 @@ impl Sharing {
         let reads = &file.state.reads;
         let is_shared_by_operator = run.site.service.has(Mark::Shares);
         let confirmations = reads.iter().filter(|read| read.is_of_stranger()).count();
-        let fetches = reads.iter().filter(|read| read.request.method == "GET").count();
+        // Under `shared = "checked"`, a GET for the first byte repeats a check whose HEAD the origin has refused.
+        let is_fetch =
+            |read: &&Read| read.request.method == "GET" && read.request.header("range") != Some("bytes=0-0");
+        let fetches = reads.iter().filter(is_fetch).count();
         let added = fetches.saturating_sub(self.early.len() + self.late.len());
         run.report.add("confirmations", confirmations);
         run.report.add("links that worked once", direct.state.spent_links.len());
+        // A visitor's login page is a response of its own, without an entity tag. It takes the place of the members' copy.
+        let is_login_page =
+            |read: &&Read| file.refusal == Refusal::LoginPage && !read.was_admitted && !read.is_of_stranger();
+        let has_switched = |pair: &[&Read]| is_login_page(&pair[0]) != is_login_page(&pair[1]);
+        let of_visitors: Vec<_> = reads.iter().filter(|read| !read.is_of_stranger()).collect();
+        let objects = objects + of_visitors.windows(2).filter(|pair| has_switched(pair)).count();
         let mut check = |claim, holds| {
             run.report.check(claim, holds, || format!("{objects} object(s)\n{}", history(&file)));
         };
@@ -166,13 +184,13 @@ impl Sharing {
         check("10: only visitors spend links", file.state.spent_links.is_subset(&direct.state.spent_links));
         for (position, read) in reads.iter().enumerate().filter(|(_, read)| read.is_of_stranger()) {
             let has = |name| read.request.header(name).is_some();
-            // A refusal may be a login page, which is stored and confirmed like any other. It has only a date.
             let follows_visitor = reads[..position].iter().any(|read| !read.is_of_stranger());
             check("10: a confirmation follows a visitor's request", follows_visitor);
             // A date is the same for all visitors, so without an entity tag the node may have to compare bodies.
+            let may_lack_tag = !file.has_etag || reads[..position].iter().any(|read| is_login_page(&read));
             check(
                 "10: a confirmation is conditional",
-                has("if-none-match") || has("if-modified-since") || !file.has_etag,
+                has("if-none-match") || has("if-modified-since") || may_lack_tag,
             );
             // It keeps the cookies that are part of the key, and a password whose responses the operator shares.
             let shares_passwords = is_shared_by_operator && has("authorization");

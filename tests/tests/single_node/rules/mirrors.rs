@@ -215,6 +215,14 @@ async fn viewers_with_tokens_in_their_paths_share_one_object() {
     }
     node.purge(json!({ "service": "site", "urls": [format!("http://{HOST}/{ann}/v/7/1.ts?a=1")] })).await;
     assert!(!get(&node, &format!("/{bob}/v/7/1.ts?a=1"), &[]).await.is_hit());
+
+    // No rule takes the token from this URL.
+    let open = format!("/{ann}/open");
+    origin.answer(|_| Reply::cacheable("open"));
+    get(&node, &open, &[]).await;
+    assert!(get(&node, &open, &[]).await.is_hit());
+    node.purge(json!({ "service": "site", "urls": [format!("http://{HOST}{open}")] })).await;
+    assert!(!get(&node, &open, &[]).await.is_hit());
 }
 
 #[tokio::test(flavor = "multi_thread")]
