@@ -89,7 +89,7 @@ async fn a_write_is_seen_at_every_node_and_only_stored_urls_reach_the_log() {
         origin.url()
     );
     let mesh = Mesh::builder().pop("eu", "lon", 2).pop("eu", "ams", 1).pop("us", "nyc", 1);
-    let mut mesh = mesh.patient().toml(&service).start().await;
+    let mut mesh = mesh.patient().toml("[region]\nfence = '20s'\n").toml(&service).start().await;
     mesh.converged().await;
 
     let copy = write("COPY", "/source").header("destination", &Site::url("/copy"));

@@ -20,7 +20,8 @@ async fn a_preset_admits_the_texts_of_its_own_editor_and_nothing_else() {
     let origin = origin().await;
     let names = ["wordpress", "drupal", "mediawiki", "nextjs", "forge", "pypi", "registry"];
     let service = |name: &str| {
-        let file = file(&origin, &format!("rules = '{CRS}'\nmode = 'block'")).replace(HOST, name);
+        let file =
+            file(&origin, &format!("rules = '{CRS}'\nmode = 'block'\ntimeout = '1m'")).replace(HOST, name);
         file.replace("'site'", &format!("'{name}'\npreset = '{name}'"))
     };
     let node = Node::builder().toml(names.map(service).concat()).start().await;
@@ -80,7 +81,7 @@ async fn a_preset_admits_the_texts_of_its_own_editor_and_nothing_else() {
 async fn the_methods_of_webdav_pass_and_a_service_widens_the_other_lists() {
     let origin = origin().await;
     let service = |name: &str, keys: &str| {
-        let file = file(&origin, &format!("rules = '{CRS}'\nmode = 'block'\n{keys}"));
+        let file = file(&origin, &format!("rules = '{CRS}'\nmode = 'block'\ntimeout = '1m'\n{keys}"));
         file.replace(HOST, name).replace("'site'", &format!("'{name}'"))
     };
     let services = [
@@ -119,7 +120,10 @@ async fn the_methods_of_webdav_pass_and_a_service_widens_the_other_lists() {
 async fn a_blocking_service_gets_suggestions_for_what_only_the_lists_refuse() {
     let origin = origin().await;
     let builder = Node::builder().args(&["--set", "node.trusted_proxies=127.0.0.1"]);
-    let node = builder.toml(file(&origin, &format!("rules = '{CRS}'\nmode = 'block'"))).start().await;
+    let node = builder
+        .toml(file(&origin, &format!("rules = '{CRS}'\nmode = 'block'\ntimeout = '1m'")))
+        .start()
+        .await;
     let send_as = async |user: usize, target: &str| {
         let request = get(target).header("x-forwarded-for", &format!("192.0.2.{user}"));
         node.send(request.header("cookie", "id=1")).await.status
@@ -141,7 +145,7 @@ async fn a_blocking_service_gets_suggestions_for_what_only_the_lists_refuse() {
 async fn the_suggestions_for_a_lone_author_free_the_next_post_and_no_attack() {
     let origin = origin().await;
     let waf = format!(
-        "rules = '{CRS}'\nmode = 'block'\n[[services.rules]]\nwhen = 'ip.src in {{192.0.2.0/24}}'\nwaf = 'detect'"
+        "rules = '{CRS}'\nmode = 'block'\ntimeout = '1m'\n[[services.rules]]\nwhen = 'ip.src in {{192.0.2.0/24}}'\nwaf = 'detect'"
     );
     let builder = Node::builder().args(&["--set", "node.trusted_proxies=127.0.0.1"]);
     let node = builder.toml(file(&origin, &waf)).start().await;

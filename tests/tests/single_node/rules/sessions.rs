@@ -140,6 +140,15 @@ async fn costly_cookies(node: &Node) -> Vec<String> {
     rows
 }
 
+/// A request is counted after its response has left.
+async fn until_costly(node: &Node, expected: &[&str]) {
+    starling_tests::until("the cookies are counted", async || match costly_cookies(node).await {
+        rows if rows == expected => Ok(()),
+        rows => Err(format!("{rows:?}")),
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn why_and_top_name_the_cookies_that_cost_hits_and_their_source() {
     let (_origin, node) = application_with("preset = 'auto'").await;
@@ -151,7 +160,7 @@ async fn why_and_top_name_the_cookies_that_cost_hits_and_their_source() {
     }
 
     let cut = format!("{} 1 false", "n".repeat(64));
-    assert_eq!(costly_cookies(&node).await, ["(malformed) 1 false", &cut, "session 1 true", "theme 2 false"]);
+    until_costly(&node, &["(malformed) 1 false", &cut, "session 1 true", "theme 2 false"]).await;
     let top = command(&node, &["top"]).await;
     assert_has(
         &top,
@@ -175,7 +184,7 @@ async fn why_and_top_name_the_remedy_for_variants_by_cookie() {
     for cookies in ["_ga=1", "_ga=2"] {
         get(&node, "/django", &[("cookie", cookies)]).await.expect_status(200);
     }
-    assert_eq!(costly_cookies(&node).await, ["_ga 1 false"]);
+    until_costly(&node, &["_ga 1 false"]).await;
 
     let url = format!("{HOST}/django");
     assert_has(&command(&node, &["why", &url]).await, &["`Vary: Cookie`", "`keep_cookies`"]);

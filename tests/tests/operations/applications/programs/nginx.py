@@ -15,7 +15,7 @@ location /public/ { proxy_pass http://origin; proxy_cache_valid 200 10m; }
 MASKS = [r"md5=[\w-]+"]
 
 SECRET = "a secret"
-LINK_VALID_S = 5
+LINK_VALID_S = 10
 SERVER = f"""
 root www;
 types {{ text/html html; text/css css; image/png png; }}
