@@ -67,23 +67,6 @@ fn purges_of_two_regions() {
 }
 
 #[test]
-fn two_edges() {
-    holds("two edges", Mesh::new(2, &[Purge(0, Hard)]));
-}
-
-#[test]
-fn restarts() {
-    holds("crashes", Mesh::new(1, &[Purge(0, Hard), Purge(0, Soft)]).crashing(1));
-    holds("an old disk at the edge", Mesh::new(1, &[Purge(0, Hard)]).copying(0));
-    holds("an old disk at the shield", Mesh::new(1, &[Purge(0, Hard)]).copying(1));
-}
-
-#[test]
-fn a_log_that_is_compacted() {
-    holds("compacted", Mesh::new(1, &[Purge(0, Hard), Compact(0)]).crashing(1));
-}
-
-#[test]
 fn a_log_that_begins_anew() {
     holds("a purge, reborn", Mesh::new(1, &[Purge(0, Hard), Reborn(0)]));
     holds("reborn, a purge", Mesh::new(1, &[Reborn(0), Purge(0, Hard)]));
@@ -128,4 +111,25 @@ fn each_rule_is_needed() {
     broken("lives are one", REBORN, reborn(), |rules| rules.lives = false);
     broken("purges are not on disk", NO_WAY_BACK, one().crashing(1), |rules| rules.purges_on_disk = false);
     broken("an old disk is trusted", REJOIN, one().copying(0), |rules| rules.rejoin = false);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn two_edges() {
+        holds("two edges", Mesh::new(2, &[Purge(0, Hard)]));
+    }
+
+    #[test]
+    fn restarts() {
+        holds("crashes", Mesh::new(1, &[Purge(0, Hard), Purge(0, Soft)]).crashing(1));
+        holds("an old disk at the edge", Mesh::new(1, &[Purge(0, Hard)]).copying(0));
+        holds("an old disk at the shield", Mesh::new(1, &[Purge(0, Hard)]).copying(1));
+    }
+
+    #[test]
+    fn a_log_that_is_compacted() {
+        holds("compacted", Mesh::new(1, &[Purge(0, Hard), Compact(0)]).crashing(1));
+    }
 }

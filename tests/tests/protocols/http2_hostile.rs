@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use starling_tests::{
     Latch, Node, Received, Reply, TestOrigin,
     frames::{
@@ -225,14 +226,16 @@ async fn frames_without_effect_cost_nothing() {
         ("unknown frames", Frame::new(0xee, 0, 0, *b"whatever").bytes()),
         ("PRIORITY_UPDATE", Frame::new(kind::PRIORITY_UPDATE, 0, 0, *b"\0\0\0\x01u=1").bytes()),
     ];
-    for (name, frame) in floods {
+    // Each has its own node, and most of its time is the wait for a close that does not come.
+    join_all(floods.map(async |(name, frame)| {
         let fixture = Fixture::new("").await;
         let mut attacker = fixture.attacker(&[]).await;
         attacker.send(&post(1, "/held/1")).await;
         flood(&mut attacker, 100, |_| frame.repeat(1_000)).await;
-        println!("{name}: contained");
         fixture.is_contained(1).await;
-    }
+        println!("{name}: contained");
+    }))
+    .await;
 }
 
 #[tokio::test]

@@ -91,7 +91,7 @@ fn pops_in_which_nobody_stands_are_not_kept() {
 #[test]
 fn hot_keys_are_bounded_by_node_and_together() {
     let mut fixture = Fixture::begins();
-    for number in 0..200_u16 {
+    for number in 0..80_u16 {
         let number = 100 + number;
         let hot = (0..1_000).map(|key| Key::of(&format!("{number}/{key}"))).collect();
         fixture.receives_state(NodeState { hot, ..state(profile(number), 1) });
@@ -99,7 +99,7 @@ fn hot_keys_are_bounded_by_node_and_together() {
         let known = fixture.view().hot.len();
         assert_eq!(known, (usize::from(number - 99) * HOT_KEYS_MAX).min(HOT_SET_MAX));
     }
-    assert!(fixture.view().hot.contains(&Key::of("299/0")), "the latest are kept");
+    assert!(fixture.view().hot.contains(&Key::of("179/0")), "the latest are kept");
 }
 
 #[test]

@@ -75,59 +75,6 @@ async fn agrees(mesh: &Mesh, node: &str, query: &str, counted: &Value, tolerance
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nine_nodes_agree_with_their_clients_also_after_two_are_killed() {
-    let browser = Browser::find();
-    let origin = origin().await;
-    let pops =
-        Mesh::builder().pop("eu", "lon", 2).pop("eu", "fra", 1).pop("us", "nyc", 3).pop("ap", "sin", 3);
-    let mut mesh = pops.toml(&services(&origin)).start().await;
-    mesh.converged().await;
-    let (names, progress) = (mesh.names(), AtomicUsize::new(0));
-    let clients = join_all(names.iter().map(|name| client(mesh.http_address(name), REQUESTS, &progress)));
-    let kill = async {
-        for (node, rounds) in KILLED.into_iter().zip([3, 6]) {
-            while progress.load(Relaxed) < rounds * REQUESTS {
-                let before = progress.load(Relaxed);
-                let goes_on =
-                    async || (progress.load(Relaxed) > before).then_some(()).ok_or_else(String::new);
-                until("the load goes on", goes_on).await;
-            }
-            mesh.kill9(node).await;
-        }
-    };
-    let (seen, ()) = tokio::join!(clients, kill);
-    let counted = |pop: &str, service: &str| {
-        let of_pop =
-            names.iter().zip(&seen).filter(|(name, _)| name.starts_with(pop)).flat_map(|(_, seen)| seen);
-        count(of_pop.filter(|(name, _)| name.starts_with(service)).map(|(_, response)| response))
-    };
-    let mut total = counted("", "");
-    total["origin"] = origin.total().into();
-
-    for node in mesh.names() {
-        agrees(&mesh, &node, "last=1h", &total, 0.01).await;
-    }
-    println!("counted {total}, reported {}", mesh.node("sin-1").admin_json("/v1/analytics").await["total"]);
-    agrees(&mesh, "sin-1", "pop=lon&service=shop&last=30d", &counted("lon", "shop"), 0.0).await;
-    let top = mesh.node("lon-1").admin_json("/v1/analytics/top").await;
-    assert_eq!(top["urls"][0]["url"], "shop.example.org/popular");
-    assert_eq!(top["misses"][0]["url"], "shop.example.org/broken");
-    let given = json!({
-        "admin": mesh.node("sin-2").admin_url(),
-        "dead": KILLED,
-        "total": total,
-        "services": {"shop": counted("", "shop"), "images": counted("", "images")},
-        "pops": {"eu/lon": counted("lon", ""), "ap/sin": counted("sin", "")},
-    });
-    browser.play("numbers.js", &given).await;
-
-    // The nodes return with their own histories, which must not add to the replicas.
-    mesh.restart_all().await;
-    mesh.settled().await;
-    agrees(&mesh, KILLED[0], "last=1h", &total, 0.01).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_joins_late_gets_the_whole_history_of_one_that_stops() {
     let origin = origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 1).toml(&services(&origin)).patient().start().await;
@@ -141,4 +88,64 @@ async fn a_node_that_joins_late_gets_the_whole_history_of_one_that_stops() {
     mesh.stop("lon-1").await;
     mesh.restart("ams-1").await;
     agrees(&mesh, "ams-1", "node=lon-1", &counted, 0.0).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn nine_nodes_agree_with_their_clients_also_after_two_are_killed() {
+        let browser = Browser::find();
+        let origin = origin().await;
+        let pops =
+            Mesh::builder().pop("eu", "lon", 2).pop("eu", "fra", 1).pop("us", "nyc", 3).pop("ap", "sin", 3);
+        let mut mesh = pops.toml(&services(&origin)).start().await;
+        mesh.converged().await;
+        let (names, progress) = (mesh.names(), AtomicUsize::new(0));
+        let clients = join_all(names.iter().map(|name| client(mesh.http_address(name), REQUESTS, &progress)));
+        let kill = async {
+            for (node, rounds) in KILLED.into_iter().zip([3, 6]) {
+                while progress.load(Relaxed) < rounds * REQUESTS {
+                    let before = progress.load(Relaxed);
+                    let goes_on =
+                        async || (progress.load(Relaxed) > before).then_some(()).ok_or_else(String::new);
+                    until("the load goes on", goes_on).await;
+                }
+                mesh.kill9(node).await;
+            }
+        };
+        let (seen, ()) = tokio::join!(clients, kill);
+        let counted = |pop: &str, service: &str| {
+            let of_pop =
+                names.iter().zip(&seen).filter(|(name, _)| name.starts_with(pop)).flat_map(|(_, seen)| seen);
+            count(of_pop.filter(|(name, _)| name.starts_with(service)).map(|(_, response)| response))
+        };
+        let mut total = counted("", "");
+        total["origin"] = origin.total().into();
+
+        for node in mesh.names() {
+            agrees(&mesh, &node, "last=1h", &total, 0.01).await;
+        }
+        println!(
+            "counted {total}, reported {}",
+            mesh.node("sin-1").admin_json("/v1/analytics").await["total"]
+        );
+        agrees(&mesh, "sin-1", "pop=lon&service=shop&last=30d", &counted("lon", "shop"), 0.0).await;
+        let top = mesh.node("lon-1").admin_json("/v1/analytics/top").await;
+        assert_eq!(top["urls"][0]["url"], "shop.example.org/popular");
+        assert_eq!(top["misses"][0]["url"], "shop.example.org/broken");
+        let given = json!({
+            "admin": mesh.node("sin-2").admin_url(),
+            "dead": KILLED,
+            "total": total,
+            "services": {"shop": counted("", "shop"), "images": counted("", "images")},
+            "pops": {"eu/lon": counted("lon", ""), "ap/sin": counted("sin", "")},
+        });
+        browser.play("numbers.js", &given).await;
+
+        // The nodes return with their own histories, which must not add to the replicas.
+        mesh.restart_all().await;
+        mesh.settled().await;
+        agrees(&mesh, KILLED[0], "last=1h", &total, 0.01).await;
+    }
 }

@@ -123,13 +123,13 @@ async fn request_directives_do_not_harm_others() {
 async fn variants_without_end_are_bounded() {
     let (_origin, node) = fixture(|request: &Received| {
         let which = request.header("x-variant").unwrap_or("none").to_owned();
-        Reply::cacheable(which + &"x".repeat(16 << 10)).header("vary", "X-Variant")
+        Reply::cacheable(which + &"x".repeat(256 << 10)).header("vary", "X-Variant")
     })
     .await;
     node.get("/page").await.expect_status(200);
     let before = node.rss_peak_bytes();
     let mut connection = node.connect().await;
-    for index in 0..5_000 {
+    for index in 0..1_000 {
         let which = format!("v{index}");
         let response =
             connection.send(&Request::get("/page").header("X-Variant", &which)).await.expect("answered");
@@ -140,18 +140,18 @@ async fn variants_without_end_are_bounded() {
     }
     assert!(node.get("/page").await.expect_status(200).text().starts_with("none"));
     let grown = node.rss_peak_bytes() - before;
-    assert!(grown < 128 << 20, "5,000 variants of 16 KiB grew the node by {} MiB", grown >> 20);
+    assert!(grown < 128 << 20, "1,000 variants of 256 KiB grew the node by {} MiB", grown >> 20);
 }
 
 #[tokio::test]
 async fn queries_without_end_are_bounded() {
-    let origin = TestOrigin::start(|_: &Received| Reply::cacheable("x".repeat(64 << 10))).await;
+    let origin = TestOrigin::start(|_: &Received| Reply::cacheable("x".repeat(256 << 10))).await;
     let node = Node::before(&origin).await;
     node.get("/page?0").await.expect_status(200);
     let before = node.rss_peak_bytes();
     let mut connection = node.connect().await;
     // 320 MB of objects; the default budget of the memory tier is 64 MiB.
-    for index in 1..5_000 {
+    for index in 1..1_250 {
         let response = connection.send(&Request::get(&format!("/page?{index}"))).await.expect("answered");
         assert_eq!(response.status, 200);
     }
