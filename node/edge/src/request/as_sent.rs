@@ -38,8 +38,8 @@ impl RequestContext {
 
     /// The step after this request's own fetch brought a response that is not stored.
     pub(super) fn not_stored(&mut self, reply: Box<Reply>, reason: FetchReason, unstored: Unstored) -> Step {
-        // Without a reason against storing it, the response answers the client's own target, which may hold a signature.
-        self.decision.has_unconfirmed_response = unstored.reason.is_none();
+        // The client's own target may hold a signature that the key lacks.
+        self.decision.has_unconfirmed_response = reply.asked == Asked::AsSent;
         match unstored.reason {
             Some(no_store) if self.asks_for_client() && !self.is_answered_by(&reply) => {
                 Step::AsSent(reason, no_store)
@@ -65,8 +65,9 @@ impl RequestContext {
         self.requester.hop == Hop::Client && !self.requester.is_prefill && !recipe::is_derived(&self.request)
     }
 
-    pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {
-        let Self { shared, service, requester, request, interim, .. } = self;
+    pub(super) async fn pass_as_sent(&mut self, reason: FetchReason, no_store: NoStoreReason) -> Step {
+        self.decision.has_unconfirmed_response = true;
+        let Self { shared, service, requester, request, interim, .. } = &*self;
         let forward = &Forward::of(shared, service, request, true);
         let asked = UpstreamRequest { request, forward, purpose: Purpose::Pass, interim: interim.clone() };
         let reply = match shared.produce(requester, service, &asked, false).await {

@@ -112,9 +112,10 @@ async fn what_a_guarded_call_stores_under_an_open_url_stays_behind_the_guard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guess_for_a_link_that_the_key_ignores_is_not_put() {
-    let origin = TestOrigin::start(|_: &Received| {
-        Reply::new(200).header("last-modified", "Mon, 01 Jan 2018 00:00:00 GMT").body("file")
+async fn the_response_to_a_link_that_the_key_ignores_is_not_put() {
+    let origin = TestOrigin::start(|request: &Received| match request.target.contains("signature") {
+        true => Reply::new(200).header("last-modified", "Mon, 01 Jan 2018 00:00:00 GMT").body("file"),
+        false => Reply::new(401),
     })
     .await;
     let node = builder(&origin, "key.query_allow = ['a']").start().await;
@@ -123,7 +124,10 @@ async fn a_guess_for_a_link_that_the_key_ignores_is_not_put() {
         await caches.default.put(key, await fetch(request));
         return new Response(String(await caches.default.match(key)));"#;
     set(&node, script, &[]).await;
-    assert_eq!(get(&node, "/file?signature=1").await.text(), "undefined");
+    // The second request first tries the target of the key, which the origin refuses.
+    for _ in 0..2 {
+        assert_eq!(get(&node, "/file?signature=1").await.text(), "undefined");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
