@@ -1,4 +1,7 @@
-//! The repository's Python passes `ruff check`, and its shell scripts pass `shellcheck`. `exempt.txt` lists older files that need not.
+//! The repository's Python passes `ruff check`, its shell scripts pass `shellcheck`, and its JavaScript passes ESLint and `tsc`.
+//! `exempt.txt` lists older files that need not.
+
+mod javascript;
 
 use std::{
     fs::File,
