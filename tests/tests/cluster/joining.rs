@@ -59,6 +59,15 @@ async fn cluster(node: &Node, arguments: &[&str]) -> String {
     output.stdout.trim().to_owned()
 }
 
+/// A node serves before its region can commit.
+async fn until_caught_up(node: &Node) {
+    until("the node has caught up", async || {
+        let ready = starling(&["ready", "--admin", &node.admin_url()]).await;
+        (ready.code == Some(0)).then_some(()).ok_or(ready.stdout)
+    })
+    .await;
+}
+
 async fn admissions(node: &Node, result: &str) -> f64 {
     node.metrics().await.get("starling_admissions_total", &[("result", result)]).unwrap()
 }
@@ -67,6 +76,7 @@ async fn admissions(node: &Node, result: &str) -> f64 {
 async fn only_a_valid_token_admits_a_machine_and_its_ticket_renews_itself() {
     let create = |name| Machine::new(name).start_after(&["cluster", "create"]);
     let (first, false_mesh) = tokio::join!(create("a"), create("other"));
+    until_caught_up(&first).await;
     let (machine, token) = (Machine::new("c"), cluster(&first, &["invite"]).await);
     assert!(Machine::new("a").refusal(&token).await.contains("a live node has the name"));
     let second = Machine::new("b").start_after(&["join", &token]).await;
@@ -84,11 +94,7 @@ async fn only_a_valid_token_admits_a_machine_and_its_ticket_renews_itself() {
     assert!(machine.refusal(&misled).await.contains("does not belong to the expected cluster"));
     assert_eq!(admissions(&false_mesh, "refused").await, 0.0, "it has received no request");
 
-    let is_ready = async || {
-        let ready = starling(&["ready", "--admin", &second.admin_url()]).await;
-        (ready.code == Some(0)).then_some(()).ok_or(ready.stdout)
-    };
-    until("the second node has caught up", is_ready).await;
+    until_caught_up(&second).await;
     let reusable = cluster(&second, &["invite", "--reusable", "--expires", "never"]).await;
     let third = Machine::new("d").start_after(&["join", &reusable]).await;
     let waiting = Machine::new("e");

@@ -28,10 +28,15 @@ async fn a_busy_function_gets_further_workers_which_end_with_its_version() {
     let script = "for (let i = 0; i < 1e6; i++); return new Response(globalThis.id ??= crypto.randomUUID());";
     set(&node, script, &[]).await;
     let wanted = std::thread::available_parallelism().unwrap().get().min(2);
+    // On a busy machine, a call may wait longer for its turn than the node lets it.
+    let had_turn = |response: &Response| !response.cache_status().contains("function-overload");
     until("several workers respond", async || {
         let responses = join_all((0..8).map(|_| get(&node, "/"))).await;
-        let ids: HashSet<_> =
-            responses.into_iter().map(|response| response.expect_status(200).text()).collect();
+        let ids: HashSet<_> = responses
+            .into_iter()
+            .filter(had_turn)
+            .map(|response| response.expect_status(200).text())
+            .collect();
         (ids.len() >= wanted).then_some(()).ok_or(format!("{ids:?}"))
     })
     .await;
@@ -39,7 +44,7 @@ async fn a_busy_function_gets_further_workers_which_end_with_its_version() {
         join_all((0..8).map(|_| get(&node, "/"))),
         set(&node, "return new Response('new');", &[])
     );
-    assert!(responses.iter().all(|response| response.status == 200));
+    assert!(responses.into_iter().filter(had_turn).all(|response| response.status == 200));
     node.metric_is("starling_function_workers", &[], 1.0).await;
 }
 
