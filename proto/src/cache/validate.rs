@@ -47,12 +47,25 @@ pub fn set_validators(stored: &StoredHead, request: &mut FieldList) -> bool {
         .headers
         .sole(&LAST_MODIFIED)
         .filter(|value| fields::parse_date(value, stored.response_ms).is_some());
-    for (name, value) in [(IF_NONE_MATCH, etag), (IF_MODIFIED_SINCE, modified)] {
+    // Caddy removes its suffix from the end of the field, so the stored tag comes last.
+    let both_tags = tag_before_coding(stored).zip(etag).map(|(bare, etag)| [&bare[..], b", ", etag].concat());
+    for (name, value) in [(IF_NONE_MATCH, both_tags.as_deref().or(etag)), (IF_MODIFIED_SINCE, modified)] {
         if let Some(value) = value {
             request.add(name, value);
         }
     }
     etag.is_some() || modified.is_some()
+}
+
+/// The entity tag of a compressed response without the suffix that names its coding, if it has one.
+///
+/// Apache turns `"1"` into `"1-gzip"` when it compresses, but compares conditions with `"1"` and sends that in its 304. Asked
+/// with the stored tag alone, it would send the whole body at every revalidation.
+fn tag_before_coding(stored: &StoredHead) -> Option<Vec<u8>> {
+    let coding = stored.headers.sole(&CONTENT_ENCODING)?;
+    let etag = stored.headers.sole(&ETAG)?;
+    let bare = etag.strip_suffix(b"\"")?.strip_suffix(coding)?.strip_suffix(b"-")?;
+    Some([bare, b"\""].concat())
 }
 
 /// Whether a 304 matches the stored response (RFC 9111 section 4.3.4), by entity tag if it has one, else by
@@ -62,7 +75,10 @@ pub fn set_validators(stored: &StoredHead, request: &mut FieldList) -> bool {
 /// are compared weakly. Where this says `false`, ask again without validators.
 pub fn freshens(stored: &StoredHead, headers_304: &impl Lines) -> bool {
     match (headers_304.first(&ETAG), stored.headers.first(&ETAG)) {
-        (Some(new), Some(old)) => opaque(new) == opaque(old),
+        (Some(new), Some(old)) => {
+            opaque(new) == opaque(old)
+                || tag_before_coding(stored).is_some_and(|bare| opaque(new) == opaque(&bare))
+        }
         (None, _) => {
             headers_304.first(&LAST_MODIFIED).is_none_or(|_| same_last_modified(stored, headers_304))
         }

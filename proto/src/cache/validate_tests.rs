@@ -40,6 +40,21 @@ fn the_origin_is_asked_by_all_validators_and_none_of_the_client() {
 }
 
 #[test]
+fn a_tag_that_ends_with_its_coding_is_also_offered_without_it() {
+    let compressed = head(&[("etag", "\"a-gzip\""), ("content-encoding", "gzip")]);
+    let mut request = HeaderMap::new();
+    add_validators(&compressed, &mut request);
+    assert_eq!(request, headers(&[("if-none-match", "\"a\", \"a-gzip\"")]));
+    assert!(freshens(&compressed, &headers(&[("etag", "\"a\"")])));
+    assert!(!freshens(&compressed, &headers(&[("etag", "\"b\"")])));
+
+    let plain = head(&[("etag", "\"a-gzip\"")]);
+    add_validators(&plain, &mut request);
+    assert_eq!(request, headers(&[("if-none-match", "\"a-gzip\"")]));
+    assert!(!freshens(&plain, &headers(&[("etag", "\"a\"")])));
+}
+
+#[test]
 fn a_304_freshens_what_it_speaks_of() {
     let etag = ("etag", "\"a\"");
     for (stored, answer, expected) in [

@@ -15,7 +15,7 @@ proxy_cache_revalidate on;
 """
 MASKS = [r"<lp1:getetag>.*?</lp1:getetag>", r'xmlns:lp\d="[^"]*"']
 
-MODULES = ["mpm_event", "auth_basic", "authn_core", "authn_file", "authz_core", "authz_user", "dav", "dav_fs", "headers"]
+MODULES = ["mpm_event", "auth_basic", "authn_core", "authn_file", "authz_core", "authz_user", "dav", "dav_fs", "deflate", "headers"]
 ALICE = ("alice", "wonderland")
 BOB = ("bob", "swordfish")
 CONFIGURATION = """
@@ -27,6 +27,9 @@ PidFile apache.pid
 ErrorLog apache.log
 DocumentRoot www
 DavLockDB locks/dav
+<Files *.txt>
+    SetOutputFilter DEFLATE
+</Files>
 <Location />
     Dav On
     AuthType Basic
