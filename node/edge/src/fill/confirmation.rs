@@ -122,6 +122,13 @@ impl Fill {
         };
 
         let sets_cookie = reply.headers.has(header::SET_COOKIE);
+        // A rule with `store = false` may ask for the cookie, so it judges the response before that is removed.
+        let protection = self.shared.protection.load_full();
+        if sets_cookie
+            && self.service.is_unstored(&protection, &self.request, old.head.status, &reply.headers)
+        {
+            return Confirmation::Refused(refusal);
+        }
         // A load balancer adds its cookie to any file, but a page that starts a session is judged with that cookie.
         if personal::is_page(&old.head.headers) == Some(false) {
             reply.headers.remove(header::SET_COOKIE);

@@ -174,11 +174,36 @@ async fn the_files_that_a_restarted_encoder_writes_again_get_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_new_viewer_gets_the_cookie_with_which_a_playlist_begins_a_session() {
+    let (origin, node) = site("preset = 'video'").await;
+    origin.answer(|request| {
+        let mut playlist = file_of_age(request, 86_400).header("content-type", "application/x-mpegurl");
+        if request.path().starts_with("/stated/") {
+            playlist = playlist.header("cache-control", "max-age=600");
+        }
+        if request.joined("cookie").is_empty() {
+            playlist = playlist.header("set-cookie", "session=new");
+        }
+        playlist
+    });
+    for target in ["/stated/index.m3u8", "/guessed/index.m3u8"] {
+        for viewer in 0..4 {
+            let first = get(&node, target, &[]).await.expect_status(200);
+            assert_eq!(first.header("set-cookie"), Some("session=new"), "viewer {viewer} of {target}");
+            // A reload has the cookie, and gets none.
+            get(&node, target, &[("cookie", "session=new")]).await.expect_status(200);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_preset_caps_the_lifetime_of_pages() {
-    for preset in ["drupal", "magento", "mediawiki"] {
+    let pages =
+        [("drupal", "/a"), ("magento", "/a"), ("mediawiki", "/a"), ("tiles", "/a.json"), ("video", "/a.mpd")];
+    for (preset, page) in pages {
         let (origin, node) = site(&format!("preset = '{preset}'")).await;
         origin.answer(|_| Reply::new(200).header("cache-control", "public, max-age=31536000"));
-        assert!((80_000..=86_400).contains(&shared_ttl_s(&node, "/a").await), "{preset}");
+        assert!((80_000..=86_400).contains(&shared_ttl_s(&node, page).await), "{preset}");
     }
 }
 
