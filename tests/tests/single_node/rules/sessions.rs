@@ -70,6 +70,20 @@ async fn members_and_guests_share_public_files_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_script_without_lifetime_or_validator_is_shared_only_in_a_folder_of_assets() {
+    let (origin, node) = application_with("preset = 'auto'").await;
+    origin.answer(|_| Reply::new(200).header("content-type", "text/javascript").body("script"));
+    for (target, is_shared) in
+        [("/-/static/app.js", true), ("/assets/app.js?v=1", true), ("/config.js", false)]
+    {
+        get(&node, target, &[MEMBER]).await.expect_status(200);
+        get(&node, target, &[]).await.expect_status(200);
+        let third = get(&node, target, &[("cookie", "session=bob")]).await;
+        assert_eq!(third.is_hit(), is_shared, "{target}: {}", third.cache_status());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn harmless_cookies_make_no_variants_unless_they_are_keyed() {
     let keys = "preset = 'auto'\npolicy.harmless_cookies = ['seen_*', 'lang']\nkey.cookies = ['lang']";
     let (origin, node) = application_with(keys).await;
