@@ -45,7 +45,10 @@ mod long {
         redmine: ["redmine"],
         roundup: ["roundup"],
         seaweedfs: ["seaweedfs"],
+        shaarli: ["shaarli"],
         tiddlywiki: ["tiddlywiki"],
+        trac: ["trac"],
+        verdaccio: ["verdaccio"],
         wagtail: ["wagtail"],
         wordpress: ["wordpress", "crs", "chromium", "dashboard_packages"],
     }
