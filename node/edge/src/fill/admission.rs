@@ -9,6 +9,7 @@ use starling_proto::cache::{
     range::ContentRange,
     storing::{self, Fetched},
 };
+use starling_store::Object;
 
 use super::{Fill, content_length};
 use crate::{
@@ -98,6 +99,18 @@ impl Fill {
             Ok(head)
         })?;
         Ok((head, piece))
+    }
+
+    /// Whether the reply to a revalidation of `old` sets a cookie, and a rule with `store = false` matches it. The cookie never
+    /// enters the copy, so that rule would not see it there.
+    pub(super) fn has_unstored_cookie(&self, old: &Object, reply: &Reply) -> bool {
+        if !reply.headers.has(header::SET_COOKIE) {
+            return false;
+        }
+        // A 304 leaves out most fields.
+        let unchanged = old.head.headers.iter().filter(|(name, _)| !reply.headers.has(name));
+        let fields: FieldList = unchanged.chain(reply.headers.iter()).collect();
+        self.service.is_unstored(&self.shared.protection.load(), &self.request, old.head.status, &fields)
     }
 
     fn judge_with(

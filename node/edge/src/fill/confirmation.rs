@@ -122,11 +122,7 @@ impl Fill {
         };
 
         let sets_cookie = reply.headers.has(header::SET_COOKIE);
-        // A rule with `store = false` may ask for the cookie, so it judges the response before that is removed.
-        let protection = self.shared.protection.load_full();
-        if sets_cookie
-            && self.service.is_unstored(&protection, &self.request, old.head.status, &reply.headers)
-        {
+        if self.has_unstored_cookie(old, &reply) {
             return Confirmation::Refused(refusal);
         }
         // A load balancer adds its cookie to any file, but a page that starts a session is judged with that cookie.
@@ -313,6 +309,9 @@ impl Fill {
 
     /// The head of `old` after a response that has validated it.
     pub(super) fn freshened(&self, old: &Object, reply: &Reply) -> Result<StoredHead, NoStoreReason> {
+        if self.has_unstored_cookie(old, reply) {
+            return Err(NoStoreReason::Private);
+        }
         let policy = &self.service.settings.policy;
         self.with_credentials(reply, |fetched, names| {
             validate::freshen_with(&old.head, fetched, policy, names)
