@@ -31,6 +31,7 @@ use starling_proto::{
         Decision, NoStoreReason,
         encoding::Coding,
         key::PrimaryKey,
+        policy::SharingRule,
         reuse::{self, FetchReason, Reuse, StaleReason, Trust},
         vary,
     },
@@ -229,10 +230,20 @@ impl RequestContext {
                 }
                 Step::AsSent(reason, no_store) => Box::pin(self.pass_as_sent(reason, no_store)).await,
                 Step::Deliver(object, result) => return End::Object(object, result),
-                Step::Uncacheable(reply, result) => return End::Uncacheable(reply, result),
+                Step::Uncacheable(reply, result) => {
+                    self.decision.has_unconfirmed_response |= self.has_credentials_of_function();
+                    return End::Uncacheable(reply, result);
+                }
                 Step::Synthetic(answer) => return End::Synthetic(answer),
             }
         }
+    }
+
+    /// Whether a function asks with credentials. No stranger confirms a response that is not stored, so its `put` must not share it.
+    fn has_credentials_of_function(&self) -> bool {
+        self.request.notes.is_for_function
+            && self.service.settings.policy.shared == SharingRule::Confirmed
+            && !self.forwarded().credentials(&self.service, &self.request).is_empty()
     }
 
     /// The storable request as the origin sees it. Variants and shareability are decided on it, so clients that the

@@ -131,6 +131,22 @@ async fn the_response_to_a_link_that_the_key_ignores_is_not_put() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_response_to_a_password_is_not_put() {
+    let origin =
+        TestOrigin::start(|_| Reply::new(200).header("cache-control", "max-age=600").body("file")).await;
+    let node = builder(&origin, "").start().await;
+    let script = r#"
+        const key = "https://elsewhere.invalid/file";
+        await caches.default.put(key, await fetch(request));
+        return new Response(String(await caches.default.match(key)));"#;
+    set(&node, script, &[]).await;
+    for authorization in ["Basic YTpi", "AWS key:signature"] {
+        let request = Request::get("/file").host(HOST).header("authorization", authorization);
+        assert_eq!(node.send(request).await.text(), "undefined", "{authorization}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_options_of_a_fetch_cache_the_responses_of_other_hosts() {
     let count = AtomicU32::new(0);
     let origin = TestOrigin::start(move |request| {
