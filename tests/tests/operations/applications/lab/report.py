@@ -6,6 +6,9 @@
 | a hit | it is right, and the program had sent its body for an earlier response already; a 304 from the program keeps it a hit |
 
 A body that the program sent and no visitor got, as in a refresh in the background, cancels one hit.
+
+The first read of a URL that a successful write has named is a hit for no cache. RFC 9111 section 4.4 has the write invalidate that URL,
+and nginx would gain by ignoring it wherever the page happens to stay the same.
 """
 
 import collections
@@ -13,8 +16,9 @@ import dataclasses
 import itertools
 import os
 
+from .machine import URL
 from .play import Play
-from .visitor import Result, Seen
+from .visitor import SAFE_METHODS, Result, Seen
 
 DIFFERENCES_SHOWN = 30
 # Steps with a check of their own may differ between plays, and so move equal shares apart.
@@ -72,13 +76,24 @@ def compare(direct: Play, play: Play) -> tuple[list[str], set[int]]:
     return differences, wrong
 
 
+def invalidated_reads(result: Result) -> set[str]:
+    """If the result is that of a successful write, the requests for its own URL and its `Location`."""
+    method, _, target = result.seen.request.partition(" ")
+    if not result.is_response or method in SAFE_METHODS or not 200 <= (result.seen.status or 0) < 400:
+        return set()
+    return {f"GET {named.removeprefix(URL)}" for named in [target, result.seen.location] if named}
+
+
 def score(direct: Play, play: Play) -> Score:
     differences, wrong = compare(direct, play)
     delivered = set()
+    invalidated = set()
     hits = []
     for result in play.results:
-        if result.stamp in delivered and id(result) not in wrong:
+        if result.stamp in delivered and id(result) not in wrong and result.seen.request not in invalidated:
             hits.append(result)
+        invalidated.discard(result.seen.request)
+        invalidated |= invalidated_reads(result)
         if result.stamp is not None:
             delivered.add(result.stamp)
 
