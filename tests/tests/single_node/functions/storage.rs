@@ -111,6 +111,12 @@ async fn what_a_guarded_call_stores_under_an_open_url_stays_behind_the_guard() {
     }
 }
 
+/// Puts the origin's response under another host, and answers with what `match` then finds.
+const PUT_AND_MATCH: &str = r#"
+    const key = "https://elsewhere.invalid/file";
+    await caches.default.put(key, await fetch(request));
+    return new Response(String(await caches.default.match(key)));"#;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_response_to_a_link_that_the_key_ignores_is_not_put() {
     let origin = TestOrigin::start(|request: &Received| match request.target.contains("signature") {
@@ -119,11 +125,7 @@ async fn the_response_to_a_link_that_the_key_ignores_is_not_put() {
     })
     .await;
     let node = builder(&origin, "key.query_allow = ['a']").start().await;
-    let script = r#"
-        const key = "https://elsewhere.invalid/file";
-        await caches.default.put(key, await fetch(request));
-        return new Response(String(await caches.default.match(key)));"#;
-    set(&node, script, &[]).await;
+    set(&node, PUT_AND_MATCH, &[]).await;
     // The second request first tries the target of the key, which the origin refuses.
     for _ in 0..2 {
         assert_eq!(get(&node, "/file?signature=1").await.text(), "undefined");
@@ -135,11 +137,7 @@ async fn the_response_to_a_password_is_not_put() {
     let origin =
         TestOrigin::start(|_| Reply::new(200).header("cache-control", "max-age=600").body("file")).await;
     let node = builder(&origin, "").start().await;
-    let script = r#"
-        const key = "https://elsewhere.invalid/file";
-        await caches.default.put(key, await fetch(request));
-        return new Response(String(await caches.default.match(key)));"#;
-    set(&node, script, &[]).await;
+    set(&node, PUT_AND_MATCH, &[]).await;
     for authorization in ["Basic YTpi", "AWS key:signature"] {
         let request = Request::get("/file").host(HOST).header("authorization", authorization);
         assert_eq!(node.send(request).await.text(), "undefined", "{authorization}");
