@@ -1,12 +1,15 @@
 #![doc = include_str!("../README.md")]
 
+mod address_class;
 mod authority;
+mod backoff;
 pub mod cache;
 pub mod codec;
 mod cow_map;
 pub mod fence;
 pub mod field_list;
 pub mod group;
+mod host_pattern;
 pub mod http2;
 pub mod http3;
 mod key;
@@ -21,13 +24,18 @@ pub mod settings;
 pub mod sim;
 pub mod ticket;
 pub mod traffic;
+mod url_parts;
 pub mod wire;
 
+pub use address_class::AddressClass;
 pub use authority::Authority;
+pub use backoff::Backoff;
 pub use cow_map::CowMap;
 pub use field_list::FieldList;
+pub use host_pattern::HostPattern;
 pub use key::Key;
 pub use node::{NodeId, NodeIdError};
+pub use url_parts::UrlParts;
 
 /// Milliseconds since the Unix epoch, as read by the caller's clock.
 pub type UnixMs = u64;

@@ -1,6 +1,6 @@
 //! The path from this node to another, and when to try again.
 
-use crate::UnixMs;
+use crate::{Backoff, UnixMs};
 
 /// Failures in a row after which a path is bad.
 const FAILURES_MAX: u8 = 2;
@@ -40,7 +40,7 @@ impl Attempts {
             return None;
         }
         let number = self.made;
-        let wait_ms = first_ms.saturating_mul(1 << number.min(16)).min(longest_ms.max(first_ms));
+        let wait_ms = Backoff::from_millis(first_ms, longest_ms.max(first_ms)).after_ms(number);
         (self.made, self.next_ms) = (number.saturating_add(1), now.saturating_add(wait_ms));
         Some(number)
     }
