@@ -33,8 +33,11 @@ use std::{
     time::Duration,
 };
 
-use starling_proto::settings::Section;
-use starling_proto::traffic::{Advert, Attributes, Origin, Prefix};
+use starling_proto::{
+    Backoff,
+    settings::Section,
+    traffic::{Advert, Attributes, Origin, Prefix},
+};
 use tokio::{
     fs,
     io::{AsyncReadExt, AsyncWriteExt},
@@ -142,7 +145,8 @@ pub async fn run(
 ) -> bool {
     // The last configuration that BIRD is known to have read.
     let mut taken: Option<String> = None;
-    let (mut wait, mut retry_at) = (RETRY_MIN, None);
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut retry_at = None;
     loop {
         let text = render(&settings, &wanted.borrow_and_update());
         if taken.as_deref() != Some(&text) {
@@ -160,11 +164,14 @@ pub async fn run(
                 *state = BirdState { is_configured: tried.is_ok(), asked: state.asked + 1, fault };
             });
             match tried {
-                Ok(()) => (taken, wait, retry_at) = (Some(text), RETRY_MIN, None),
+                Ok(()) => {
+                    (taken, retry_at) = (Some(text), None);
+                    backoff.reset();
+                }
                 Err(_) => {
                     taken = None;
-                    retry_at = Some(Instant::now() + wait.mul_f64(1.0 - 0.25 * rand::random::<f64>()));
-                    wait = (wait * 2).min(RETRY_MAX);
+                    retry_at =
+                        Some(Instant::now() + backoff.advance().mul_f64(1.0 - 0.25 * rand::random::<f64>()));
                 }
             }
         }

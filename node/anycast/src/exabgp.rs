@@ -17,7 +17,10 @@ use std::{
     time::Duration,
 };
 
-use starling_proto::traffic::{Advert, Attributes, Origin, Prefix};
+use starling_proto::{
+    Backoff,
+    traffic::{Advert, Attributes, Origin, Prefix},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::watch,
@@ -31,9 +34,8 @@ use super::{bgp::as_number, wait::until};
 /// ExaBGP reads several times a second, so a write that takes this long means it is stuck.
 const TAKEN_WITHIN: Duration = Duration::from_secs(5);
 
-/// The initial and maximum retry delay for rejected commands.
-const RETRY_MIN: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(10);
+/// The pauses before a rejected command is sent again.
+const RETRY: Backoff = Backoff::from_millis(250, 10_000);
 
 /// Commands whose answers are waited for; beyond, the oldest are forgotten.
 const UNANSWERED_MAX: usize = 4_096;
@@ -80,7 +82,8 @@ pub async fn run(
 ) -> Result<(), ExaBgpError> {
     let (mut advertised, mut answers) = (left_behind(settings), Answers::default());
     let (mut heard, mut has_wanted) = ([0; 1024], true);
-    let (mut wait, mut retry_at) = (RETRY_MIN, None);
+    let mut backoff = RETRY;
+    let mut retry_at = None;
     loop {
         let is_over = stop.is_cancelled();
         let adverts = if is_over { Arc::default() } else { wanted.borrow_and_update().clone() };
@@ -114,14 +117,15 @@ pub async fn run(
                             advertised.insert(prefix, None);
                         }
                         if advertised.values().any(Option::is_none) {
-                            retry_at.get_or_insert_with(|| Instant::now() + wait);
+                            retry_at.get_or_insert_with(|| Instant::now() + backoff.pause());
                         } else if answers.unanswered.is_empty() {
-                            wait = RETRY_MIN;
+                            backoff.reset();
                         }
                     }
                 },
                 () = until(retry_at) => {
-                    (wait, retry_at) = ((wait * 2).min(RETRY_MAX), None);
+                    backoff.advance();
+                    retry_at = None;
                     break;
                 }
                 () = stop.cancelled() => break,

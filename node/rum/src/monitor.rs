@@ -16,7 +16,7 @@ use starling_base::{
     handler::Request,
     metrics::{Collector, Scrape, counters},
 };
-use starling_proto::{Authority, FieldList};
+use starling_proto::{Authority, FieldList, HostPattern};
 use starling_rules::geo;
 
 use crate::{Series, Settings, Timings, quota::Quota};
@@ -195,12 +195,7 @@ fn is_from_another_site(site: &Site<'_>, request: &Request) -> bool {
     let is_own = || {
         let (_, authority) = str::from_utf8(request.fields.get("origin")?).ok()?.split_once("://")?;
         let host = Authority::split(authority).name();
-        let covers = |own: &String| {
-            own == host
-                || own
-                    .strip_prefix("*.")
-                    .is_some_and(|rest| host.strip_suffix(rest).is_some_and(|label| label.ends_with('.')))
-        };
+        let covers = |own: &String| HostPattern(own).names(host);
         Some(host == Authority::split(&request.authority).name() || site.hosts.iter().any(covers))
     };
     let may_be_foreign = match request.fields.get("sec-fetch-site") {

@@ -6,13 +6,13 @@ use std::{
 };
 
 use starling_base::{channels::seen, tasks::spawn_blocking};
+use starling_proto::Backoff;
 use tokio_util::sync::CancellationToken;
 
 use super::{index::Index, purges::Purges, tiers::Tiers};
 
-/// The first delay before reopening. It doubles with each attempt.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(10);
+/// The pauses before the index is reopened.
+const RETRY: Backoff = Backoff::from_millis(1_000, 10_000);
 
 /// The backoff resets after this long without a failure.
 const HEALED: Duration = Duration::from_secs(60);
@@ -26,17 +26,16 @@ impl IndexRecovery {
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
             let mut failure = self.tiers.index.failure();
-            let mut pause = RETRY_MIN;
+            let mut backoff = RETRY;
             loop {
                 let since = Instant::now();
                 if seen(&mut failure, Option::is_some).await.is_err() {
                     return;
                 }
                 if since.elapsed() >= HEALED {
-                    pause = RETRY_MIN;
+                    backoff.reset();
                 }
-                tokio::time::sleep(pause).await;
-                pause = (2 * pause).min(RETRY_MAX);
+                tokio::time::sleep(backoff.advance()).await;
                 if failure.borrow().as_ref().is_some_and(|failure| failure.is_damage) {
                     self.tiers.volumes.outdate_others();
                 }

@@ -29,7 +29,10 @@ use std::{
 
 use bytes::Bytes;
 use rustbgpd_wire::{EncodeError, NotificationCode};
-use starling_proto::traffic::{Advert, Prefix};
+use starling_proto::{
+    Backoff,
+    traffic::{Advert, Prefix},
+};
 
 use super::{
     adj_rib_out::AdjRibOut,
@@ -464,8 +467,8 @@ impl Machine {
         self.failures = if held { 0 } else { self.failures };
         self.leave(turn);
         self.fault = Some(why);
-        let wait_ms = self.peer.retry_min_ms.saturating_mul(1_u64 << self.failures.min(32));
-        let wait_ms = wait_ms.min(self.peer.retry_max_ms);
+        let wait_ms =
+            Backoff::from_millis(self.peer.retry_min_ms, self.peer.retry_max_ms).after_ms(self.failures);
         self.failures = self.failures.saturating_add(1);
         // Jitter keeps nodes that lost the same router from reconnecting together.
         self.deadline_ms = Some(turn.soon_after(wait_ms));

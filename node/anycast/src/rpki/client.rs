@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use starling_proto::traffic::Prefix;
+use starling_proto::{Backoff, traffic::Prefix};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
@@ -67,7 +67,7 @@ impl Client {
     }
 
     pub async fn run(mut self, validators: Vec<String>) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let mut faults = Vec::new();
             for validator in &validators {
@@ -78,13 +78,13 @@ impl Client {
                     fault = self.connect(validator, 0).await;
                 }
                 if std::mem::take(&mut self.has_synced) {
-                    (pause, faults) = (PAUSE_MIN, Vec::new());
+                    backoff.reset();
+                    faults.clear();
                 }
                 faults.push(format!("{validator}: {fault}"));
             }
             self.update(|session| session.fault = Some(faults.join("; ")));
-            sleep(pause.mul_f64(rand::random_range(0.75..1.0))).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            sleep(backoff.advance().mul_f64(rand::random_range(0.75..1.0))).await;
         }
     }
 

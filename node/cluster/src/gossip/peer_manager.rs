@@ -12,12 +12,9 @@ use std::{
     net::SocketAddr,
 };
 
-use starling_proto::{NodeId, UnixMs};
+use starling_proto::{Backoff, NodeId, UnixMs};
 
-/// The initial retry delay. It doubles with each failure.
-const RETRY_MIN_MS: u64 = 100;
-
-const RETRY_MAX_MS: u64 = 2_000;
+const RETRY: Backoff = Backoff::from_millis(100, 2_000);
 
 /// A connection that ended sooner was refused by the other side.
 const REFUSED_WITHIN_MS: u64 = 1_000;
@@ -53,7 +50,7 @@ impl Peer {
     fn fail(&mut self, now: UnixMs) {
         self.is_busy = false;
         self.is_greeted = false;
-        self.next_ms = now + (RETRY_MIN_MS << self.failures.min(16)).min(RETRY_MAX_MS);
+        self.next_ms = now + RETRY.after_ms(self.failures);
         self.failures += 1;
     }
 }

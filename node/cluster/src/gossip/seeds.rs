@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use starling_proto::{NodeId, UnixMs};
+use starling_proto::{Backoff, NodeId, UnixMs};
 
 /// The initial retry delay. It doubles with each failure.
 const RETRY_MIN_MS: u64 = 100;
@@ -92,7 +92,7 @@ impl Seeds {
         let seed = &mut self.seeds[index];
         seed.is_asked = false;
         let longest = if is_alone { RETRY_MAX_MS } else { RETRY_IN_COMPANY_MAX_MS };
-        seed.next_ms = now + (RETRY_MIN_MS << seed.failures.min(16)).min(longest);
+        seed.next_ms = now + Backoff::from_millis(RETRY_MIN_MS, longest).after_ms(seed.failures);
         seed.failures += 1;
     }
 

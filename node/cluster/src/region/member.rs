@@ -18,7 +18,7 @@ use starling_base::{
     tasks::{Tasks, spawn_blocking},
 };
 use starling_proto::{
-    NodeId,
+    Backoff, NodeId,
     members::{Member as Node, Status, View},
     purge::Version,
     roster::Roster,
@@ -287,7 +287,7 @@ impl Member {
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) {
         self.tasks.start_until(&stop, Arc::clone(self).listen());
         self.tasks.keep_until("check of reach", &stop, Arc::clone(self).check_reach());
-        let mut pause = self.tuning.retry;
+        let mut backoff = Backoff::new(self.tuning.retry, RETRY_MAX);
         loop {
             let since = Instant::now();
             let disk = self.opened.lock().take();
@@ -324,11 +324,11 @@ impl Member {
                 Err(error) => self.fail(error.to_string()),
             }
             if since.elapsed() >= BACKOFF_RESET_AFTER {
-                pause = self.tuning.retry;
+                backoff.reset();
             }
             tokio::select! {
                 () = stop.cancelled() => break,
-                () = sleep(pause) => pause = (2 * pause).min(RETRY_MAX),
+                () = sleep(backoff.advance()) => {}
             }
         }
         self.tasks.close();

@@ -15,7 +15,7 @@ use std::{
 use openraft::error::{ClientWriteError, RaftError};
 use starling_base::{channels::seen, tasks::Tasks};
 use starling_proto::{
-    NodeId, UnixMs,
+    Backoff, NodeId, UnixMs,
     members::Status,
     purge::{Change, EntryId, Version},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
@@ -73,7 +73,8 @@ impl Member {
             return Err(self.no_quorum(format!("{PROPOSALS_MAX} proposals wait here already")));
         };
         let deadline = Instant::now() + Duration::from_millis(proposal.deadline_ms.into());
-        let (mut may_be_written, mut attempts, mut pause) = (false, 0, PAUSE);
+        let (mut may_be_written, mut attempts) = (false, 0);
+        let mut backoff = Backoff::new(PAUSE, PAUSE_MAX);
         loop {
             let why = match self.attempt(&proposal, deadline, may_forward, attempts).await {
                 Attempt::Done(committed) => return Ok(committed),
@@ -102,9 +103,10 @@ impl Member {
                     (None, false) => self.no_quorum(why),
                 });
             }
-            pause = if is_led { PAUSE } else { pause };
-            sleep(pause.min(left / 2)).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            if is_led {
+                backoff.reset();
+            }
+            sleep(backoff.advance().min(left / 2)).await;
         }
     }
 

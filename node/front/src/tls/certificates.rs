@@ -17,6 +17,7 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use starling_base::pem::{self, PemError};
+use starling_proto::HostPattern;
 
 use super::managed::{self, Managed, Slot};
 use crate::settings::CertificateSettings;
@@ -146,13 +147,9 @@ impl Certificate {
         }
     }
 
-    /// Whether the certificate is for this host, by RFC 9525 section 6.3: a wildcard stands for one label.
+    /// Whether the certificate is for this host.
     pub(crate) fn covers(&self, host: &str) -> bool {
-        let parent = host.split_once('.').map(|(_, parent)| parent);
-        self.names.iter().any(|name| match name.strip_prefix("*.") {
-            Some(suffix) => parent == Some(suffix),
-            None => name == host,
-        })
+        self.names.iter().any(|name| HostPattern(name).certifies(host))
     }
 }
 
@@ -233,11 +230,7 @@ impl Loaded {
     }
 
     pub(super) fn of(&self, name: &str) -> Option<&Arc<Certificate>> {
-        let wildcard = || {
-            let (_, parent) = name.split_once('.')?;
-            self.by_name.get(&format!("*.{parent}"))
-        };
-        self.by_name.get(name).or_else(wildcard)
+        self.by_name.get(name).or_else(|| self.by_name.get(&HostPattern::wildcard_over(name)?))
     }
 }
 

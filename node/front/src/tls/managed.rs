@@ -17,6 +17,7 @@ use rustls::{
 };
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use starling_base::metrics::Counter;
+use starling_proto::HostPattern;
 use tokio::sync::{mpsc, oneshot};
 
 use super::certificates::{Certificate, CertificateError, Loaded};
@@ -200,7 +201,7 @@ impl Managed {
 
     pub(super) fn of(&self, name: &str) -> Option<Slot> {
         let certificates = self.certificates.read();
-        let wildcard = || certificates.get(&format!("*.{}", name.split_once('.')?.1));
+        let wildcard = || certificates.get(&HostPattern::wildcard_over(name)?);
         match certificates.get(name).or_else(wildcard)? {
             Some(one) => Some(Slot::Certificate(Arc::clone(&one.certificate))),
             None => Some(Slot::Awaited),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use starling_proto::HostPattern;
+
 const HTTP: &str = "http://";
 /// The longest start of a link that can still become a link to another host.
 const LINK_START_BYTES_MAX: usize = 300;
@@ -43,10 +45,8 @@ impl Hosts {
         let end = link.find(|letter: char| !(letter.is_ascii_alphanumeric() || "-._".contains(letter)));
         let (host, rest) = link.split_at(end.unwrap_or(link.len()));
         let host = host.to_ascii_lowercase();
-        let is_listed =
-            |known: &String| known.strip_prefix('*').map_or(*known == host, |end| host.ends_with(end));
         (rest.is_empty() || rest.starts_with(['/', '?', '#', '"', '\'', ')', ' ']))
-            && self.0.iter().any(is_listed)
+            && self.0.iter().any(|known| HostPattern(known).matches(&host))
     }
 }
 

@@ -16,6 +16,7 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::tasks::{Tasks, spawn_blocking};
+use starling_proto::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -108,7 +109,7 @@ impl Slot {
         if let Some(former) = former {
             let _ = timeout(OPEN_TIMEOUT, former.closed.cancelled()).await;
         }
-        let mut backoff = CHECK_EVERY;
+        let mut backoff = Backoff::new(CHECK_EVERY, RETRY_MAX);
         while !self.stop.is_cancelled() {
             let (slot, shared, begun) = (self.clone(), disks.clone(), Instant::now());
             let mut opening = spawn_blocking(move || slot.open(&shared));
@@ -123,8 +124,10 @@ impl Slot {
             match opened.unwrap_or_else(|error| Err(Closed::new(State::Failed, error))) {
                 Ok((claim, files)) => {
                     self.serve(&disks, claim, files).await;
-                    pause = if begun.elapsed() < RETRY_MAX { backoff } else { CHECK_EVERY };
-                    backoff = (2 * pause).min(RETRY_MAX);
+                    if begun.elapsed() >= RETRY_MAX {
+                        backoff.reset();
+                    }
+                    pause = backoff.advance();
                 }
                 Err(closed) => self.report(closed),
             }
