@@ -11,6 +11,7 @@ mod places;
 mod purges;
 mod query;
 mod reasons;
+pub mod released;
 mod replication;
 mod report;
 mod table;
@@ -24,10 +25,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_base::{clock::Clock, tasks::spawn_blocking};
 use starling_edge::Edge;
-use starling_proto::{
-    NodeId,
-    wire::{Call, Reply},
-};
+pub use starling_link::rpc::EARLIER_RELEASE;
+use starling_link::rpc::{self, CallError};
+use starling_proto::NodeId;
 use starling_store::Store;
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
@@ -43,7 +43,7 @@ use self::{
     replication::Replicas,
 };
 pub use self::{
-    peers::{EARLIER_RELEASE, Peers},
+    peers::Peers,
     purges::RecentPurge,
     query::Filter,
     report::{
@@ -160,7 +160,7 @@ impl Analytics {
         &self.0.peers
     }
 
-    /// Answers the [`Call::Analytics`] of a peer.
+    /// Answers the [`rpc::Analytics`] of a peer.
     #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, Error> {
         let this = self.clone();
@@ -186,9 +186,10 @@ impl Analytics {
         if node == self.0.peers.me {
             return codec::decode(&self.answer(node, &request).await?);
         }
-        match self.0.peers.call(node, Call::Analytics(request.into()), CALL_TIMEOUT).await? {
-            Reply::Analytics(answer) => codec::decode(&answer),
-            _ => Err(Error::Format("the reply is of another kind".to_owned())),
+        match self.0.peers.nodes.call(node, rpc::Analytics { request: request.into() }, CALL_TIMEOUT).await {
+            Ok(answer) => codec::decode(&answer),
+            Err(CallError::OtherReply) => Err(Error::Format("the reply is of another kind".to_owned())),
+            Err(error) => Err(Error::Unavailable(error.to_string())),
         }
     }
 }

@@ -11,10 +11,11 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_link::rpc;
 use starling_proto::{NodeId, members::Status};
 
 use super::{
-    Analytics, DATABASE_TIMEOUT, Error, Peers, Request, blocking, codec,
+    Analytics, DATABASE_TIMEOUT, Error, Request, blocking, codec,
     counts::{Block, ByService, Counts, column},
     database::{Database, Source},
     report::{Coverage, Missing, TopReport, TrafficReport},
@@ -98,7 +99,7 @@ impl Analytics {
         for _ in 0..2 {
             let request = &request(Scan { window, filter: filter.clone(), asked: asked.clone() });
             let ask = |node| async move { (node, self.ask::<Summaries<S>>(node, request).await) };
-            for (node, answer) in Peers::each(Vec::from_iter(asked.clone()), ask).await {
+            for (node, answer) in rpc::ask_each(Vec::from_iter(asked.clone()), ask).await {
                 match answer {
                     Ok(summaries) => keep_best(&mut best, summaries),
                     Err(error) => {

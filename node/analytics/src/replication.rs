@@ -47,7 +47,7 @@ impl Analytics {
 
     /// Returns when each replica is up to date, or has failed.
     pub(super) async fn replicate(&self) {
-        while self.0.peers.is_in_mesh() && self.send_batches().await {
+        while self.0.peers.nodes.link.is_some() && self.send_batches().await {
             sleep(BACKFILL_PAUSE).await;
         }
     }

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`settings`] | peer addresses, settings and limits |
 //! | [`client`] | sends requests and reads responses |
+//! | [`rpc`] | typed calls to one node or to many |
 //! | [`server`] | sends keep-alives and responses |
 //! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
@@ -41,6 +42,7 @@ mod path;
 mod peers;
 mod pool;
 mod quic;
+pub mod rpc;
 mod server;
 mod settings;
 mod slots;

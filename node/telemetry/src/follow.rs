@@ -14,6 +14,7 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream, FuturesUnordered},
 };
+use starling_link::rpc::CallError;
 use starling_proto::NodeId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Filter, Peers, Telemetry,
-    peers::Request,
+    peers::CALL_TIMEOUT,
     tail::{Lines, Poll},
 };
 
@@ -148,12 +149,19 @@ impl Follower {
             self.polls.push(if id == view.me {
                 std::future::ready((id, self.telemetry.0.tails.poll(&self.poll))).boxed()
             } else {
-                let (peers, request) = (self.peers.clone(), Request::Tail(self.poll.clone()));
-                async move { (id, peers.call(id, &request).await.unwrap_or_else(|error| Err(error.to_string()))) }.boxed()
+                poll_peer(self.peers.clone(), id, self.poll.clone()).map(move |lines| (id, lines)).boxed()
             });
         }
         notices
     }
+}
+
+async fn poll_peer(peers: Peers, node: NodeId, poll: Poll) -> Result<Lines, String> {
+    peers.call(node, poll, CALL_TIMEOUT).await.map_err(|error| match error {
+        CallError::NotInMesh => "it has left the mesh".to_owned(),
+        CallError::Refused(refusal) => refusal.to_string(),
+        error => error.to_string(),
+    })?
 }
 
 impl Source {

@@ -37,6 +37,7 @@ use starling_base::{
     tasks::Tasks,
     tracer::Tracer,
 };
+pub use starling_link::rpc::Nodes as Peers;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::settings::{Settings, SinkSettings, TracingSettings};
@@ -46,7 +47,6 @@ pub use self::{
     filter::Filter,
     follow::{Follow, FollowError, Following},
     format::Format,
-    peers::Peers,
 };
 
 /// The names by which receivers tell nodes apart.

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use starling_link::{Link, Peer};
+use starling_link::{Link, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::View,
     purge::{EntryId, Region},
-    wire::{Call, Receipt, Reply},
+    wire::{Receipt, Reply},
 };
 use tokio::{
     sync::{Semaphore, watch},
@@ -94,7 +94,7 @@ impl AckTracker {
         receipt
     }
 
-    /// Answers [`Call::Receipt`]. The leader uses its record. Other nodes forward requests from other regions to the
+    /// Answers [`rpc::Receipt`]. The leader uses its record. Other nodes forward requests from other regions to the
     /// leader, and refuse those from their own.
     #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
@@ -153,20 +153,13 @@ impl AckTracker {
 
     async fn ask(&self, node: NodeId, id: &EntryId, wait: Duration) -> Option<Receipt> {
         let peer = Peer::of(&self.0.parts.view.borrow(), node)?;
-        let call =
-            Call::Receipt { id: id.clone(), wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX) };
+        let request =
+            rpc::Receipt { id: id.clone(), wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX) };
         let timeout = wait + CALL_TIMEOUT;
         let permit = tokio::time::timeout(timeout, self.0.permits.acquire()).await.ok()?;
-        let reply = self.0.parts.link.call(peer, call, timeout).await;
+        let reply = rpc::call(&self.0.parts.link, peer, request, timeout).await;
         drop(permit);
-        match reply {
-            Ok(Reply::Receipt(receipt)) => receipt,
-            Ok(_) => None,
-            Err(error) => {
-                tracing::debug!(%error, %node, "a receipt request failed");
-                None
-            }
-        }
+        reply.inspect_err(|error| tracing::debug!(%error, %node, "a receipt request failed")).ok()?
     }
 
     /// The leader omits nodes that it considers dead or does not know. If such a node is alive in the local view, it

@@ -19,14 +19,17 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use parking_lot::Mutex;
 use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
-use starling_link::Peer;
+use starling_link::{
+    Peer,
+    rpc::{self, Rpc},
+};
 use starling_proto::{
     NodeId,
     fence::{Fence, named},
     members::{Member, Status, View},
     purge::{Region, Stamp, Version},
     roster::Roster,
-    wire::{Call, Lease, Reply},
+    wire::{Lease, Reply},
 };
 use tokio::{
     sync::watch,
@@ -129,7 +132,7 @@ impl Leases {
         }
     }
 
-    /// Answers [`Call::Leases`].
+    /// Answers [`rpc::Leases`].
     pub fn answer(&self) -> Reply {
         let applied = self.0.parts.stamps.borrow().clone();
         let fence = self.0.fence.lock();
@@ -319,9 +322,14 @@ impl Leases {
 }
 
 impl Replication {
-    fn ask(&self, node: NodeId, call: Call, timeout: Duration) -> BoxFuture<'static, Option<Reply>> {
+    fn ask<R: Rpc + Send + 'static>(
+        &self,
+        node: NodeId,
+        request: R,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Option<R::Reply>> {
         let (link, peer) = (self.link.clone(), Peer::of(&self.view.borrow(), node));
-        async move { link.call(peer?, call, timeout).await.ok() }.boxed()
+        async move { rpc::call(&link, peer?, request, timeout).await.ok() }.boxed()
     }
 }
 
@@ -332,13 +340,11 @@ impl Heads for Replication {
     }
 
     fn of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Lease>> {
-        let asked = self.ask(node, Call::Head, timeout);
-        async move { if let Some(Reply::Head(lease)) = asked.await { lease } else { None } }.boxed()
+        self.ask(node, rpc::Head {}, timeout).map(Option::flatten).boxed()
     }
 
     fn leases(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Vec<Lease>>> {
-        let asked = self.ask(node, Call::Leases, timeout);
-        async move { if let Some(Reply::Leases(leases)) = asked.await { Some(leases) } else { None } }.boxed()
+        self.ask(node, rpc::Leases {}, timeout)
     }
 }
 

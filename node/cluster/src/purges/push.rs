@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use starling_link::Peer;
+use starling_link::{Peer, rpc};
 use starling_proto::{
     NodeId,
     purge::{Batch, Region, Version},
-    wire::{Call, Reach, Reply},
+    wire::{Reach, Reply},
 };
 use tokio::task::JoinSet;
 
@@ -60,17 +60,13 @@ impl Replicator {
         let peer = Peer::of(&self.0.parts.view.borrow(), to)?;
         let entries = batch.entries.len() as u64;
         let region = batch.region.clone();
-        match self.0.parts.link.call(peer, Call::Push { batch, relay }, CALL_TIMEOUT).await {
-            Ok(Reply::Reached(reached)) => {
+        match rpc::call(&self.0.parts.link, peer, rpc::Push { batch, relay }, CALL_TIMEOUT).await {
+            Ok(reached) => {
                 self.0.parts.counters.entries_pushed.add(entries);
                 Some(reached)
             }
-            Ok(other) => {
-                tracing::debug!(?other, node = %to, %region, "a peer refused a push");
-                None
-            }
             Err(error) => {
-                tracing::debug!(%error, node = %to, %region, "a push did not arrive");
+                tracing::debug!(%error, node = %to, %region, "a push failed");
                 None
             }
         }
@@ -112,9 +108,8 @@ impl Replicator {
         for (node, peer) in self.neighbours(from, relay) {
             let (link, batch) = (self.0.parts.link.clone(), batch.clone());
             reported.spawn(async move {
-                let call = Call::Push { batch, relay: Vec::new() };
-                let reply = link.call(peer, call, RELAY_TIMEOUT).await;
-                let Ok(Reply::Reached(reached)) = reply else { return None };
+                let push = rpc::Push { batch, relay: Vec::new() };
+                let reached = rpc::call(&link, peer, push, RELAY_TIMEOUT).await.ok()?;
                 // Only the node's report about itself counts.
                 reached.into_iter().find(|reach| reach.node == node)
             });

@@ -11,6 +11,7 @@ mod releases;
 mod round_trips;
 mod slow;
 mod strangers;
+mod typed_calls;
 
 use std::{sync::Arc, time::Duration};
 

@@ -6,9 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::{StreamExt as _, stream};
-use serde::de::DeserializeOwned;
 use starling_base::clock::unix_ms;
+use starling_link::rpc::CallError;
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -18,9 +17,11 @@ use super::{
     Alerts, Report, Settings, Survey,
     rules::{Input, Rules},
 };
-use crate::peers::{CallError, Peers, Request};
+use crate::{
+    Peers,
+    peers::{CALL_TIMEOUT, HasWebhook},
+};
 
-const CALLS_MAX: usize = 32;
 const NOTIFICATION_ALERTS_MAX: usize = 50;
 /// A node of a mesh that has met no other node waits this long before it acts for the mesh.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,8 +69,8 @@ impl<'a> Evaluator<'a> {
             return false;
         }
         for node in others(view).into_iter().take_while(|node| *node < view.me) {
-            match self.peers.call(node, &Request::HasWebhook).await {
-                Ok(false) | Err(CallError::Unsupported) => {}
+            match self.peers.call(node, HasWebhook, CALL_TIMEOUT).await {
+                Ok(false) | Err(CallError::EarlierRelease) => {}
                 Err(_) if self.rules.is_some() => {}
                 Ok(true) | Err(_) => return false,
             }
@@ -93,7 +94,7 @@ impl<'a> Evaluator<'a> {
     }
 
     async fn survey(&mut self, survey: Survey, view: &View) -> Vec<Input<NodeId>> {
-        let mut reports = self.call_all::<Report>(others(view), &Request::Observe(survey.clone())).await;
+        let mut reports = self.peers.ask_all(others(view), survey.clone(), CALL_TIMEOUT).await;
         reports.insert(view.me, Ok(self.alerts.report(&survey)));
         self.copies.clear();
         let mut inputs = Vec::new();
@@ -105,7 +106,7 @@ impl<'a> Evaluator<'a> {
                     history.into_iter().for_each(|history| self.alerts.merge(history));
                     observation
                 }
-                Some(Err(CallError::Unsupported)) => continue,
+                Some(Err(CallError::EarlierRelease)) => continue,
                 _ => None,
             };
             let (is_dead, gossiped) = (member.status == Status::Dead, member.versions.clone());
@@ -121,7 +122,7 @@ impl<'a> Evaluator<'a> {
         let digest = history.digest();
         let behind = self.copies.iter().filter(|(_, copy)| **copy != digest).map(|(node, _)| *node).collect();
         self.copies.values_mut().for_each(|copy| *copy = digest);
-        self.call_all::<()>(behind, &Request::Alerts(history)).await;
+        self.peers.ask_all(behind, history, CALL_TIMEOUT).await;
     }
 
     async fn notify(&mut self, settings: &Settings) {
@@ -142,16 +143,6 @@ impl<'a> Evaluator<'a> {
             self.replicate().await;
             self.alerts.sent.add(count as u64);
         }
-    }
-
-    async fn call_all<T: DeserializeOwned>(
-        &self,
-        nodes: Vec<NodeId>,
-        request: &Request,
-    ) -> BTreeMap<NodeId, Result<T, CallError>> {
-        let calls =
-            stream::iter(nodes).map(|node| async move { (node, self.peers.call(node, request).await) });
-        calls.buffer_unordered(CALLS_MAX).collect().await
     }
 }
 
