@@ -8,6 +8,7 @@ pub mod channels;
 pub mod clock;
 pub mod congestion;
 pub mod handler;
+pub mod http_client;
 pub mod identity;
 pub mod listen;
 pub mod machine;

@@ -1,13 +1,13 @@
 //! What the kernel knows of a TCP connection, and settings of its buffer and rate.
 
 use std::{
-    net::IpAddr,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
 use nix::sys::socket::{getsockopt, setsockopt, sockopt::RcvBuf};
 use socket2::SockRef;
+use starling_proto::AddressClass;
 use tokio::net::TcpStream;
 
 /// A buffer of this size carries over 100 MB/s within this round trip.
@@ -69,18 +69,11 @@ pub fn leave_bbr_if_local(stream: &TcpStream) {
     if !IS_CONGESTION_CHOSEN.load(Relaxed)
         && socket.tcp_congestion().is_ok_and(|name| name.starts_with(b"bbr"))
         // A SYN proxy makes distant clients seem near, but they keep their public addresses.
-        && stream.peer_addr().is_ok_and(|peer| is_private(peer.ip()))
+        && stream.peer_addr().is_ok_and(|peer| AddressClass::of(peer.ip().to_canonical()).is_internal())
         && info(stream).is_some_and(|info| info.rtt_min < LOCAL)
     {
         // Every kernel allows Reno, and Cubic behaves like it at this distance.
         let _ = socket.set_tcp_congestion(b"reno");
-    }
-}
-
-fn is_private(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(v4) => v4.is_loopback() || v4.is_private(),
-        IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local(),
     }
 }
 
@@ -100,12 +93,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-
-    #[test]
-    fn only_a_private_address_can_be_local() {
-        let addresses = ["10.1.2.3", "::ffff:192.168.0.1", "fd00::1", "203.0.113.7", "2001:db8::1"];
-        assert_eq!(addresses.map(|text| is_private(text.parse().unwrap())), [true, true, true, false, false]);
-    }
 
     #[tokio::test]
     async fn a_local_connection_leaves_bbr_unless_that_was_chosen() {

@@ -26,7 +26,7 @@
 //! | `problems` | lost blocks and conflicts, for the status |
 //! | `repair` | re-replication and garbage collection |
 //! | `handover`, `export` | the blocks of a node that is taken away; a whole bucket in a backup |
-//! | `site`, `rules` | a bucket as a web site; `_redirects` and `_headers` |
+//! | `site`, `rules`, `rule_syntax` | a bucket as a web site; `_redirects` and `_headers` |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -53,6 +53,7 @@ mod releases;
 mod repair;
 mod replicas;
 mod rpc;
+pub mod rule_syntax;
 mod rules;
 mod settings;
 mod site;

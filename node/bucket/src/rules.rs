@@ -5,9 +5,13 @@ use std::collections::HashSet;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use starling_base::text;
-use starling_proto::{Authority, cache::key};
+use starling_proto::{Authority, UrlParts, cache::key};
 
-use super::{BucketError, file::field};
+use super::{
+    BucketError,
+    file::field,
+    rule_syntax::{Dialect, HeaderLine, RedirectLine, lines},
+};
 
 pub(super) const REDIRECTS: &str = "_redirects";
 pub(super) const HEADERS: &str = "_headers";
@@ -81,17 +85,13 @@ pub(super) fn encode_path(path: &str) -> String {
 impl Rules {
     pub fn parse(key: &str, bytes: Vec<u8>) -> Result<Self, BucketError> {
         let mut rules = Self::default();
-        for (at, line) in text::lossy(bytes).split('\n').enumerate() {
-            for line in
-                line.split('\r').map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
-            {
-                let added = if key == REDIRECTS { rules.add_redirect(line) } else { rules.add_header(line) };
-                let located = |why: &str| format!("{key}, line {}: {why}", at + 1);
-                added.map_err(|why| BucketError::Invalid(located(&why)))?;
-                rules.mistake = rules.mistake.take().or_else(|| {
-                    let unfilled = rules.redirects.last().and_then(Redirect::unfilled);
-                    mistake_in(key, line).or(unfilled.as_deref()).map(located)
-                });
+        for (number, line) in lines(&text::lossy(bytes)) {
+            let added = if key == REDIRECTS { rules.add_redirect(line) } else { rules.add_header(line) };
+            let located = |why: &str| format!("{key}, line {number}: {why}");
+            added.map_err(|why| BucketError::Invalid(located(&why)))?;
+            if rules.mistake.is_none() {
+                let unfilled = rules.redirects.last().and_then(Redirect::unfilled);
+                rules.mistake = mistake_in(key, line).or(unfilled.as_deref()).map(located);
             }
         }
         Ok(rules)
@@ -143,18 +143,7 @@ impl Rules {
     }
 
     fn add_redirect(&mut self, line: &str) -> Result<(), String> {
-        let words: Vec<&str> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
-        let (from, to, code) = match words[..] {
-            [from, to] => (from, to, "301"),
-            [from, to, code] => (from, to, code),
-            _ => return Err("a rule is `/from /to` or `/from /to STATUS`".to_owned()),
-        };
-        let status = code.trim_end_matches('!').parse::<StatusCode>().ok();
-        let status = status
-            .filter(|status| matches!(status.as_u16(), 200 | 301..=303 | 307 | 308 | 404 | 410))
-            .ok_or_else(|| {
-                format!("found {code:?}, but a status is 200, 301, 302, 303, 307, 308, 404 or 410")
-            })?;
+        let RedirectLine { from, to, status, is_forced } = Dialect::Netlify.redirect(line)?;
         let is_url = status.is_redirection() && (to.starts_with("https://") || to.starts_with("http://"));
         if !is_url && (to.contains("://") || to.starts_with("//")) {
             return Err(format!(
@@ -163,28 +152,20 @@ impl Rules {
         }
         let slash = if is_url || to.starts_with('/') { "" } else { "/" };
         let to = format!("{slash}{}", utf8_percent_encode(to, CONTROLS));
-        self.redirects.push(Redirect {
-            from: Pattern::parse(from)?,
-            to,
-            status,
-            is_forced: code.ends_with('!'),
-        });
+        self.redirects.push(Redirect { from: Pattern::parse(from)?, to, status, is_forced });
         Ok(())
     }
 
     fn add_header(&mut self, line: &str) -> Result<(), String> {
-        if ["/", "http://", "https://"].iter().any(|start| line.starts_with(start)) {
+        let HeaderLine::Field { name, value } = Dialect::Netlify.header(line)? else {
             self.headers.push((Pattern::parse(line)?, Vec::new()));
             return Ok(());
-        }
-        let edit = match (line.strip_prefix('!'), line.split_once(':')) {
-            (Some(name), _) => (field(name.trim(), "")?.0, None),
-            (None, Some(_)) if is_password(line) => return Ok(()),
-            (None, Some((name, value))) => {
-                field(name.trim(), value.trim()).map(|(name, value)| (name, Some(value)))?
-            }
-            (None, None) => return Err("a line is a path, `Name: value` or `! Name`".to_owned()),
         };
+        if is_password(line) {
+            return Ok(());
+        }
+        let (name, checked) = field(name.trim(), value.unwrap_or_default())?;
+        let edit = (name, value.and(Some(checked)));
         self.fields += 1;
         if self.fields > FIELDS_MAX {
             return Err(format!("the file may have {FIELDS_MAX} fields"));
@@ -237,12 +218,8 @@ fn leads_to(site: &str, target: &str, path: &str) -> bool {
 
 /// Why a line that can be read would not do what it does at other hosts.
 fn mistake_in(key: &str, line: &str) -> Option<&'static str> {
-    let pattern = line.split_whitespace().next().filter(|word| {
-        key == REDIRECTS
-            || word.starts_with('/')
-            || word.starts_with("http://")
-            || word.starts_with("https://")
-    });
+    let has_pattern = key == REDIRECTS || Dialect::Netlify.header(line) == Ok(HeaderLine::Pattern);
+    let pattern = if has_pattern { line.split_whitespace().next() } else { None };
     match pattern {
         Some(pattern) if pattern.contains('?') => {
             Some("a pattern cannot match the query; write `%3F` for a `?` in a name")
@@ -260,12 +237,13 @@ fn is_password(line: &str) -> bool {
 
 impl Pattern {
     fn parse(written: &str) -> Result<Self, String> {
-        let (site, text) = match written.split_once("://") {
-            Some((scheme @ ("http" | "https"), rest)) => {
-                let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-                Authority::parse(host)
-                    .ok_or_else(|| format!("found {written:?}, but a host has no wildcard or placeholder"))?;
-                (Some(format!("{scheme}://{}", key::normalise_host(host))), path)
+        let (site, text) = match UrlParts::split(written) {
+            Some(url @ UrlParts { scheme, authority, target }) if url.is_http() => {
+                if Authority::parse(authority).is_none() || target.starts_with(['?', '#']) {
+                    return Err(format!("found {written:?}, but a host has no wildcard or placeholder"));
+                }
+                let path = if target.is_empty() { "/" } else { target };
+                (Some(format!("{scheme}://{}", key::normalise_host(authority))), path)
             }
             _ => (None, written),
         };

@@ -3,21 +3,13 @@
 use std::{
     io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable},
     net::{IpAddr, Ipv4Addr, UdpSocket},
-    sync::LazyLock,
 };
 
 use ipnet::IpNet;
+use starling_proto::AddressClass;
 
 /// Linux without IPv6 gives this error.
 const EAFNOSUPPORT: i32 = 97;
-
-/// From IANA's registries of special addresses (RFC 6890), and the one public address that Azure serves locally.
-static SPECIAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
-    let networks = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16/32 169.254.0.0/16 172.16.0.0/12 \
-        192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 224.0.0.0/3 \
-        ::/3 2001::/23 2001:db8::/32 2002::/16 3fff::/20 4000::/2 8000::/1";
-    networks.split(' ').map(|network| network.parse().expect("these are networks")).collect()
-});
 
 /// Whether an address is public, and not of this machine.
 pub fn is_remote(address: IpAddr) -> bool {
@@ -48,8 +40,8 @@ fn is_allowed(address: IpAddr, allowed: &[IpNet]) -> bool {
         }
         address => address,
     };
-    let is_among = |networks: &[IpNet]| networks.iter().any(|network| network.contains(&address));
-    is_among(allowed) || !is_among(&SPECIAL)
+    AddressClass::of(address) == AddressClass::Public
+        || allowed.iter().any(|network| network.contains(&address))
 }
 
 #[cfg(test)]

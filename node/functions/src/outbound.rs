@@ -1,7 +1,6 @@
 //! The HTTP client for requests that leave their service.
 
 use std::{
-    error::Error,
     io,
     net::{SocketAddr, ToSocketAddrs},
     sync::Arc,
@@ -13,18 +12,14 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream
 use http::{Uri, header};
 use http_body::Body;
 use http_body_util::BodyExt;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{
-        self,
-        connect::{HttpConnector, dns::Name},
-    },
-    rt::{TokioExecutor, TokioTimer},
+use hyper_util::client::legacy::{
+    self,
+    connect::{HttpConnector, dns::Name},
 };
 use ipnet::IpNet;
-use rustls::{ClientConfig, crypto::aws_lc_rs};
 use starling_base::{
     handler::{CDN_ID, login},
+    http_client::{self, HttpClient, root_cause},
     pem,
     tasks::spawn_blocking,
 };
@@ -33,7 +28,7 @@ use starling_edge::{
     types::{Request, RequestBody, Response, Scheme},
 };
 use starling_proto::{
-    Authority, FieldList,
+    Authority, FieldList, UrlParts,
     cache::{fields, key},
 };
 use tokio::{
@@ -48,7 +43,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A lookup blocks one of the threads that also read the disk.
 const LOOKUPS_MAX: usize = 32;
 
-type Client = legacy::Client<HttpsConnector<HttpConnector<Resolver>>, RequestBody>;
+type Client = HttpClient<RequestBody, Resolver>;
 
 pub struct Outbound {
     /// For other ports, and for 80 and 443.
@@ -73,30 +68,20 @@ impl Outbound {
     /// It reads files.
     pub fn new(settings: &Settings) -> Result<Self, String> {
         let roots = pem::roots(settings.ca_file.as_deref()).map_err(|error| error.to_string())?;
-        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = http_client::tls(roots);
         let (allowed, lookups) =
             (Arc::from(&*settings.allow_networks), Arc::new(Semaphore::new(LOOKUPS_MAX)));
         let client = |allowed, is_web_port| {
             let mut tcp =
                 HttpConnector::new_with_resolver(Resolver(allowed, Arc::clone(&lookups), is_web_port));
-            tcp.enforce_http(false);
             tcp.set_nodelay(true);
             tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-            let connector = HttpsConnectorBuilder::new()
-                .with_tls_config(tls.clone())
-                .https_or_http()
-                .enable_http1()
-                .wrap_connector(tcp);
-            let mut builder = legacy::Client::builder(TokioExecutor::new());
-            builder.pool_timer(TokioTimer::new()).pool_idle_timeout(CONNECT_TIMEOUT);
-            Clients {
-                pooled: builder.pool_max_idle_per_host(32).build(connector.clone()),
-                unpooled: builder.pool_max_idle_per_host(0).build(connector),
-            }
+            let keeping = |idle_max| {
+                http_client::Builder::new(tls.clone())
+                    .keep_idle(idle_max, CONNECT_TIMEOUT)
+                    .build_over(tcp.clone())
+            };
+            Clients { pooled: keeping(32), unpooled: keeping(0) }
         };
         Ok(Self {
             guarded: [false, true].map(|is_web_port| client(Some(Arc::clone(&allowed)), is_web_port)),
@@ -153,7 +138,7 @@ impl Outbound {
             let chunk = timeout(IDLE_TIMEOUT, body.try_next())
                 .await
                 .map_err(|_| "the server has paused for too long")?;
-            Ok(chunk.map_err(|error| root_cause(&error))?.map(|chunk| (chunk, (body, permit))))
+            Ok(chunk.map_err(|error| root_cause(&error).to_string())?.map(|chunk| (chunk, (body, permit))))
         });
         Ok(Response { status: head.status, fields, body: Content::of_stream(chunks.boxed(), length).body })
     }
@@ -199,18 +184,11 @@ fn is_origin(service: &Service, scheme: Scheme, authority: &str) -> bool {
         )
     };
     let wanted = place(authority, scheme == Scheme::Https);
-    let mut urls =
-        service.with_routes().flat_map(|route| &route.settings.pool.origins).map(|origin| &origin.url);
-    urls.any(|url| {
-        let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        place(rest.split('/').next().unwrap_or(rest), scheme == "https") == wanted
-    })
+    let urls = service.with_routes().flat_map(|route| &route.settings.pool.origins).map(|origin| &origin.url);
+    urls.filter_map(|url| UrlParts::split(url))
+        .any(|url| place(url.authority, url.scheme == "https") == wanted)
 }
 
 fn not_public(host: &str) -> String {
     format!("{host} is neither public nor an origin of the service; `functions.allow_networks` can allow it")
-}
-
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }

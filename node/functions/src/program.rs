@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use starling_base::{channels::seen, tasks::Tasks};
+use starling_proto::Backoff;
 use starling_worker::{self as wire, Id, ToWorker};
 use tokio::{
     sync::{OnceCell, watch},
@@ -37,8 +38,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const CODE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A node that starts tries this long to get the code from its peers, before it is ready without it.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(15);
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(20);
+/// The pauses after a failed load.
+const RETRY: Backoff = Backoff::from_millis(80, 10_000).with_factor(4);
 
 pub struct Program {
     pub parts: Arc<ProgramParts>,
@@ -150,7 +152,8 @@ impl ProgramParts {
         progress: &Progress,
         last: &mut Option<Arc<Worker>>,
     ) {
-        let (mut pause, began) = (PAUSE_MIN, Instant::now());
+        let mut backoff = RETRY;
+        let began = Instant::now();
         loop {
             let loaded = self.load(&mut code, last).await;
             state.send_replace(Some(loaded.clone()));
@@ -163,12 +166,9 @@ impl ProgramParts {
                     worker.channel.closed.run_until_cancelled(progress.pool.scale(self, code, &worker)).await;
                     // The first worker may have ended for lack of memory.
                     progress.pool.clear();
-                    pause = PAUSE_MIN;
+                    backoff.reset();
                 }
-                _ => {
-                    pause = (pause * 4).min(PAUSE_MAX);
-                    sleep(pause).await;
-                }
+                _ => sleep(backoff.advance()).await,
             }
         }
     }
@@ -220,7 +220,7 @@ impl ProgramParts {
         let file = loop {
             match bucket.get(&key).await.map_err(failed)? {
                 Some(file) => break file,
-                None if Instant::now() < deadline => sleep(PAUSE_MIN).await,
+                None if Instant::now() < deadline => sleep(POLL_EVERY).await,
                 None => return Err("the mesh does not have its code: set the function again".to_owned()),
             }
         };

@@ -9,7 +9,7 @@ use starling_edge::{
     function::FUNCTION_DEPTH,
     types::{Request, Response, Scheme},
 };
-use starling_proto::{Authority, FieldList, cache::fields};
+use starling_proto::{Authority, FieldList, UrlParts, cache::fields};
 use starling_worker::{Caching, Fields, Stream, Target};
 
 use crate::{
@@ -66,13 +66,16 @@ impl Running {
 
     fn request(&self, method: &str, url: &str, fields: &Fields) -> Result<Request, String> {
         let parse = || {
-            let (scheme, rest) = match url.split('#').next()?.split_once("://")? {
-                ("http", rest) => (Scheme::Http, rest),
-                ("https", rest) => (Scheme::Https, rest),
+            let UrlParts { scheme, authority, target } = UrlParts::split(url.split('#').next()?)?;
+            let scheme = match scheme {
+                "http" => Scheme::Http,
+                "https" => Scheme::Https,
                 _ => return None,
             };
-            let (authority, target) = rest.split_at(rest.find('/')?);
-            Authority::parse(authority).filter(|_| target.bytes().all(|byte| byte > b' ' && byte != 0x7f))?;
+            let is_path = target.starts_with('/') && target.bytes().all(|byte| byte > b' ' && byte != 0x7f);
+            if !is_path || Authority::parse(authority).is_none() {
+                return None;
+            }
             Some((scheme, authority.to_ascii_lowercase(), target.to_owned()))
         };
         let (scheme, authority, target) =

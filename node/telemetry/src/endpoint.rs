@@ -1,28 +1,24 @@
 //! An HTTP receiver of logs, spans or alerts, and the pauses between attempts.
 
-use std::{fmt, path::Path, sync::Arc, time::Duration};
+use std::{fmt, path::Path, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::{TokioExecutor, TokioTimer},
-};
 use parking_lot::Mutex;
-use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
+use rustls::RootCertStore;
 use starling_base::{
+    http_client::{self, HttpClient, root_cause},
     metrics::Counter,
     pem::{self, PemError},
 };
+use starling_proto::Backoff;
 use tokio::time::{Instant, timeout_at};
 
 /// Time for the last requests when the node stops.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const RETRY: Backoff = Backoff::from_millis(250, 30_000);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// A receiver's URL and connection pool.
@@ -31,7 +27,7 @@ pub struct Endpoint {
     url: Uri,
     headers: HeaderMap,
     timeout: Duration,
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: HttpClient<Full<Bytes>>,
 }
 
 /// Why a receiver did not take a request.
@@ -54,14 +50,7 @@ impl Endpoint {
     ) -> Result<Self, PemError> {
         let roots =
             if url.scheme_str() == Some("https") { pem::roots(ca_file)? } else { RootCertStore::empty() };
-        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("the provider has suites for TLS 1.2 and 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-        let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
+        let client = http_client::Builder::new(http_client::tls(roots)).build();
         Ok(Self { url, headers, timeout, client })
     }
 
@@ -101,9 +90,7 @@ impl Endpoint {
         let response = timeout_at(deadline, self.client.request(request))
             .await
             .map_err(|_| failed(format!("did not answer within {:?}", self.timeout)))?
-            .map_err(|error| {
-                failed(format!("cannot be reached: {}", anyhow::Error::new(error).root_cause()))
-            })?;
+            .map_err(|error| failed(format!("cannot be reached: {}", root_cause(&error))))?;
         let (head, body) = response.into_parts();
         let body = timeout_at(deadline, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
         let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
@@ -159,8 +146,7 @@ impl PostError {
 
     /// The pause after this many earlier failures in a row: exponential with jitter, or what the receiver asked for.
     pub fn pause(&self, failures: u32) -> Duration {
-        let longest = (PAUSE_MIN * (1 << failures.min(10))).min(PAUSE_MAX);
-        longest.mul_f64(rand::random_range(0.5..1.0)).max(self.retry_after)
+        RETRY.after(failures).mul_f64(rand::random_range(0.5..1.0)).max(self.retry_after)
     }
 }
 

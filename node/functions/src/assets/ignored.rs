@@ -1,8 +1,7 @@
 //! The file `.assetsignore`, which has the syntax of `.gitignore`.
 
 use glob::{MatchOptions, Pattern};
-
-use super::rules::lines;
+use starling_bucket::rule_syntax::lines;
 
 const OPTIONS: MatchOptions = MatchOptions {
     case_sensitive: false,

@@ -8,6 +8,7 @@ use std::{collections::HashSet, sync::LazyLock};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use regex::{Captures, Regex};
+use starling_bucket::rule_syntax::{Dialect, HeaderLine, RedirectLine, lines};
 
 use super::{
     IgnoredFiles,
@@ -128,14 +129,7 @@ impl Rules {
     }
 
     fn add_redirect(&mut self, line: &str, html: HtmlHandling) -> Result<(), String> {
-        let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
-        let (Some(from), Some(to), status, None) = (words.next(), words.next(), words.next(), words.next())
-        else {
-            return Err("a rule is `/from /to` or `/from /to STATUS`".to_owned());
-        };
-        let status = status.unwrap_or("302").parse::<StatusCode>().ok();
-        let status = status.filter(|status| matches!(status.as_u16(), 200 | 301..=303 | 307 | 308));
-        let status = status.ok_or("a status is 200, 301, 302, 303, 307 or 308")?;
+        let RedirectLine { from, to, status, .. } = Dialect::Cloudflare.redirect(line)?;
         if is_url(from) || from.contains('?') || (status == StatusCode::OK && is_url(to)) {
             return Err("a pattern, and the target of a 200, is only a path".to_owned());
         }
@@ -149,12 +143,9 @@ impl Rules {
     }
 
     fn add_header(&mut self, line: &str) -> Result<(), String> {
-        if line.starts_with('/') || line.starts_with("https://") {
+        let HeaderLine::Field { name, value } = Dialect::Cloudflare.header(line)? else {
             return self.pattern(line).map(|pattern| self.headers.push((pattern, Vec::new())));
-        }
-        let removal = line.strip_prefix('!').map(|name| (name, None));
-        let edit = removal.or_else(|| line.split_once(':').map(|(name, value)| (name, Some(value.trim()))));
-        let (name, value) = edit.ok_or("a line is a path, `Name: value` or `! Name`")?;
+        };
         let name: HeaderName =
             name.trim().parse().map_err(|_| format!("{name:?} is not the name of a field"))?;
         if name == "basic-auth"
@@ -215,13 +206,6 @@ impl Matched<'_> {
         };
         PLACEHOLDER.replace_all(template, value).into_owned()
     }
-}
-
-/// The numbered lines that are neither empty nor comments.
-pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let numbered =
-        (1..).zip(text.lines()).flat_map(|(at, line)| line.split('\r').map(move |line| (at, line.trim())));
-    numbered.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
 fn is_url(text: &str) -> bool {
