@@ -63,8 +63,8 @@ mod owner;
 mod paused;
 mod pool;
 mod queue;
-#[doc(hidden)]
 pub mod redirects;
+pub mod released;
 mod relocate;
 mod request;
 mod response;
@@ -77,7 +77,6 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod tls;
-#[doc(hidden)]
 pub mod visitor;
 mod window;
 
@@ -85,6 +84,7 @@ pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};
 pub use maps::{Request, Response};
 pub use metrics::{Usage, UsageMeter};
 pub use pool::{OriginHealth, Pool};
+pub use relocate::LocationPair;
 pub use response::ResponseBody;
 pub use s3::S3Credentials;
 pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};

@@ -14,7 +14,7 @@ use super::{
     metrics::Counters,
     paused::{Download, Downloads, WATCHED_BYTES, Waiting},
     queue::{FairQueue, Permit},
-    relocate::Names,
+    relocate::{LocationPair, Names},
     request::{Progress, TrackedBody, empty},
     response::{Open, Response, ResponseBody},
     s3::{self, S3Credentials},
@@ -53,7 +53,7 @@ pub(super) struct Member {
     pub(super) keep_alive: Duration,
     pub(super) s3: Option<S3Credentials>,
     pub(super) has_host_header: bool,
-    pub(super) replace_location: Vec<(String, String)>,
+    pub(super) replace_location: Vec<LocationPair>,
 }
 
 /// A request's state across retries.

@@ -71,7 +71,8 @@ pub struct OriginHealth {
 
 impl Pool {
     /// Creates the pool without connecting.
-    pub fn new(settings: PoolSettings) -> Result<Pool, PoolError> {
+    #[doc(hidden)]
+    pub fn build(settings: PoolSettings) -> Result<Pool, PoolError> {
         let host_header = match &settings.host_header {
             Some(text) => Some(target::host(text).ok_or_else(|| PoolError::HostHeader(text.clone()))?),
             None => None,
@@ -107,7 +108,7 @@ impl Pool {
                 keep_alive: settings.keep_alive,
                 s3: settings.s3.clone(),
                 has_host_header: host_header.is_some(),
-                replace_location: settings.location_pairs(),
+                replace_location: settings.replace_location.clone(),
             }));
         }
         let budget = Mutex::new(Budget::new(settings.retry_percent));

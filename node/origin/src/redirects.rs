@@ -164,7 +164,7 @@ impl Redirects {
             tls_verify,
             ..PoolSettings::default()
         };
-        let pool = Pool::new(settings).ok()?;
+        let pool = Pool::build(settings).ok()?;
         if pools.len() == POOLS_MAX {
             pools.pop_front();
         }

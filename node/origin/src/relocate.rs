@@ -4,6 +4,13 @@ use starling_proto::{Authority, FieldList, field_list::is_value};
 
 use super::target::{OriginUrl, Outgoing};
 
+/// An entry of `origin.replace_location`: a location that begins with `from` gets `to` instead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocationPair {
+    pub from: String,
+    pub to: String,
+}
+
 /// The names under which one request knows its origin.
 pub(super) struct Names<'a> {
     place: &'a OriginUrl,
@@ -22,7 +29,7 @@ impl<'a> Names<'a> {
     }
 
     /// The operator's `pairs` go first.
-    pub(super) fn relocate(&self, headers: &mut FieldList, pairs: &[(String, String)]) {
+    pub(super) fn relocate(&self, headers: &mut FieldList, pairs: &[LocationPair]) {
         for name in ["location", "content-location"] {
             replace(headers, name, |location| {
                 paired(location, pairs).or_else(|| self.public_location(location))
@@ -91,16 +98,17 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Reads an entry of `origin.replace_location`.
-pub(super) fn pair(text: &str) -> Result<(String, String), String> {
-    let is_url = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
-    let parts = text.split_once(' ').filter(|(from, to)| is_url(from) && is_url(to));
-    let (from, to) = parts.ok_or("write two beginnings of URLs, with one space between them")?;
-    Ok((from.to_owned(), to.to_owned()))
+impl LocationPair {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let is_url = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
+        let parts = text.split_once(' ').filter(|(from, to)| is_url(from) && is_url(to));
+        let (from, to) = parts.ok_or("write two beginnings of URLs, with one space between them")?;
+        Ok(Self { from: from.to_owned(), to: to.to_owned() })
+    }
 }
 
-fn paired(location: &str, pairs: &[(String, String)]) -> Option<String> {
-    let (to, rest) = pairs.iter().find_map(|(from, to)| Some((to, location.strip_prefix(from)?)))?;
+fn paired(location: &str, pairs: &[LocationPair]) -> Option<String> {
+    let (to, rest) = pairs.iter().find_map(|pair| Some((&pair.to, location.strip_prefix(&pair.from)?)))?;
     // A path must not turn into the name of a host.
     (to != "/" || !rest.starts_with(['/', '\\'])).then(|| [to, rest].concat())
 }
@@ -131,7 +139,8 @@ mod tests {
         Names { place: &place, sent: Authority::split(sent), public: Authority::split("www.example.org") }
             .relocate(
                 &mut headers,
-                &["http://paired/v2/ /app/", "http://paired/ /"].map(|text| pair(text).unwrap()),
+                &["http://paired/v2/ /app/", "http://paired/ /"]
+                    .map(|text| LocationPair::parse(text).unwrap()),
             );
         str::from_utf8(headers.get(name).expect("it stays")).expect("it is text").to_owned()
     }
@@ -185,7 +194,7 @@ mod tests {
         ] {
             assert_eq!(seen("http://10.0.0.1:8080", "paired", header::LOCATION, location), public);
         }
-        assert!(["/a", "/a  /b", " /b"].iter().all(|text| pair(text).is_err()));
+        assert!(["/a", "/a  /b", " /b"].iter().all(|text| LocationPair::parse(text).is_err()));
     }
 
     #[test]

@@ -14,7 +14,8 @@ use super::target::Outgoing;
 const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
 
 starling_proto::settings! {
-    /// The credentials for a private S3 bucket.
+    /// With this table, the origins are [private S3 buckets](origins.md#private-s3-buckets), and the node signs its
+    /// requests for objects with AWS Signature Version 4.
     #[derive(Clone, PartialEq, Eq)]
     pub struct S3Credentials {
         /// This is the id of the access key.
@@ -23,25 +24,8 @@ starling_proto::settings! {
         secret_access_key: String = text().secret().required(),
         /// The bucket is in this region.
         region: String = name().default("us-east-1"),
-    }
-
-    /// With this table, the origins are [private S3 buckets](origins.md#private-s3-buckets), and the node signs its
-    /// requests for objects with AWS Signature Version 4.
-    #[derive(Clone)]
-    pub(super) struct S3Keys {
-        credentials: S3Credentials = flatten(),
         /// A `+` in a path stands for a space, as AWS reads it. Set `false` for a store that reads it as itself.
         plus_is_space: bool = boolean().default(true),
-    }
-}
-
-/// The released [`S3Credentials`] has no field for `plus_is_space`. This suffix of its `region` stands for `false`.
-const LITERAL_PLUS: char = '+';
-
-impl S3Keys {
-    pub(super) fn build(mut self) -> S3Credentials {
-        self.credentials.region.extend((!self.plus_is_space).then_some(LITERAL_PLUS));
-        self.credentials
     }
 }
 
@@ -60,14 +44,9 @@ pub(super) fn names_version(outgoing: &Outgoing) -> bool {
 }
 
 impl S3Credentials {
-    #[doc(hidden)]
-    pub fn plus_is_space(&self) -> bool {
-        !self.region.ends_with(LITERAL_PLUS)
-    }
-
     /// Returns the signed request, if it reads an object. Its target already has the base path.
     pub(super) fn sign(&self, outgoing: &Outgoing, unix_s: i64) -> Option<Outgoing> {
-        let written = outgoing.target.path().replace('+', if self.plus_is_space() { " " } else { "+" });
+        let written = outgoing.target.path().replace('+', if self.plus_is_space { " " } else { "+" });
         let path: Vec<u8> = percent_decode_str(&written).collect();
         // A store that merges slashes could take `/bucket//` for the bucket.
         let is_object = !path.ends_with(b"/")
@@ -82,8 +61,7 @@ impl S3Credentials {
         let headers = &mut signed.headers;
         headers.retain(|name| !name.starts_with(b"x-amz-"));
         headers.extend(SIGNED.split(';').zip([&outgoing.authority, &body_hash, &time]));
-        let scope =
-            [&time[..8], self.region.trim_end_matches(LITERAL_PLUS), "s3", "aws4_request"].map(str::to_owned);
+        let scope = [&time[..8], &self.region, "s3", "aws4_request"].map(str::to_owned);
         let target = &format!("{path}\n");
         let covered = Covered {
             method: &outgoing.method,

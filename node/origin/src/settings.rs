@@ -5,10 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use http::Uri;
 use starling_proto::settings::{Format, Section, formats};
 
-use super::{
-    redirects, relocate,
-    s3::{S3Credentials, S3Keys},
-};
+use super::{redirects, relocate::LocationPair, s3::S3Credentials};
 
 const ORIGIN: &str =
     "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
@@ -68,24 +65,16 @@ starling_proto::settings! {
         sni as "origin.sni": Sni = Format::new("`host`, `origin`, or a name", Sni::parse).default("host"),
         /// The node refuses a larger response head.
         head_bytes_max as "origin.head_bytes_max": usize = bytes(1 << 10..16 << 20).default("64KiB"),
-        /// It has the entries of `origin.replace_location` too, which differ from hosts by their space.
-        follow_redirects: Vec<String> =
-            flatten().convert(|keys: RedirectKeys, _| [keys.follow_redirects, keys.replace_location].concat()),
-        s3 as "origin.s3": Option<S3Credentials> = optional_table().convert(|keys: Option<S3Keys>, _| keys.map(S3Keys::build)),
-        health: Option<HealthSettings> = optional_table(),
-    }
-    then Self::check;
-
-    /// The released [`PoolSettings`] has one field for both keys.
-    #[derive(Clone, Debug)]
-    struct RedirectKeys {
         /// The node follows the origin's redirects to these hosts, such as `"*.s3.amazonaws.com"` or
         /// `"storage.internal:9000"`, and [stores the result](origins.md#redirects-to-storage) under the first URL.
         follow_redirects as "origin.follow_redirects": Vec<String> = text().try_map(redirects::host_pattern).list(),
         /// Each entry is two texts with a space between them, as in `"http://app.internal/ /app/"`. A `Location` that begins
         /// with the first [gets the second instead](origins.md#the-origins-name).
-        replace_location as "origin.replace_location": Vec<String> = text().try_map(|pair| relocate::pair(&pair).map(|_| pair)).list(),
+        replace_location as "origin.replace_location": Vec<LocationPair> = text().try_map(|pair| LocationPair::parse(&pair)).list(),
+        s3 as "origin.s3": Option<S3Credentials> = optional_table(),
+        health: Option<HealthSettings> = optional_table(),
     }
+    then Self::check;
 
     /// A service without a `bucket` needs origins. A URL alone is short for a table: `origins =
     /// ["https://origin.example.org"]`.
@@ -135,14 +124,8 @@ impl PoolSettings {
         ["origins", "origin", "health"].into_iter().any(|key| section.is_set(key))
     }
 
-    /// Whether `origin.follow_redirects` names a host.
-    #[doc(hidden)]
     pub fn follows_redirects(&self) -> bool {
-        self.follow_redirects.iter().any(|entry| !entry.contains(' '))
-    }
-
-    pub(super) fn location_pairs(&self) -> Vec<(String, String)> {
-        self.follow_redirects.iter().filter_map(|entry| relocate::pair(entry).ok()).collect()
+        !self.follow_redirects.is_empty()
     }
 
     pub fn require_origins(&self, section: &Section<'_>) {

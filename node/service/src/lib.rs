@@ -15,7 +15,7 @@ pub mod error_page;
 pub mod key;
 mod origin_request;
 pub mod purge;
-mod released;
+pub mod released;
 pub mod request;
 pub mod route;
 pub mod routes;

@@ -6,7 +6,6 @@ use starling_proto::{FieldList, cache::storing::SHARED_AUTHORIZATION};
 
 use crate::{HeaderEdit, RoutedRequest, Service, devices, rules::Edit, sharing::Sharing};
 
-#[doc(hidden)]
 impl Service {
     /// `Vary` selects by the result.
     pub fn edit_origin_request(&self, request: &RoutedRequest, fields: &mut FieldList, is_bypassed: bool) {

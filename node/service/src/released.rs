@@ -1,16 +1,18 @@
-//! Released functions that the node does not use. Programs that call them keep working.
+//! Released types that have a successor, and released functions. The node does not use them.
 
-use std::sync::Arc;
+mod services;
+mod settings;
 
 use http::header::COOKIE;
-use starling_proto::{
-    FieldList,
-    cache::{packed::Lines, path},
-};
+use starling_proto::{FieldList, cache::packed::Lines};
 use starling_rules::language::encode_path;
 
+pub use self::{
+    services::{Service, Services, Simulator},
+    settings::{ForwardAuth, Route, Rule, ServiceSettings, Staged, original_target},
+};
 use super::{
-    BypassRule, Matcher, Redirect, Route, Scheme, Service, ServiceSettings, answers,
+    BypassRule, Matcher, Redirect, Scheme, answers,
     rules::{
         Protection,
         readings::{self, Paths, Scene, USUAL},
@@ -20,45 +22,8 @@ use super::{
 };
 
 #[doc(hidden)]
-impl Service {
-    pub fn for_request(&self, request: &ClientHead) -> Option<Arc<Self>> {
-        let resolved = path::resolved(&request.path_and_query);
-        let route =
-            self.settings.routes.iter().find(|route| route.matcher.matches(&resolved, request.scheme))?;
-        let name = Some(route.matcher.to_string());
-        let pool = self.with_routes().find(|known| known.route == name).unwrap_or(self).pool.clone();
-        let service = Self::new(
-            Arc::new(route.settings(&self.settings)),
-            pool,
-            Arc::clone(&self.rules),
-            self.counted.clone(),
-        );
-        Some(Arc::new(Self { route: name, ..service }))
-    }
-}
-
-#[doc(hidden)]
-impl Route {
-    /// The service's settings, as they are for the requests of this route.
-    pub fn settings(&self, service: &ServiceSettings) -> ServiceSettings {
-        let mut settings = ServiceSettings { routes: Vec::new(), ..service.clone() };
-        if let Some(pool) = &self.pool {
-            (settings.pool, settings.bucket) = (pool.clone(), None);
-        }
-        if self.bypass {
-            settings.bypass = vec![BypassRule { path_prefix: Some("/".to_owned()), ..BypassRule::default() }];
-        }
-        settings.policy.ttl_override.splice(..0, self.lifetime());
-        settings.redirect.clone_from(&self.redirect);
-        settings.request_headers.extend_from_slice(&self.request_headers);
-        settings.response_headers.extend_from_slice(&self.response_headers);
-        settings
-    }
-}
-
-#[doc(hidden)]
 impl Matcher {
-    /// Whether the conditions hold for a [resolved](path::resolved) path.
+    /// Whether the conditions hold for a [resolved](starling_proto::cache::path::resolved) path.
     pub fn matches(&self, path: &str, scheme: Scheme) -> bool {
         let request = get(scheme, &encode_path(path.as_bytes()), FieldList::default());
         self.condition().is_ok_and(|condition| readings::matches(&condition, &request, &[]) & USUAL != 0)

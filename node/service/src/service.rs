@@ -24,9 +24,6 @@ pub struct Service {
     /// Its name, as objects carry it.
     pub name: Arc<str>,
     pub pool: Pool,
-    /// A released field. It is true, since the hits of every service take the fast path.
-    #[doc(hidden)]
-    pub is_plain: bool,
     /// The URL of an origin has a path.
     pub(crate) has_origin_prefix: bool,
     /// It has neither origins nor a bucket.
@@ -35,17 +32,13 @@ pub struct Service {
     pub(crate) has_aliases: bool,
     /// An origin reads a `+` in a path as a space.
     pub(crate) reads_plus: bool,
-    #[doc(hidden)]
     pub probes: starling_rum::Probes,
     /// The route or rule that chose its origins; `None` if they are the service's own.
     pub route: Option<String>,
     /// A rule says that the bytes of its URLs never change.
-    #[doc(hidden)]
     pub is_immutable: bool,
     /// Where its requests are counted.
-    #[doc(hidden)]
     pub counted: CounterSlot,
-    #[doc(hidden)]
     pub rules: Arc<Rules>,
     /// How a request to a peer names this service and the rules that derived it.
     pub(crate) name_for_peers: String,
@@ -114,7 +107,6 @@ impl Service {
     }
 
     /// Whether the cache key may depend on this cookie.
-    #[doc(hidden)]
     pub fn keys_by_cookie(&self, name: &[u8]) -> bool {
         self.settings.key.cookies.iter().any(|keyed| keyed.as_bytes() == name)
             || self.rules.keys_by_cookie(name)
@@ -147,7 +139,7 @@ impl Service {
         let failed = |source| ServicesError::Pool { service: settings.name.clone(), source };
         let own = match known {
             Some(known) if known.settings.pool == settings.pool => known.pool.clone(),
-            _ => Pool::new(settings.pool.clone()).map_err(failed)?,
+            _ => Pool::build(settings.pool.clone()).map_err(failed)?,
         };
         // Written rules share equal pools. A route has its own, which its metrics name.
         let mut written = vec![(settings.pool.clone(), own.clone())];
@@ -160,7 +152,7 @@ impl Service {
             let same = earlier.find(|one| {
                 one.settings.pool == *wanted && (!is_route || one.route.as_deref() == Some(rule.name()))
             });
-            let pool = same.map_or_else(|| Pool::new(wanted.clone()), |same| Ok(same.pool.clone()))?;
+            let pool = same.map_or_else(|| Pool::build(wanted.clone()), |same| Ok(same.pool.clone()))?;
             written.push((wanted.clone(), pool.clone()));
             Ok(pool)
         };
@@ -191,7 +183,7 @@ impl Service {
     ) -> Self {
         let pools =
             || rules.iter().filter_map(|(_, compiled)| compiled.rule.pool.as_ref()).chain([&settings.pool]);
-        let reads_plus = pools().any(|pool| pool.s3.as_ref().is_some_and(|s3| s3.plus_is_space()));
+        let reads_plus = pools().any(|pool| pool.s3.as_ref().is_some_and(|s3| s3.plus_is_space));
         let has_aliases =
             settings.bucket.is_some() || reads_plus || pools().any(PoolSettings::follows_redirects);
         let mark =
@@ -210,7 +202,6 @@ impl Service {
             probes: settings.steering.as_ref().map(|steering| steering.probes()).unwrap_or_default(),
             settings,
             pool,
-            is_plain: true,
             route: None,
             is_immutable: false,
             counted,
@@ -255,7 +246,7 @@ impl Services {
         let shared = wanted.extract_if(.., |settings| settings.name == ALL).last();
         if shared != self.shared.1 && (shared.is_some() || replaced.iter().any(|name| name == ALL)) {
             let rules = shared.iter().flat_map(|settings| settings.rules.iter().cloned());
-            match RuleSet::compile(ALL, rules, |_, pool| Pool::new(pool.clone())) {
+            match RuleSet::compile(ALL, rules, |_, pool| Pool::build(pool.clone())) {
                 Ok(set) => services.shared = (Arc::new(set), shared),
                 Err(source) => errors.push(ServicesError::Pool { service: ALL.to_owned(), source }),
             }

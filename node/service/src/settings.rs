@@ -99,7 +99,7 @@ starling_proto::settings! {
         debug: bool = boolean().default(false),
         /// The service comes from `--origin`. The mesh may then redefine it, but not delete it.
         is_given: bool = internal(|| false),
-        /// Only the released [`Route::settings`] sets this.
+        /// Only the released `Route::settings` sets this.
         redirect: Option<Redirect> = internal(|| None),
         /// The rules of `preset`, which the reader of the configuration fills in.
         preset_rules: Arc<[Arc<Rule>]> = internal(Arc::default),
@@ -192,7 +192,6 @@ impl ServiceSettings {
         Self { name: ALL.to_owned(), rules, ..Self::default() }
     }
 
-    #[doc(hidden)]
     pub fn rum_script(&self) -> Option<&'static str> {
         self.rum.as_ref().is_some_and(|rum| rum.inject).then_some(starling_rum::SCRIPT)
     }
@@ -215,7 +214,6 @@ impl ServiceSettings {
     }
 }
 
-#[doc(hidden)]
 impl ServiceSettings {
     /// Whether it has no source, and its rules or routes answer in the place of one.
     pub fn only_answers(&self) -> bool {

@@ -196,7 +196,8 @@ impl Check {
 
 fn pool_of(url: &str, health: Option<HealthSettings>) -> Result<Pool, String> {
     let origins = vec![OriginSettings { url: url.to_owned(), ..OriginSettings::default() }];
-    Pool::new(PoolSettings { origins, health, ..PoolSettings::default() }).map_err(|error| error.to_string())
+    Pool::build(PoolSettings { origins, health, ..PoolSettings::default() })
+        .map_err(|error| error.to_string())
 }
 
 /// Whether one request like a health check gets a good status. It is `None` without an answer.

@@ -28,6 +28,7 @@
 pub mod fields;
 mod format;
 pub mod formats;
+pub mod released;
 mod section;
 pub mod units;
 

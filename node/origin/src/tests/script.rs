@@ -124,7 +124,7 @@ pub(super) fn pool_of(urls: &[&str], change: impl FnOnce(&mut PoolSettings)) -> 
         origins.map(|(url, priority)| OriginSettings { url: (*url).to_owned(), priority, weight: 1 });
     let mut settings = PoolSettings { origins: origins.collect(), ..PoolSettings::default() };
     change(&mut settings);
-    Pool::new(settings).expect("settings are good")
+    Pool::build(settings).expect("settings are good")
 }
 
 pub(super) fn request(method: Method, path: &str) -> Request {

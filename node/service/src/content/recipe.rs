@@ -400,7 +400,6 @@ pub fn name_skipped(request: &RoutedRequest, fields: &mut FieldList) {
 impl ServiceSettings {
     /// Whether the service has derived objects.
     #[inline]
-    #[doc(hidden)]
     pub fn derives(&self) -> bool {
         self.images.is_some() || !self.dictionaries.is_empty()
     }

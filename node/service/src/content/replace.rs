@@ -72,7 +72,6 @@ impl Replacer {
 
 impl Service {
     /// What rules replace in the response to this target of the origin.
-    #[doc(hidden)]
     pub fn replacer(&self, target: &str) -> Option<&Arc<Replacer>> {
         self.fetching.replacer.as_ref().filter(|_| may_be_text(target))
     }

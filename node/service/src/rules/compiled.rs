@@ -219,7 +219,11 @@ impl Compiled {
             id,
             counter,
             pool,
-            authenticator: rule.forward_auth.as_ref().map(|auth| Pool::new(auth.pool.clone())).transpose()?,
+            authenticator: rule
+                .forward_auth
+                .as_ref()
+                .map(|auth| Pool::build(auth.pool.clone()))
+                .transpose()?,
             credentials: rule.basic_auth.as_ref().map(|_| Box::new(Cache::new(CREDENTIALS_MAX))),
             rule,
         })

@@ -339,7 +339,6 @@ impl Decision {
     }
 
     /// Notes when a signature in the URL expires. The earliest time holds.
-    #[doc(hidden)]
     pub fn note_link_expiry(&mut self, expires_s: u64) {
         self.link_expires_s = Some(self.link_expires_s.map_or(expires_s, |known| known.min(expires_s)));
     }

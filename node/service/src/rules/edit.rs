@@ -176,7 +176,6 @@ impl Rule {
     }
 
     /// The response of `respond` or `redirect`.
-    #[doc(hidden)]
     #[inline]
     pub fn answer(&self, facts: &Facts<'_>) -> Option<Synthetic> {
         if let Some(template) = &self.redirect {

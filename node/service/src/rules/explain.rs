@@ -128,7 +128,6 @@ impl Services {
         })
     }
 
-    #[doc(hidden)]
     pub fn rule_sets(&self) -> impl Iterator<Item = (&str, &RuleSet)> {
         let own = self.iter().map(|service| (&*service.name, service.rules.own()));
         std::iter::once((super::ALL, self.shared_rules())).chain(own)

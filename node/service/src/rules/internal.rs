@@ -16,7 +16,6 @@ const PATHS_MAX: usize = 4;
 
 impl ServiceSettings {
     /// `shared` are the rules for all services.
-    #[doc(hidden)]
     pub fn warnings(&self, shared: &[Arc<Rule>]) -> Vec<String> {
         let rules = || shared.iter().chain(&*self.rules).filter(|rule| !rule.log_only && rule.every_name);
         let is_chosen =

@@ -30,7 +30,6 @@ struct Step {
 
 impl Simulator {
     /// A certain loop if there is one, and otherwise any.
-    #[doc(hidden)]
     pub fn redirect_loop(&self, service: &Service) -> Option<RedirectLoop> {
         let rules = service.rules.iter().map(|(_, compiled)| &compiled.rule);
         let mut redirects = rules.filter(|rule| rule.redirect.is_some()).peekable();

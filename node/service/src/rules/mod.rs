@@ -37,7 +37,7 @@ use std::{collections::HashMap, sync::Arc};
 use starling_rules::{challenge::Passes, facts::Environment, geo};
 
 pub use self::{
-    actions::{BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
+    actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
     audience::{Dependence, has_directive, varies_by},
     decide::{Check, Decision, Kind},
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},

@@ -314,7 +314,6 @@ impl Rules {
 
 impl Service {
     /// Whether a rule keeps this response out of the cache. Each node that could store it asks.
-    #[doc(hidden)]
     pub fn forbids_storing(
         &self,
         protection: &Protection,
@@ -327,7 +326,6 @@ impl Service {
     }
 
     /// Whether a rule with `store = false` matches.
-    #[doc(hidden)]
     pub fn is_unstored(
         &self,
         protection: &Protection,

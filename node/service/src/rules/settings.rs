@@ -26,7 +26,6 @@ use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart
 use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
 /// The name and the rules of each preset. New ones go at the end, since [`PRESETS`] takes the first rows.
-#[doc(hidden)]
 pub const ALL_PRESETS: &[(&str, &str)] = &[
     ("drupal", include_str!("presets/drupal.toml")),
     ("magento", include_str!("presets/magento.toml")),
@@ -240,7 +239,6 @@ impl Rule {
     }
 
     /// What its condition and its actions on the request read.
-    #[doc(hidden)]
     pub fn uses(&self) -> impl Iterator<Item = &Uses<Fact>> {
         self.request_expressions().map(|expression| expression.uses()).chain([self.when.uses()])
     }
