@@ -32,13 +32,13 @@ starling_proto::settings! {
         fails_closed as "fail": bool = choice(&[("closed", true), ("open", false)]).default("closed"),
         /// These methods are [allowed](waf.md#methods-content-types-and-extensions) beside those of the set. `"*"` allows all,
         /// also in the next three lists.
-        allow_methods: Vec<String> = text().rule("a method is one word, such as `PUT`", is_word).list_or(&policy::METHODS),
+        allow_methods: Vec<String> = text().rule("a method is one word, such as `PUT`", is_word).list_or(&policy::METHODS).since(3),
         /// These content types are allowed beside those of the set. Their bodies are not parsed.
-        allow_content_types: Vec<String> = text().rule("a content type has no parameters, as in `text/plain`", is_media_type).list(),
+        allow_content_types: Vec<String> = text().rule("a content type has no parameters, as in `text/plain`", is_media_type).list().since(3),
         /// Paths may end in these extensions, although the set restricts them.
-        allow_extensions: Vec<String> = text().rule("an extension is one word without its dot, such as `ini`", is_word).list(),
+        allow_extensions: Vec<String> = text().rule("an extension is one word without its dot, such as `ini`", is_word).list().since(3),
         /// Requests may have these headers, although the set restricts them.
-        allow_headers: Vec<String> = text().rule("a header's name is one word, such as `content-range`", is_word).list_or(&policy::HEADERS),
+        allow_headers: Vec<String> = text().rule("a header's name is one word, such as `content-range`", is_word).list_or(&policy::HEADERS).since(3),
         /// An [exclusion](waf.md#exclusions) keeps rules from some requests, or from one part of them.
         exclusions: Vec<Exclusion> = tables_of(ExclusionKeys::build),
         /// The set in the directory, which the reader of the configuration fills in.

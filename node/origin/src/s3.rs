@@ -25,7 +25,7 @@ starling_proto::settings! {
         /// The bucket is in this region.
         region: String = name().default("us-east-1"),
         /// A `+` in a path stands for a space, as AWS reads it. Set `false` for a store that reads it as itself.
-        plus_is_space: bool = boolean().default(true),
+        plus_is_space: bool = boolean().default(true).since(2),
     }
 }
 

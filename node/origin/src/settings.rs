@@ -70,7 +70,7 @@ starling_proto::settings! {
         follow_redirects as "origin.follow_redirects": Vec<String> = text().try_map(redirects::host_pattern).list(),
         /// Each entry is two texts with a space between them, as in `"http://app.internal/ /app/"`. A `Location` that begins
         /// with the first [gets the second instead](origins.md#the-origins-name).
-        replace_location as "origin.replace_location": Vec<LocationPair> = text().try_map(|pair| LocationPair::parse(&pair)).list(),
+        replace_location as "origin.replace_location": Vec<LocationPair> = text().try_map(|pair| LocationPair::parse(&pair)).list().since(2),
         s3 as "origin.s3": Option<S3Credentials> = optional_table(),
         health: Option<HealthSettings> = optional_table(),
     }

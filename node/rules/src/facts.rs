@@ -187,6 +187,14 @@ pub struct Environment {
 }
 
 impl Fact {
+    /// The level of rules that a node needs to read it.
+    pub fn level(self) -> u8 {
+        match self {
+            Self::IsStaticFile | Self::HasUnknownCookie => 3,
+            _ => 1,
+        }
+    }
+
     pub fn is_of_response(self) -> bool {
         matches!(
             self,

@@ -13,6 +13,7 @@ pub mod content {
 mod devices;
 pub mod error_page;
 pub mod key;
+pub mod level;
 mod origin_request;
 pub mod purge;
 pub mod released;

@@ -14,11 +14,22 @@ pub use self::{
 use super::{
     BypassRule, Matcher, Redirect, Scheme, answers,
     rules::{
-        Protection,
+        ALL_PRESETS, Protection,
         readings::{self, Paths, Scene, USUAL},
     },
     synthetic::Synthetic,
     types::{ClientHead, Request},
+};
+
+/// The name and the rules of the first eleven presets. The length is a part of the type, so later presets are missing.
+pub const PRESETS: [(&str, &str); 11] = {
+    let mut presets = [("", ""); 11];
+    let mut index = 0;
+    while index < presets.len() {
+        presets[index] = (ALL_PRESETS[index].name, ALL_PRESETS[index].rules);
+        index += 1;
+    }
+    presets
 };
 
 #[doc(hidden)]

@@ -64,11 +64,12 @@ starling_proto::settings! {
         /// `"/assets/app.*.js"`.
         dictionaries: Vec<VersionedPath> = VersionedPath::format().list(),
         routes: Vec<Route> = tables(),
-        rules: Arc<[Arc<Rule>]> = Rule::list(),
+        rules: Arc<[Arc<Rule>]> = Rule::list().since(1),
         /// The service gets the [rules for this application](rules.md#presets), after its own. `"auto"` suits one that has none.
-        preset: Option<&'static str> = choice(&Vec::from_iter(ALL_PRESETS.iter().map(|(name, _)| (*name, *name)))).optional(),
+        preset: Option<&'static str> = choice(&Vec::from_iter(ALL_PRESETS.iter().map(|preset| (preset.name, preset.name))))
+            .optional().values_since(ALL_PRESETS.iter().map(|preset| (preset.name, preset.level))),
         waf: Option<Arc<starling_firewall::Settings>> =
-            optional_table::<starling_firewall::Settings>().convert(|waf, _| waf.map(Arc::new)),
+            optional_table::<starling_firewall::Settings>().convert(|waf, _| waf.map(Arc::new)).since(1),
         error_pages: Vec<ErrorPage> = tables(),
         /// The node answers all visitors with 503 and its error page. Purges and certificate orders still work.
         maintenance: bool = boolean().default(false),

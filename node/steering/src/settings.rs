@@ -38,7 +38,7 @@ starling_proto::settings! {
         cdn: CdnSettings = flatten(),
         /// The CDN gets [this percentage of the visitors](multi-cdn.md#a-trial) while it is healthy, whatever its speed. If all
         /// CDNs have a weight, they share the visitors in that proportion.
-        weight: Option<u64> = number(0..=1_000).optional(),
+        weight: Option<u64> = number(0..=1_000).optional().since(2),
     }
 
     /// One CDN. A [weight](Self::weight) is held as a commitment beyond which the price is infinite.

@@ -17,14 +17,14 @@ crate::settings! {
         ttl_defaults: Vec<TtlOverride> = internal(Vec::new),
         /// No lifetime that the origin states, or that the node guesses, is longer than this. Nor is the origin's
         /// `stale-while-revalidate`.
-        ttl_max_ms: Option<u64> = millis(..).optional(),
+        ttl_max_ms: Option<u64> = millis(..).optional().since(3),
         /// With `"confirmed"`, a response to [credentials](caching.md#credentials), or one with a guessed lifetime, is
         /// shared only once the origin has sent the same to a stranger. With `"stated"`, the node follows RFC 9111: it
         /// believes a stated lifetime whoever asked, and guesses one for any request without credentials.
-        shared: SharingRule = choice(&[("confirmed", SharingRule::Confirmed), ("stated", SharingRule::Stated)]).default("confirmed"),
+        shared: SharingRule = choice(&[("confirmed", SharingRule::Confirmed), ("stated", SharingRule::Stated)]).default("confirmed").since(3),
         /// These cookies are [harmless](rules.md#harmless-cookies) too, like those of analytics: the origin's response
         /// does not depend on them. A trailing `*` is a wildcard.
-        harmless_cookies: Vec<String> = text().rule("name a cookie, or the start of a name before one `*`", is_cookie_pattern).list(),
+        harmless_cookies: Vec<String> = text().rule("name a cookie, or the start of a name before one `*`", is_cookie_pattern).list().since(3),
         /// A rule has `shared = "everybody"`, so its `ttl` holds for a `private` response to a request without credentials.
         overrides_private: bool = internal(|| false),
         /// The service's preset lets sessions reach the cache, so a `default_ttl` in answer to credentials needs a confirmation.

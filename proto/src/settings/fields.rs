@@ -28,6 +28,10 @@ pub struct Key {
     pub values: String,
     pub is_required: bool,
     pub flag: Option<Flag>,
+    /// The level of rules that a node needs to understand the key.
+    pub level: u8,
+    /// The values that need a level of their own.
+    pub value_levels: Vec<(&'static str, u8)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -188,6 +192,18 @@ impl<T: 'static> Field<T> {
     /// Sets what the reference shows as the default.
     pub fn shown(mut self, default: &str) -> Self {
         default.clone_into(&mut self.key.default);
+        self
+    }
+
+    /// Names the level of rules that brought a key of a service. A mesh refuses the key while a node is below that level.
+    pub fn since(mut self, level: u8) -> Self {
+        self.key.level = level;
+        self
+    }
+
+    /// Names the levels of rules that brought some values of a key.
+    pub fn values_since(mut self, levels: impl IntoIterator<Item = (&'static str, u8)>) -> Self {
+        self.key.value_levels.extend(levels);
         self
     }
 

@@ -23,6 +23,7 @@
 //!
 //! - The key has the field's name unless `as` gives a path. A path that begins with `/` starts at the top of the file.
 //! - The right side is a [`Field`]. The functions of [`formats`] and [`fields`] are in scope there.
+//! - A new key of a service or a rule ends in [`.since(LEVEL)`](Field::since).
 //! - `then Self::check;` after a struct names a `fn(&mut Self, &Section)` for rules that span several keys.
 
 pub mod fields;

@@ -177,90 +177,17 @@ pub(super) async fn reset(State(api): State<Api>, condition: IfMatch) -> Answer<
     services::change(&api, ALL.to_owned(), Some(FROM_FILE.to_owned()), condition, StatusCode::OK).await
 }
 
-/// The keys of rules and the presets that 0.3.0 lacks. It would keep serving the definition before, without the new guards.
-const OF_SECOND_LEVEL: &str = "bandwidth default_ttl_ms every_name grace_ms immutable keep_from_redirect query_allow \
-    query_deny replace shared skip_protection store debian huggingface pypi registry tiles video";
-
-/// The same for keys of other tables, each after the name of its table.
-const NESTED_OF_SECOND_LEVEL: [(&str, &str); 4] =
-    [("cdns", "weight"), ("keys", "salt"), ("s3", "plus_is_space"), ("origin", "replace_location")];
-
-/// The keys of rules and the presets that `f36359c7` lacks.
-const OF_THIRD_LEVEL: [&str; 5] =
-    ["challenge_exempt", "drop_harmless_cookies", "ttl_max_ms", "auto", "forge"];
-
-/// The same for keys of other tables, each after the name of its table.
-const NESTED_OF_THIRD_LEVEL: [(&str, &str); 7] = [
-    ("policy", "shared"),
-    ("policy", "harmless_cookies"),
-    ("policy", "ttl_max_ms"),
-    ("waf", "allow_methods"),
-    ("waf", "allow_content_types"),
-    ("waf", "allow_extensions"),
-    ("waf", "allow_headers"),
-];
-
-/// The fields of expressions that `f36359c7` lacks.
-const FIELDS_OF_THIRD_LEVEL: [&str; 2] =
-    ["http.request.has_unknown_cookie", "http.request.uri.path.is_static_file"];
-
-/// The values of a rule's `shared` that `f36359c7` lacks, each with its text in a message.
-const SHARING_OF_THIRD_LEVEL: [(&str, &str); 2] =
-    [("stated", "shared = \"stated\""), ("confirmed", "shared = \"confirmed\"")];
-
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
     let table: toml::Table = definition.parse().unwrap_or_default();
     let has = |key: &str| table.contains_key(key);
     let only_answers = has("hosts") && (has("rules") || has("routes")) && !has("origins") && !has("bucket");
-    match level_of(&table) {
+    match starling_service::level::needed_by(&table) {
         (..=2, _) if only_answers => demand_level(state, 2, "understand a service without `origins`").await,
         (0, _) => Ok(()),
         (1, _) => demand_current_release(state, "enforce rules").await,
         (level, what) => demand_level(state, level, &format!("understand `{what}`")).await,
     }
-}
-
-/// The level of rules that a definition needs, and the key or preset that raises it above the first.
-fn level_of(definition: &toml::Table) -> (u8, &'static str) {
-    let preset = definition.get("preset").and_then(toml::Value::as_str);
-    let rules = definition.get("rules").and_then(toml::Value::as_array);
-    let is_used = |name: &&str| {
-        preset == Some(*name) || rules.into_iter().flatten().any(|rule| rule.get(*name).is_some())
-    };
-    let is_shared = |value: &str| {
-        rules
-            .into_iter()
-            .flatten()
-            .any(|rule| rule.get("shared").and_then(toml::Value::as_str) == Some(value))
-    };
-    let is_nested = |(parent, key): &(&str, &str)| has_nested(definition, parent, key);
-    let text = definition.to_string();
-
-    let of_third_level = OF_THIRD_LEVEL
-        .into_iter()
-        .find(is_used)
-        .or_else(|| NESTED_OF_THIRD_LEVEL.into_iter().find(is_nested).map(|(_, key)| key))
-        .or_else(|| FIELDS_OF_THIRD_LEVEL.into_iter().find(|field| text.contains(field)))
-        .or_else(|| {
-            SHARING_OF_THIRD_LEVEL.into_iter().find(|(value, _)| is_shared(value)).map(|(_, text)| text)
-        });
-    if let Some(name) = of_third_level {
-        return (3, name);
-    }
-    if let Some((_, key)) = NESTED_OF_SECOND_LEVEL.into_iter().find(is_nested) {
-        return (2, key);
-    }
-    let has_rules = ["rules", "preset", "waf"].iter().any(|key| definition.contains_key(*key));
-    OF_SECOND_LEVEL.split(' ').find(is_used).map_or((has_rules.into(), ""), |name| (2, name))
-}
-
-fn has_nested(table: &toml::Table, parent: &str, key: &str) -> bool {
-    table.iter().any(|(name, value)| {
-        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        let mut tables = items.iter().filter_map(toml::Value::as_table);
-        tables.any(|inner| (name == parent && inner.contains_key(key)) || has_nested(inner, parent, key))
-    })
 }
 
 /// Rules and functions came with one release.
@@ -296,34 +223,4 @@ fn below_level(level: u8, view: &View, catalog: &Catalog) -> Vec<NodeId> {
         |id: &&NodeId| **id != view.me && roster.nodes.get(*id).is_none_or(|node| node.rules_level < level);
     let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
     view.expected().map(|(id, _)| id).filter(lacks).filter(is_member).copied().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_definition_needs_the_level_of_its_newest_key() {
-        for (definition, level) in [
-            ("hosts = ['video']", (0, "")),
-            ("preset = 'drupal'\nrules = [{ respond = 403 }]", (1, "")),
-            ("preset = 'registry'", (2, "registry")),
-            ("steering.cdns = [{ weight = 10 }]", (2, "weight")),
-            ("rules = [{ signed.keys = [{ salt = 'a' }] }]", (2, "salt")),
-            ("rules = [{ last = true }, { bandwidth.parallel = 1 }]", (2, "bandwidth")),
-            ("rules = [{ shared = 'everybody' }]", (2, "shared")),
-            ("rules = [{ shared = 'stated' }]", (3, "shared = \"stated\"")),
-            ("policy.shared = 'stated'\nsteering.cdns = [{ weight = 10 }]", (3, "shared")),
-            ("policy.harmless_cookies = ['theme']", (3, "harmless_cookies")),
-            ("preset = 'auto'\nrules = [{ store = false }]", (3, "auto")),
-            ("rules = [{ challenge = 'always', challenge_exempt = [] }]", (3, "challenge_exempt")),
-            ("waf = { rules = 'crs', allow_methods = [] }", (3, "allow_methods")),
-            (
-                "rules = [{ when = 'http.request.has_unknown_cookie' }]",
-                (3, "http.request.has_unknown_cookie"),
-            ),
-        ] {
-            assert_eq!(level_of(&definition.parse().unwrap()), level);
-        }
-    }
 }

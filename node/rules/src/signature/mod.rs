@@ -45,7 +45,7 @@ starling_proto::settings! {
         /// The key is read from this file instead, at each start and reload.
         key_file: Option<PathBuf> = file().optional(),
         /// This is the salt of Akamai's tokens.
-        salt: Option<String> = text().secret().optional(),
+        salt: Option<String> = text().secret().optional().since(2),
     }
 }
 

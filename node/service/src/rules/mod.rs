@@ -26,6 +26,7 @@ mod loops;
 mod names;
 pub(crate) mod overrides;
 mod pass;
+mod presets;
 mod query;
 pub mod readings;
 mod set;
@@ -42,9 +43,11 @@ pub use self::{
     decide::{Check, Decision, Kind},
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
     pass::field_value,
+    presets::{ALL_PRESETS, Preset},
     set::{RuleSet, Rules},
-    settings::{ALL_PRESETS, PRESETS, Rule, Source},
+    settings::{Rule, Source},
 };
+pub use crate::released::PRESETS;
 use crate::{
     request::{ESI_DEPTH, remove_notes},
     route::Trigger,

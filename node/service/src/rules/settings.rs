@@ -25,26 +25,6 @@ use starling_rules::{
 use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys};
 use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
-/// The name and the rules of each preset. New ones go at the end, since [`PRESETS`] takes the first rows.
-pub const ALL_PRESETS: &[(&str, &str)] = &[
-    ("drupal", include_str!("presets/drupal.toml")),
-    ("magento", include_str!("presets/magento.toml")),
-    ("mediawiki", include_str!("presets/mediawiki.toml")),
-    ("nextjs", include_str!("presets/nextjs.toml")),
-    ("wordpress", include_str!("presets/wordpress.toml")),
-    ("debian", include_str!("presets/debian.toml")),
-    ("huggingface", include_str!("presets/huggingface.toml")),
-    ("pypi", include_str!("presets/pypi.toml")),
-    ("registry", include_str!("presets/registry.toml")),
-    ("tiles", include_str!("presets/tiles.toml")),
-    ("video", include_str!("presets/video.toml")),
-    ("auto", include_str!("presets/auto.toml")),
-    ("forge", include_str!("presets/forge.toml")),
-];
-
-/// The name and the rules of the first eleven presets. The length is a part of the released type, so later presets are missing.
-pub const PRESETS: [(&str, &str); 11] = *ALL_PRESETS.first_chunk().expect("no preset is removed");
-
 /// The keys that do something, in the order in which a rule does it.
 const ACTIONS: [&str; 35] = [
     "limit",
@@ -110,19 +90,19 @@ starling_proto::settings! {
         /// The request bypasses the cache. `false` undoes the bypass of an earlier rule in the same list.
         bypass: bool = boolean().default(false),
         /// `false` keeps the response out of the cache. The condition may read the response.
-        store: bool = boolean().default(true),
+        store: bool = boolean().default(true).since(2),
         /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
         ttl_ms: Option<u64> = millis(..).optional(),
         /// This is the lifetime of a response for which the origin states none.
-        default_ttl_ms: Option<u64> = millis(..).optional(),
+        default_ttl_ms: Option<u64> = millis(..).optional().since(2),
         /// No lifetime that the origin states, or that the node guesses, is longer than this.
-        ttl_max_ms: Option<u64> = millis(..).optional(),
+        ttl_max_ms: Option<u64> = millis(..).optional().since(3),
         /// An expired response is served for this long while it is revalidated or the origin fails, unless the origin
         /// states such times or forbids it.
-        grace_ms: Option<u64> = millis(..).optional(),
+        grace_ms: Option<u64> = millis(..).optional().since(2),
         /// The bytes of a URL never change, so its [blocks](large-files.md#versions) are joined whatever their validators
         /// say. This sets no lifetime.
-        immutable: bool = boolean().default(false),
+        immutable: bool = boolean().default(false).since(2),
         /// `ttl` and `default_ttl` apply to these statuses.
         ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl = 0`"),
         /// `ttl` also holds for responses with `no-cache`.
@@ -132,9 +112,9 @@ starling_proto::settings! {
         /// The values of these expressions are part of the cache key.
         key: Vec<Expression> = expression().list(),
         /// Only these parameters are part of the key, but the origin gets all. A trailing `*` is a wildcard.
-        query_allow: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
+        query_allow: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).since(2),
         /// These parameters are no part of the key, but the origin gets them.
-        query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
+        query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).since(2),
         /// Responses that are fetched from now on can be purged by these tags.
         tags: Vec<String> = text().rule("a tag has no spaces or commas", is_tag).list(),
         /// A response to a request with [credentials](caching.md#credentials) is shared once a stranger's request has got the
@@ -144,11 +124,11 @@ starling_proto::settings! {
         shared: Option<Sharing> = choice(&[
             ("confirmed", Sharing::Confirmed), ("stated", Sharing::Stated),
             ("everybody", Sharing::Everybody), ("checked", Sharing::Checked),
-        ]).optional(),
+        ]).optional().since(2).values_since([("stated", 3), ("confirmed", 3)]),
         /// A response keeps these fields of the [redirect that the node has followed](mirrors.md#redirects).
         /// `"cache-control"` stands for its lifetime.
-        keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list(),
-        replace: Vec<Replacement> = tables(),
+        keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list().since(2),
+        replace: Vec<Replacement> = tables().since(2),
         /// The node applies these edits, in order, to the request to the origin.
         request_headers: Vec<Edit> = tables_of(RuleEditKeys::build),
         /// The node applies these edits, in order, to the response to the client.
@@ -158,13 +138,13 @@ starling_proto::settings! {
         /// The request loses these cookies.
         drop_cookies: Option<Vec<Wildcard>> = names(),
         /// The request loses the [harmless cookies](rules.md#harmless-cookies), except those that are part of the key.
-        drop_harmless_cookies: bool = boolean().default(false),
+        drop_harmless_cookies: bool = boolean().default(false).since(3),
         /// The request loses all query parameters but these. `*` is a wildcard.
         keep_query: Option<Vec<Wildcard>> = names(),
         /// The request loses these query parameters.
         drop_query: Option<Vec<Wildcard>> = names(),
         limit: Option<Limit> = optional_table(),
-        bandwidth: Option<Bandwidth> = optional_table(),
+        bandwidth: Option<Bandwidth> = optional_table().since(2),
         /// Clients must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
         /// `"pressure"` (or `true`), for all `"misses"`, or `"always"`.
         challenge: Option<Challenge> = choice(&[
@@ -173,7 +153,7 @@ starling_proto::settings! {
         ]).default(false),
         /// These requests are [exempt](protection.md#exemptions) from the rule's challenge. With `[]`, none is.
         challenge_exempt: Option<Vec<Exemption>> = choice(&Exemption::ALL.map(|exemption| (exemption.as_str(), exemption)))
-            .list().convert(|exemptions, _| Some(exemptions)).shown("depends on `challenge`"),
+            .list().convert(|exemptions, _| Some(exemptions)).shown("depends on `challenge`").since(3),
         /// The service's [firewall](waf.md#rules) is `"off"` for the request, or only set to `"detect"`.
         waf: Option<Mode> = choice(&[("off", Mode::Off), ("detect", Mode::Detect)]).optional(),
         signed: Option<Signatures> = optional_table(),
@@ -181,10 +161,10 @@ starling_proto::settings! {
         forward_auth: Option<ForwardAuth> = optional_table(),
         /// The firewall is skipped, and so are the refusals, limits, authentications, signatures and challenges of the later
         /// rules in the same list.
-        skip_protection: bool = boolean().default(false),
+        skip_protection: bool = boolean().default(false).since(2),
         /// With `false`, a guard or bypass judges only the path that reaches its rule, and a rewrite gives the request no
         /// [further name](guards.md).
-        every_name: bool = boolean().default(true),
+        every_name: bool = boolean().default(true).since(2),
         /// The later rules of the same list are skipped.
         last: bool = boolean().default(false),
         /// The rule only counts its matches and names itself in the access log.
