@@ -11,7 +11,7 @@ use starling_rules::{
     language::Read,
 };
 
-use super::{Rule, Source, audience::Audience, names::Name};
+use super::{Rule, Source, audience::Audience, names::Name, settings::Effect};
 use crate::{HeaderEdit, sharing::Sharing};
 
 /// So many valid credentials of one rule need no second hash.
@@ -103,41 +103,23 @@ impl Compiled {
         let is_keyed = uses.fields.iter().all(|fact| fact.is_keyed());
         let reads_visitor = uses.fields.iter().any(|fact| fact.is_of_visitor());
         let authenticates = rule.basic_auth.is_some() || rule.forward_auth.is_some();
-        let has_checks =
-            authenticates || rule.limit.is_some() || rule.bandwidth.is_some() || rule.challenge.is_some();
-        let answers = rule.respond.is_some() || rule.redirect.is_some();
+        let has_checks = rule.has(Effect::Check);
+        let answers = rule.has(Effect::Answer);
         let is_for_some = reads_visitor || earlier.has_skip;
         let guards = authenticates || rule.signed.is_some() || rule.refuses() || (answers && is_for_some);
-        let overrides = rule.pool.is_some()
-            || !rule.request_headers.is_empty()
-            || !rule.tags.is_empty()
-            || !rule.keep_from_redirect.is_empty()
-            || !rule.replace.is_empty();
-        let has_lifetime = rule.lifetime.is_some()
-            || rule.default_ttl_ms.is_some()
-            || rule.ttl_max_ms.is_some()
-            || rule.grace_ms.is_some()
-            || rule.immutable
-            || rule.shared.is_some();
+        let overrides = rule.has(Effect::Fetch);
+        let has_lifetime = rule.has(Effect::Lifetime);
         let forbids_reuse = rule.lifetime.as_ref().is_some_and(|line| {
             line.ttl_ms == 0 && (line.statuses.is_empty() || line.statuses.contains(&200))
         });
         let is_checked = rule.shared == Some(Sharing::Checked);
         let is_conditional = !is_keyed || earlier.has_last_for_some;
         let splits_key = is_conditional && (overrides || has_lifetime || rule.filters_cookies());
-        let edits_target = rule.rewrite.is_some() || rule.keep_query.is_some() || rule.drop_query.is_some();
-        let edits_request = edits_target || rule.signed.is_some() || rule.filters_cookies();
+        let edits_target = rule.has(Effect::Target);
+        let edits_request = edits_target || rule.has(Effect::Fields);
         let undoes_bypass = !rule.bypass && rule.actions.contains(&"bypass");
-        let decides = answers
-            || overrides
-            || has_lifetime
-            || splits_key
-            || undoes_bypass
-            || rule.bypass
-            || rule.skip_protection
-            || rule.waf.is_some()
-            || rule.key_rules.is_some()
-            || !rule.key.is_empty();
+        let decides =
+            answers || overrides || has_lifetime || splits_key || undoes_bypass || rule.has(Effect::Routing);
 
         let (mut audience, mut input, mut keyed) =
             (earlier.of_last.clone(), Audience::default(), Audience::default());
@@ -182,8 +164,7 @@ impl Compiled {
             log_only: rule.log_only,
             is_last,
             is_last_for_some,
-            edits_response: !rule.log_only
-                && (!rule.response_headers.is_empty() || rule.browser_ttl_ms.is_some()),
+            edits_response: !rule.log_only && rule.has(Effect::Response),
             acts: has_checks || decides || edits_request || rule.log_only,
             has_checks,
             limits_logins: rule.limit.as_ref().is_some_and(|limit| {

@@ -2,7 +2,7 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `settings`, `actions` | the keys of a rule |
+//! | `settings`, `actions` | the keys of a rule, and the effect of each action |
 //! | `implied` | the rules that other keys of a service stand for |
 //! | `compiled`, `set` | compiled rules, their index and their counters |
 //! | `decide` | what the rules decide about a request |

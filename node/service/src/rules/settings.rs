@@ -25,43 +25,69 @@ use starling_rules::{
 use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys};
 use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
+/// What an action changes, which says where it is carried out. A compiled rule has its flags from this.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// `Pass::protect` adds a check, which the edge makes.
+    Check,
+    /// `Pass::answer_of` makes the response.
+    Answer,
+    /// `Pass::apply` changes the bypass, the key or the protection.
+    Routing,
+    /// `Service::derive` changes whether and how long responses are stored.
+    Lifetime,
+    /// `Service::derive` changes how the object is fetched.
+    Fetch,
+    /// `Pass::edit` changes the path or the query.
+    Target,
+    /// `Pass::edit` removes cookies or a signature.
+    Fields,
+    /// The edge edits the response.
+    Response,
+    /// The action has a step of its own.
+    Other,
+}
+
+/// The key of an action, its effect, and whether a rule has it.
+type Action = (&'static str, Effect, fn(&Rule) -> bool);
+
 /// The keys that do something, in the order in which a rule does it.
-const ACTIONS: [&str; 35] = [
-    "limit",
-    "bandwidth",
-    "basic_auth",
-    "forward_auth",
-    "challenge",
-    "waf",
-    "respond",
-    "redirect",
-    "origins",
-    "bypass",
-    "store",
-    "ttl_ms",
-    "default_ttl_ms",
-    "ttl_max_ms",
-    "grace_ms",
-    "immutable",
-    "key",
-    "query_allow",
-    "query_deny",
-    "tags",
-    "shared",
-    "keep_from_redirect",
-    "replace",
-    "request_headers",
-    "response_headers",
-    "browser_ttl_ms",
-    "signed",
-    "keep_cookies",
-    "drop_cookies",
-    "drop_harmless_cookies",
-    "keep_query",
-    "drop_query",
-    "rewrite",
-    "skip_protection",
-    "last",
+const ACTIONS: &[Action] = &[
+    ("limit", Effect::Check, |rule| rule.limit.is_some()),
+    ("bandwidth", Effect::Check, |rule| rule.bandwidth.is_some()),
+    ("basic_auth", Effect::Check, |rule| rule.basic_auth.is_some()),
+    ("forward_auth", Effect::Check, |rule| rule.forward_auth.is_some()),
+    ("challenge", Effect::Check, |rule| rule.challenge.is_some()),
+    ("waf", Effect::Routing, |rule| rule.waf.is_some()),
+    ("respond", Effect::Answer, |rule| rule.respond.is_some()),
+    ("redirect", Effect::Answer, |rule| rule.redirect.is_some()),
+    ("origins", Effect::Fetch, |rule| rule.pool.is_some()),
+    ("bypass", Effect::Routing, |rule| rule.bypass),
+    ("store", Effect::Other, |rule| !rule.store),
+    ("ttl_ms", Effect::Lifetime, |rule| rule.lifetime.is_some()),
+    ("default_ttl_ms", Effect::Lifetime, |rule| rule.default_ttl_ms.is_some()),
+    ("ttl_max_ms", Effect::Lifetime, |rule| rule.ttl_max_ms.is_some()),
+    ("grace_ms", Effect::Lifetime, |rule| rule.grace_ms.is_some()),
+    ("immutable", Effect::Lifetime, |rule| rule.immutable),
+    ("key", Effect::Routing, |rule| !rule.key.is_empty()),
+    ("query_allow", Effect::Routing, |rule| rule.key_rules.is_some()),
+    ("query_deny", Effect::Routing, |rule| rule.key_rules.is_some()),
+    ("tags", Effect::Fetch, |rule| !rule.tags.is_empty()),
+    ("shared", Effect::Lifetime, |rule| rule.shared.is_some()),
+    ("keep_from_redirect", Effect::Fetch, |rule| !rule.keep_from_redirect.is_empty()),
+    ("replace", Effect::Fetch, |rule| !rule.replace.is_empty()),
+    ("request_headers", Effect::Fetch, |rule| !rule.request_headers.is_empty()),
+    ("response_headers", Effect::Response, |rule| !rule.response_headers.is_empty()),
+    ("browser_ttl_ms", Effect::Response, |rule| rule.browser_ttl_ms.is_some()),
+    ("signed", Effect::Fields, |rule| rule.signed.is_some()),
+    ("keep_cookies", Effect::Fields, |rule| rule.keep_cookies.is_some()),
+    ("drop_cookies", Effect::Fields, |rule| rule.drop_cookies.is_some()),
+    ("drop_harmless_cookies", Effect::Fields, |rule| rule.drop_harmless_cookies),
+    ("keep_query", Effect::Target, |rule| rule.keep_query.is_some()),
+    ("drop_query", Effect::Target, |rule| rule.drop_query.is_some()),
+    ("rewrite", Effect::Target, |rule| rule.rewrite.is_some()),
+    ("skip_protection", Effect::Routing, |rule| rule.skip_protection),
+    ("last", Effect::Other, |rule| rule.last),
 ];
 /// Those of them that can wait for the response.
 const OF_RESPONSE: [&str; 5] = ["respond", "redirect", "response_headers", "browser_ttl_ms", "store"];
@@ -208,6 +234,11 @@ impl Rule {
         self.name.as_deref().unwrap_or_default()
     }
 
+    /// Whether one of its actions has this effect.
+    pub(super) fn has(&self, wanted: Effect) -> bool {
+        ACTIONS.iter().any(|(_, effect, is_used)| *effect == wanted && is_used(self))
+    }
+
     /// Whether its condition reads the response.
     pub fn is_of_response(&self) -> bool {
         self.when.uses().fields.iter().any(|fact| fact.is_of_response())
@@ -236,10 +267,11 @@ impl Rule {
     }
 
     fn check(&mut self, section: &Section<'_>) {
-        self.actions = ACTIONS.into_iter().filter(|key| section.is_set(key)).collect();
+        let keys: Vec<_> = ACTIONS.iter().map(|(key, ..)| *key).collect();
+        self.actions = keys.iter().copied().filter(|key| section.is_set(key)).collect();
         let message = format!(
             "the rule has no action: set `log_only`, or one of {}",
-            ACTIONS.join(", ").replace("_ms", "")
+            keys.join(", ").replace("_ms", "")
         );
         section.ensure(!self.actions.is_empty() || section.is_set("log_only"), "when", message);
         section.needs("body", "respond", "`respond` is missing: it names the status");
