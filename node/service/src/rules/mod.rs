@@ -6,7 +6,8 @@
 //! | `implied` | the rules that other keys of a service stand for |
 //! | `compiled`, `set` | compiled rules, their index and their counters |
 //! | `decide` | what the rules decide about a request |
-//! | `pass`, `edit`, `query` | one pass over the rules, and its changes to the request |
+//! | `pass` | one pass over the rules, which finds those that match |
+//! | `apply`, `edit`, `query` | what a matched rule decides, and its changes to the request |
 //! | `challenge`, `signed` | whom a challenge applies to, and what a signature covers |
 //! | `readings`, `names` | the readings of a path, and the other names of a request |
 //! | `audience` | who may reuse the response |
@@ -14,6 +15,7 @@
 //! | `explain`, `internal` | a routed request in words, and warnings |
 
 mod actions;
+mod apply;
 mod audience;
 mod challenge;
 mod compiled;
@@ -39,10 +41,10 @@ use starling_rules::{challenge::Passes, facts::Environment, geo};
 
 pub use self::{
     actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
+    apply::field_value,
     audience::{Dependence, has_directive, varies_by},
     decide::{Check, Decision, Kind},
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
-    pass::field_value,
     presets::{ALL_PRESETS, Preset},
     set::{RuleSet, Rules},
     settings::{Rule, Source},

@@ -4,23 +4,15 @@
 //! needs it in all, and every other action in the usual one.
 
 use smallvec::SmallVec;
-use starling_proto::{cache::key::split_query, field_list::is_value};
-use starling_rules::{
-    facts::{Facts, cookies},
-    index::Candidates,
-    language::Value,
-    rate::{mix, mix_address, network_of},
-};
+use starling_rules::{facts::Facts, index::Candidates};
 
 use super::{
-    Check, Decision, Kind, RuleSet, RuleTrace, Source,
-    actions::KeyPart,
+    Decision, RuleSet, RuleTrace, Source,
     compiled::Compiled,
     names::Name,
-    overrides::Part,
     readings::{ANY_PATH, Mask, Paths, Scene, USUAL},
 };
-use crate::{Context, RoutedRequest, Service, request::Notes, synthetic::Synthetic, types::Request};
+use crate::{Context, RoutedRequest, Service, request::Notes, types::Request};
 
 /// So few rules are tried without the index.
 const SCANNED_MAX: usize = 2;
@@ -50,12 +42,19 @@ pub(super) struct Pass<'a> {
     /// Rules that read the visitor's identity are left out.
     pub is_blind: bool,
     /// The rules whose `key` the request has.
-    keyed: SmallVec<[u32; 4]>,
+    pub keyed: SmallVec<[u32; 4]>,
+}
+
+/// The rules for all services or those of one, with the position of the first.
+#[derive(Clone, Copy)]
+struct List<'a> {
+    set: &'a RuleSet,
+    offset: u32,
 }
 
 /// Where a pass stands. The masks hold readings, and concern the list of rules from `source`.
 #[derive(Default)]
-struct Position {
+pub(super) struct Position {
     next: u32,
     source: Option<Source>,
     /// A `last` has ended the list for all requests with this key.
@@ -64,10 +63,23 @@ struct Position {
     skipped: Mask,
     /// That `last` has read the visitor.
     is_skipped_for_visitor: bool,
-    is_unprotected: bool,
+    pub is_unprotected: bool,
     /// The list's bypass, which a later rule of it may undo.
-    bypassed_by: Option<u32>,
-    hides_authorization: bool,
+    pub bypassed_by: Option<u32>,
+    pub hides_authorization: bool,
+}
+
+/// A rule whose condition has been evaluated. Each mask holds readings of the path, and is a part of the one before.
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    position: u32,
+    compiled: &'a Compiled,
+    /// No `last` has ended the list for all requests with this key.
+    reached: Mask,
+    /// The condition holds.
+    held: Mask,
+    /// No `last` has ended the list for this request.
+    matched: Mask,
 }
 
 /// A rule that has matched.
@@ -75,6 +87,8 @@ struct Position {
 pub(super) struct Match<'a> {
     pub position: u32,
     pub compiled: &'a Compiled,
+    /// It counts under the name that the pass judges.
+    applies: bool,
     pub is_usual: bool,
     pub is_in_all: bool,
     pub guards: bool,
@@ -89,16 +103,22 @@ impl<'a> Pass<'a> {
         Self { service, cx, scene, decision, matched, unkeyed, is_blind: false, keyed }
     }
 
+    /// Applies the rules for all services, and then those of the service.
     pub fn run(&mut self, request: &mut RoutedRequest, role: Role<'_>) {
-        let (rules, mut at) = (&*self.service.rules, Position::default());
-        for (set, offset) in [(&*rules.shared, 0), (&rules.own, rules.shared.rules.len() as u32)] {
-            (at.next, at.source) = (0, None);
-            while (at.next as usize) < set.rules.len() {
+        let rules = &*self.service.rules;
+        let mut at = Position::default();
+        let shared = List { set: &rules.shared, offset: 0 };
+        let own = List { set: &rules.own, offset: rules.shared.rules.len() as u32 };
+        for list in [shared, own] {
+            at.next = 0;
+            at.source = None;
+            while (at.next as usize) < list.set.rules.len() {
+                // A scan reads the rewritten target while it adds to the other notes.
                 let rewritten = request.notes.target.take();
                 let target = rewritten.as_deref().unwrap_or(&request.head.target);
-                let found =
-                    self.scan((set, offset), (&request.head, target), &mut request.notes, &mut at, role);
+                let found = self.scan(list, &request.head, target, &mut request.notes, &mut at, role);
                 request.notes.target = rewritten;
+
                 let Some(found) = found else { break };
                 if self.edit(found, request, role) {
                     // The new path has readings of its own.
@@ -111,134 +131,201 @@ impl<'a> Pass<'a> {
         self.decision.bypassed_by = self.decision.bypassed_by.or(at.bypassed_by);
     }
 
-    /// Applies rules until one has to edit the request.
+    /// Applies the rules from `at.next` on, and returns the first one that has to edit the request. The facts and the
+    /// candidates are those of the unedited request, so the rules after that one need another scan.
+    ///
+    /// Every hit comes through here. The steps that most rules take are inlined, and the rare ones are not.
     #[inline(always)]
     fn scan(
         &mut self,
-        (set, offset): (&'a RuleSet, u32),
-        (request, target): (&Request, &str),
+        List { set, offset }: List<'a>,
+        request: &Request,
+        target: &str,
         notes: &mut Notes,
         at: &mut Position,
         role: Role<'_>,
     ) -> Option<Match<'a>> {
         let paths = Paths::of(target);
-        let (mut facts, all) = (paths.facts(request, &self.scene), paths.all());
+        let all = paths.all();
+        let mut facts = paths.facts(request, &self.scene);
         facts.hides_authorization = at.hides_authorization;
+
+        // A trace shows every rule, also those that the index would leave out.
         let is_traced = self.decision.trace.is_some() && role.name.is_none();
         let mut candidates: Candidates = Candidates::default();
-        match is_traced || set.rules.len() <= SCANNED_MAX {
-            true => (0..set.rules.len() as u32).for_each(|index| candidates.push(index)),
-            false => paths.candidates(&set.index, set.rules.len(), &facts, &mut candidates),
+        if is_traced || set.rules.len() <= SCANNED_MAX {
+            (0..set.rules.len() as u32).for_each(|index| candidates.push(index));
+        } else {
+            paths.candidates(&set.index, set.rules.len(), &facts, &mut candidates);
         }
-        let (is_plain, first) = (paths.is_one() && !is_traced, at.next);
+
+        let is_plain = paths.is_one() && !is_traced;
+        let first = at.next;
         for index in candidates.in_order().filter(|index| *index >= first) {
-            let (compiled, position) = (&set.rules[index as usize], offset + index);
+            let compiled = &set.rules[index as usize];
             // Most candidates end here, without the work for several readings.
             let holds = (is_plain && compiled.is_plain).then(|| compiled.when.holds(&facts));
             if holds == Some(false) && compiled.scope.is_none() {
                 continue;
             }
-            if at.source != Some(compiled.source) {
-                self.decision.bypassed_by = self.decision.bypassed_by.or(at.bypassed_by);
-                *at = Position {
-                    source: Some(compiled.source),
-                    hides_authorization: at.hides_authorization,
-                    ..Position::default()
-                };
-            }
+
+            self.enter_source(compiled.source, at);
             let reached = all & !at.ended;
-            let held = match holds {
-                Some(holds) => {
-                    if holds {
-                        reached
-                    } else {
-                        0
-                    }
-                }
-                None if reached == 0 || compiled.is_of_response => reached,
-                None if compiled.reads_path => reached & paths.mask(&compiled.when, &facts),
-                None => reached * Mask::from(compiled.when.holds(&facts)),
-            };
-            let matched = held & !at.skipped;
+            let held = held_in(reached, holds, compiled, &paths, &facts);
+            let rule =
+                Candidate { position: offset + index, compiled, reached, held, matched: held & !at.skipped };
+            // Once the request has an answer, rules can only edit that.
             let is_open = self.decision.answer.is_none() && (role.guards || role.separates);
             if is_traced && let Some(trace) = &mut self.decision.trace {
-                trace.push(RuleTrace::new(compiled, &facts, matched, is_open && reached & !at.skipped != 0));
+                let is_reached = is_open && reached & !at.skipped != 0;
+                trace.push(RuleTrace::new(compiled, &facts, rule.matched, is_reached));
             }
+
             if held == 0 {
-                if is_open
-                    && (role.shapes || compiled.guards)
-                    && compiled.scope.as_ref().is_some_and(|scope| paths.mask(scope, &facts) & reached != 0)
-                {
-                    self.decision.dependence.add(position);
+                if is_open {
+                    self.note_unmatched(rule, &paths, &facts, role);
                 }
                 continue;
             }
-            if self.is_blind
-                && compiled.rule.forward_auth.is_none()
-                && self.service.rules.needs_identity(compiled)
-            {
+            if self.is_blind_to(compiled) {
                 continue;
             }
-            if (compiled.is_of_response || compiled.edits_response)
-                && matched & USUAL != 0
-                && (role.name.is_none()
-                    || (compiled.guards_response() && !self.decision.on_response.contains(&position)))
-            {
-                self.decision.on_response.push(position);
-            }
+
+            self.note_for_response(rule, role);
             if compiled.is_last {
-                at.end(compiled, held, matched);
+                at.end(rule);
             }
             if !is_open || compiled.is_of_response {
-                if compiled.limits_logins && role.guards && matched != 0 && !at.is_unprotected {
-                    self.limit_logins(position, compiled, &facts);
+                if compiled.limits_logins && role.guards && rule.matched != 0 && !at.is_unprotected {
+                    self.limit_logins(rule.position, compiled, &facts);
                 }
                 continue;
             }
-            let applies =
-                role.name.is_none_or(|name| self.applies_under(name, position, compiled, request, matched));
-            if role.name.is_none() && matched != 0 {
-                self.matched.push(position);
-            }
-            if !compiled.acts {
-                continue;
-            }
-            let found = Match {
-                position,
-                compiled,
-                is_usual: matched & USUAL != 0,
-                is_in_all: matched == all,
-                guards: role.guards && applies && !at.is_unprotected,
-                separates: role.separates && applies,
-            };
-            if compiled.depends && applies {
-                self.decision.dependence.add(position);
-            }
-            if held != matched {
-                self.note_skipped(found, &facts, notes, at, role);
-                if matched == 0 {
-                    continue;
-                }
-            }
-            if compiled.has_checks && found.guards {
-                self.protect(found, &facts, role.name.map(|_| target));
-            }
-            if compiled.log_only {
-                if applies && compiled.rule.limit.is_none() {
-                    self.decision.logged.get_or_insert(position);
-                }
-                continue;
-            }
-            if compiled.decides {
-                self.apply(found, &facts, notes, at, role);
-                facts.hides_authorization = at.hides_authorization;
-            }
-            if compiled.edits_request && self.decision.answer.is_none() {
+
+            let Some(found) = self.note_match(rule, all, &facts, notes, at, role) else { continue };
+            if self.act(found, target, &mut facts, notes, at, role) {
                 at.next = index + 1;
                 return Some(found);
             }
         }
         None
+    }
+
+    /// Each source is a list of its own: its `last` and its `skip_protection` end with it, and its bypass becomes final.
+    #[inline(always)]
+    fn enter_source(&mut self, source: Source, at: &mut Position) {
+        if at.source != Some(source) {
+            self.decision.bypassed_by = self.decision.bypassed_by.or(at.bypassed_by);
+            *at = Position {
+                source: Some(source),
+                hides_authorization: at.hides_authorization,
+                ..Position::default()
+            };
+        }
+    }
+
+    /// A rule that may match this URL for another visitor makes the response depend on the visitor.
+    #[inline(always)]
+    fn note_unmatched(&mut self, rule: Candidate<'_>, paths: &Paths<'_>, facts: &Facts<'_>, role: Role<'_>) {
+        if (role.shapes || rule.compiled.guards)
+            && let Some(scope) = &rule.compiled.scope
+            && paths.mask(scope, facts) & rule.reached != 0
+        {
+            self.decision.dependence.add(rule.position);
+        }
+    }
+
+    /// A blind pass looks for the rules that supply the identity, so it leaves out the others that read it.
+    #[inline(always)]
+    fn is_blind_to(&self, compiled: &Compiled) -> bool {
+        self.is_blind && compiled.rule.forward_auth.is_none() && self.service.rules.needs_identity(compiled)
+    }
+
+    /// Keeps a rule that reads or edits the response for later. Another name of the request adds only refusals.
+    #[inline(always)]
+    fn note_for_response(
+        &mut self,
+        Candidate { position, compiled, matched, .. }: Candidate<'_>,
+        role: Role<'_>,
+    ) {
+        let has_part = (compiled.is_of_response || compiled.edits_response) && matched & USUAL != 0;
+        let on_response = &mut self.decision.on_response;
+        if has_part
+            && (role.name.is_none() || (compiled.guards_response() && !on_response.contains(&position)))
+        {
+            on_response.push(position);
+        }
+    }
+
+    /// Records a rule whose condition holds. Returns it unless it has no action, or a `last` has skipped it.
+    #[inline(always)]
+    fn note_match(
+        &mut self,
+        Candidate { position, compiled, held, matched, .. }: Candidate<'a>,
+        all: Mask,
+        facts: &Facts<'_>,
+        notes: &mut Notes,
+        at: &mut Position,
+        role: Role<'_>,
+    ) -> Option<Match<'a>> {
+        let applies =
+            role.name.is_none_or(|name| self.applies_under(name, position, compiled, facts.request, matched));
+        if role.name.is_none() && matched != 0 {
+            self.matched.push(position);
+        }
+        if !compiled.acts {
+            return None;
+        }
+
+        let found = Match {
+            position,
+            compiled,
+            applies,
+            is_usual: matched & USUAL != 0,
+            is_in_all: matched == all,
+            guards: role.guards && applies && !at.is_unprotected,
+            separates: role.separates && applies,
+        };
+        if compiled.depends && applies {
+            self.decision.dependence.add(position);
+        }
+        // Other requests for this URL reach the rule in readings in which this one skips it.
+        if held != matched {
+            self.note_skipped(found, facts, notes, at, role);
+            if matched == 0 {
+                return None;
+            }
+        }
+        Some(found)
+    }
+
+    /// Carries out the actions that leave the request as it is. Returns whether the rule has to edit it too.
+    #[inline(always)]
+    fn act(
+        &mut self,
+        found: Match<'_>,
+        target: &str,
+        facts: &mut Facts<'_>,
+        notes: &mut Notes,
+        at: &mut Position,
+        role: Role<'_>,
+    ) -> bool {
+        let compiled = found.compiled;
+        if compiled.has_checks && found.guards {
+            self.protect(found, facts, role.name.map(|_| target));
+        }
+        if compiled.log_only {
+            // A limit names its rule in the log only once it is exceeded.
+            if found.applies && compiled.rule.limit.is_none() {
+                self.decision.logged.get_or_insert(found.position);
+            }
+            return false;
+        }
+        if compiled.decides {
+            self.apply(found, facts, notes, at, role);
+            facts.hides_authorization = at.hides_authorization;
+        }
+        compiled.edits_request && self.decision.answer.is_none()
     }
 
     /// Whether a rule that matches another name of the request applies for that.
@@ -295,197 +382,12 @@ impl<'a> Pass<'a> {
             notes.named_parts.push(format!("skipped.{:x}={cookies}", compiled.id).into());
         }
     }
-
-    #[inline(never)]
-    fn protect(
-        &mut self,
-        Match { position, compiled, .. }: Match<'_>,
-        facts: &Facts<'_>,
-        name: Option<&str>,
-    ) {
-        let rule = &compiled.rule;
-        let mut add = |kind, is_of_miss| self.decision.add_check(self.cx, position, kind, is_of_miss);
-        if let Some(limit) = &rule.limit {
-            add(
-                Kind::Limit(key_of(&limit.by, self.cx.protection.seed ^ compiled.counter, facts)),
-                limit.is_of_misses,
-            );
-        }
-        if compiled.log_only {
-            return;
-        }
-        if let Some(bandwidth) = &rule.bandwidth {
-            // What a key has used of one rate and burst means nothing for others.
-            let id = mix(
-                compiled.id,
-                [bandwidth.rate.unwrap_or(0), bandwidth.burst].map(u64::to_be_bytes).as_flattened(),
-            );
-            add(Kind::Bandwidth(key_of(&bandwidth.by, self.cx.protection.seed ^ id, facts)), false);
-        }
-        if rule.basic_auth.is_some() {
-            add(Kind::Password, false);
-        }
-        if rule.forward_auth.is_some() {
-            // Later rules may take away the cookie that the server needs.
-            let target = name.unwrap_or(&facts.request.target).to_owned();
-            add(Kind::Forward(Box::new(Request { target, ..facts.request.clone() })), false);
-        }
-        if let Some(when) = rule.challenge {
-            self.add_challenge(position, when, facts);
-        }
-    }
-
-    /// Adds a limit on failed logins that stands after the rule which answers. The authentication is checked before that answer
-    /// leaves, so passwords could otherwise be tried at its URL without end.
-    #[inline(never)]
-    fn limit_logins(&mut self, position: u32, compiled: &Compiled, facts: &Facts<'_>) {
-        if let Some(limit) = &compiled.rule.limit
-            && self.decision.checks.iter().any(Check::authenticates)
-        {
-            let key = key_of(&limit.by, self.cx.protection.seed ^ compiled.counter, facts);
-            self.decision.add_check(self.cx, position, Kind::Limit(key), limit.is_of_misses);
-        }
-    }
-
-    #[inline(never)]
-    fn apply(
-        &mut self,
-        found: Match<'_>,
-        facts: &Facts<'_>,
-        notes: &mut Notes,
-        at: &mut Position,
-        role: Role<'_>,
-    ) {
-        let Match { position, compiled, is_usual, is_in_all, .. } = found;
-        let rule = &compiled.rule;
-        if compiled.answers
-            && let Some(answer) = self.answer_of(found, facts, role)
-        {
-            return self.answer(position, answer);
-        }
-        if found.separates {
-            if compiled.is_checked {
-                self.decision.checked_by = Some(position);
-            }
-            at.bypassed_by = at.bypassed_by.or(rule.bypass.then_some(position));
-            if role.name.is_some()
-                && compiled.forbids_reuse
-                && self.decision.parts.iter().all(|part| part.position != position)
-            {
-                at.bypassed_by.get_or_insert(position);
-            }
-            if !rule.key.is_empty() && role.name.is_some() {
-                self.add_key(found, facts, notes, true);
-            }
-        }
-        if is_in_all {
-            at.bypassed_by.take_if(|_| compiled.undoes_bypass);
-            at.is_unprotected |= rule.skip_protection;
-        }
-        at.hides_authorization |=
-            is_usual && compiled.hides_authorization && !self.service.rules.copies_authorization;
-        if !role.shapes {
-            return;
-        }
-        let decision = &mut *self.decision;
-        if let Some(mode) =
-            rule.skip_protection.then_some(starling_firewall::Mode::Off).or(rule.waf).filter(|_| is_in_all)
-        {
-            decision.waf = decision.waf.min(mode);
-        }
-        // An override has a prefix of its own, which is compared with all readings when the response is stored.
-        let has_lifetime = compiled.has_lifetime
-            && (is_in_all
-                || rule
-                    .lifetime
-                    .as_ref()
-                    .is_some_and(|line| line.ttl_ms == 0 || rule.source == Source::Keys));
-        if has_lifetime {
-            decision.parts.push(Part { position, is_lifetime: true });
-        }
-        if is_usual && compiled.overrides {
-            decision.parts.push(Part { position, is_lifetime: false });
-            let computed = rule.request_headers.iter().filter_map(|edit| edit.expression.as_ref());
-            notes.values.extend(computed.map(|expression| field_value(expression.value(facts))));
-        }
-        if compiled.splits_key && (is_usual || has_lifetime) {
-            match self.service.rules.names_parts {
-                true => notes.named_parts.push(format!("rule={:x}", compiled.id).into()),
-                false => notes.bare_parts.push(format!("{:x}", compiled.id).into()),
-            }
-        }
-        if !rule.key.is_empty() {
-            self.add_key(found, facts, notes, self.service.rules.names_parts);
-        }
-        if is_in_all && rule.key_rules.is_some() {
-            self.unkeyed.push(position);
-        }
-    }
-
-    #[inline(never)]
-    fn answer_of(&self, found: Match<'_>, facts: &Facts<'_>, role: Role<'_>) -> Option<Synthetic> {
-        let (Match { position, compiled, guards, .. }, rule) = (found, &found.compiled.rule);
-        if rule.refuses() {
-            return rule
-                .answer(facts)
-                .filter(|_| guards && !role.name.is_some_and(|name| compiled.is_internal(position, name)));
-        }
-        if role.shapes && found.is_usual {
-            return rule.answer(facts);
-        }
-        // A redirect for some visitors may lead to a login. One that leads back to the visitor's own path, or repeats its
-        // prefix, would only loop.
-        let path = split_query(&self.cx.visitor.map_or(facts.request, |visitor| &visitor.request).target).0;
-        let answer = rule.answer(facts).filter(|_| compiled.guards && guards)?;
-        let location = answer.headers.get("location").and_then(|location| location.to_str().ok());
-        let site = format!("{}://{}", facts.request.scheme.as_str(), facts.request.authority);
-        let leads_back = |to: &str| {
-            let added = to.strip_prefix(&site).unwrap_or(to).strip_suffix(path);
-            added.is_some_and(|added| path.starts_with(&[added, "/"].concat()))
-        };
-        (!location.is_some_and(|location| leads_back(split_query(location).0))).then_some(answer)
-    }
-
-    pub fn answer(&mut self, position: u32, answer: Synthetic) {
-        (self.decision.answer, self.decision.answered_by) = (Some(Box::new(answer)), Some(position));
-    }
-
-    #[inline(never)]
-    fn add_key(
-        &mut self,
-        Match { position, compiled, .. }: Match<'_>,
-        facts: &Facts<'_>,
-        notes: &mut Notes,
-        is_named: bool,
-    ) {
-        if self.keyed.contains(&position) {
-            return;
-        }
-        self.keyed.push(position);
-        // Rules decode the name of a cookie, and an origin that does not must fill no other visitor's object.
-        if compiled.input.reads("cookie") {
-            let escaped = cookies(&facts.request.fields).filter(|(name, _)| name.contains(&b'%'));
-            let keyed = escaped.filter(|(name, _)| {
-                compiled.keys_by_cookie(&Vec::from_iter(percent_encoding::percent_decode(name)))
-            });
-            notes.named_parts.extend(keyed.map(|(name, value)| [b"escaped.", name, b"=", value].concat()));
-        }
-        for (index, expression) in compiled.rule.key.iter().enumerate() {
-            let value = field_value(expression.value(facts));
-            // Under its bare value, 0.3.0 may have stored the response to a request whose `Connection` removed the header.
-            match is_named || (compiled.keys_by_header && !value.is_empty()) {
-                true => notes
-                    .named_parts
-                    .push([format!("key.{:x}.{index}=", compiled.id).as_bytes(), &value].concat()),
-                false => notes.bare_parts.push(value),
-            }
-        }
-    }
 }
 
 impl Position {
-    /// Applies the `last` of a rule whose condition has `held` in these readings.
-    fn end(&mut self, compiled: &Compiled, held: Mask, matched: Mask) {
+    /// Applies the `last` of a rule.
+    #[inline]
+    fn end(&mut self, Candidate { compiled, held, matched, .. }: Candidate<'_>) {
         if compiled.is_last_for_some {
             self.skipped |= Paths::known(matched);
             self.is_skipped_for_visitor |= compiled.reads_visitor;
@@ -495,22 +397,21 @@ impl Position {
     }
 }
 
-/// The hash under which a limit counts the request.
+/// Those of the `reached` readings in which a rule's condition holds. `holds` is its result, if that is known already.
 #[inline(always)]
-fn key_of(parts: &[KeyPart], seed: u64, facts: &Facts<'_>) -> u64 {
-    parts.iter().fold(seed, |key, part| match part {
-        KeyPart::Network(v4, v6) => mix_address(key, network_of(facts.address(), *v4, *v6)),
-        KeyPart::Value(expression) => mix(key, &expression.value(facts).into_text()),
-    })
-}
-
-/// A value as it can stand in a field. Control characters are escaped, so a request cannot add a line.
-pub fn field_value(value: Value<'_>) -> Vec<u8> {
-    let text = value.into_text();
-    match is_value(&text) && text.trim_ascii().len() == text.len() {
-        true => text.into_owned(),
-        false => percent_encoding::percent_encode(&text, ESCAPED).to_string().into_bytes(),
+fn held_in(
+    reached: Mask,
+    holds: Option<bool>,
+    compiled: &Compiled,
+    paths: &Paths<'_>,
+    facts: &Facts<'_>,
+) -> Mask {
+    match holds {
+        Some(true) => reached,
+        Some(false) => 0,
+        // A condition on the response may still hold when that arrives.
+        None if reached == 0 || compiled.is_of_response => reached,
+        None if compiled.reads_path => reached & paths.mask(&compiled.when, facts),
+        None => reached * Mask::from(compiled.when.holds(facts)),
     }
 }
-
-const ESCAPED: &percent_encoding::AsciiSet = &percent_encoding::CONTROLS.add(b' ');
