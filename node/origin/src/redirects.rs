@@ -5,7 +5,7 @@ use std::{collections::VecDeque, net::IpAddr};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use starling_proto::{
-    Authority,
+    Authority, HostPattern,
     cache::{directives::Directives, range::ContentRange},
 };
 
@@ -136,9 +136,9 @@ impl Redirects {
             .without_default_port()
             .as_str()
             .to_ascii_lowercase();
-        let is_listed =
-            |pattern: &String| pattern.strip_prefix('*').map_or(host == *pattern, |end| host.ends_with(end));
-        self.settings.follow_redirects.iter().any(is_listed).then_some(())?;
+        if !self.settings.follow_redirects.iter().any(|pattern| HostPattern(pattern).matches(&host)) {
+            return None;
+        }
         // A signature covers the host as it was written.
         let written = location.authority()?.to_string();
         let target = location.path().to_owned()

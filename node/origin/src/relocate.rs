@@ -1,6 +1,6 @@
 //! Takes the origin's own name and base path, which clients cannot use, out of redirects and cookies.
 
-use starling_proto::{Authority, FieldList, field_list::is_value};
+use starling_proto::{Authority, FieldList, UrlParts, field_list::is_value};
 
 use super::target::{OriginUrl, Outgoing};
 
@@ -41,22 +41,11 @@ impl<'a> Names<'a> {
     /// `None` if the location is relative, points elsewhere, or lies outside the base path.
     fn public_location(&self, location: &str) -> Option<String> {
         let base = self.place.base.as_str();
-        let (start, path) = match location.split_once("://") {
-            _ if location.starts_with('/') => (String::new(), location),
-            Some((scheme @ ("http" | "https"), rest)) => {
-                let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-                let (authority, is_tls) = (Authority::split(authority), scheme == "https");
-                let is_public =
-                    authority.without_default_port().as_str().eq_ignore_ascii_case(self.public.as_str());
-                (is_public || self.is_origin(authority, is_tls)).then_some(())?;
-                // A path alone would lose a change of scheme, and the client would come back for ever.
-                let keeps_scheme = is_public || is_tls != self.place.tls;
-                (
-                    if keeps_scheme { format!("{scheme}://{}", self.public.as_str()) } else { String::new() },
-                    path,
-                )
-            }
-            _ => return None,
+        let (start, path) = if location.starts_with('/') {
+            (String::new(), location)
+        } else {
+            let url = UrlParts::split(location).filter(|url| url.is_http())?;
+            (self.public_start(url)?, url.target)
         };
         let rest = match path.strip_prefix(base)? {
             rest if base.is_empty() && start.is_empty() && !rest.starts_with('/') => format!("/{rest}"),
@@ -64,6 +53,19 @@ impl<'a> Names<'a> {
         };
         // Browsers read a second slash or a backslash as the start of a host.
         (!rest.strip_prefix('/')?.starts_with(['/', '\\'])).then(|| start + &rest)
+    }
+
+    /// What clients get instead of the scheme and authority of a URL, unless it points elsewhere.
+    fn public_start(&self, url: UrlParts<'_>) -> Option<String> {
+        let authority = Authority::split(url.authority);
+        let is_tls = url.scheme == "https";
+        let is_public = authority.without_default_port().as_str().eq_ignore_ascii_case(self.public.as_str());
+        if !is_public && !self.is_origin(authority, is_tls) {
+            return None;
+        }
+        // A path alone would lose a change of scheme, and the client would come back for ever.
+        let keeps_scheme = is_public || is_tls != self.place.tls;
+        Some(if keeps_scheme { format!("{}://{}", url.scheme, self.public.as_str()) } else { String::new() })
     }
 
     /// Servers build a URL from `Host` or their own name, and add the port at which they listen or none.

@@ -6,7 +6,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use starling_origin::{Pool, PoolError, PoolSettings};
-use starling_proto::{Authority, CowMap};
+use starling_proto::{Authority, CowMap, UrlParts};
 
 use super::{
     rules::{
@@ -195,7 +195,7 @@ impl Service {
             recipes: Default::default(),
             only_answers: settings.only_answers(),
             has_origin_prefix: settings.pool.origins.iter().any(|origin| {
-                origin.url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/').contains('/'))
+                UrlParts::split(&origin.url).is_some_and(|url| !url.target.trim_end_matches('/').is_empty())
             }),
             has_aliases,
             reads_plus,

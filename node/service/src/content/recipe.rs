@@ -14,7 +14,7 @@ use starling_images::{Format, Options, Reading, Screen, Skipped};
 use starling_markup::esi::vary_by;
 use starling_outcomes::savings::Feature;
 use starling_proto::{
-    Authority, FieldList,
+    Authority, FieldList, HostPattern,
     cache::{fields, key::split_query},
 };
 
@@ -232,11 +232,9 @@ fn of_service(settings: &ServiceSettings, other: &str, request: &Request) -> Res
     let is_plain = other.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte))
         && other.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
     let host = Authority::split(&other).name();
-    let covers =
-        |own: &String| own.strip_prefix('*').is_some_and(|end| !end.is_empty() && host.ends_with(end));
     if is_plain && settings.hosts.iter().any(|own| own == host) {
         Ok(other)
-    } else if is_plain && settings.hosts.iter().any(covers) {
+    } else if is_plain && settings.hosts.iter().any(|own| HostPattern(own).names(host)) {
         let location = format!("{}://{other}{}", request.scheme.as_str(), request.target);
         Err(Box::new(Synthetic::redirect(StatusCode::TEMPORARY_REDIRECT, &location)))
     } else {
