@@ -87,7 +87,7 @@ pub use pool::{OriginHealth, Pool};
 pub use relocate::LocationPair;
 pub use response::ResponseBody;
 pub use s3::S3Credentials;
-pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};
+pub use settings::{HealthSettings, HttpVersion, OriginSettings, PoolSettings, Sni};
 pub use starling_base::handler::{BoxError, Interim, RequestBody, Tunnel};
 
 /// Requests and responses with their fields as they were parsed.

@@ -63,6 +63,10 @@ starling_proto::settings! {
         /// origin's URL, and `"host"` is the name sent as `Host`. If that is the client's, the node also accepts a
         /// certificate for the name in the URL, and sends that name when the origin refuses the other.
         sni as "origin.sni": Sni = Format::new("`host`, `origin`, or a name", Sni::parse).default("host"),
+        /// With `"1.1"`, the node [speaks only HTTP/1.1](origins.md#the-http-version) to `https://` origins, also if they
+        /// offer HTTP/2.
+        http_version as "origin.http_version": HttpVersion =
+            choice(&[("auto", HttpVersion::Auto), ("1.1", HttpVersion::Http1)]).default("auto").since(3),
         /// The node refuses a larger response head.
         head_bytes_max as "origin.head_bytes_max": usize = bytes(1 << 10..16 << 20).default("64KiB"),
         /// The node follows the origin's redirects to these hosts, such as `"*.s3.amazonaws.com"` or
@@ -118,6 +122,14 @@ pub enum Sni {
     Name(String),
 }
 
+/// The versions of HTTP that the node offers to an origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpVersion {
+    /// The scheme of the origin's URL decides, and with TLS the origin does.
+    Auto,
+    Http1,
+}
+
 impl PoolSettings {
     /// Whether a service or route has any of these keys.
     pub fn is_set(section: &Section<'_>) -> bool {
@@ -142,6 +154,11 @@ impl PoolSettings {
                 .problem("health.status_min", "the status is larger than `status_max`, so none is healthy");
         }
         section.needs("origin.client_key_file", "origin.client_cert_file", "`client_cert_file` is missing");
+        let has_h2c = self.origins.iter().any(|origin| origin.url.starts_with("h2c:"));
+        if has_h2c && self.http_version == HttpVersion::Http1 {
+            section
+                .problem("origin.http_version", "found \"1.1\", but `h2c://` means HTTP/2: write `http://`");
+        }
         let is_local = |origin: &OriginSettings| origin.url.starts_with(UNIX);
         if !section.allows_files() && self.origins.iter().any(is_local) {
             section.problem(

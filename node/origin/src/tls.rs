@@ -6,7 +6,7 @@
 use super::{
     BoxError,
     error::PoolError,
-    settings::{PoolSettings, Sni},
+    settings::{HttpVersion, PoolSettings, Sni},
     target::OriginUrl,
 };
 use http::uri;
@@ -65,6 +65,7 @@ pub(super) struct Tls {
     /// Without HTTP/2, and with it. They are made on first use, because their session cache takes more memory than all the rest
     /// of a service.
     connectors: OnceLock<[TlsConnector; 2]>,
+    version: HttpVersion,
     /// The name in the origin's URL.
     own: ServerName<'static>,
     /// The name for all requests; none when it is that of each request's `Host`.
@@ -125,7 +126,14 @@ impl Tls {
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(Self { config, client: trust.client.clone(), connectors: OnceLock::new(), own, fixed })
+        Ok(Self {
+            config,
+            client: trust.client.clone(),
+            connectors: OnceLock::new(),
+            version: settings.http_version,
+            own,
+            fixed,
+        })
     }
 
     /// The connector for HTTP/1.1 alone, or the one that prefers HTTP/2.
@@ -140,7 +148,7 @@ impl Tls {
             both.alpn_protocols.insert(0, b"h2".to_vec());
             [http1, both].map(|config| TlsConnector::from(Arc::new(config)))
         });
-        if is_http1_only { http1 } else { both }
+        if is_http1_only || self.version == HttpVersion::Http1 { http1 } else { both }
     }
 
     /// The SNI name for a request with this `Host`.

@@ -5,6 +5,7 @@ mod closing;
 mod script;
 mod secure;
 mod sending;
+mod settings;
 mod several;
 mod tls;
 mod window;

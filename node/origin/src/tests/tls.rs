@@ -1,7 +1,11 @@
 //! Origins behind TLS, and HTTP/2.
 
 use super::{
-    super::{Request, error::FetchErrorKind, settings::Sni},
+    super::{
+        Request,
+        error::FetchErrorKind,
+        settings::{HttpVersion, Sni},
+    },
     script::{get, pool_of, post, text},
     secure::{Secure, Shown, http1, http2, name},
 };
@@ -183,5 +187,25 @@ async fn a_login_shares_no_http2_connection_and_ntlm_uses_http1() {
             (is_http1, connects),
             "{client} {credentials}"
         );
+    }
+}
+
+#[tokio::test]
+async fn an_origin_that_offers_http2_gets_the_chosen_version() {
+    let origin = Secure::start(b"h2,http/1.1", |stream, count| async move {
+        if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+            http2(stream, count, 0).await;
+        } else {
+            http1(stream, count).await;
+        }
+    })
+    .await;
+
+    for (version, http1_connections) in [(HttpVersion::Auto, 0), (HttpVersion::Http1, 1)] {
+        let pool = origin.pool(|settings| settings.http_version = version);
+        for _ in 0..2 {
+            text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");
+        }
+        assert_eq!(pool.health()[0].idle_connections, http1_connections, "{version:?}");
     }
 }
