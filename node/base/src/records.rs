@@ -1,6 +1,7 @@
 //! Reads and sets the records of the catalog: keyed values that the regions' logs bring to every node.
 
 mod follower;
+pub mod released;
 mod retries;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -25,7 +26,7 @@ pub type Commit = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, Commi
 /// Why a change is not known to be committed. The texts are messages for the operator.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CommitError {
-    /// It exceeds a limit, or [is stale](Self::is_stale). Nothing was written, and the same change would fail again.
+    /// It exceeds a limit, or [is stale](EditError::Stale). Nothing was written, and the same change would fail again.
     #[error("{0}")]
     Refused(String),
     /// No region has a quorum. Nothing was written.
@@ -42,10 +43,32 @@ pub enum CommitError {
     Unavailable(String),
 }
 
-impl CommitError {
-    /// Whether the record is no longer at the version from which the change began.
-    pub fn is_stale(&self) -> bool {
-        matches!(self, Self::Refused(why) if Catalog::is_stale(why))
+/// Why a change that names the version from which it began is not known to be committed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum EditError {
+    /// The record is no longer at that version. Nothing was written, and the edit can begin again.
+    #[error("{0}")]
+    Stale(String),
+    #[error(transparent)]
+    Commit(CommitError),
+}
+
+/// A log sends its refusal to other nodes as a text, and only this conversion reads it.
+impl From<CommitError> for EditError {
+    fn from(error: CommitError) -> Self {
+        match error {
+            CommitError::Refused(why) if Catalog::is_stale(&why) => Self::Stale(why),
+            other => Self::Commit(other),
+        }
+    }
+}
+
+impl From<EditError> for CommitError {
+    fn from(error: EditError) -> Self {
+        match error {
+            EditError::Stale(why) => Self::Refused(why),
+            EditError::Commit(error) => error,
+        }
     }
 }
 
@@ -133,21 +156,22 @@ impl Records {
         loop {
             let basis = self.catalog();
             let value = edit(&basis)?;
-            match self.replace(&basis, kind, key, value).await {
+            match self.compare_and_set(&basis, kind, key, value).await {
                 Ok(id) => return Ok(id),
-                Err(error) => retries.after(error).await?,
+                Err(error) => retries.after(error).await.map_err(CommitError::from)?,
             }
         }
     }
 
-    /// Sets or deletes a service or record if it is still as in `basis`. Otherwise the error [is stale](CommitError::is_stale).
-    pub async fn replace(
+    /// Sets or deletes a service or record if it is still as in `basis`.
+    #[doc(hidden)]
+    pub async fn compare_and_set(
         &self,
         basis: &Catalog,
         kind: &str,
         key: &str,
         value: Option<String>,
-    ) -> Result<EntryId, CommitError> {
+    ) -> Result<EntryId, EditError> {
         self.write(basis, kind, key, value, None).await
     }
 
@@ -159,7 +183,7 @@ impl Records {
             let is_new = !changes.is_empty();
             for change in changes {
                 if let Err(error) = (self.commit)(change).await {
-                    retries.after(error).await?;
+                    retries.after(error.into()).await?;
                     continue 'merge;
                 }
             }
@@ -211,7 +235,7 @@ impl Records {
         key: &str,
         value: Option<String>,
         purge: Option<Purge>,
-    ) -> Result<EntryId, CommitError> {
+    ) -> Result<EntryId, EditError> {
         let idle = self.writers.lock().pop_first();
         let writer =
             idle.filter(|writer| !basis.has_lost(*writer)).unwrap_or_else(|| Writer::new(rand::random()));
@@ -227,7 +251,7 @@ impl Records {
         if !matches!(outcome, Err(CommitError::Unknown(_) | CommitError::NotDurable(_))) {
             self.writers.lock().insert(writer);
         }
-        outcome
+        Ok(outcome?)
     }
 
     /// A time after all that this node has applied or proposed.
@@ -241,6 +265,28 @@ impl Records {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_edit_is_stale_whether_this_node_or_the_log_finds_it_outdated() {
+        let records = Records::in_memory();
+        let basis = records.catalog();
+        let set = async |records: &Records| {
+            records.compare_and_set(&basis, kinds::TOKEN.name, "a", Some("a".to_owned())).await
+        };
+        set(&records).await.unwrap();
+        assert!(matches!(set(&records).await, Err(EditError::Stale(_))));
+
+        let refusing = |why: &'static str| {
+            let commit: Commit =
+                Arc::new(move |_| Box::pin(async move { Err(CommitError::Refused(why.to_owned())) }));
+            Records::new(watch::channel(Arc::clone(&basis)).1, NodeId::default(), Clock::start(), commit)
+        };
+        assert!(matches!(
+            set(&refusing("the token a was changed meanwhile")).await,
+            Err(EditError::Stale(_))
+        ));
+        assert!(matches!(set(&refusing("the catalog is full")).await, Err(EditError::Commit(_))));
+    }
 
     /// A node was once ready before it had built its block lists.
     #[tokio::test]

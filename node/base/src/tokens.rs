@@ -6,6 +6,7 @@
 //! Tokens come from the node's file, or are issued at run time for the whole mesh ([`IssuedTokens`]).
 
 mod issued;
+pub mod released;
 
 use std::{fmt, sync::Arc};
 
@@ -14,6 +15,9 @@ use starling_proto::UnixMs;
 
 pub use self::issued::{IssueError, IssuedTokens, PREFIX};
 use crate::{access_log::timestamp, clock::unix_ms};
+
+/// A session is the token `PERSON~NUMBER`. The name of no other token has this character.
+pub const SESSION_SEPARATOR: char = '~';
 
 /// One token, as its operator set it.
 #[derive(Clone, Debug)]
@@ -56,12 +60,16 @@ pub enum Scope {
     Read,
     /// Upload and delete the files of a service.
     Upload,
+    /// Change the definition, the functions and the exclusions of a service.
+    Edit,
     /// Everything, drain among it.
     Admin,
 }
 
 impl Scope {
-    pub const ALL: [Self; 4] = [Self::Purge, Self::Read, Self::Upload, Self::Admin];
+    pub const ALL: [Self; 5] = [Self::Purge, Self::Read, Self::Upload, Self::Edit, Self::Admin];
+    /// The scopes that a node's file can give a token. Every editor holds some of them too.
+    pub const OF_FILE: [Self; 4] = [Self::Purge, Self::Read, Self::Upload, Self::Admin];
 
     /// The scope called `text`.
     pub fn parse(text: &str) -> Option<Self> {
@@ -74,6 +82,7 @@ impl Scope {
             Self::Purge => "purge",
             Self::Read => "read",
             Self::Upload => "upload",
+            Self::Edit => "edit",
             Self::Admin => "admin",
         }
     }
@@ -133,11 +142,6 @@ impl Tokens {
     }
 
     /// The token that a request presents, if it allows `scope`. Ask [`Token::covers`] for the service.
-    pub fn authorise(&self, headers: &HeaderMap, scope: Scope) -> Result<Arc<Token>, Refusal> {
-        self.authorise_presented(bearer(headers), scope)
-    }
-
-    /// The same for a token from another header.
     pub fn authorise_presented(&self, presented: Option<&[u8]>, scope: Scope) -> Result<Arc<Token>, Refusal> {
         let presented = presented.ok_or(Refusal::Missing)?;
         let hash = blake3::hash(presented);
@@ -195,6 +199,11 @@ impl Token {
     }
 }
 
+/// The person, if the token of this name is a session.
+pub fn person_of(name: &str) -> Option<&str> {
+    name.split_once(SESSION_SEPARATOR).map(|(person, _)| person)
+}
+
 /// RFC 6750 section 2.1; the scheme's name is not case-sensitive (RFC 9110 section 11.1).
 pub fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
@@ -227,11 +236,11 @@ mod tests {
     fn a_token_allows_its_scopes_and_admin_allows_all() {
         let tokens = tokens();
         let ci = headers("Bearer secret-of-ci");
-        assert_eq!(tokens.authorise(&ci, Scope::Purge).unwrap().name, "ci");
-        assert_eq!(tokens.authorise(&ci, Scope::Read).err(), Some(Refusal::Scope));
-        assert!(tokens.authorise(&headers("bearer secret-of-root"), Scope::Read).is_ok());
-        assert!(tokens.authorise(&ci, Scope::Purge).unwrap().covers("shop"));
-        assert!(!tokens.authorise(&ci, Scope::Purge).unwrap().covers("blog"));
+        assert_eq!(tokens.authorise_presented(bearer(&ci), Scope::Purge).unwrap().name, "ci");
+        assert_eq!(tokens.authorise_presented(bearer(&ci), Scope::Read).err(), Some(Refusal::Scope));
+        assert!(tokens.authorise_presented(bearer(&headers("bearer secret-of-root")), Scope::Read).is_ok());
+        assert!(tokens.authorise_presented(bearer(&ci), Scope::Purge).unwrap().covers("shop"));
+        assert!(!tokens.authorise_presented(bearer(&ci), Scope::Purge).unwrap().covers("blog"));
     }
 
     #[test]
@@ -251,14 +260,20 @@ mod tests {
     #[test]
     fn no_token_a_wrong_one_and_two_are_refused() {
         let tokens = tokens();
-        assert_eq!(tokens.authorise(&HeaderMap::new(), Scope::Read).err(), Some(Refusal::Missing));
-        assert_eq!(tokens.authorise(&headers("Basic abc"), Scope::Read).err(), Some(Refusal::Missing));
         assert_eq!(
-            tokens.authorise(&headers("Bearer secret-of-roo"), Scope::Read).err(),
+            tokens.authorise_presented(bearer(&HeaderMap::new()), Scope::Read).err(),
+            Some(Refusal::Missing)
+        );
+        assert_eq!(
+            tokens.authorise_presented(bearer(&headers("Basic abc")), Scope::Read).err(),
+            Some(Refusal::Missing)
+        );
+        assert_eq!(
+            tokens.authorise_presented(bearer(&headers("Bearer secret-of-roo")), Scope::Read).err(),
             Some(Refusal::Unknown)
         );
         let mut two = headers("Bearer secret-of-root");
         two.append(AUTHORIZATION, "Bearer secret-of-ci".parse().unwrap());
-        assert_eq!(tokens.authorise(&two, Scope::Read).err(), Some(Refusal::Missing));
+        assert_eq!(tokens.authorise_presented(bearer(&two), Scope::Read).err(), Some(Refusal::Missing));
     }
 }

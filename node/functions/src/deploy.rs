@@ -169,13 +169,13 @@ impl Functions {
             });
             let dropped = host.code_files(service, dropped).await;
             let value = definition.as_ref().map(|definition| serde_json::json!(definition).to_string());
-            match host.parts.records.replace(&catalog, KIND, &key, value).await {
+            match host.parts.records.compare_and_set(&catalog, KIND, &key, value).await {
                 Ok(id) => {
                     host.delete_code(service, dropped).await;
                     return Ok(Changed { id, version: definition.map(|new| new.current), _checked: checked });
                 }
-                Err(error) if basis.is_some() => return Err(error.into()),
-                Err(error) => retries.after(error).await?,
+                Err(error) if basis.is_some() => return Err(CommitError::from(error).into()),
+                Err(error) => retries.after(error).await.map_err(CommitError::from)?,
             }
         }
     }

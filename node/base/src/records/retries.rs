@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::CommitError;
+use super::EditError;
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 const PAUSE_MS_MAX: u64 = 160;
@@ -20,8 +20,8 @@ impl Retries {
     }
 
     /// Returns when the edit should begin again from the current catalog, or gives the error back.
-    pub async fn after(&mut self, error: CommitError) -> Result<(), CommitError> {
-        if !error.is_stale() || Instant::now() >= self.deadline {
+    pub async fn after(&mut self, error: EditError) -> Result<(), EditError> {
+        if !matches!(error, EditError::Stale(_)) || Instant::now() >= self.deadline {
             return Err(error);
         }
         sleep(Duration::from_millis(rand::random_range(1..=self.pause_ms))).await;

@@ -61,17 +61,7 @@ impl IssuedTokens {
         Self { records, secret }
     }
 
-    /// Issues a token. Returns its text, and the entry that brings it to all nodes.
-    pub async fn issue(
-        &self,
-        name: &str,
-        scopes: &[Scope],
-        services: Option<Vec<String>>,
-    ) -> Result<(String, EntryId), IssueError> {
-        self.issue_until(name, scopes, services, None).await
-    }
-
-    /// The same for a token that may expire. It replaces an expired token of this name.
+    /// Issues a token, which replaces an expired one of this name. Returns its text, and the entry that brings it to all nodes.
     pub async fn issue_until(
         &self,
         name: &str,
@@ -113,7 +103,7 @@ impl IssuedTokens {
         let basis = self.records.catalog();
         let changes: Vec<_> = basis.records(KIND).filter_map(resealed).collect();
         for (name, value) in changes {
-            self.records.replace(&basis, KIND, &name, Some(value)).await?;
+            self.records.compare_and_set(&basis, KIND, &name, Some(value)).await?;
         }
         Ok(())
     }
@@ -178,7 +168,7 @@ mod tests {
     async fn the_catalog_holds_no_token_and_only_the_right_secret_checks_signatures() {
         let records = Records::in_memory();
         let with = |secret: &[u8]| IssuedTokens::new(records.clone(), Some(ClusterSecret::derive(secret)));
-        let (text, _) = with(b"ours").issue("my_ci", &[Scope::Upload], None).await.unwrap();
+        let (text, _) = with(b"ours").issue_until("my_ci", &[Scope::Upload], None, None).await.unwrap();
         assert!(!format!("{:?}", records.catalog()).contains(&text[text.len() - 32..]));
         for (secret, refusal) in [(&b"ours"[..], None), (b"other", Some(Refusal::Signer))] {
             let tokens = Tokens::default().and(with(secret));
@@ -205,7 +195,7 @@ mod tests {
         let expired = Some(Refusal::Expired(7));
         assert_eq!(tokens.authorise_presented(Some(text.as_bytes()), Scope::Read).err(), expired);
         assert_eq!(tokens.authorise_signed("ci", |key| key == text.as_bytes(), Scope::Read).err(), expired);
-        issued.issue("ci", &[Scope::Admin], None).await.unwrap();
+        issued.issue_until("ci", &[Scope::Admin], None, None).await.unwrap();
         assert!(!stored().contains("expires"), "they still accept a token that does not expire");
     }
 
