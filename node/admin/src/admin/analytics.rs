@@ -5,10 +5,10 @@ use std::ops::Range;
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use starling_analytics::{Filter, TimingsReport, TopLists, TrafficReport, Window};
 use starling_steering::SteeringReport;
 
-use super::{AdminState, Answer, Api, ApiError, auth::Permit, extract::Params};
-use crate::analytics::{Analytics, Filter, TimingsReport, TopLists, TrafficReport, Window};
+use super::{Answer, Api, ApiError, auth::permit::Permit, extract::Params};
 
 const ROWS_DEFAULT: usize = 10;
 const ROWS_MAX: usize = 100;
@@ -72,16 +72,9 @@ pub(super) async fn steering(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
 ) -> Answer<Json<SteeringReport>> {
-    let mut report = api.state.lists()?.edge().steering().report();
+    let mut report = api.state.edge()?.steering().report();
     report.services.retain(|steered| permit.covers(&steered.service));
     Ok(Json(report))
-}
-
-impl AdminState {
-    pub(super) fn analytics(&self) -> Result<&Analytics, ApiError> {
-        let none = || ApiError::unavailable("this node has no analytics");
-        self.analytics.as_ref().ok_or_else(none)
-    }
 }
 
 impl Parameters {

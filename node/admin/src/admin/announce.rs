@@ -1,81 +1,19 @@
 //! The handlers for `/v1/routes` and for drains.
 
+use std::time::Duration;
+
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
-use starling_anycast::{bgp, rpki};
-use starling_proto::traffic::{Advert, PopReport, Weights};
+use starling_proto::traffic::Advert;
 
-use super::{Answer, Api, ApiError, extract::JsonBody};
+use super::{
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, RoutesReport, calls::NodeCall,
+    extract::JsonBody,
+};
 
-/// The node's announcements and their reasons.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Routes")]
-pub struct RoutesReport {
-    pub node: String,
-    /// The name of the node that decided for the PoP.
-    pub decider: String,
-    pub decided_ago_ms: u64,
-    /// One entry for each prefix, and then for each blackhole. A withdrawn prefix has no attributes.
-    pub adverts: Vec<Advert>,
-    /// Pending or refused actions, with reasons.
-    pub notes: Vec<String>,
-    pub drain_node: DrainStatus,
-    pub drain_pop: DrainStatus,
-    /// The PoPs that the decision considered. The node's own PoP comes first.
-    pub pops: Vec<PopStatus>,
-    /// The DNS weights, with their reasons.
-    pub weights: Weights,
-    /// The sessions with the PoP's routers.
-    pub routers: Option<Vec<bgp::PeerState>>,
-    /// The validity of the prefixes, with `[anycast.rpki]`.
-    pub rpki: Option<rpki::Report>,
-}
-
-/// The health, capacity and load of a PoP.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct PopStatus {
-    /// `region/pop`.
-    pub name: String,
-    #[serde(flatten)]
-    pub report: PopReport,
-}
-
-/// The scope of a drain.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[schemars(rename = "Drain")]
-pub struct DrainBody {
-    /// The drain applies to the whole PoP, not only to this node.
-    pub pop: bool,
-    /// Proceed even if the neighbours lack capacity.
-    pub force: bool,
-}
-
-/// The progress of a drain.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Draining")]
-pub struct DrainStatus {
-    /// Whether traffic is being sent away.
-    pub draining: bool,
-    pub state: DrainState,
-    /// The reasons for a delay.
-    pub notes: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum DrainState {
-    /// No drain is requested.
-    #[default]
-    Off,
-    /// The drain begins when the neighbours have spare capacity.
-    Staged,
-    /// Traffic is sent away.
-    Draining,
-    /// The routes are withdrawn.
-    Drained,
-}
+/// The time until a drain has begun or is staged.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 // A report that is serialised with its released field names too.
 #[derive(JsonSchema)]
@@ -85,7 +23,7 @@ pub(super) struct WithAliases(pub RoutesReport);
 impl Serialize for WithAliases {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut report = serde_json::json!(self.0);
-        super::add_route_aliases(&mut report);
+        add_route_aliases(&mut report);
         report.serialize(serializer)
     }
 }
@@ -103,9 +41,24 @@ pub(super) async fn set_draining<const DRAINING: bool>(
     State(api): State<Api>,
     JsonBody(body): JsonBody<DrainBody>,
 ) -> Answer<Json<DrainStatus>> {
-    api.state.set_draining(DRAINING, body).await.map(Json)
+    DrainCall { draining: DRAINING, body }.run(&api.state).await.map(Json)
 }
 
 fn undecided() -> ApiError {
     ApiError::unavailable("the node has no recent routing decision: it has just started, or it is stalled")
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct DrainCall {
+    pub draining: bool,
+    pub body: DrainBody,
+}
+
+impl NodeCall for DrainCall {
+    const PATH: &[&str] = &["drain"];
+    type Reply = DrainStatus;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        state.operations.run(DRAIN_TIMEOUT, state.control.set_draining(self.draining, self.body)).await
+    }
 }

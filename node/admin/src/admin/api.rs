@@ -1,86 +1,60 @@
-//! The JSON bodies of purges and warm-ups, which the CLI shares with the API.
+//! The state of all handlers, and the purges and receipts that many of them need.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use starling_cluster::purges::{PurgeReceipt, Wait};
+use std::{ops::Deref, sync::Arc, time::Duration};
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-#[schemars(rename = "Purge")]
-pub struct PurgeBody {
-    /// The default is the service whose hosts match the URLs, else `default`, else the only service.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service: Option<String>,
-    /// `https://host/path?query` or `host/path?query`. A `*` at the end of a path makes it a prefix.
-    pub urls: Vec<String>,
-    /// A tag has up to 1024 bytes. The tags of `Cache-Tag` match in any letter case.
-    pub tags: Vec<String>,
-    /// Hosts, without port.
-    pub hosts: Vec<String>,
-    /// `host/path`, without a query.
-    pub prefixes: Vec<String>,
-    /// The purge applies to the whole service.
-    pub all: bool,
-    /// The objects become stale instead of being removed.
-    pub soft: bool,
-    pub wait: Wait,
-    /// The longest wait.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = 60_000), extend("default" = 5_000))]
-    pub timeout_ms: Option<u64>,
-    /// A repeated purge with the same key is committed once. A purge with another service, mode or set of selectors is
-    /// a new purge, even with the same key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 255))]
-    pub idempotency_key: Option<String>,
+use serde_json::{Map, Value};
+use starling_proto::purge::EntryId;
+use starling_state::audit::describe_purge;
+
+use super::{
+    AdminState, Answer, PurgeReceipt, PurgeRequest, Wait, audit, auth::Authorizer,
+    operations::after_validation,
+};
+
+/// How long an answer waits for all nodes to apply a change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The trait object saves build time: the compiler would otherwise prove that the whole node is `Send`, for each use of an extractor.
+#[derive(Clone)]
+pub(crate) struct Api(pub Arc<dyn std::borrow::Borrow<ApiParts> + Send + Sync>);
+
+pub(crate) struct ApiParts {
+    pub state: AdminState,
+    pub authorizer: Authorizer,
+    /// The OpenAPI document follows from the table of routes, which no handler can import.
+    pub openapi: fn() -> &'static Map<String, Value>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Receipts")]
-pub struct PurgesReport {
-    /// The last purges that were sent to this node, the latest first.
-    pub purges: Vec<PurgeReceipt>,
+impl Deref for Api {
+    type Target = ApiParts;
+
+    fn deref(&self) -> &ApiParts {
+        (*self.0).borrow()
+    }
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "Warm")]
-pub struct WarmBody {
-    /// `https://host/path?query`. The default scheme is `http`.
-    #[schemars(length(min = 1, max = super::node::WARM_URLS_MAX))]
-    pub urls: Vec<String>,
-}
-
-/// The result for one URL.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Warmed")]
-pub struct WarmResult {
-    pub url: String,
-    /// The response's status; absent when there was none.
-    pub status: Option<u16>,
-    /// The cache result, as the access log shows it.
-    pub cache: String,
-    pub body_bytes: u64,
-    pub error: Option<String>,
-}
-
-impl WarmResult {
-    /// Whether the response was complete and not an error.
-    pub fn is_success(&self) -> bool {
-        self.error.is_none() && self.status.is_some_and(|status| status < 400)
+impl Api {
+    pub async fn purge(&self, mut request: PurgeRequest) -> Answer<PurgeReceipt> {
+        audit::note(Some(&request.service), describe_purge(&request.selectors, request.mode));
+        if let Some(edge) = &self.state.edge
+            && let Some(service) = edge.services().by_name(&request.service)
+        {
+            service.complete_purge(&mut request.selectors);
+        }
+        let purges = Arc::clone(&self.state.purges);
+        self.state.operations.commit(request.timeout, async move { Ok(purges.purge(request).await?) }).await
     }
 
-    /// Whether a node already had the body.
-    pub fn was_cached(&self) -> bool {
-        self.cache_status_has(["hit", "fwd-status=304"])
+    pub async fn receipt(&self, id: EntryId, wait: Wait, timeout: Duration) -> Answer<Option<PurgeReceipt>> {
+        let purges = Arc::clone(&self.state.purges);
+        let receipt = async move { purges.receipt(id, wait, timeout).await.map_err(after_validation) };
+        self.state.operations.run(timeout, receipt).await
     }
 
-    /// Whether a node has the body now.
-    pub fn is_stored(&self) -> bool {
-        self.was_cached() || self.cache_status_has(["stored", "collapsed"])
-    }
-
-    fn cache_status_has(&self, words: [&str; 2]) -> bool {
-        self.cache.split([';', ',']).any(|word| words.contains(&word.trim()))
+    /// Waits until all nodes have applied a change, and returns whether they have and which have not. It is committed, so a
+    /// missing receipt is not an error.
+    pub async fn applied(&self, id: EntryId) -> (bool, Vec<String>) {
+        let receipt = self.receipt(id, Wait::Applied, APPLY_TIMEOUT).await.ok().flatten();
+        receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default()
     }
 }

@@ -1,39 +1,16 @@
-//! `/v1/audit`, and the hook that makes an entry of every changing request.
+//! The hook that makes an audit entry of every changing request.
 //!
 //! The entry of a request is local to its task. The check of the token adds the author, and a handler may add details. A request
 //! that no token or open listener admits leaves no entry, so strangers cannot fill the log.
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::cell::RefCell;
 
-use axum::{Json, extract::State, response::Response};
+use axum::response::Response;
 use http::HeaderMap;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use starling_base::access_log::timestamp;
-use starling_proto::members::Status;
-
-use super::{AdminState, Answer, Api, ApiError, extract::Params, overview::Relayed, settings::parse_time};
-use crate::{
-    analytics::Peers,
-    audit::{Audit, AuditEntry, AuditFilter, Author, AuthorKind, PendingEntry},
-};
-
-const CALL_TIMEOUT: Duration = Duration::from_secs(6);
-const COPIES: usize = 2;
-const COPIES_PER_CALL: usize = 1_000;
-/// The pause after sending copies, in which a burst forms one batch.
-const COPY_PAUSE: Duration = Duration::from_millis(100);
+use starling_state::audit::{Audit, AuditEntry, Author, AuthorKind, PendingEntry};
 
 tokio::task_local! {
     static CURRENT: RefCell<PendingEntry>;
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AuditReport {
-    /// The newest first. The last id is the `before` of the next page.
-    pub entries: Vec<AuditEntry>,
-    /// The nodes that did not answer. Other nodes may have copies of their entries.
-    pub missing: Vec<String>,
 }
 
 /// Runs a handler, and records `entry` with its outcome.
@@ -84,65 +61,4 @@ pub(super) fn current() -> AuditEntry {
 fn edit(change: impl FnOnce(&mut PendingEntry)) {
     // A request that only reads has no entry.
     let _ = CURRENT.try_with(|pending| change(&mut pending.borrow_mut()));
-}
-
-pub(super) async fn list(
-    State(api): State<Api>,
-    Params(mut filter): Params<AuditFilter>,
-) -> Answer<Json<AuditReport>> {
-    if !(1..=AuditFilter::LIMIT_MAX).contains(&filter.limit) {
-        return Err(ApiError::field("limit", format!("a page has 1 to {} entries", AuditFilter::LIMIT_MAX)));
-    }
-    let since = filter.since.map(parse_time).transpose().map_err(|why| ApiError::field("since", why))?;
-    filter.since = since.map(timestamp);
-    let (state, view, filter) = (&api.state, &(api.state.view)(), &filter);
-    let found = &parking_lot::Mutex::new(BTreeMap::new());
-    let ask = |id| async move {
-        let answer = match id == view.me || view.members[&id].status == Status::Alive {
-            true => state.relay(view, id, Relayed::Audit(filter.clone()), CALL_TIMEOUT).await.ok(),
-            false => None,
-        };
-        let Some(Ok(entries)) = answer.map(serde_json::from_value::<Vec<AuditEntry>>) else {
-            return Some(view.name_of(&id));
-        };
-        let mut found = found.lock();
-        found.extend(entries.into_iter().map(|entry| (entry.id.clone(), entry)));
-        while found.len() > filter.limit {
-            found.pop_first();
-        }
-        None
-    };
-    let mut missing = Vec::from_iter(
-        Peers::each(view.expected().map(|(id, _)| *id).collect(), ask).await.into_iter().flatten(),
-    );
-    missing.sort();
-    let entries = std::mem::take(&mut *found.lock()).into_values().rev().collect();
-    Ok(Json(AuditReport { entries, missing }))
-}
-
-impl AdminState {
-    /// Sends each new entry to the next live nodes by id, until it is dropped.
-    #[starling_base::boxed]
-    pub async fn copy_audit(self) {
-        loop {
-            let (entries, view) = (self.audit.take_unsent().await, (self.view)());
-            let others = view.members.range(view.me..).chain(view.members.range(..view.me));
-            let peers: Vec<_> = others
-                .filter(|(id, member)| **id != view.me && member.status == Status::Alive)
-                .map(|(id, _)| *id)
-                .collect();
-            for batch in entries.chunks(COPIES_PER_CALL) {
-                let mut copies = 0;
-                // A node of an earlier release refuses, and the next one takes its place.
-                for peer in peers.iter().take(3 * COPIES) {
-                    let sent = self.relay(&view, *peer, Relayed::AuditCopies(batch.to_vec()), CALL_TIMEOUT);
-                    copies += usize::from(sent.await.is_ok());
-                    if copies == COPIES {
-                        break;
-                    }
-                }
-            }
-            tokio::time::sleep(COPY_PAUSE).await;
-        }
-    }
 }

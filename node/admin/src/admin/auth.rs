@@ -7,8 +7,10 @@
 //! A proxy on this machine connects from loopback on behalf of anybody, so the listener is not open to its requests.
 
 pub(super) mod attempts;
+pub(super) mod grant;
+pub(super) mod permit;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode, header};
 use starling_base::{
@@ -16,44 +18,18 @@ use starling_base::{
     records::Records,
     tokens::{PREFIX, Refusal, Scope, Token, Tokens, bearer},
 };
-use starling_proto::{Authority, UnixMs, ticket::is_name};
+use starling_proto::Authority;
+use starling_state::settings::Applier;
 
-use self::attempts::Attempts;
-use super::{
-    AdminState, ApiError, ServiceView, ServiceViews, Settings, audit, dashboard,
-    team::grant::{EDIT, Grant, person_of},
-};
-use crate::settings::Applier;
+use self::{attempts::Attempts, grant::Grant, permit::Permit};
+use super::{AdminState, ApiError, Settings, audit};
 
-tokio::task_local! {
-    /// The router sets it around each handler.
-    pub(super) static IS_ADMIN: bool;
-}
-
-pub(super) struct Authorizer {
+pub(crate) struct Authorizer {
     pub tokens: Tokens,
     pub attempts: Attempts,
     hosts: Vec<String>,
     records: Records,
     mesh_settings: Option<Arc<dyn Applier>>,
-}
-
-/// The rights of an authorised request.
-#[derive(Clone, Default)]
-pub(super) struct Permit {
-    /// The name of the token. An open listener has none.
-    pub holder: Option<String>,
-    pub scopes: Vec<String>,
-    /// The services that it is limited to.
-    pub services: Option<Vec<String>>,
-    pub expires_ms: Option<UnixMs>,
-    /// The record of a session or of an editor's token.
-    pub grant: Option<Grant>,
-}
-
-/// Outside a request's task, nobody is.
-pub(super) fn caller_is_admin() -> bool {
-    IS_ADMIN.try_with(|is_admin| *is_admin).unwrap_or(false)
 }
 
 pub(super) fn demand_same_origin(headers: &HeaderMap) -> Result<(), ApiError> {
@@ -65,7 +41,7 @@ pub(super) fn demand_same_origin(headers: &HeaderMap) -> Result<(), ApiError> {
 
 impl Authorizer {
     pub fn new(settings: &Settings, tokens: Tokens, attempts: Attempts, state: &AdminState) -> Self {
-        let (records, mesh_settings) = (state.records.clone(), state.control.settings());
+        let AdminState { records, mesh_settings, .. } = state.clone();
         Self { tokens, attempts, hosts: settings.hosts.clone(), records, mesh_settings }
     }
 
@@ -108,15 +84,13 @@ impl Authorizer {
         Some(self.permit(&token))
     }
 
-    pub fn permit(&self, token: &Token) -> Permit {
-        let grant = Grant::with_hash(&self.records.catalog(), &token.name, token.hash);
-        let released = || token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect();
+    fn permit(&self, token: &Token) -> Permit {
         Permit {
             holder: Some(token.name.clone()),
-            scopes: grant.as_ref().map_or_else(released, |grant| grant.scopes.clone()),
+            scopes: token.scopes.clone(),
             services: token.services.clone(),
             expires_ms: token.expires_ms,
-            grant,
+            grant: Grant::with_hash(&self.records.catalog(), &token.name, token.hash),
         }
     }
 
@@ -157,7 +131,7 @@ impl Authorizer {
                 return Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, "foreign-host", message));
             }
             audit::identify(None, headers);
-            return Ok(Permit { scopes: vec![Scope::Admin.as_str().to_owned()], ..Permit::default() });
+            return Ok(Permit { scopes: vec![Scope::Admin], ..Permit::default() });
         }
         let asked = scopes.iter().map(|scope| (scope, authorise(*scope)));
         let (scope, token) =
@@ -213,59 +187,4 @@ fn foreign_origin() -> ApiError {
 
 fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_FIELDS.iter().any(|name| headers.contains_key(*name))
-}
-
-impl Permit {
-    pub fn person(&self) -> Option<&str> {
-        person_of(self.holder.as_deref()?)
-    }
-
-    pub fn is_admin(&self) -> bool {
-        self.services.is_none() && self.scopes.iter().any(|scope| scope == Scope::Admin.as_str())
-    }
-
-    pub fn is_editor(&self) -> bool {
-        self.scopes.iter().any(|scope| scope == EDIT)
-    }
-
-    /// The dashboard's service and the rules for all services see everybody's tokens, so no editor has them.
-    pub fn may_edit(&self, service: &str) -> bool {
-        self.is_admin()
-            || (self.is_editor() && self.covers(service) && is_name(service) && service != dashboard::SERVICE)
-    }
-
-    pub fn covers(&self, service: &str) -> bool {
-        self.services.as_ref().is_none_or(|services| services.iter().any(|name| name == service))
-    }
-
-    /// The services that the permit covers, sorted by name.
-    pub fn covered<'a>(&self, services: &'a ServiceViews) -> Vec<&'a ServiceView> {
-        match &self.services {
-            None => services.sorted().collect(),
-            Some(names) => {
-                BTreeSet::from_iter(names).into_iter().filter_map(|name| services.get(name)).collect()
-            }
-        }
-    }
-
-    pub fn services(&self) -> Option<BTreeSet<String>> {
-        self.services.as_ref().map(|names| names.iter().cloned().collect())
-    }
-
-    /// Fails unless the permit covers `service`.
-    pub fn demand(&self, service: &str) -> Result<(), ApiError> {
-        if self.covers(service) {
-            return Ok(());
-        }
-        let message = format!("this token is not for the service {service:?}");
-        Err(ApiError::forbidden(message))
-    }
-
-    /// Fails for tokens that are limited to some services.
-    pub fn demand_all(&self) -> Result<(), ApiError> {
-        match self.services {
-            None => Ok(()),
-            Some(_) => Err(ApiError::forbidden("this token is limited to some services")),
-        }
-    }
 }

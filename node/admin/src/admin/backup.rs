@@ -6,11 +6,10 @@ use std::{
 };
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::{Request, State},
 };
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
@@ -20,9 +19,12 @@ use starling_proto::{
         kinds::{self, Reader},
     },
 };
+use starling_state::services::FROM_FILE;
 
-use super::{Answer, Api, ApiError, audit, conditions::IfMatch, extract::json_within, services};
-use crate::services::FROM_FILE;
+use super::{
+    Answer, Api, ApiError, audit, auth::permit::Permit, conditions::IfMatch, extract::json_within,
+    services::change,
+};
 
 const BODY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -134,7 +136,7 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
         .filter(|change| !change.name.contains('/'))
         .filter_map(|change| change.definition.as_ref())
     {
-        super::rules::demand_enforcement(&api.state, definition).await?;
+        demand_enforcement(&api.state, definition).await?;
     }
     let certificates = api.state.certificates.import(backup.certificates).await?;
     let restore = |change: ServiceChange| {
@@ -151,7 +153,11 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
     Ok(Json(Restored { records, certificates }))
 }
 
-pub(super) async fn overwrite(State(api): State<Api>, request: Request) -> Answer<Json<Restored>> {
+pub(super) async fn overwrite(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    request: Request,
+) -> Answer<Json<Restored>> {
     let mut backup: Backup = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     demand_caught_up(&api)?;
     let names = backup.names();
@@ -173,15 +179,11 @@ pub(super) async fn overwrite(State(api): State<Api>, request: Request) -> Answe
                 last = Some(api.state.records.set(&kind, &key, value, None).await?);
             }
             Change::Service(ServiceChange { name, definition: Some(definition), .. }) => {
-                drop(match definition == FROM_FILE {
-                    true => {
-                        services::change(&api, name, Some(definition), IfMatch::default(), StatusCode::OK)
-                            .await?
-                    }
-                    false => {
-                        services::set(&api, name, definition, IfMatch::default(), StatusCode::OK).await?
-                    }
-                });
+                if definition == FROM_FILE {
+                    change::unset(&api, name, Some(definition), IfMatch::default()).await?;
+                } else {
+                    change::set(&api, &permit, name, definition, IfMatch::default()).await?;
+                }
             }
             _ => {}
         }

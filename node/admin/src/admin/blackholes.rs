@@ -6,52 +6,23 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_anycast::blackhole::{BLACKHOLES_MAX, Blackhole, KIND};
-use starling_base::{
-    access_log::timestamp,
-    tokens::Scope::{Admin, Read},
-};
+use starling_base::access_log::timestamp;
 use starling_proto::{ticket::Claim, traffic::PopName};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Answer, Api, ApiError, RoutesReport, audit,
-    extract::JsonBody,
-    overview::Relayed,
-    router::{Access::Global, Route, route},
-    routes::COMMIT_ERRORS,
-};
+use super::{Answer, Api, ApiError, RoutesReport, audit, extract::JsonBody, overview::ReportCall};
 
 const DURATION_MS: u64 = 3_600_000;
 const DURATION_MS_MAX: u64 = 30 * 86_400_000;
 /// The time for the nodes to send a new route to their routers.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) fn routes() -> Vec<Route> {
-    const ONE: &str = "/v1/blackholes/{address}";
-    vec![
-        route(Method::GET, "/v1/blackholes", Global(&[Read]), list)
-            .named("listBlackholes", "List the blackholes, with the nodes that announce them")
-            .status(200, "The blackholes, the oldest first."),
-        route(Method::PUT, ONE, Global(&[Admin]), set)
-            .named("setBlackhole", "Ask the routers of all nodes to drop the traffic for an address")
-            .note("Its clients are dropped too. The address must lie in one of `anycast.prefixes`.")
-            .status(200, "The blackhole is committed.")
-            .statuses(COMMIT_ERRORS),
-        route(Method::DELETE, ONE, Global(&[Admin]), delete)
-            .named("deleteBlackhole", "End a blackhole")
-            .status(200, "The remaining blackholes.")
-            .status(404, "The address has none.")
-            .statuses(COMMIT_ERRORS),
-    ]
-}
-
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct NewBlackhole {
+pub(super) struct NewBlackhole {
     /// It ends after this time: one hour by default, and 30 days at most.
     duration_ms: Option<u64>,
     /// Only this PoP announces it: `pop` or `region/pop`.
@@ -75,19 +46,14 @@ pub struct BlackholeStatus {
     pub lacking: Vec<String>,
 }
 
-#[derive(Deserialize)]
-struct OfNode {
-    routes: Option<RoutesReport>,
-}
-
-async fn list(State(api): State<Api>) -> Json<Blackholes> {
+pub(super) async fn list(State(api): State<Api>) -> Json<Blackholes> {
     let nodes = routes_of_all(&api).await;
     let blackholes =
         current(&api).iter().map(|(address, blackhole)| status(*address, blackhole, &nodes)).collect();
     Json(Blackholes { blackholes })
 }
 
-async fn set(
+pub(super) async fn set(
     State(api): State<Api>,
     Path(address): Path<String>,
     JsonBody(NewBlackhole { duration_ms, pop }): JsonBody<NewBlackhole>,
@@ -125,7 +91,7 @@ async fn set(
     // Each new blackhole removes an ended one, so they do not pile up.
     let catalog = records.catalog();
     if let Some((ended, _)) = Blackhole::all(&catalog).iter().find(|(_, one)| one.until_ms <= now_ms) {
-        let _ = records.replace(&catalog, KIND, &ended.to_string(), None).await;
+        let _ = records.compare_and_set(&catalog, KIND, &ended.to_string(), None).await;
     }
     api.applied(id).await;
     let deadline = Instant::now() + ANNOUNCE_TIMEOUT;
@@ -138,7 +104,7 @@ async fn set(
     }
 }
 
-async fn delete(State(api): State<Api>, Path(address): Path<String>) -> Answer<Json<Blackholes>> {
+pub(super) async fn delete(State(api): State<Api>, Path(address): Path<String>) -> Answer<Json<Blackholes>> {
     let address = parse(&address)?;
     if Blackhole::all(&api.state.records.catalog()).iter().all(|(other, _)| *other != address) {
         return Err(ApiError::not_found(format!("{address} has no blackhole")));
@@ -158,12 +124,8 @@ fn current(api: &Api) -> Vec<(IpAddr, Blackhole)> {
 }
 
 async fn routes_of_all(api: &Api) -> Vec<(Claim, RoutesReport)> {
-    let (nodes, _) = api.state.ask_all::<serde_json::Value>(Relayed::Report).await;
-    let read = |(claim, mut report): (Claim, serde_json::Value)| {
-        super::add_route_aliases(report.get_mut("routes")?);
-        Some((claim, serde_json::from_value::<OfNode>(report).ok()?.routes?))
-    };
-    nodes.into_iter().filter_map(read).collect()
+    let (nodes, _) = api.state.ask_all(ReportCall {}).await;
+    nodes.into_iter().filter_map(|(claim, report)| Some((claim, report.routes()?))).collect()
 }
 
 fn status(address: IpAddr, blackhole: &Blackhole, nodes: &[(Claim, RoutesReport)]) -> BlackholeStatus {

@@ -21,9 +21,9 @@ use tokio::sync::Semaphore;
 
 use super::{
     Answer, Api, ApiError,
-    auth::Permit,
+    auth::permit::Permit,
+    describe::Describe,
     extract::{Empty, JsonBody, Params, json_within},
-    openapi::Describe,
 };
 
 const LIST_MAX: usize = 10_000;
@@ -324,21 +324,4 @@ fn stored_fields(headers: &HeaderMap) -> Vec<(String, String)> {
     stored
         .map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
         .collect()
-}
-
-impl From<BucketError> for ApiError {
-    fn from(error: BucketError) -> Self {
-        let (status, code) = match &error {
-            BucketError::NoBucket(_) | BucketError::NotFound(_) => (StatusCode::NOT_FOUND, "not-found"),
-            BucketError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
-            BucketError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too-large"),
-            BucketError::Body(_) => (StatusCode::BAD_REQUEST, "body"),
-            BucketError::Precondition(_) => (StatusCode::PRECONDITION_FAILED, "precondition"),
-            BucketError::Missing(_) => (StatusCode::CONFLICT, "missing-blocks"),
-            BucketError::Full(_) => (StatusCode::INSUFFICIENT_STORAGE, "disk-full"),
-            BucketError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-            BucketError::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
-        };
-        Self::new(status, code, error.to_string())
-    }
 }

@@ -11,7 +11,7 @@ use starling_proto::purge::Catalog;
 
 use super::{
     Answer, ApiError,
-    openapi::{Describe, Operation},
+    describe::{Describe, Operation},
 };
 
 /// A hash of a value, which is thus the same at all nodes. What does not exist has none.

@@ -13,9 +13,9 @@ use starling_edge::ServiceSettings;
 use starling_origin::{PoolSettings, Sni};
 use starling_proto::{Authority, settings::formats::is_dns_name};
 use starling_rules::{facts::Fact, language::Uses};
+use starling_state::services::FROM_FILE;
 
-use super::{Answer, Api, ApiError, auth::caller_is_admin};
-use crate::services::FROM_FILE;
+use super::{Answer, Api, ApiError, auth::permit::Permit};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,20 +26,19 @@ struct Server<'a> {
     host_header: Option<&'a str>,
     sni: &'a Sni,
     is_verified: bool,
-    redirects: Vec<&'a String>,
+    redirects: &'a [String],
 }
 
 /// Refuses a definition that the caller may not give this service.
-pub(super) async fn check(api: &Api, name: &str, definition: &str) -> Answer<()> {
-    if caller_is_admin() {
+pub(super) async fn check(api: &Api, permit: &Permit, name: &str, definition: &str) -> Answer<()> {
+    if permit.is_admin() {
         return Ok(());
     }
     if definition == FROM_FILE {
         return Err(refusal("return a service to the nodes' files".to_owned()));
     }
-    let new = api.state.editor.parse(name, definition).map_err(super::services::invalid)?;
-    let (old, served) =
-        (api.state.editor.current(name).unwrap_or_default(), api.state.lists()?.edge().services());
+    let new = api.state.editor.parse(name, definition).map_err(ApiError::invalid)?;
+    let (old, served) = (api.state.editor.current(name).unwrap_or_default(), api.state.edge()?.services());
     let others: Vec<&ServiceSettings> =
         served.iter().filter(|other| *other.name != *name).map(|other| &*other.settings).collect();
     let deadline = tokio::time::Instant::now() + LOOKUP_TIMEOUT;
@@ -56,10 +55,12 @@ pub(super) async fn check(api: &Api, name: &str, definition: &str) -> Answer<()>
     Ok(())
 }
 
-/// The same for the condition of a function.
-pub(super) fn check_condition(uses: &Uses<Fact>) -> Answer<()> {
-    let list = uses.lists.iter().find(|_| !caller_is_admin());
-    list.map_or(Ok(()), |list| Err(refusal(format!("read the list {list}"))))
+/// Refuses the condition of a function that the caller may not set.
+pub(super) fn check_condition(permit: &Permit, uses: &Uses<Fact>) -> Answer<()> {
+    match uses.lists.iter().next() {
+        Some(list) if !permit.is_admin() => Err(refusal(format!("read the list {list}"))),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the names of the new origins, or what only an administrator can do.
@@ -132,8 +133,7 @@ fn servers(service: &ServiceSettings) -> impl Iterator<Item = Server<'_>> {
             host_header: pool.host_header.as_deref(),
             sni: &pool.sni,
             is_verified: pool.tls_verify,
-            // The other entries are those of `replace_location`.
-            redirects: pool.follow_redirects.iter().filter(|entry| !entry.contains(' ')).collect(),
+            redirects: &pool.follow_redirects,
         })
     })
 }

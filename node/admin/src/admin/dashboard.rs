@@ -1,28 +1,28 @@
-//! The files of the dashboard, as `node/dashboard` builds them, and the service that publishes it with the API.
+//! The files of the dashboard, as `node/dashboard` builds them, and its publication on a host name.
 //!
-//! The files hold no data, so they need no token. The service is an ordinary one, and so has certificates, DNS, rules and versions.
-
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+//! The files hold no data, so they need no token.
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::State,
     response::{IntoResponse, Response},
 };
 use http::{StatusCode, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_edge::ServiceSettings;
 use starling_proto::settings::formats::is_dns_name;
+use starling_state::services::definition::as_written;
 
 use super::{
-    Answer, Api, ApiError, ServiceView, conditions::IfMatch, extract::JsonBody, rules::demand_level, services,
+    Answer, Api, ApiError,
+    auth::permit::Permit,
+    conditions::IfMatch,
+    dashboard_service::{DASHBOARD, defines_dashboard, is_dashboard, template},
+    extract::JsonBody,
+    levels::demand_level,
+    services::change,
 };
-use crate::services::definition::as_written;
 
-pub(super) const SERVICE: &str = "dashboard";
-/// It stands for each node's own admin listener. The name never resolves (RFC 6761 section 6.4).
-const ORIGIN: &str = "http://starling-admin.invalid";
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; \
                       frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
@@ -41,76 +41,39 @@ pub(super) struct PublishedDashboard {
 
 pub(super) async fn publish(
     State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
     JsonBody(DashboardHost { host }): JsonBody<DashboardHost>,
 ) -> Answer<Json<PublishedDashboard>> {
     if !is_dns_name(&host) {
         return Err(ApiError::field("host", "give a name such as cdn.example.org, without scheme or port"));
     }
     demand_level(&api.state, 2, "publish the dashboard").await?;
-    let condition = IfMatch::any_of([api.state.service_tag(&api.state.records.catalog(), SERVICE)]);
+    let condition = IfMatch::any_of([api.state.service_tag(&api.state.records.catalog(), DASHBOARD)]);
     // A new host keeps the rules that the operator has added.
-    let text = services::find(&api, SERVICE).map_or_else(|| Some(template()), |service| service.definition);
-    let Some(mut table) =
-        text.filter(|text| is_own(text)).and_then(|text| as_written(&text).parse::<toml::Table>().ok())
+    let text = api.state.service(DASHBOARD).map_or_else(|| Some(template()), |service| service.definition);
+    let Some(mut table) = text
+        .filter(|text| defines_dashboard(text))
+        .and_then(|text| as_written(&text).parse::<toml::Table>().ok())
     else {
-        let message = format!("another service is called {SERVICE}: give it a new name first");
+        let message = format!("another service is called {DASHBOARD}: give it a new name first");
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
     };
     table.insert("hosts".to_owned(), vec![host.clone()].into());
-    let (_, Json(set)) =
-        services::set(&api, SERVICE.to_owned(), table.to_string(), condition, StatusCode::OK).await?;
+    let set = change::set(&api, &permit, DASHBOARD.to_owned(), table.to_string(), condition).await?;
     if let Ok(id) = set.result.id.parse() {
         api.applied(id).await;
     }
     Ok(Json(PublishedDashboard { url: url_of(&api, &host), warnings: set.warnings }))
 }
 
-/// Whether a definition publishes the dashboard.
-pub(super) fn is_own(definition: &str) -> bool {
-    let has_origin =
-        |table: toml::Table| table.get("origins").is_some_and(|all| all.to_string().contains(ORIGIN));
-    definition.contains(ORIGIN) && definition.parse().is_ok_and(has_origin)
-}
-
-pub(super) fn is_served_by(service: &ServiceView) -> bool {
-    service.definition.as_deref().is_some_and(is_own)
-}
-
 /// The address of the published dashboard.
 pub(super) fn url(api: &Api) -> Option<String> {
-    let service = services::find(api, SERVICE).filter(is_served_by)?;
+    let service = api.state.service(DASHBOARD).filter(is_dashboard)?;
     Some(url_of(api, service.hosts.first()?))
 }
 
-/// Gives the dashboard's service one of these admin listeners as its origin.
-#[doc(hidden)]
-pub fn connect_dashboard(mut service: ServiceSettings, listeners: &[SocketAddr]) -> ServiceSettings {
-    if let Some(mut address) = listeners.first().copied().filter(|_| service.name == SERVICE) {
-        if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() {
-                Ipv4Addr::LOCALHOST.into()
-            } else {
-                Ipv6Addr::LOCALHOST.into()
-            });
-        }
-        for origin in service.pool.origins.iter_mut().filter(|origin| origin.url == ORIGIN) {
-            origin.url = format!("http://{address}");
-        }
-    }
-    service
-}
-
-/// Warming may take an hour, and the listener closes a connection that is idle for ten seconds. Half of its requests stay
-/// free for local clients.
-fn template() -> String {
-    format!(
-        "origins = ['{ORIGIN}']\norigin = {{ head_timeout = '1h', keep_alive = '5s', concurrency_max = 128 }}\n\
-         https = 'redirect'\nhsts = 'max-age=31536000'\nesi = false\nrules = [{{ name = 'uncached', bypass = true }}]"
-    )
-}
-
 fn url_of(api: &Api, host: &str) -> String {
-    let listeners = api.state.control.public().https;
+    let listeners = (api.state.public)().https;
     match listeners.first().filter(|_| listeners.iter().all(|listener| listener.port() != 443)) {
         Some(listener) => format!("https://{host}:{}", listener.port()),
         None => format!("https://{host}"),

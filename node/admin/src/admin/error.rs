@@ -1,5 +1,7 @@
 //! The errors of the API.
 
+use std::time::Duration;
+
 use axum::{
     Json,
     response::{IntoResponse, Response},
@@ -7,6 +9,15 @@ use axum::{
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::records::{CommitError, EditError};
+use starling_bucket::BucketError;
+use tokio::task::JoinError;
+
+/// The time for which wrong tokens of a client count against it.
+pub(super) const ATTEMPTS_WINDOW: Duration = Duration::from_secs(60);
+
+/// The result of a handler.
+pub(super) type Answer<T = Response> = Result<T, ApiError>;
 
 /// An error response. [`ErrorDetail`] explains the fields.
 #[derive(Clone, Debug)]
@@ -50,10 +61,17 @@ impl ApiError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
+    }
+
+    pub(super) fn no_service(name: &str) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "no-service", format!("there is no service {name:?}"))
+    }
+
     /// A field of the request has an invalid value.
     pub fn field(field: impl Into<String>, message: impl Into<String>) -> Self {
-        let field = Some(field.into());
-        Self { field, ..Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message) }
+        Self { field: Some(field.into()), ..Self::invalid(message) }
     }
 }
 
@@ -72,12 +90,75 @@ impl IntoResponse for ApiError {
             response.headers_mut().insert(http::header::RETRY_AFTER, http::HeaderValue::from_static("1"));
         }
         if self.code == "attempts" {
-            response
-                .headers_mut()
-                .insert(http::header::RETRY_AFTER, super::auth::attempts::WINDOW.as_secs().into());
+            response.headers_mut().insert(http::header::RETRY_AFTER, ATTEMPTS_WINDOW.as_secs().into());
         }
         // The vendors' APIs translate the error from this copy.
         response.extensions_mut().insert(self);
         response
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ControlError {
+    #[error("{0}")]
+    Failed(String),
+    /// The node is busy or stopping, so a retry may help.
+    #[error("the node cannot take it now: {0}")]
+    Unavailable(String),
+    /// The node is not configured for this.
+    #[error("{0}")]
+    Unsupported(String),
+}
+
+impl From<ControlError> for ApiError {
+    fn from(error: ControlError) -> Self {
+        match error {
+            ControlError::Failed(why) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", why),
+            ControlError::Unavailable(_) => Self::unavailable(error.to_string()),
+            ControlError::Unsupported(why) => Self::new(StatusCode::CONFLICT, "unsupported", why),
+        }
+    }
+}
+
+impl From<EditError> for ApiError {
+    fn from(error: EditError) -> Self {
+        let unavailable = |code, why| Self::new(StatusCode::SERVICE_UNAVAILABLE, code, why);
+        match error {
+            EditError::Stale(why) => Self::new(StatusCode::CONFLICT, "conflict", why),
+            EditError::Commit(CommitError::Refused(why)) => Self::invalid(why),
+            EditError::Commit(CommitError::NoQuorum(why)) => unavailable("no-quorum", why),
+            EditError::Commit(CommitError::NotDurable(why)) => unavailable("not-durable", why),
+            EditError::Commit(CommitError::Unknown(why)) => unavailable("unknown", why),
+            EditError::Commit(CommitError::Unavailable(why)) => ControlError::Unavailable(why).into(),
+        }
+    }
+}
+
+impl From<CommitError> for ApiError {
+    fn from(error: CommitError) -> Self {
+        EditError::from(error).into()
+    }
+}
+
+impl From<JoinError> for ApiError {
+    fn from(error: JoinError) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}
+
+impl From<BucketError> for ApiError {
+    fn from(error: BucketError) -> Self {
+        let (status, code) = match &error {
+            BucketError::NoBucket(_) | BucketError::NotFound(_) => (StatusCode::NOT_FOUND, "not-found"),
+            BucketError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
+            BucketError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too-large"),
+            BucketError::Body(_) => (StatusCode::BAD_REQUEST, "body"),
+            BucketError::Precondition(_) => (StatusCode::PRECONDITION_FAILED, "precondition"),
+            BucketError::Missing(_) => (StatusCode::CONFLICT, "missing-blocks"),
+            BucketError::Full(_) => (StatusCode::INSUFFICIENT_STORAGE, "disk-full"),
+            BucketError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            BucketError::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
+        };
+        Self::new(status, code, error.to_string())
     }
 }

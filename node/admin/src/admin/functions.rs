@@ -9,10 +9,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
-use http::{Method, header};
+use http::header;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{clock::unix_ms, tokens::Scope::Read};
+use starling_analytics::Missing;
+use starling_base::clock::unix_ms;
 use starling_functions::{
     Deployment, Edit, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Project, Status,
     VALUE_BYTES_MAX,
@@ -24,27 +25,20 @@ use starling_proto::{
 
 use super::{
     AdminState, Answer, Api, ApiError, audit,
-    auth::Permit,
+    auth::permit::Permit,
+    calls::NodeCall,
     conditions::{ETag, IfMatch, etag},
     extract::{Empty, JsonBody, Params, body_within, demand_type, json_within},
-    openapi::{BODY_ERRORS, JSON, opaque, schema},
-    overview::Relayed,
+    levels::{demand_current_release, demand_level},
     review::{self, Reviewed},
-    router::{
-        Access::{Editor, PerService},
-        Route, route,
-    },
-    routes::COMMIT_ERRORS,
-    rules::{demand_current_release, demand_level},
 };
-use crate::analytics::Missing;
 
 const BODY_BYTES_MAX: usize = 48 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 /// A node reports a function that takes longer as still loading.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
-const BYTES: &str = "application/octet-stream";
+pub(super) const BYTES: &str = "application/octet-stream";
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct FunctionsReport {
@@ -66,14 +60,14 @@ pub struct FunctionChange {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "FunctionRollback")]
-struct Rollback {
+pub(super) struct Rollback {
     /// The default is the one before the current.
     version: Option<u64>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct KeyQuery {
+pub(super) struct KeyQuery {
     prefix: Option<String>,
     /// From the previous page.
     cursor: Option<String>,
@@ -83,76 +77,9 @@ struct KeyQuery {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Lifetime {
+pub(super) struct Lifetime {
     /// The entry expires after so many seconds.
     ttl: Option<u32>,
-}
-
-pub(super) fn routes() -> Vec<Route> {
-    let (function, key) = ("/v1/functions/{service}/{name}", "/v1/kv/{service}/{namespace}/{*key}");
-    let changes: fn(Route) -> Route = |route| {
-        let route = route.note("The node waits some seconds for all nodes to make the change.");
-        route
-            .status(200, "The change is committed.")
-            .status(404, "The service, function or version does not exist.")
-            .statuses(COMMIT_ERRORS)
-    };
-    let uses_store: fn(Route) -> Route = |route| {
-        route
-            .status(400, "The key or the cursor is invalid.")
-            .status(404, "The service or key does not exist.")
-            .status(422, "The namespace is no name.")
-            .status(503, "The store cannot be reached.")
-    };
-    vec![
-        route(Method::GET, "/v1/functions", PerService(&[Read]), list)
-            .named("listFunctions", "List the functions, with their versions and their calls at all nodes")
-            .status(200, "Only a token that may edit the service sees the values of variables."),
-        route(Method::GET, function, Editor, get)
-            .named("getFunction", "Get the versions of a function, and the `ETag` for a change")
-            .status(200, "The function, without what the nodes report.")
-            .status(404, "The function does not exist."),
-        route(Method::PUT, function, Editor, put)
-            .named("setFunction", "Check a new version of a function, and run it on all nodes")
-            .accepts(JSON, schema::<Deployment>)
-            .statuses(BODY_ERRORS)
-            .status(409, "A node runs a release without functions.")
-            .with(changes),
-        route(Method::PUT, "/v1/functions/{service}/{name}/project", Editor, put_project)
-            .named(
-                "deployProject",
-                "Run the code, bindings and assets of a project as one version of a function",
-            )
-            .accepts(JSON, schema::<Project>)
-            .statuses(BODY_ERRORS)
-            .status(409, "Blocks of the assets are not uploaded, or a node runs a release without projects.")
-            .with(changes),
-        route(Method::POST, "/v1/functions/{service}/{name}/rollback", Editor, roll_back)
-            .named("rollBackFunction", "Run an earlier version of a function")
-            .with(changes),
-        route(Method::DELETE, function, Editor, delete)
-            .named("deleteFunction", "Delete a function with its versions and secrets")
-            .with(changes),
-        route(Method::GET, "/v1/kv/{service}/{namespace}", Editor, list_keys)
-            .named("listKeys", "List the keys of a namespace")
-            .status(200, "One page of keys.")
-            .with(uses_store),
-        route(Method::GET, key, Editor, get_value)
-            .named("getValue", "Get the value of a key")
-            .produces(BYTES, opaque)
-            .status(200, "The value.")
-            .with(uses_store),
-        route(Method::PUT, key, Editor, put_value)
-            .named("setValue", "Set the value of a key")
-            .accepts(BYTES, opaque)
-            .statuses(BODY_ERRORS)
-            .status(200, "The value is committed.")
-            .with(uses_store),
-        route(Method::DELETE, key, Editor, delete_value)
-            .named("deleteValue", "Delete a key")
-            .status(200, "The key has no value any more.")
-            .with(uses_store),
-    ]
 }
 
 impl AdminState {
@@ -162,10 +89,6 @@ impl AdminState {
 
     fn function(&self, service: &str, name: &str) -> Answer<Option<Status>> {
         Ok(self.functions()?.list().into_iter().find(|known| known.service == service && known.name == name))
-    }
-
-    pub(super) async fn report_functions(&self, key: Option<String>) -> Answer<BTreeMap<String, NodeStatus>> {
-        Ok(self.functions()?.report(key.as_deref(), LOAD_TIMEOUT).await)
     }
 
     fn namespace(&self, service: &str, name: &str) -> Answer<Namespace> {
@@ -178,11 +101,26 @@ impl AdminState {
     }
 }
 
-async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Answer<Json<FunctionsReport>> {
+/// Gets the state of all functions, or that of one once it is loaded.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct FunctionsCall(Option<String>);
+
+impl NodeCall for FunctionsCall {
+    const PATH: &[&str] = &["functions"];
+    type Reply = BTreeMap<String, NodeStatus>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        Ok(state.functions()?.report(self.0.as_deref(), LOAD_TIMEOUT).await)
+    }
+}
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+) -> Answer<Json<FunctionsReport>> {
     let mut functions = api.state.functions()?.list();
     functions.retain(|function| permit.covers(&function.service));
-    let (answers, missing) =
-        api.state.ask_all::<BTreeMap<String, NodeStatus>>(Relayed::Functions(None)).await;
+    let (answers, missing) = api.state.ask_all(FunctionsCall(None)).await;
     for function in &mut functions {
         let key = format!("{}/{}", function.service, function.name);
         function.nodes = answers
@@ -198,7 +136,7 @@ async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> A
     Ok(Json(FunctionsReport { functions, missing }))
 }
 
-async fn get(
+pub(super) async fn get(
     State(api): State<Api>,
     Path((service, name)): Path<(String, String)>,
 ) -> Answer<(ETag, Json<Status>)> {
@@ -209,33 +147,35 @@ async fn get(
     Ok((tag, Json(function.ok_or_else(|| ApiError::not_found(format!("there is no function {key}")))?)))
 }
 
-async fn put(
+pub(super) async fn put(
     State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
     request: Request,
 ) -> Answer<Json<Reviewed<FunctionChange>>> {
     let deployment: Deployment = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     demand_current_release(&api.state, "run functions").await?;
-    let warnings = review::function(&api.state, &name, deployment.when.as_deref())?;
+    let warnings = review::function(&api.state, &permit, &name, deployment.when.as_deref())?;
     let Json(result) = settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await?;
     Ok(Json(Reviewed { result, warnings }))
 }
 
-async fn put_project(
+pub(super) async fn put_project(
     State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
     Path(function): Path<(String, String)>,
     condition: IfMatch,
     request: Request,
 ) -> Answer<Json<Reviewed<FunctionChange>>> {
     let project: Box<Project> = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     demand_level(&api.state, 2, "run projects").await?;
-    let warnings = review::function(&api.state, &function.1, project.function.when.as_deref())?;
+    let warnings = review::function(&api.state, &permit, &function.1, project.function.when.as_deref())?;
     let Json(result) = settle(&api, function, Edit::DeployProject(project), condition).await?;
     Ok(Json(Reviewed { result, warnings }))
 }
 
-async fn roll_back(
+pub(super) async fn roll_back(
     State(api): State<Api>,
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
@@ -244,7 +184,7 @@ async fn roll_back(
     settle(&api, (service, name), Edit::RollBack(version), condition).await
 }
 
-async fn delete(
+pub(super) async fn delete(
     State(api): State<Api>,
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
@@ -272,8 +212,7 @@ async fn settle(
     let version = changed.version;
     version.inspect(|version| audit::note(None, format!("function {name}, version {version}")));
     api.applied(changed.id.clone()).await;
-    let (answers, mut missing) =
-        api.state.ask_present::<BTreeMap<String, NodeStatus>>(Relayed::Functions(Some(key.clone()))).await;
+    let (answers, mut missing) = api.state.ask_present(FunctionsCall(Some(key.clone()))).await;
     let latest = api.state.function(&service, &name)?;
     let (latest, mut nodes) = (latest.map(|now| now.version), Vec::new());
     for (node, mut all) in answers {
@@ -288,7 +227,7 @@ async fn settle(
     Ok(Json(FunctionChange { service, name, version, nodes, missing }))
 }
 
-async fn list_keys(
+pub(super) async fn list_keys(
     State(api): State<Api>,
     Path((service, namespace)): Path<(String, String)>,
     Params(KeyQuery { prefix, cursor, limit }): Params<KeyQuery>,
@@ -301,7 +240,7 @@ async fn list_keys(
     ))
 }
 
-async fn get_value(
+pub(super) async fn get_value(
     State(api): State<Api>,
     Path((service, namespace, key)): Path<(String, String, String)>,
 ) -> Answer<Response> {
@@ -310,7 +249,7 @@ async fn get_value(
     Ok(([(header::CONTENT_TYPE, BYTES)], Body::from_stream(value)).into_response())
 }
 
-async fn put_value(
+pub(super) async fn put_value(
     State(api): State<Api>,
     Path((service, namespace, name)): Path<(String, String, String)>,
     Params(Lifetime { ttl }): Params<Lifetime>,
@@ -329,7 +268,7 @@ async fn put_value(
     Ok(Json(Empty {}))
 }
 
-async fn delete_value(
+pub(super) async fn delete_value(
     State(api): State<Api>,
     Path((service, namespace, key)): Path<(String, String, String)>,
 ) -> Answer<Json<Empty>> {

@@ -5,32 +5,17 @@ use axum::{
     extract::{Path, State},
 };
 use futures_util::FutureExt;
-use http::{HeaderName, Method, StatusCode, header};
+use http::{HeaderName, StatusCode, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{access_log::timestamp, tokens::Scope::Admin};
+use starling_base::access_log::timestamp;
 use starling_proto::{Authority, NodeId, UnixMs};
+use starling_state::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
 
-use super::{
-    Answer, Api, ApiError,
-    extract::JsonBody,
-    operations::SET_TIMEOUT,
-    router::{Access::Global, Route, route},
-    routes::COMMIT_ERRORS,
-};
-use crate::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
+use super::{Answer, Api, ApiError, extract::JsonBody, operations::SET_TIMEOUT};
 
 const ADDRESSES_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 260;
-
-/// The cluster of a node whose mesh has tickets.
-#[derive(Clone, Copy)]
-pub struct Cluster {
-    /// The public key.
-    pub id: NodeId,
-    /// Whether this node holds the secret key.
-    pub is_signer: bool,
-}
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -46,6 +31,11 @@ pub struct NewInvite {
     /// for a reusable invite those of other durable nodes.
     #[serde(default)]
     pub addresses: Vec<String>,
+    /// It admits every machine as a pure cache.
+    // An earlier release refuses the member, so a client sends it only if it is set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(!skip_serializing_if)]
+    pub cache: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -63,61 +53,25 @@ pub struct InviteStatus {
     /// The token for `starling join`. Only the answer to the creation contains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "NewInvite")]
-struct Requested {
-    #[serde(flatten)]
-    new: NewInvite,
     /// It admits every machine as a pure cache.
     #[serde(default)]
-    cache: bool,
+    #[schemars(!default)]
+    pub cache: bool,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Invite")]
-struct Listed {
-    #[serde(flatten)]
-    status: InviteStatus,
-    /// It admits every machine as a pure cache.
-    cache: bool,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct InviteList {
+    pub invites: Vec<InviteStatus>,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct InviteList {
-    invites: Vec<Listed>,
-}
-
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        route(Method::GET, "/v1/invites", Global(&[Admin]), list)
-            .named("listInvites", "List the invites, without their tokens")
-            .status(200, "The invites. One that has ended stays for a week, unless its room is needed."),
-        route(Method::POST, "/v1/invites", Global(&[Admin]), create)
-            .named("createInvite", "Create a token with which machines join the mesh")
-            .status(201, "The invite, with its token.")
-            .status(409, "No live node holds the cluster key.")
-            .status(422, "A field is invalid, or the mesh has too many invites.")
-            .statuses(COMMIT_ERRORS),
-        route(Method::DELETE, "/v1/invites/{id}", Global(&[Admin]), revoke)
-            .named("revokeInvite", "Revoke an invite")
-            .note("Machines that have joined stay. The call can be repeated.")
-            .status(200, "The revocation is committed.")
-            .status(404, "There is no such invite.")
-            .statuses(COMMIT_ERRORS),
-    ]
-}
-
-async fn list(State(api): State<Api>) -> Json<InviteList> {
+pub(super) async fn list(State(api): State<Api>) -> Json<InviteList> {
     Json(InviteList { invites: all(&api).collect() })
 }
 
-async fn create(
+pub(super) async fn create(
     State(api): State<Api>,
-    JsonBody(Requested { new, cache }): JsonBody<Requested>,
-) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<Listed>))> {
+    JsonBody(new): JsonBody<NewInvite>,
+) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<InviteStatus>))> {
     let uses = new.check()?;
     let conflict = |message| ApiError::new(StatusCode::CONFLICT, "unsupported", message);
     let cluster = api.state.cluster.ok_or_else(|| {
@@ -144,17 +98,16 @@ async fn create(
     let now = api.state.clock.wall_ms();
     let expires_ms = now.saturating_add(new.lifetime_ms.unwrap_or(3_600_000));
     let limit = uses.map(|uses| Limit { uses, signer: first.to_string() });
-    let create = async move { invites.create_for(cache, limit, expires_ms, now).await }.boxed();
+    let create = async move { invites.create_for(new.cache, limit, expires_ms, now).await }.boxed();
     let (id, secret, entry) = api.state.operations.run(SET_TIMEOUT, create).await?;
     // The signer must know the invite before a machine presents it.
     api.applied(entry).await;
     let token = Some(InviteToken { cluster: cluster.id, secret, addresses }.to_string());
-    let mut listed = one(&api, &id)?;
-    listed.status.token = token;
-    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(listed))))
+    let invite = InviteStatus { token, ..one(&api, &id)? };
+    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(invite))))
 }
 
-async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<Listed>> {
+pub(super) async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<InviteStatus>> {
     let (invites, now, revoked) = (Invites(api.state.records.clone()), api.state.clock.wall_ms(), id.clone());
     let revoke = async move { invites.revoke(&revoked, now).await }.boxed();
     if let Some(entry) = api.state.operations.run(SET_TIMEOUT, revoke).await? {
@@ -189,13 +142,13 @@ impl NewInvite {
     }
 }
 
-fn one(api: &Api, id: &str) -> Answer<Listed> {
+fn one(api: &Api, id: &str) -> Answer<InviteStatus> {
     all(api)
-        .find(|invite| invite.status.id == id)
+        .find(|invite| invite.id == id)
         .ok_or_else(|| ApiError::not_found(format!("there is no invite {id:?}")))
 }
 
-fn all(api: &Api) -> impl Iterator<Item = Listed> {
+fn all(api: &Api) -> impl Iterator<Item = InviteStatus> {
     let (invites, now) = (Invites(api.state.records.clone()), api.state.clock.wall_ms());
     invites.list().into_iter().map(move |(id, invite)| {
         let (cache, Invite { expires_ms, limit, is_revoked, .. }) = (invite.is_for_caches(), invite);
@@ -207,9 +160,6 @@ fn all(api: &Api) -> impl Iterator<Item = Listed> {
             () => "open",
         };
         let expires_at = (expires_ms != UnixMs::MAX).then(|| timestamp(expires_ms));
-        Listed {
-            status: InviteStatus { id, state: state.to_owned(), expires_at, uses, used_by, token: None },
-            cache,
-        }
+        InviteStatus { id, state: state.to_owned(), expires_at, uses, used_by, token: None, cache }
     })
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
 use starling_proto::purge::EntryId;
 use starling_rules::list;
+use starling_state::lists::{Entry, Feed, Lists, Origin, without_query};
 
 use super::{
     Answer, Api, ApiError,
@@ -18,7 +19,6 @@ use super::{
     extract::{JsonBody, Params, json_within},
     review::{self, Reviewed},
 };
-use crate::lists::{Entry, Feed, Lists, Origin, without_query};
 
 const BODY_BYTES_MAX: usize = 8 << 20;
 /// The time to read a body, or to fetch the URLs of a list and commit it.

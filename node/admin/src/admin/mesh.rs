@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use axum::{Json, extract::State};
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
@@ -12,7 +11,7 @@ use starling_proto::{
     ticket::Claim,
 };
 
-use super::{AdminState, Answer, Api, ApiError, extract::Params, paths::WithPaths, target_url};
+use super::{Answer, Api, ApiError, PathStatus, extract::Params, target_url};
 
 /// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
@@ -25,16 +24,13 @@ pub struct PeersReport {
     pub id: String,
     /// All known nodes, including this one. Its own PoP and region come first.
     pub peers: Vec<PeerStatus>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "{T}")]
-pub(super) struct WithCaches<T> {
-    #[serde(flatten)]
-    report: T,
     /// The ids of the pure caches. All other nodes are durable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    caches: Vec<String>,
+    pub caches: Vec<String>,
+    /// The paths to the live peers with which the node has been in contact lately. Those that fall back come first, and
+    /// then the busiest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<PathStatus>,
 }
 
 /// A node as another sees it.
@@ -166,7 +162,7 @@ pub(super) async fn ring(
     Ok(Json(ring_report(&(api.state.view)(), key)))
 }
 
-pub(super) async fn peers(State(api): State<Api>) -> Json<WithPaths<WithCaches<PeersReport>>> {
+pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
     let view = &*(api.state.view)();
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));
@@ -203,21 +199,10 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<WithPaths<WithCaches<P
     peers.sort_by_cached_key(|peer| {
         (is_far(peer), peer.region.clone(), peer.pop.clone(), peer.node.clone(), peer.id.clone())
     });
-    let report = PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers };
     let caches = view.members.iter().filter(|(_, member)| !member.is_durable());
-    let report = WithCaches { report, caches: caches.map(|(id, _)| id.to_string()).collect() };
-    Json(WithPaths { report, paths: api.state.paths() })
-}
-
-impl AdminState {
-    /// The time since the last message of another node, or since this node began to miss it.
-    pub(super) fn silent_ms(&self, id: &NodeId, member: &Member) -> u64 {
-        let absent_for = || self.roster.as_ref()?.absent_for(id);
-        match member.heard_ms {
-            0 => absent_for().map_or(0, |time| time.as_millis() as u64),
-            last_ms => self.clock.now_ms().saturating_sub(last_ms),
-        }
-    }
+    let caches = caches.map(|(id, _)| id.to_string()).collect();
+    let paths = api.state.paths();
+    Json(PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers, caches, paths })
 }
 
 /// The ring, with the owner and the replicas of `key`.

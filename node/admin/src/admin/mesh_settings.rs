@@ -1,35 +1,15 @@
 //! `/v1/settings`: the sections of the configuration that are set once for all nodes.
 
-use std::sync::Arc;
-
 use axum::{
-    Json,
+    Extension, Json,
     extract::{Path, Request, State},
 };
-use http::{HeaderMap, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{
-    access_log::timestamp,
-    records::Retries,
-    tasks::spawn_blocking,
-    tokens::Scope::{Admin, Read},
-};
+use starling_analytics::Missing;
+use starling_base::{access_log::timestamp, records::Retries, tasks::spawn_blocking};
 use starling_proto::purge::{Catalog, kinds::SETTING};
-
-use super::{
-    AdminState, Answer, Api, ApiError, ServiceHistory, audit,
-    conditions::{ETag, IfMatch},
-    extract::{JsonBody, Params},
-    openapi::{BODY_ERRORS, JSON, schema},
-    operations::SET_TIMEOUT,
-    overview::Relayed,
-    router::{Access::Global, Route, route},
-    routes::COMMIT_ERRORS,
-    services::{self, invalid, may_set, versions},
-};
-use crate::{
-    analytics::Missing,
+use starling_state::{
     services::{
         diff,
         history::{Cause, VersionAction},
@@ -37,52 +17,15 @@ use crate::{
     settings::{self, Applier, Checked, Departure},
 };
 
-pub(super) fn routes() -> Vec<Route> {
-    const ONE: &str = "/v1/settings/{section}";
-    let with_text: fn(Route) -> Route = |route| {
-        route
-            .note(
-                "The body has tables of a node's file, with their headers. Each replaces its whole section.",
-            )
-            .accepts("application/toml", schema::<String>)
-            .accepts(JSON, schema::<serde_json::Map<String, serde_json::Value>>)
-            .statuses(BODY_ERRORS)
-            .with(changes)
-    };
-    vec![
-        route(Method::GET, "/v1/settings", Global(&[Read]), list)
-            .named("listSettings", "List the settings of the mesh, and the nodes that depart from them")
-            .status(200, "All sections, set or not."),
-        route(Method::POST, "/v1/settings", Global(&[Admin]), set_all)
-            .named("setSettings", "Set one or more sections on all nodes")
-            .with(with_text),
-        route(Method::GET, ONE, Global(&[Read]), show)
-            .named("getSetting", "Get one section")
-            .status(200, "The section.")
-            .status(404, "There is no such section."),
-        route(Method::PUT, ONE, Global(&[Admin]), set_one)
-            .named("setSetting", "Set one section on all nodes")
-            .with(with_text),
-        route(Method::DELETE, ONE, Global(&[Admin]), delete)
-            .named("deleteSetting", "Leave a section to each node's file")
-            .with(changes),
-        route(Method::GET, "/v1/settings/{section}/history", Global(&[Read]), history)
-            .named("listSettingVersions", "List the versions of a section")
-            .status(200, "The last 20 versions.")
-            .status(404, "There is no such section."),
-        route(Method::POST, "/v1/settings/{section}/rollback", Global(&[Admin]), roll_back)
-            .named("rollBackSetting", "Make an earlier text of a section its next version")
-            .with(changes),
-    ]
-}
-
-pub(super) fn changes(route: Route) -> Route {
-    route
-        .statuses(COMMIT_ERRORS)
-        .status(200, "The change is committed, and the nodes have tried to apply it.")
-        .status(404, "The section, zone or version does not exist.")
-        .status(422, "The settings are invalid. The message has a line per problem.")
-}
+use super::{
+    AdminState, Answer, Api, ApiError, ServiceHistory, audit,
+    auth::permit::Permit,
+    calls::NodeCall,
+    conditions::{ETag, IfMatch},
+    extract::{JsonBody, Params},
+    operations::SET_TIMEOUT,
+    services::{change::definition_of, versions},
+};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -133,20 +76,25 @@ pub struct SettingChange {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct SettingsTrial {
+pub(super) struct SettingsTrial {
     /// Check and compare, but change nothing.
     #[serde(default)]
     dry_run: bool,
 }
 
-impl AdminState {
-    pub(super) fn applier(&self) -> Answer<Arc<dyn Applier>> {
-        self.control.settings().ok_or_else(|| ApiError::unavailable("this node applies no settings"))
-    }
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct DeparturesCall {
+    after_change: bool,
+}
 
-    pub(super) async fn departures(&self, after_change: bool) -> Answer<Vec<Departure>> {
-        let applier = self.applier()?;
-        if after_change {
+impl NodeCall for DeparturesCall {
+    const PATH: &[&str] = &["settings"];
+    type Reply = Vec<Departure>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let applier = state.applier()?;
+        if self.after_change {
             applier.settle().await;
         }
         Ok(applier.departures())
@@ -168,7 +116,7 @@ impl SettingsChange {
             let text = edit(basis.value(SETTING.name, section))?;
             self.warnings.extend(match &text {
                 Some(text) => check(api, text.clone()).await?.warnings,
-                None => state.applier()?.check_deletion(section).map_err(invalid)?,
+                None => state.applier()?.check_deletion(section).map_err(ApiError::invalid)?,
             });
             if section == "access" {
                 refuse_lockout(api, text.as_deref()).await?;
@@ -197,7 +145,7 @@ impl SettingsChange {
 
     /// Adds what the nodes have made of the change.
     pub(super) async fn settled(mut self, api: &Api) -> Self {
-        let (nodes, missing) = api.state.ask_present::<Vec<Departure>>(Relayed::Settings(true)).await;
+        let (nodes, missing) = api.state.ask_present(DeparturesCall { after_change: true }).await;
         for (claim, mut departures) in nodes {
             departures.retain(|one| self.sections.iter().any(|section| section.name == one.section));
             self.departures.extend(departures);
@@ -216,16 +164,19 @@ async fn refuse_lockout(api: &Api, text: Option<&str>) -> Answer<()> {
     if required.is_none_or(|value| value.as_bool() == Some(false)) {
         return Ok(());
     }
-    if audit::current().author.kind != crate::audit::AuthorKind::Token {
+    if audit::current().author.kind != AuthorKind::Token {
         let message = "`require_token` would lock you out: set it after `starling login`, or with --token";
-        return Err(invalid(message.to_owned()));
+        return Err(ApiError::invalid(message.to_owned()));
     }
-    super::rules::demand_level(&api.state, 2, "require a token on loopback").await
+    demand_level(&api.state, 2, "require a token on loopback").await
 }
 
-async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer<Json<SettingsReport>> {
-    let (applier, with_secrets) = (api.state.applier()?, may_set(&api, &headers));
-    let (nodes, missing) = api.state.ask_all::<Vec<Departure>>(Relayed::Settings(false)).await;
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+) -> Answer<Json<SettingsReport>> {
+    let (applier, with_secrets) = (api.state.applier()?, permit.is_admin());
+    let (nodes, missing) = api.state.ask_all(DeparturesCall { after_change: false }).await;
     let shown = |one: Departure| Departure { detail: one.detail.filter(|_| with_secrets), ..one };
     let departures = nodes.into_iter().flat_map(|(_, departures)| departures).map(shown).collect();
     let catalog = api.state.records.catalog();
@@ -233,30 +184,30 @@ async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer<Json<Setting
     Ok(Json(SettingsReport { sections: sections.collect(), departures, missing }))
 }
 
-async fn show(
+pub(super) async fn show(
     State(api): State<Api>,
     Path(name): Path<String>,
-    headers: HeaderMap,
+    Extension(permit): Extension<Permit>,
 ) -> Answer<(ETag, Json<SettingStatus>)> {
     let (applier, catalog) = (api.state.applier()?, api.state.records.catalog());
-    let status = status(&*applier, &catalog, section(&api, &name)?, may_set(&api, &headers));
+    let status = status(&*applier, &catalog, section(&api, &name)?, permit.is_admin());
     Ok((ETag(status.etag.clone()), Json(status)))
 }
 
-async fn set_all(
+pub(super) async fn set_all(
     State(api): State<Api>,
     Params(trial): Params<SettingsTrial>,
     condition: IfMatch,
     request: Request,
 ) -> Answer<Json<SettingsChange>> {
-    let checked = check(&api, services::definition(request).await?).await?;
+    let checked = check(&api, definition_of(request).await?).await?;
     if condition.is_given() && checked.sections.len() > 1 {
-        return Err(invalid("an etag belongs to one section, and the text has several".to_owned()));
+        return Err(ApiError::invalid("an etag belongs to one section, and the text has several"));
     }
     set(&api, checked, trial, condition).await.map(Json)
 }
 
-async fn set_one(
+pub(super) async fn set_one(
     State(api): State<Api>,
     Path(name): Path<String>,
     Params(trial): Params<SettingsTrial>,
@@ -264,9 +215,9 @@ async fn set_one(
     request: Request,
 ) -> Answer<Json<SettingsChange>> {
     let section = section(&api, &name)?;
-    let checked = check(&api, services::definition(request).await?).await?;
+    let checked = check(&api, definition_of(request).await?).await?;
     if let Some((other, _)) = checked.sections.iter().find(|(other, _)| *other != section) {
-        return Err(invalid(format!("the text is for {section}, but has the section {other}")));
+        return Err(ApiError::invalid(format!("the text is for {section}, but has the section {other}")));
     }
     set(&api, checked, trial, condition).await.map(Json)
 }
@@ -294,7 +245,7 @@ async fn set(
     Ok(change.settled(api).await)
 }
 
-async fn delete(
+pub(super) async fn delete(
     State(api): State<Api>,
     Path(name): Path<String>,
     condition: IfMatch,
@@ -308,20 +259,20 @@ async fn delete(
     Ok(Json(change.settled(&api).await))
 }
 
-async fn history(
+pub(super) async fn history(
     State(api): State<Api>,
     Path(name): Path<String>,
-    headers: HeaderMap,
+    Extension(permit): Extension<Permit>,
 ) -> Answer<Json<ServiceHistory>> {
     let mut versions =
         versions::listed(settings::versions(&api.state.records.catalog(), section(&api, &name)?));
-    if !may_set(&api, &headers) {
+    if !permit.is_admin() {
         versions.iter_mut().for_each(|version| version.definition = None);
     }
     Ok(Json(ServiceHistory { name, versions }))
 }
 
-async fn roll_back(
+pub(super) async fn roll_back(
     State(api): State<Api>,
     Path(name): Path<String>,
     condition: IfMatch,
@@ -348,7 +299,7 @@ async fn roll_back(
 pub(super) async fn check(api: &Api, text: String) -> Answer<Checked> {
     let applier = api.state.applier()?;
     let checked = spawn_blocking(move || applier.check(&text)).await;
-    checked.map_err(|error| ApiError::unavailable(error.to_string()))?.map_err(invalid)
+    checked?.map_err(ApiError::invalid)
 }
 
 fn status(applier: &dyn Applier, catalog: &Catalog, name: &str, with_secrets: bool) -> SettingStatus {

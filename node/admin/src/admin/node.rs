@@ -1,20 +1,27 @@
 //! The handlers for this node itself: health, metrics, status, warm-up and reload.
 
+use std::time::Duration;
+
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::{
-    Answer, Api, ApiError, StatusReport, WarmBody, WarmResult,
-    auth::Permit,
+    Answer, Api, ApiError, MemoryStatus, StatusReport, WarmBody, WarmResult,
+    auth::permit::Permit,
     extract::{Empty, JsonBody},
-    paths::WithPaths,
-    problems::DiagnosedStatus,
+    reports::purges::WARM_URLS_MAX,
     target_url,
 };
 
-pub(super) const WARM_URLS_MAX: usize = 1000;
+/// The longest that a request to warm URLs may take. One of them may be a film.
+pub const WARM_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The client address of the requests that warm the cache, as the access log shows it.
+pub const WARM_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+/// A reload may read the files of many services and certificates.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct WarmResults {
@@ -50,22 +57,25 @@ pub(super) async fn metrics(State(api): State<Api>, headers: HeaderMap) -> Answe
 pub(super) async fn status(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
-) -> Json<WithPaths<DiagnosedStatus>> {
-    let (mut report, mut problems) = ((api.state.status)(), api.state.control.diagnosis());
+) -> Json<StatusReport> {
+    let mut report = (api.state.status)();
+    let mut problems = (api.state.diagnosis)();
     report.origins.retain(|origin| permit.covers(&origin.service));
-    // The node's own problems name the hosts and receivers of all services.
-    if let Some(services) = permit.services() {
-        problems.retain(
-            |one| matches!(&one.subject, Some(("service", name)) if services.contains(name.as_str())),
-        );
+    if permit.services.is_some() {
+        // The node's own problems name the hosts and receivers of all services.
+        problems.retain(|one| matches!(&one.subject, Some(("service", name)) if permit.covers(name)));
         report.problems = problems.iter().map(ToString::to_string).collect();
-    }
-    let (paths, disks) = if permit.services().is_none() {
-        (api.state.paths(), api.state.control.disks())
     } else {
-        Default::default()
-    };
-    Json(WithPaths { report: DiagnosedStatus::new(report, problems, disks), paths })
+        report.disks = (api.state.disks)();
+        report.paths = api.state.paths();
+    }
+    report.diagnosis = problems.into_iter().map(Into::into).collect();
+    report.memory = Some(MemoryStatus::of_process());
+    Json(report)
+}
+
+pub(super) async fn openapi(State(api): State<Api>) -> Json<&'static Map<String, Value>> {
+    Json((api.openapi)())
 }
 
 pub(super) async fn warm(
@@ -81,9 +91,10 @@ pub(super) async fn warm(
         .enumerate()
         .map(|(number, url)| target_url(url).map_err(|why| ApiError::field(format!("urls[{number}]"), why)))
         .collect::<Result<_, _>>()?;
-    Ok(Json(WarmResults { results: api.warm(urls).await? }))
+    let results = api.state.operations.run(WARM_TIMEOUT, api.state.control.warm(urls)).await?;
+    Ok(Json(WarmResults { results }))
 }
 
 pub(super) async fn reload(State(api): State<Api>, _: JsonBody<Empty>) -> Answer<Json<Reloaded>> {
-    Ok(Json(Reloaded { notes: api.reload().await? }))
+    Ok(Json(Reloaded { notes: api.state.operations.run(RELOAD_TIMEOUT, api.state.control.reload()).await? }))
 }

@@ -1,9 +1,6 @@
 //! `/v1/mesh`: the state of every node, and the drain of any node, through one node.
-//!
-//! The node that is asked checks the token, and relays the request over the link, whose peers hold tickets. The messages
-//! are JSON, so that neighbouring releases can add fields.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use axum::{
     Json,
@@ -11,56 +8,31 @@ use axum::{
 };
 use http::StatusCode;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use starling_analytics::RecentPurge;
 use starling_base::access_log::timestamp;
+use starling_link::rpc::ask_each;
 use starling_proto::{
     NodeId,
-    members::{Load, Member, Status, View},
-    purge::Selector,
-    ticket::Claim,
-    wire::{Call, Reply},
+    members::{Load, Status, View},
+    wire::Reply,
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, TrialRequest,
-    announce::WithAliases, extract::JsonBody, paths::WithPaths, problems::DiagnosedStatus, span,
-};
-use crate::{
-    analytics::{EARLIER_RELEASE, Missing, Peers, RecentPurge},
-    audit::{AuditEntry, AuditFilter},
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, MemoryStatus, PeerState, RoutesReport,
+    StatusReport,
+    announce::{DrainCall, WithAliases},
+    calls::NodeCall,
+    extract::JsonBody,
 };
 
 /// Time for a call, beyond the work that it asks for.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// A node reads its cache within five seconds.
-const CACHE_TIMEOUT: Duration = Duration::from_secs(7);
-pub(super) const UNKNOWN_REQUEST: &str = "it does not know this request";
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The failing origins, and the problems, that one node reports.
 const ROWS_MAX: usize = 100;
 const PATHS_MAX: usize = 16;
-
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Relayed {
-    Report,
-    Examine(super::ExaminationRequest),
-    Check(super::check::CheckCall),
-    Recover,
-    Matches,
-    Staged,
-    Audit(AuditFilter),
-    AuditCopies(Vec<AuditEntry>),
-    Drain { draining: bool, body: DrainBody },
-    Inspect(TrialRequest),
-    Requests(starling_telemetry::recent::Search),
-    Survey { service: String, selectors: Vec<Selector> },
-    Functions(Option<String>),
-    WafSettle,
-    Settings(bool),
-    WafEvents { services: Option<BTreeSet<String>>, limit: usize },
-}
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct MeshNodes {
@@ -89,7 +61,7 @@ struct MeshNode {
 /// The status lists only failing origins and the busiest paths, and the routes list only the node's own PoP.
 #[derive(Serialize, JsonSchema)]
 struct NodeReport {
-    status: WithPaths<DiagnosedStatus>,
+    status: StatusReport,
     routes: Option<WithAliases>,
     load: Option<Load>,
 }
@@ -102,7 +74,7 @@ pub(super) struct RecentPurges {
 pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
     let view = (api.state.view)();
     let ids = view.expected().map(|(id, _)| *id).collect();
-    let mut nodes = Peers::each(ids, |id| describe(&api.state, &view, id)).await;
+    let mut nodes = ask_each(ids, |id| describe(&api.state, &view, id)).await;
     nodes.sort_by(|a, b| (&a.region, &a.pop, &a.node).cmp(&(&b.region, &b.pop, &b.node)));
     Json(MeshNodes { nodes })
 }
@@ -110,13 +82,10 @@ pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
 async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     let member = &view.members[&id];
     let (claim, liveness) = (&member.profile.ticket.claim, PeerState::from(member.status));
-    let mut report = match member.status {
-        Status::Alive => state.relay(view, id, Relayed::Report, CALL_TIMEOUT).await,
+    let report = match member.status {
+        Status::Alive => state.relay(id, ReportCall {}, CALL_TIMEOUT).await.map_err(|why| why.to_string()),
         _ => Err(state.absence(&id, member)),
     };
-    if let Some(routes) = report.as_mut().ok().and_then(|report| report.get_mut("routes")) {
-        super::add_route_aliases(routes);
-    }
     MeshNode {
         node: claim.name.clone(),
         id: id.to_string(),
@@ -127,7 +96,7 @@ async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
         is_self: id == view.me,
         ticket_ends_at: (claim.expires_ms != u64::MAX).then(|| timestamp(claim.expires_ms)),
         error: report.as_ref().err().cloned(),
-        report: report.ok(),
+        report: report.ok().map(AnyReport::with_aliases),
     }
 }
 
@@ -143,9 +112,9 @@ pub(super) async fn set_draining<const DRAINING: bool>(
     Path(node): Path<String>,
     JsonBody(body): JsonBody<DrainBody>,
 ) -> Answer<Json<DrainStatus>> {
-    let (view, drain) = ((api.state.view)(), Relayed::Drain { draining: DRAINING, body });
-    let status = api.state.relay(&view, find(&view, &node)?, drain, DRAIN_TIMEOUT + CALL_TIMEOUT).await;
-    let status = status.and_then(|status| serde_json::from_value(status).map_err(|error| error.to_string()));
+    let id = find(&(api.state.view)(), &node)?;
+    let status =
+        api.state.relay(id, DrainCall { draining: DRAINING, body }, DRAIN_TIMEOUT + CALL_TIMEOUT).await;
     status.map(Json).map_err(|why| ApiError::unavailable(format!("{node}: {why}")))
 }
 
@@ -160,147 +129,52 @@ fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
     Err(ApiError::new(status, code, message))
 }
 
-impl AdminState {
-    /// Answers the [`Call::Admin`] of a peer. The error is a message for the operator.
-    #[starling_base::boxed]
-    pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
-        let request = serde_json::from_slice(request).map_err(|_| UNKNOWN_REQUEST)?;
-        if let Relayed::Drain { draining, body } = request {
-            let via = (self.view)().name_of(&from);
-            tracing::info!(via, draining, pop = body.pop, "an operator sets a drain through another node");
+/// A [`NodeReport`] of any release.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AnyReport(Value);
+
+impl AnyReport {
+    pub fn status(mut self) -> Option<StatusReport> {
+        serde_json::from_value(self.0.get_mut("status")?.take()).ok()
+    }
+
+    pub fn routes(self) -> Option<RoutesReport> {
+        serde_json::from_value(self.with_aliases().get_mut("routes")?.take()).ok()
+    }
+
+    fn with_aliases(mut self) -> Value {
+        if let Some(routes) = self.0.get_mut("routes") {
+            add_route_aliases(routes);
         }
-        Ok(self.execute(request).await?.to_string().into_bytes())
+        self.0
     }
+}
 
-    #[starling_base::boxed]
-    pub(super) async fn relay(
-        &self,
-        view: &View,
-        node: NodeId,
-        request: Relayed,
-        limit: Duration,
-    ) -> Result<Value, String> {
-        if node == view.me {
-            return self.execute(request).await;
-        }
-        let peers = self.analytics().map_err(|error| error.message)?.peers();
-        let call = Call::Admin(json!(request).to_string().into());
-        match peers.call(node, call, limit).await.map_err(|error| error.to_string())? {
-            Reply::Admin(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
-            _ => Err("its reply is of another kind".to_owned()),
-        }
-    }
+/// The size of a report depends neither on the number of services nor on that of PoPs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ReportCall {}
 
-    /// Asks all live nodes about their caches. Returns the answers, this node's first, and the nodes that gave none.
-    pub(super) async fn ask_all<T: DeserializeOwned>(
-        &self,
-        request: Relayed,
-    ) -> (Vec<(Claim, T)>, Vec<Missing>) {
-        self.ask_members(request, false).await
-    }
+impl NodeCall for ReportCall {
+    const PATH: &[&str] = &["report"];
+    type Reply = AnyReport;
 
-    /// The same after a change. As for a purge, suspect nodes count, and absent ones catch up when they return.
-    pub(super) async fn ask_present<T: DeserializeOwned>(
-        &self,
-        request: Relayed,
-    ) -> (Vec<(Claim, T)>, Vec<Missing>) {
-        self.ask_members(request, true).await
-    }
-
-    async fn ask_members<T: DeserializeOwned>(
-        &self,
-        request: Relayed,
-        only_present: bool,
-    ) -> (Vec<(Claim, T)>, Vec<Missing>) {
-        let (view, request) = (&*(self.view)(), &request);
-        let ask = |id| async move {
-            let member = &view.members[&id];
-            let answer = match only_present || member.status == Status::Alive || id == view.me {
-                true => self.relay(view, id, request.clone(), CACHE_TIMEOUT).await,
-                false => Err(self.absence(&id, member)),
-            };
-            (id != view.me, member.profile.ticket.claim.clone(), answer)
-        };
-        let members = view
-            .expected()
-            .filter(|(id, member)| !only_present || member.status.is_in_ring() || **id == view.me);
-        let mut all = Peers::each(members.map(|(id, _)| *id).collect(), ask).await;
-        all.sort_by(|one, other| (one.0, &one.1.name).cmp(&(other.0, &other.1.name)));
-        let (mut answers, mut missing) = (Vec::new(), Vec::new());
-        for (_, claim, answer) in all {
-            match answer.and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()))
-            {
-                Ok(answer) => answers.push((claim, answer)),
-                Err(reason) => {
-                    let reason = reason.replace(UNKNOWN_REQUEST, EARLIER_RELEASE);
-                    missing.push(Missing { node: claim.name, reason });
-                }
-            }
-        }
-        (answers, missing)
-    }
-
-    /// Why a node that is not alive is not asked.
-    fn absence(&self, id: &NodeId, member: &Member) -> String {
-        let silent_ms = self.silent_ms(id, member);
-        let since = timestamp(self.clock.wall_ms().saturating_sub(silent_ms));
-        let state = if member.status == Status::Left { "it has stopped, and is" } else { "it has been" };
-        format!("{state} silent since {} UTC ({} ago)", since[..16].replace('T', " "), span(silent_ms))
-    }
-
-    async fn execute(&self, request: Relayed) -> Result<Value, String> {
-        let answer = match request {
-            Relayed::Report => Ok(self.report()),
-            Relayed::Examine(request) => Ok(json!((self.examine)(request).await?)),
-            Relayed::Requests(search) => Ok(json!(self.search_here(search).await?)),
-            Relayed::Check(call) => self.answer_check(call).await,
-            Relayed::Matches => self.matches().map(|matches| json!(matches)),
-            Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),
-            Relayed::Survey { service, selectors } => {
-                self.survey(&service, &selectors).await.map(|survey| json!(survey))
-            }
-            Relayed::Functions(key) => self.report_functions(key).await.map(|all| json!(all)),
-            Relayed::WafSettle => self.settle_waf().await.map(|failures| json!(failures)),
-            Relayed::WafEvents { services, limit } => {
-                self.observed(services, limit).map(|found| json!(found))
-            }
-            Relayed::Settings(after_change) => self.departures(after_change).await.map(|all| json!(all)),
-            Relayed::Staged => Ok(json!(self.staged_here())),
-            Relayed::Audit(filter) => match self.audit.read(filter).await {
-                Ok(entries) => Ok(json!(entries)),
-                Err(error) => Err(ApiError::unavailable(format!("its audit log cannot be read: {error}"))),
-            },
-            Relayed::AuditCopies(entries) => {
-                self.audit.keep(entries);
-                Ok(Value::Null)
-            }
-            Relayed::Recover => self.recover().await.map(|recovery| json!(recovery)),
-            Relayed::Drain { draining, body } => {
-                self.set_draining(draining, body).await.map(|status| json!(status))
-            }
-        };
-        answer.map_err(|error| error.message)
-    }
-
-    /// The size of a report depends neither on the number of services nor on that of PoPs.
-    fn report(&self) -> Value {
-        let (view, mut status, mut routes) = ((self.view)(), (self.status)(), (self.routes)());
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let mut status = (state.status)();
         status.origins.retain(|origin| !origin.healthy || origin.problem.is_some());
         status.origins.truncate(ROWS_MAX);
         status.problems.truncate(ROWS_MAX);
+        status.diagnosis = (state.diagnosis)().into_iter().take(ROWS_MAX).map(Into::into).collect();
+        status.disks = (state.disks)();
+        status.memory = Some(MemoryStatus::of_process());
+        status.paths = state.paths().into_iter().take(PATHS_MAX).collect();
+
+        let mut routes = (state.routes)();
         if let Some(routes) = &mut routes {
             routes.pops.truncate(1);
             routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
         }
-        let status = DiagnosedStatus::new(
-            status,
-            self.control.diagnosis().into_iter().take(ROWS_MAX),
-            self.control.disks(),
-        );
-        json!(NodeReport {
-            status: WithPaths { report: status, paths: self.paths().into_iter().take(PATHS_MAX).collect() },
-            routes: routes.map(WithAliases),
-            load: view.members.get(&view.me).map(|me| me.load)
-        })
+        let view = (state.view)();
+        let load = view.members.get(&view.me).map(|me| me.load);
+        Ok(AnyReport(json!(NodeReport { status, routes: routes.map(WithAliases), load })))
     }
 }

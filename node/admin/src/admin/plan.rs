@@ -6,35 +6,17 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use http::Method;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use starling_base::tokens::Scope::Read;
+use starling_analytics::{Filter, Window};
 use starling_plan::{CALCULATORS, Calculator, Observed, Plan, PlanError};
 
-use super::{
-    AdminState, Answer, Api, ApiError,
-    analytics::seconds,
-    extract::Params,
-    router::{Access::Global, Route, route},
-};
-use crate::analytics::{Filter, Window};
+use super::{AdminState, Answer, Api, ApiError, analytics::seconds, extract::Params};
 
 const TOP_ROWS: usize = 100;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        route(Method::GET, "/v1/plan/{name}", Global(&[Read]), plan)
-            .named("getPlan", "Compute a plan from stated numbers or the analytics")
-            .note("Each of the response's `inputs` is a query parameter too.")
-            .parameter("name", "`latency`, `hit-ratio`, `pops`, `push-or-pull`, `capacity` or `multi-cdn`.")
-            .status(200, "The inputs, and the figures with their formulas.")
-            .status(404, "There is no such plan."),
-    ]
-}
-
 #[derive(Deserialize, JsonSchema)]
-struct Parameters {
+pub(super) struct Parameters {
     /// The analytics of this last span, such as 1h or 7d, supply the inputs that are not stated.
     last: Option<String>,
     /// Only this service counts in the analytics.
@@ -43,7 +25,7 @@ struct Parameters {
     inputs: BTreeMap<String, String>,
 }
 
-async fn plan(
+pub(super) async fn plan(
     State(api): State<Api>,
     Path(name): Path<String>,
     Params(query): Params<Parameters>,

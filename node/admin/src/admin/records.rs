@@ -4,7 +4,6 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
@@ -12,35 +11,16 @@ use starling_base::{
     metrics::{Collector, Scrape, expose},
     problem::Problem,
     records::Records,
-    tokens::Scope::{Admin, Read},
 };
 use starling_proto::purge::{
     Catalog, Conflict,
     kinds::{self, CONFLICT, Kind, SERVICE},
 };
 
-use super::{
-    Answer, Api, ApiError, audit,
-    router::{Access::Global, Route, route},
-    routes::COMMIT_ERRORS,
-};
+use super::{Answer, Api, ApiError, audit};
 
 /// The status names so many conflicts, and counts the others.
 const PROBLEMS_MAX: usize = 100;
-
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        route(Method::GET, "/v1/records", Global(&[Read]), list)
-            .named("listRecords", "List the kinds of records, their sizes and their conflicts")
-            .status(200, "The catalog of this node."),
-        route(Method::DELETE, "/v1/records/conflicts/{*name}", Global(&[Admin]), dismiss)
-            .named("dismissConflict", "Accept the version of a record that has won")
-            .parameter("name", "The record, as `KIND/KEY`.")
-            .status(200, "The catalog, with the remaining conflicts.")
-            .status(404, "The record has no conflict.")
-            .statuses(COMMIT_ERRORS),
-    ]
-}
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -160,11 +140,11 @@ impl Collector for RecordMetrics {
     }
 }
 
-async fn list(State(api): State<Api>) -> Json<RecordsReport> {
+pub(super) async fn list(State(api): State<Api>) -> Json<RecordsReport> {
     Json(RecordsReport::of(&api.state.records.catalog()))
 }
 
-async fn dismiss(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<RecordsReport>> {
+pub(super) async fn dismiss(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<RecordsReport>> {
     let (records, mut last) = (&api.state.records, None);
     let catalog = records.catalog();
     for record in Vec::from_iter(catalog.records(CONFLICT.name)) {

@@ -4,15 +4,16 @@ use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use starling_analytics::Missing;
 use starling_telemetry::{
     Filter,
     recent::{Found, LIMIT_MAX, Ranking, Search, UrlFigures},
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, analytics::seconds, auth::Permit, extract::Params, overview::Relayed,
+    AdminState, Answer, Api, ApiError, analytics::seconds, auth::permit::Permit, calls::NodeCall,
+    extract::Params,
 };
-use crate::analytics::Missing;
 
 const LIMIT: usize = 50;
 
@@ -54,7 +55,7 @@ pub(super) async fn list(
     Extension(permit): Extension<Permit>,
     Params(parameters): Params<Parameters>,
 ) -> Answer<Json<RecentRequests>> {
-    let (found, missing) = api.state.search_mesh(parameters.search(&permit)?).await;
+    let (found, missing) = search_mesh(&api.state, parameters.search(&permit)?).await;
     Ok(Json(RecentRequests { requests: found.requests(), matched: found.matched, missing }))
 }
 
@@ -65,7 +66,7 @@ pub(super) async fn urls<const BY_FAILURES: bool>(
 ) -> Answer<Json<RankedUrls>> {
     let mut search = parameters.search(&permit)?;
     search.ranking = Some(if BY_FAILURES { Ranking::Failing } else { Ranking::Slowest });
-    let (found, missing) = api.state.search_mesh(search).await;
+    let (found, missing) = search_mesh(&api.state, search).await;
     Ok(Json(RankedUrls { urls: found.urls, missing }))
 }
 
@@ -87,13 +88,16 @@ impl Parameters {
     }
 }
 
-impl AdminState {
-    async fn search_mesh(&self, search: Search) -> (Found, Vec<Missing>) {
-        let (answers, missing) = self.ask_all(Relayed::Requests(search.clone())).await;
-        (Found::merge(answers.into_iter().map(|(_, found)| found).collect(), &search), missing)
-    }
+async fn search_mesh(state: &AdminState, search: Search) -> (Found, Vec<Missing>) {
+    let (answers, missing) = state.ask_all(search.clone()).await;
+    (Found::merge(answers.into_iter().map(|(_, found)| found).collect(), &search), missing)
+}
 
-    pub(super) async fn search_here(&self, search: Search) -> Result<Found, String> {
-        self.control.recent().ok_or("it keeps no requests")?.search(search).await
+impl NodeCall for Search {
+    const PATH: &[&str] = &["requests"];
+    type Reply = Found;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        (state.search_requests)(self).await.map_err(ApiError::unavailable)
     }
 }

@@ -5,12 +5,13 @@
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-use http::{StatusCode, Uri};
+use http::Uri;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use starling_base::tasks::spawn_blocking;
 use starling_edge::{ALL, Protection, ServiceSettings, Simulator};
 use starling_proto::{
+    HostPattern,
     purge::{
         Catalog,
         kinds::{BUCKET, FUNCTION, SETTING, WAF_SET},
@@ -22,19 +23,19 @@ use starling_rules::{
     facts::{CRAWLERS, Fact},
     language::Uses,
 };
+use starling_state::services::{Edit, FROM_FILE};
 
-use super::{AdminState, Answer, ApiError};
-use crate::services::{Edit, FROM_FILE};
+use super::{AdminState, Answer, ApiError, auth::permit::Permit, confinement};
 
 /// The rules for all services are tried with so many of them.
 const SERVICES_MAX: usize = 64;
 
 /// The result of a change, with what may keep it from working.
-#[derive(Serialize)]
-pub(super) struct Reviewed<T> {
+#[derive(Serialize, Deserialize)]
+pub struct Reviewed<T> {
     #[serde(flatten)]
     pub result: T,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
@@ -81,13 +82,18 @@ pub(super) async fn services(state: &AdminState, edits: Vec<Edit>) -> Answer<Vec
         edits.iter().filter(|(_, text)| text.is_none()).for_each(|(name, _)| review.deletion(name));
         Ok(review.warnings)
     });
-    review.await.map_err(|error| ApiError::unavailable(error.to_string()))?
+    review.await?
 }
 
 /// The same for the condition of a function.
-pub(super) fn function(state: &AdminState, name: &str, when: Option<&str>) -> Answer<Vec<String>> {
+pub(super) fn function(
+    state: &AdminState,
+    permit: &Permit,
+    name: &str,
+    when: Option<&str>,
+) -> Answer<Vec<String>> {
     let Some(when) = when.and_then(|when| when.parse::<Condition>().ok()) else { return Ok(Vec::new()) };
-    super::confinement::check_condition(when.uses())?;
+    confinement::check_condition(permit, when.uses())?;
     let Some(mut review) = Review::new(state, &[], Vec::new()) else { return Ok(Vec::new()) };
     review.expression(&format!("function {name}"), when.uses(), &[])?;
     Ok(review.warnings)
@@ -95,14 +101,14 @@ pub(super) fn function(state: &AdminState, name: &str, when: Option<&str>) -> An
 
 /// The same for the deletion of a list.
 pub(super) fn list_deletion(state: &AdminState, name: &str) -> Answer<Vec<String>> {
-    let is_read = state.lists()?.edge().services().needs().0.contains(name);
+    let is_read = state.edge()?.services().needs().0.contains(name);
     Ok(Vec::from_iter(
         is_read.then(|| format!("rules still read the list {name}, which has lost its entries")),
     ))
 }
 
 /// Whether any node may serve DNS. One of an earlier release does not say.
-#[doc(hidden)]
+
 pub fn mesh_serves_dns(catalog: &Catalog) -> bool {
     catalog.value(SETTING.name, "dns").is_some() || may_any(&Roster::of(catalog), |node| !node.dns.is_empty())
 }
@@ -113,7 +119,7 @@ fn may_any(roster: &Roster, has: impl Fn(&Public) -> bool) -> bool {
 
 impl<'a> Review<'a> {
     fn new(state: &'a AdminState, replaced: &[String], changed: Vec<Arc<ServiceSettings>>) -> Option<Self> {
-        let (edge, catalog) = (state.lists.as_ref()?.edge(), state.records.catalog());
+        let (edge, catalog) = (state.edge.as_ref()?, state.records.catalog());
         let (services, protection) =
             (edge.services().update(replaced, changed).0, Protection::clone(&edge.protection()));
         let rules = services.rule_sets().flat_map(|(_, set)| set.matches());
@@ -126,7 +132,7 @@ impl<'a> Review<'a> {
     fn service(&mut self, service: &ServiceSettings) -> Answer<()> {
         let subject =
             if service.name == ALL { "rules".to_owned() } else { format!("service {}", service.name) };
-        let served = self.state.lists()?.edge().services();
+        let served = self.state.edge()?.services();
         let present =
             served.rule_sets().filter(|(name, _)| *name == service.name).flat_map(|(_, set)| set.matches());
         let read: Vec<Fact> =
@@ -171,7 +177,7 @@ impl<'a> Review<'a> {
                 _ => continue,
             };
             if geo.is_empty() && !read.contains(fact) {
-                return Err(refusal(format!(
+                return Err(ApiError::invalid(format!(
                     "{subject} reads the client's {what}, and this node has no GeoIP file: first set `urls` or `files` in [geo]"
                 )));
             }
@@ -197,7 +203,7 @@ impl<'a> Review<'a> {
                 .collect());
         };
         // A node keeps a deleted set for the services that name it.
-        let set = self.state.lists()?.edge().firewall().set_of(waf);
+        let set = self.state.edge()?.firewall().set_of(waf);
         if set.is_none() && self.catalog.value(WAF_SET.name, &waf.rules).is_none() {
             let message =
                 format!("the mesh has no set {:?}: `starling waf rules set` gives it one", waf.rules);
@@ -219,7 +225,7 @@ impl<'a> Review<'a> {
         let mut warning = None;
         for found in loops {
             if found.is_certain && found.rules.iter().any(|rule| rule.starts_with(&prefix)) {
-                return Err(refusal(found.to_string()));
+                return Err(ApiError::invalid(found.to_string()));
             }
             warning = Some(found.to_string());
         }
@@ -228,7 +234,7 @@ impl<'a> Review<'a> {
 
     fn https(&self, service: &ServiceSettings) -> Option<String> {
         service.https_only.then_some(())?;
-        let own = self.state.control.public();
+        let own = (self.state.public)();
         let lack = if own.https.is_empty() && !may_any(&self.roster, |node| !node.https.is_empty()) {
             "no node listens for HTTPS: set `https` in [node]".to_owned()
         } else if own.sections.contains_key("acme") || self.catalog.value(SETTING.name, "acme").is_some() {
@@ -238,7 +244,7 @@ impl<'a> Review<'a> {
                 self.state.certificates.list().into_iter().flat_map(|one| one.hosts).collect();
             let is_covered = |host: &str| {
                 names.contains(host)
-                    || host.split_once('.').is_some_and(|(_, parent)| names.contains(&format!("*.{parent}")))
+                    || HostPattern::wildcard_over(host).is_some_and(|wildcard| names.contains(&wildcard))
             };
             let host = service.hosts.iter().find(|host| *host != "*" && !is_covered(host))?;
             format!(
@@ -250,7 +256,7 @@ impl<'a> Review<'a> {
 
     fn steering(&self, service: &ServiceSettings) -> Option<String> {
         let names = &service.steering.as_ref()?.names;
-        let is_off = self.state.control.public().dns.is_empty() && !mesh_serves_dns(&self.catalog);
+        let is_off = (self.state.public)().dns.is_empty() && !mesh_serves_dns(&self.catalog);
         let name = names.iter().find(|name| is_off || self.state.editor.cannot_steer(name))?;
         let remedy = match is_off {
             true => "`starling dns enable` turns DNS on",
@@ -270,7 +276,7 @@ impl<'a> Review<'a> {
     fn source(&self, service: &ServiceSettings) -> Option<String> {
         if service.only_answers() {
             let url = format!("https://{}/any", service.hosts.first()?.replace('*', "www"));
-            let request = super::TrialRequest { url, ..Default::default() }.build().ok()?;
+            let request = TrialRequest { url, ..Default::default() }.build().ok()?;
             let is_partial = self.simulator.explain(request, 0)?.rule? == "no-source";
             return is_partial
                 .then(|| "it has no `origins`, so URLs that no rule answers get 404".to_owned());
@@ -289,8 +295,4 @@ impl<'a> Review<'a> {
             url.host()?
         ))
     }
-}
-
-fn refusal(why: String) -> ApiError {
-    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why)
 }

@@ -11,14 +11,16 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_cluster::roster::{CommandError, RegionReport, RosterManager};
+use starling_state::invites::{Invites, SHARE_KEY};
 
 use super::{
-    AdminState, Answer, Api, ApiError, REMOVE_TIMEOUT,
+    AdminState, Answer, Api, ApiError,
+    calls::NodeCall,
     extract::{Empty, JsonBody},
-    overview::Relayed,
 };
-use crate::invites::{Invites, SHARE_KEY};
 
+/// The time that a region's Raft group has to remove a member.
+pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change of the roster is one commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,11 +47,19 @@ impl AdminState {
     fn roster(&self) -> Answer<RosterManager> {
         self.roster.clone().ok_or_else(|| ApiError::not_found("this node is not part of a mesh"))
     }
+}
 
-    pub(super) async fn recover(&self) -> Answer<Recovery> {
-        let roster = self.roster()?;
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct RecoverCall {}
+
+impl NodeCall for RecoverCall {
+    const PATH: &[&str] = &["recover"];
+    type Reply = Recovery;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let roster = state.roster()?;
         let recover = async move { roster.recover(RECOVER_TIMEOUT).await }.boxed();
-        Ok(Recovery { before: self.operations.run(RECOVER_TIMEOUT + COMMIT_TIMEOUT, recover).await? })
+        Ok(Recovery { before: state.operations.run(RECOVER_TIMEOUT + COMMIT_TIMEOUT, recover).await? })
     }
 }
 
@@ -95,15 +105,13 @@ pub(super) async fn recover(
 ) -> Answer<Json<Recovery>> {
     let view = (api.state.view)();
     if view.members.get(&view.me).is_some_and(|me| me.profile.ticket.claim.region == region) {
-        return api.state.recover().await.map(Json);
+        return RecoverCall {}.run(&api.state).await.map(Json);
     }
     let nodes = view.nearest(|claim| claim.region == region);
     let node =
         nodes.first().ok_or_else(|| ApiError::not_found(format!("region {region:?} has no live node")))?;
-    let relayed = api.state.relay(&view, *node, Relayed::Recover, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;
-    let recovery =
-        relayed.and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()));
-    recovery.map(Json).map_err(|why| ApiError::new(StatusCode::CONFLICT, "conflict", why))
+    let recovery = api.state.relay(*node, RecoverCall {}, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;
+    recovery.map(Json).map_err(|why| ApiError::new(StatusCode::CONFLICT, "conflict", why.to_string()))
 }
 
 pub(super) async fn removable(State(api): State<Api>) -> Answer<Json<Empty>> {

@@ -1,156 +1,25 @@
-//! A row of the table of routes, and the router that is built from the table.
-
-use std::sync::Arc;
+//! The router that is built from the table of routes: it checks tokens, and audits changes.
 
 use axum::{
     RequestExt, Router,
     extract::{Path, Request, State},
-    handler::Handler,
     middleware::{self, Next},
     response::Response,
     routing::{self, MethodFilter},
 };
-use futures_util::future::BoxFuture;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use starling_base::tokens::Scope;
+use starling_state::audit::{Audit, AuditEntry, AuditKind};
 
 use super::{
-    Answer, Api, ApiError, audit,
-    auth::IS_ADMIN,
-    node,
-    openapi::{Operation, SchemaFn, Signature},
-    routes, s3, vendors,
+    Answer, Api, ApiError, audit, node,
+    routes::{
+        self,
+        row::{Access, Route},
+    },
+    s3, vendors,
 };
-use crate::audit::{Audit, AuditEntry, AuditKind};
-
-pub(super) struct Route {
-    pub method: Method,
-    pub path: &'static str,
-    pub access: Access,
-    pub operation: Operation,
-    is_audited: bool,
-    handler: BoxedHandler,
-}
-
-/// All handlers have this one type, so axum's routing is compiled once and not for each of them.
-type BoxedHandler = Arc<dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync>;
-
-/// The callers of a route. A token needs any one of the scopes.
-#[derive(Clone, Copy)]
-pub(super) enum Access {
-    Public,
-    /// The token must not be limited to some services.
-    Global(&'static [Scope]),
-    /// The token may be limited to some services. The handler gets its `Permit` and applies the limit.
-    PerService(&'static [Scope]),
-    /// An administrator, or an editor of the service in the path's first capture.
-    Editor,
-    /// The handler checks the token itself, because the vendor's clients send it in their own way.
-    Vendor(&'static VendorApi, &'static [Scope]),
-}
-
-pub(super) struct VendorApi {
-    /// The names of its security schemes in the OpenAPI document.
-    pub schemes: &'static [&'static str],
-    /// The description of its error responses.
-    pub errors: &'static str,
-}
-
-/// Begins a row. The handler's signature gives the query parameters and the JSON bodies.
-pub(super) fn route<H, T, Arguments>(method: Method, path: &'static str, access: Access, handler: H) -> Route
-where
-    H: Handler<T, Api, Future = BoxFuture<'static, Response>> + Signature<Arguments>,
-    T: 'static,
-{
-    let is_audited = !method.is_safe() && !access.scopes().contains(&Scope::Read);
-    Route {
-        method,
-        path,
-        access,
-        operation: H::operation(),
-        is_audited,
-        handler: Arc::new(move |request, api| handler.clone().call(request, api)),
-    }
-}
-
-impl Access {
-    fn scopes(self) -> &'static [Scope] {
-        match self {
-            Self::Public | Self::Editor => &[],
-            Self::Global(scopes) | Self::PerService(scopes) | Self::Vendor(_, scopes) => scopes,
-        }
-    }
-
-    fn audit_kind(self) -> AuditKind {
-        match self.scopes() {
-            [Scope::Purge, ..] => AuditKind::Purge,
-            [Scope::Upload, ..] => AuditKind::Upload,
-            _ => AuditKind::Change,
-        }
-    }
-}
-
-impl Route {
-    /// Keeps a route out of the audit log, because it changes nothing that clients see. So is every route with a safe method
-    /// or the scope `read`.
-    pub fn unaudited(self) -> Self {
-        Self { is_audited: false, ..self }
-    }
-
-    pub fn audited(self) -> Self {
-        Self { is_audited: true, ..self }
-    }
-
-    pub fn named(mut self, id: &'static str, summary: &'static str) -> Self {
-        (self.operation.id, self.operation.summary) = (id, summary);
-        self
-    }
-
-    /// Appends to the description.
-    pub fn note(mut self, text: &'static str) -> Self {
-        self.operation.notes.push(text);
-        self
-    }
-
-    /// Describes the parameter of this name in the path.
-    pub fn parameter(mut self, name: &'static str, text: &'static str) -> Self {
-        self.operation.path_parameters.insert(name, text);
-        self
-    }
-
-    /// Describes an optional request header.
-    pub fn header(mut self, name: &'static str, text: &'static str) -> Self {
-        self.operation.headers.push((name, text));
-        self
-    }
-
-    /// Describes a request body that the handler reads itself.
-    pub fn accepts(mut self, media_type: &'static str, schema: SchemaFn) -> Self {
-        self.operation.request.push((media_type, schema));
-        self
-    }
-
-    /// Describes a response body that the handler writes itself.
-    pub fn produces(mut self, media_type: &'static str, schema: SchemaFn) -> Self {
-        self.operation.response.push((media_type, schema));
-        self
-    }
-
-    /// Adds documentation that several routes share.
-    pub fn with(self, shared: fn(Self) -> Self) -> Self {
-        shared(self)
-    }
-
-    pub fn status(self, code: u16, meaning: &'static str) -> Self {
-        self.statuses(&[(code, meaning)])
-    }
-
-    pub fn statuses(mut self, statuses: &[(u16, &'static str)]) -> Self {
-        self.operation.statuses.extend(statuses.iter().copied());
-        self
-    }
-}
 
 pub(super) fn router(api: Api) -> Router {
     let mut router = Router::new();
@@ -214,7 +83,7 @@ async fn authorise(State((api, access)): State<(Api, Access)>, mut request: Requ
         Access::Global(scopes) | Access::PerService(scopes) => {
             api.authorizer.check_any(request.headers(), scopes)?
         }
-        Access::Editor => api.authorizer.check_any(request.headers(), &Scope::ALL)?,
+        Access::Editor => api.authorizer.check_any(request.headers(), &Scope::OF_FILE)?,
     };
     if matches!(access, Access::Global(_)) {
         permit.demand_all()?;
@@ -229,7 +98,7 @@ async fn authorise(State((api, access)): State<(Api, Access)>, mut request: Requ
             )));
         }
     }
-    let is_admin = permit.is_admin();
+
     request.extensions_mut().insert(permit);
-    Ok(IS_ADMIN.scope(is_admin, next.run(request)).await)
+    Ok(next.run(request).await)
 }

@@ -3,10 +3,13 @@
 //! A new route is a row here and a handler. The S3 API has no rows, because [`super::s3`] recognises its requests by their
 //! signatures.
 
+mod access;
 mod changes;
-mod doctor;
+mod functions;
 mod inspection;
+mod mesh_wide;
 mod protection;
+pub(super) mod row;
 mod waf;
 
 use http::Method;
@@ -14,15 +17,14 @@ use serde_json::{Map, Value};
 use starling_base::tokens::Scope::{Admin, Purge, Read, Upload};
 use starling_bucket::Manifest;
 
+use self::row::{
+    Access::{Editor, Global, PerService, Public, Vendor},
+    COMMIT_ERRORS, Route, VendorApi, route,
+};
 use super::{
-    analytics, announce, backup, buckets, certificates, dashboard, mesh, node,
-    openapi::{self, BODY_ERRORS, JSON, opaque, schema},
-    overview, purge, roster,
-    router::{
-        Access::{Editor, Global, PerService, Public, Vendor},
-        Route, VendorApi, route,
-    },
-    services, telemetry, tokens,
+    analytics, announce, backup, buckets, certificates, dashboard,
+    describe::{BODY_ERRORS, JSON, opaque, schema},
+    mesh, node, overview, purge, roster, services, telemetry, tokens,
     vendors::{akamai, cloudflare, cloudfront, fastly},
 };
 
@@ -32,22 +34,22 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         cache(),
         inspection::routes(),
         membership(),
-        super::invites::routes(),
+        access::invites(),
         traffic(),
-        super::blackholes::routes(),
-        super::dns::routes(),
+        mesh_wide::blackholes(),
+        mesh_wide::dns(),
         catalog(),
-        super::team::routes(),
-        super::records::routes(),
-        super::mesh_settings::routes(),
-        super::zones::routes(),
+        access::team(),
+        mesh_wide::records(),
+        mesh_wide::settings(),
+        mesh_wide::zones(),
         changes::routes(),
         protection::routes(),
         waf::routes(),
-        super::functions::routes(),
+        functions::routes(),
         observability(),
-        doctor::routes(),
-        super::plan::routes(),
+        inspection::checks(),
+        mesh_wide::plans(),
         pushed_content(),
         other_cdns(),
     ]
@@ -95,7 +97,7 @@ fn this_node() -> Vec<Route> {
             .produces("application/openmetrics-text", schema::<String>)
             .produces("text/plain", schema::<String>)
             .status(200, "All metrics."),
-        route(Method::GET, "/v1/openapi.json", PerService(&[Read]), openapi::serve)
+        route(Method::GET, "/v1/openapi.json", PerService(&[Read]), node::openapi)
             .named("getOpenApi", "Get this document")
             .status(200, "The document."),
         route(Method::GET, "/v1/status", PerService(&[Read]), node::status)
@@ -538,15 +540,6 @@ const ROSTER_ERRORS: &[(u16, &str)] = &[
     (404, "The node or region is unknown."),
     (409, "The command does not fit the state of the mesh. The message says why."),
     (503, "The change is not known to be committed. A retry does no harm."),
-];
-pub(super) const COMMIT_ERRORS: &[(u16, &str)] = &[
-    (500, "The change cannot be committed, and nothing was changed."),
-    (
-        503,
-        "The change is not known to be committed, and `code` says why. `no-quorum`: no region has a leader \
-         with a quorum. `not-durable`: a disk failed. `unknown`: the change may be committed now, later or \
-         never. `unavailable`: the node is busy or stopping, and did nothing.",
-    ),
 ];
 const CERTIFICATE_CHANGE: &[(u16, &str)] = &[
     (200, "All nodes except those in `missed` apply the change to new connections."),

@@ -38,7 +38,7 @@ starling_proto::settings! {
         /// The scopes say what the holder may do: `"purge"` (purge, receipts, warm), `"read"` (status, receipts,
         /// services, metrics), `"upload"` (files of a service) or `"admin"`. The last allows everything, including
         /// service changes, drains and [tokens for all nodes](tokens.md).
-        scopes: Vec<Scope> = choice(&Scope::ALL.map(|scope| (scope.as_str(), scope))).list().required(),
+        scopes: Vec<Scope> = choice(&Scope::OF_FILE.map(|scope| (scope.as_str(), scope))).list().required(),
         /// The token is valid only for these services. It then cannot have the scope `"admin"`.
         services: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).shown("all"),
         /// The token is refused from this time on, such as `"2027-01-31T12:00:00Z"`. A date alone means its start in UTC.

@@ -4,7 +4,7 @@ use aws_lc_rs::{constant_time, hmac};
 use chrono::NaiveDate;
 use http::{HeaderMap, StatusCode};
 
-use crate::admin::ApiError;
+use super::ApiError;
 
 /// The largest difference between a signature's timestamp and the node's clock.
 pub(super) const SKEW_MS_MAX: u64 = 5 * 60 * 1000;

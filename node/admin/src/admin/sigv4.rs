@@ -2,14 +2,18 @@
 
 use http::{HeaderMap, request::Parts};
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
-pub(super) use starling_base::sigv4::{ALGORITHM, PATH, sha256};
 use starling_base::{
     sigv4::{self, Covered, QUERY},
     tokens::Scope,
 };
 
-use super::signing::{demand_near, field, is_same, unsigned};
-use crate::admin::{Api, ApiError, auth::Permit};
+use super::{
+    Api, ApiError,
+    auth::permit::Permit,
+    signing::{demand_near, field, is_same, unsigned},
+};
+
+pub(super) use starling_base::sigv4::{ALGORITHM, PATH, sha256};
 
 /// A signature and the text that it must sign.
 #[derive(Debug)]

@@ -1,39 +1,32 @@
 //! `/v1/team` and `/v1/session`: invites people, and begins and ends their sessions.
 
-pub(super) mod grant;
-
 use axum::{
     Extension, Json,
     extract::{Path, State},
 };
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
     records::Retries,
-    tokens::{
-        PREFIX,
-        Scope::{Admin, Read},
-    },
+    tokens::{PREFIX, SESSION_SEPARATOR, Scope::Read, person_of},
 };
 use starling_proto::purge::{Catalog, kinds::TOKEN};
+use starling_state::audit::Author;
 
-use self::grant::{Grant, Role, SEPARATOR, person_of};
 use super::{
     Answer, Api, ApiError, TokenChange, audit,
-    auth::{Permit, demand_same_origin},
+    auth::{
+        demand_same_origin,
+        grant::{Grant, Role},
+        permit::Permit,
+    },
     dashboard,
     extract::{Empty, JsonBody, Params},
-    router::{
-        Access::{Global, PerService, Public},
-        Route, route,
-    },
-    routes::COMMIT_ERRORS,
     tokens::{self, NewToken},
 };
-use crate::audit::Author;
 
 const DAY_MS: u64 = 86_400_000;
 const SESSION_MS: u64 = 30 * DAY_MS;
@@ -43,7 +36,7 @@ const DEVICE_LINK_MS: u64 = 600_000;
 const SESSIONS_MAX: u32 = 16;
 
 #[derive(Serialize, JsonSchema)]
-struct Team {
+pub(super) struct Team {
     sessions: Vec<TeamSession>,
 }
 
@@ -62,7 +55,7 @@ struct TeamSession {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct NewInvitation {
+pub(super) struct NewInvitation {
     /// The person's name or email address, as the audit log shows it.
     name: String,
     role: Role,
@@ -73,7 +66,7 @@ struct NewInvitation {
 }
 
 #[derive(Serialize, JsonSchema)]
-struct Invitation {
+pub(super) struct Invitation {
     /// No other response contains it.
     code: String,
     /// The link, if the dashboard is published. Otherwise append `/#/join?code=CODE` to the address of the API.
@@ -85,13 +78,13 @@ struct Invitation {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Acceptance {
+pub(super) struct Acceptance {
     /// The code of an invitation.
     code: String,
 }
 
 #[derive(Serialize, JsonSchema)]
-struct Caller {
+pub(super) struct Caller {
     /// The person or token. A request without a token has none.
     name: Option<String>,
     is_person: bool,
@@ -107,56 +100,15 @@ struct Caller {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Revoked {
+pub(super) struct Revoked {
     /// Only the session or invitation with this number.
     session: Option<u32>,
 }
 
-pub(super) fn routes() -> Vec<Route> {
-    let invites: fn(Route) -> Route = |route| {
-        let route = route.status(201, "The link, which works once.");
-        route.status(409, "The person has 16 sessions and invitations.").statuses(COMMIT_ERRORS)
-    };
-    vec![
-        route(Method::GET, "/v1/team", Global(&[Admin]), list)
-            .named("listTeam", "List the sessions and invitations of all people")
-            .status(200, "They are sorted by name."),
-        route(Method::POST, "/v1/team", Global(&[Admin]), invite)
-            .named("invitePerson", "Create a link that gives a person a session")
-            .with(invites),
-        route(Method::DELETE, "/v1/team/{name}", Global(&[Admin]), revoke)
-            .named("revokePerson", "End the sessions and invitations of a person on all nodes")
-            .status(200, "The revocation is committed.")
-            .status(404, "There is no such person or session.")
-            .statuses(COMMIT_ERRORS),
-        route(Method::POST, "/v1/session", Public, accept)
-            .named("signIn", "Exchange an invitation for a session")
-            .status(201, "The session, with its token.")
-            .status(401, "The invitation is wrong, used, revoked or expired.")
-            .status(429, "Too many attempts from this address have failed.")
-            .statuses(COMMIT_ERRORS),
-        route(Method::GET, "/v1/session", PerService(&[Read]), show)
-            .named("getSession", "Get the name and the rights of the caller")
-            .status(200, "The caller."),
-        route(Method::DELETE, "/v1/session", PerService(&[Read]), sign_out)
-            .named("signOut", "End the caller's session on all nodes")
-            .audited()
-            .status(200, "The revocation is committed.")
-            .status(404, "The caller has no session.")
-            .statuses(COMMIT_ERRORS),
-        route(Method::POST, "/v1/session/links", PerService(&[Read]), link_device)
-            .named("linkDevice", "Create a link for another browser or the command line of the caller")
-            .note("Its session has the same rights and the same end.")
-            .audited()
-            .status(404, "The caller has no session.")
-            .with(invites),
-    ]
-}
-
-async fn list(State(api): State<Api>) -> Json<Team> {
+pub(super) async fn list(State(api): State<Api>) -> Json<Team> {
     let catalog = api.state.records.catalog();
     let read = |key: &str| {
-        let ((name, number), grant) = (key.split_once(SEPARATOR)?, Grant::of(&catalog, key)?);
+        let ((name, number), grant) = (key.split_once(SESSION_SEPARATOR)?, Grant::of(&catalog, key)?);
         Some(TeamSession {
             name: name.to_owned(),
             session: number.parse().ok()?,
@@ -175,7 +127,7 @@ async fn list(State(api): State<Api>) -> Json<Team> {
     Json(Team { sessions })
 }
 
-async fn invite(
+pub(super) async fn invite(
     State(api): State<Api>,
     headers: HeaderMap,
     JsonBody(NewInvitation { name, role, services, expires_in_ms }): JsonBody<NewInvitation>,
@@ -193,7 +145,7 @@ async fn invite(
     Ok((StatusCode::CREATED, Json(Invitation { warnings, ..invitation })))
 }
 
-async fn link_device(
+pub(super) async fn link_device(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     headers: HeaderMap,
@@ -220,7 +172,7 @@ async fn create_link(
             ApiError::new(StatusCode::CONFLICT, "exists", message)
         })?;
         let (code, value) = grant.mint(&key);
-        match records.replace(&basis, TOKEN.name, &key, Some(value)).await {
+        match records.compare_and_set(&basis, TOKEN.name, &key, Some(value)).await {
             Ok(id) => break (code, id),
             Err(error) => retries.after(error).await?,
         }
@@ -232,7 +184,7 @@ async fn create_link(
     Ok(Invitation { code, url, expires_at: grant.end_ms().map(timestamp), warnings: Vec::new() })
 }
 
-async fn accept(
+pub(super) async fn accept(
     State(api): State<Api>,
     headers: HeaderMap,
     JsonBody(Acceptance { code }): JsonBody<Acceptance>,
@@ -257,21 +209,24 @@ async fn accept(
     api.applied(id).await;
     // Another log may have taken the same invitation, and won.
     let permit = api.authorizer.check_session(&headers, &token).ok_or_else(refusal)?;
-    audit::note(None, format!("session {}", key.rsplit(SEPARATOR).next().unwrap_or_default()));
+    audit::note(None, format!("session {}", key.rsplit(SESSION_SEPARATOR).next().unwrap_or_default()));
     Ok((StatusCode::CREATED, Json(Caller { token: Some(token), ..Caller::of(permit) })))
 }
 
-async fn show(Extension(permit): Extension<Permit>) -> Json<Caller> {
+pub(super) async fn show(Extension(permit): Extension<Permit>) -> Json<Caller> {
     Json(Caller::of(permit))
 }
 
-async fn sign_out(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Answer<Json<TokenChange>> {
+pub(super) async fn sign_out(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+) -> Answer<Json<TokenChange>> {
     let key = permit.holder.filter(|key| person_of(key).is_some()).ok_or_else(no_session)?;
     let id = tokens::issued(&api)?.revoke(&key).await?;
     Ok(Json(tokens::applied(&api, key, id).await))
 }
 
-async fn revoke(
+pub(super) async fn revoke(
     State(api): State<Api>,
     Path(name): Path<String>,
     Params(Revoked { session }): Params<Revoked>,
@@ -300,7 +255,7 @@ impl Caller {
             name: permit.person().or(permit.holder.as_deref()).map(str::to_owned),
             is_person: permit.person().is_some(),
             expires_at: permit.expires_ms.map(timestamp),
-            scopes: permit.scopes,
+            scopes: permit.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
             services: permit.services,
             token: None,
         }
@@ -308,7 +263,8 @@ impl Caller {
 }
 
 fn keys(person: &str, only: Option<u32>) -> impl Iterator<Item = String> {
-    only.map_or(1..=SESSIONS_MAX, |one| one..=one).map(move |number| format!("{person}{SEPARATOR}{number}"))
+    only.map_or(1..=SESSIONS_MAX, |one| one..=one)
+        .map(move |number| format!("{person}{SESSION_SEPARATOR}{number}"))
 }
 
 fn no_session() -> ApiError {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::tokens::Scope;
 use starling_telemetry::{FollowError, alerts::AlertReport};
 
-use super::{Answer, Api, ApiError, auth::Permit, extract::Params};
+use super::{Answer, Api, ApiError, auth::permit::Permit, extract::Params};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

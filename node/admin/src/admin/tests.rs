@@ -6,7 +6,7 @@ mod openapi;
 mod purge;
 mod vendors;
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
@@ -19,14 +19,16 @@ use starling_base::{
     records::CommitError,
     tokens::{Scope, Token, TokenSecret},
 };
-
 use starling_proto::{
-    NodeId,
-    members::{Addresses, Health, Load, Member, Profile, Status},
+    Key, NodeId,
+    members::{Addresses, Health, Load, Member, Profile, Status, View},
     purge::{Mode, Region, Selector, Version, Versions},
     ring::Ring,
     ticket::{Claim, Ticket},
 };
+
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
-    tokens::{IssueError, IssuedTokens, Scope, Token},
+    tokens::{IssueError, IssuedTokens, Scope, Token, person_of},
 };
 use starling_proto::{
     UnixMs,
@@ -20,12 +20,13 @@ use starling_proto::{
 
 use super::{
     Answer, Api, ApiError, ServiceSource, audit,
-    auth::Permit,
+    auth::{
+        grant::{Grant, Role},
+        permit::Permit,
+    },
     extract::JsonBody,
-    team::grant::{EDIT, Grant, Role, person_of},
 };
 
-const SCOPES: [&str; 5] = ["purge", "read", "upload", EDIT, "admin"];
 const SERVICES_MAX: usize = 1_000;
 const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
@@ -35,7 +36,7 @@ const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 pub struct TokenStatus {
     /// Its name, which is also its access key id.
     pub name: String,
-    #[schemars(extend("items" = { "type": "string", "enum": SCOPES }))]
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     pub scopes: Vec<String>,
     /// The services that it is limited to; all if absent.
     pub services: Option<Vec<String>>,
@@ -80,7 +81,7 @@ pub struct TokenChange {
 pub(super) struct NewToken {
     /// The name is also the access key id.
     pub name: String,
-    #[schemars(extend("items" = { "type": "string", "enum": SCOPES }))]
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     pub scopes: Vec<String>,
     /// The services that the token is limited to. The default is all.
     pub services: Option<Vec<String>>,
@@ -97,8 +98,8 @@ pub(super) struct TokenList {
 pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
     let issued = issued(&api)?;
     let mut all: Vec<_> =
-        api.authorizer.tokens.configured().iter().map(|token| status(&api, token, None)).collect();
-    all.extend(issued.list().iter().map(|(token, at_ms)| status(&api, token, Some(*at_ms))));
+        api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
+    all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
     all.retain(|token| person_of(&token.name).is_none());
     all.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(TokenList { tokens: all }))
@@ -116,11 +117,15 @@ pub(super) async fn create(
     if !is_name(&new.name) {
         return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
     }
-    let scopes = new.check()?;
+    let mut scopes = new.check()?;
     refuse_configured(&api, &new.name)?;
     let expires_ms = new.expires_in_ms.map(|lifetime_ms| unix_ms() + lifetime_ms);
     let notes = new.describe(&api, expires_ms);
-    let is_editor = new.scopes.iter().any(|scope| scope == EDIT) && !scopes.contains(&Scope::Admin);
+    if scopes.contains(&Scope::Admin) {
+        // An administrator may edit anyway, and unlike an editor can sign.
+        scopes.retain(|scope| *scope != Scope::Edit);
+    }
+    let is_editor = scopes.contains(&Scope::Edit);
     let outcome = if is_editor {
         let (token, value) = Grant::new(Role::Edit, new.services, expires_ms).mint(&new.name);
         let take = |catalog: &Catalog| {
@@ -168,10 +173,11 @@ pub(super) async fn revoke(
 impl NewToken {
     /// Returns its scopes if they and its limits are valid.
     pub fn check(&self) -> Result<Vec<Scope>, ApiError> {
-        if self.scopes.is_empty() || !self.scopes.iter().all(|scope| SCOPES.contains(&scope.as_str())) {
-            return Err(ApiError::field("scopes", format!("give one or more of {}", SCOPES.join(", "))));
-        }
         let named: Vec<_> = self.scopes.iter().filter_map(|scope| Scope::parse(scope)).collect();
+        if named.is_empty() || named.len() < self.scopes.len() {
+            let all = Scope::ALL.map(Scope::as_str).join(", ");
+            return Err(ApiError::field("scopes", format!("give one or more of {all}")));
+        }
         if let Some(services) = &self.services {
             if !(1..=SERVICES_MAX).contains(&services.len()) || !services.iter().all(|name| is_name(name)) {
                 let message = format!("give 1 to {SERVICES_MAX} names of services, or leave it out for all");
@@ -238,10 +244,10 @@ pub(super) async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange
     }
 }
 
-fn status(api: &Api, token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
+fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
     TokenStatus {
         name: token.name.clone(),
-        scopes: api.authorizer.permit(token).scopes,
+        scopes: token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
         services: token.services.clone(),
         source: if issued_ms.is_some() { ServiceSource::Mesh } else { ServiceSource::File },
         created_at: issued_ms.map(timestamp),

@@ -11,18 +11,18 @@ use axum::{
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_analytics::Missing;
 use starling_base::{records::CommitError, tasks::spawn_blocking};
-use starling_firewall::{EXCLUSIONS, Exclusion, Files, Firewall, SETS, Set};
+use starling_firewall::{EXCLUSIONS, Exclusion, Files, SETS, Set};
 use starling_proto::settings::formats::{NAME_RULE, is_name};
+use starling_state::references;
 
-pub use self::matches::{WafMatches, WafSuggestions};
 use super::{
     AdminState, Answer, Api, ApiError, audit,
-    auth::Permit,
+    auth::permit::Permit,
+    calls::NodeCall,
     extract::{JsonBody, body_within, demand_type},
-    overview::Relayed,
 };
-use crate::{analytics::Missing, references};
 
 pub(super) const ARCHIVE: &str = "application/gzip";
 const ARCHIVE_BYTES_MAX: usize = 16 << 20;
@@ -83,15 +83,17 @@ pub struct WafChange {
     pub missing: Vec<Missing>,
 }
 
-impl AdminState {
-    pub(super) fn firewall(&self) -> Answer<&Firewall> {
-        Ok(self.lists()?.edge().firewall())
-    }
+/// Waits until requests see the node's catalog. The reply has the sets that it cannot use, with the reasons.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct SettleWaf {}
 
-    /// Waits until requests see this node's catalog. Returns the sets that it cannot use, with the reasons.
-    pub(super) async fn settle_waf(&self) -> Answer<Vec<(String, String)>> {
-        let firewall = self.firewall()?;
-        firewall.catch_up(&self.records).await;
+impl NodeCall for SettleWaf {
+    const PATH: &[&str] = &["waf_settle"];
+    type Reply = Vec<(String, String)>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let firewall = state.edge()?.firewall();
+        firewall.catch_up(&state.records).await;
         Ok(firewall.failures().into_iter().collect())
     }
 }
@@ -100,7 +102,7 @@ pub(super) async fn show(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
 ) -> Answer<Json<WafReport>> {
-    let (firewall, all) = (api.state.firewall()?, api.state.lists()?.edge().services());
+    let (firewall, all) = (api.state.edge()?.firewall(), api.state.edge()?.services());
     let (mut sets, failures) = (Vec::new(), firewall.failures());
     let describe = |name: &str, set: Option<Arc<Set>>| WafSet {
         name: name.to_owned(),
@@ -157,9 +159,7 @@ pub(super) async fn put_set(
     let checked = spawn_blocking(check).await;
     // While `set` lives, this node need not compile the record again.
     let (value, set) =
-        checked.map_err(|error| ApiError::unavailable(error.to_string()))?.map_err(|why: String| {
-            ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", format!("nothing has changed: {why}"))
-        })?;
+        checked?.map_err(|why: String| ApiError::invalid(format!("nothing has changed: {why}")))?;
     let version = set.version().map(|version| format!(" of {version}")).unwrap_or_default();
     let summary = format!("set {name}, with {} rules{version}", set.rules());
     commit(&api, None, summary, SETS, vec![(name, Some(value))]).await
@@ -169,7 +169,7 @@ pub(super) async fn delete_set(State(api): State<Api>, Path(name): Path<String>)
     if !has(&api.state, SETS, &name) {
         return Err(ApiError::not_found(format!("there is no set {name:?}")));
     }
-    let services = api.state.lists()?.edge().services();
+    let services = api.state.edge()?.services();
     if let Some((service, _)) = services.firewalls().find(|(_, settings)| settings.rules == name) {
         return Err(ApiError::new(
             StatusCode::CONFLICT,
@@ -186,7 +186,7 @@ pub(super) async fn exclude(
     Path(service): Path<String>,
     JsonBody(NewExclusions { exclusions }): JsonBody<NewExclusions>,
 ) -> Answer<Json<WafChange>> {
-    let (firewall, services) = (api.state.firewall()?, api.state.lists()?.edge().services());
+    let (firewall, services) = (api.state.edge()?.firewall(), api.state.edge()?.services());
     let settings = services.by_name(&service).and_then(|service| service.settings.waf.clone());
     let settings =
         settings.ok_or_else(|| ApiError::not_found(format!("no service {service:?} has a firewall")))?;
@@ -243,7 +243,7 @@ async fn commit(
         last.ok_or_else(|| CommitError::Refused("there is nothing to change".to_owned()))
     };
     let (_, behind) = api.applied(api.state.operations.run(CHANGE_TIMEOUT, write).await?).await;
-    let (answers, mut missing) = api.state.ask_present::<Vec<(String, String)>>(Relayed::WafSettle).await;
+    let (answers, mut missing) = api.state.ask_present(SettleWaf {}).await;
     for (node, failures) in answers {
         let failure = failures.into_iter().find(|(name, _)| keys.contains(name)).map(|(_, why)| why);
         let reason =

@@ -4,12 +4,13 @@ use axum::{Extension, Json, extract::State};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_analytics::{Missing, SET_COOKIE_DAYS};
 use starling_edge::{Advice, CachedCopy, Finding, Inspection};
 
 use super::{
-    AdminState, Answer, Api, ApiError, TrialRequest, auth::Permit, extract::JsonBody, overview::Relayed,
+    AdminState, Answer, Api, ApiError, TrialRequest, auth::permit::Permit, calls::NodeCall,
+    extract::JsonBody, span,
 };
-use crate::analytics::{Missing, SET_COOKIE_DAYS};
 
 const BROWSERS_CODINGS: &str = "Accept-Encoding: gzip, deflate, br, zstd";
 /// The results that another coding does not improve.
@@ -65,7 +66,7 @@ async fn ask_like_a_browser(api: &Api, permit: &Permit, mut trial: TrialRequest)
 async fn name_costly_cookies(api: &Api, trial: &TrialRequest, report: &mut WhyReport) -> Answer<()> {
     let (Some(service), Ok(analytics)) = (&report.service, api.state.analytics()) else { return Ok(()) };
     let finding = &mut report.finding;
-    let names = api.state.lists()?.edge().costly_cookies(trial.build()?, &finding.reason);
+    let names = api.state.edge()?.costly_cookies(trial.build()?, &finding.reason);
     if names.is_empty() || (finding.reason == "vary-miss" && !report.copies.iter().any(varies_by_cookie)) {
         return Ok(());
     }
@@ -100,7 +101,7 @@ fn varies_by_cookie(copy: &CachedCopy) -> bool {
 async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyReport> {
     let request = trial.build()?;
     let url = format!("{}://{}{}", request.scheme.as_str(), request.authority, request.target);
-    let services = api.state.lists()?.edge().services();
+    let services = api.state.edge()?.services();
     let service = services.for_authority(&request.authority).map(|service| service.name.to_string());
     // A limited token does not learn which other hosts have a service.
     if !service.as_ref().map_or(permit.services.is_none(), |service| permit.covers(service)) {
@@ -124,7 +125,7 @@ async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyRepor
     if report.service.is_none() {
         return Ok(report);
     }
-    let (answers, mut missing) = api.state.ask_all::<Option<Inspection>>(Relayed::Inspect(trial)).await;
+    let (answers, mut missing) = api.state.ask_all(trial).await;
     let mut nodes = Vec::new();
     for (claim, inspection) in answers {
         match inspection.filter(|found| Some(&found.service) == report.service.as_ref()) {
@@ -150,10 +151,12 @@ async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyRepor
     Ok(WhyReport { missing, ..report })
 }
 
-impl AdminState {
-    pub(super) async fn inspect(&self, trial: &TrialRequest) -> Answer<Option<Inspection>> {
-        let inspection = self.lists()?.edge().inspect(trial.build()?).await;
-        inspection.map_err(|error| ApiError::unavailable(error.to_string()))
+impl NodeCall for TrialRequest {
+    const PATH: &[&str] = &["inspect"];
+    type Reply = Option<Inspection>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        state.edge()?.inspect(self.build()?).await.map_err(|error| ApiError::unavailable(error.to_string()))
     }
 }
 
@@ -226,14 +229,4 @@ fn conclude(nodes: &[(String, Inspection)]) -> Finding {
 
 fn sentences(parts: [Option<&str>; 3]) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
-}
-
-/// A duration, rounded down to the unit that people would use.
-pub fn span(ms: u64) -> String {
-    match ms / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }

@@ -6,44 +6,18 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_anycast::dns::ZoneSettings;
-use starling_base::{
-    channels::seen,
-    tokens::Scope::{Admin, Read},
-};
+use starling_base::channels::seen;
 use starling_proto::{purge::kinds::SETTING, roster::Roster};
 use toml::{Table, Value};
 
-use super::{
-    Answer, Api, ApiError, SettingsChange,
-    extract::JsonBody,
-    mesh_settings::{changes, check},
-    router::{Access::Global, Route, route},
-    services::invalid,
-};
+use super::{Answer, Api, ApiError, SettingsChange, extract::JsonBody, mesh_settings::check};
 
 /// The time for the nodes to enter their new listeners in the roster.
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(5);
 const ALIASES_MAX: usize = 20;
-
-pub(super) fn routes() -> Vec<Route> {
-    const ONE: &str = "/v1/dns/zones/{zone}";
-    vec![
-        route(Method::GET, "/v1/dns/zones", Global(&[Read]), list)
-            .named("listZones", "List the zones that this node serves, with the records that delegate them")
-            .status(200, "The zones."),
-        route(Method::PUT, ONE, Global(&[Admin]), enable)
-            .named("enableZone", "Make all nodes name servers of a zone whose names lead to the PoPs")
-            .note("A zone that the settings have already stays as it is.")
-            .with(changes),
-        route(Method::DELETE, ONE, Global(&[Admin]), disable)
-            .named("disableZone", "Remove a zone from the settings; the last one takes their section with it")
-            .with(changes),
-    ]
-}
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -63,26 +37,26 @@ pub struct ZoneStatus {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct NewZone {
+pub(super) struct NewZone {
     /// The URL or path of an MMDB file, which replaces the first of `geo.urls` or `geo.files`.
     geoip: Option<String>,
     /// The value of `dns.port`.
     port: Option<u16>,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct ZoneChange {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ZoneChange {
     #[serde(flatten)]
-    change: SettingsChange,
+    pub change: SettingsChange,
     /// It is empty if this node does not serve the zone.
-    zones: Vec<ZoneStatus>,
+    pub zones: Vec<ZoneStatus>,
 }
 
-async fn list(State(api): State<Api>) -> Answer<Json<ZonesReport>> {
+pub(super) async fn list(State(api): State<Api>) -> Answer<Json<ZonesReport>> {
     Ok(Json(ZonesReport { zones: served(&api)? }))
 }
 
-async fn enable(
+pub(super) async fn enable(
     State(api): State<Api>,
     Path(zone): Path<String>,
     JsonBody(NewZone { geoip, port }): JsonBody<NewZone>,
@@ -130,7 +104,10 @@ async fn enable(
     Ok(Json(ZoneChange { change, zones }))
 }
 
-async fn disable(State(api): State<Api>, Path(zone): Path<String>) -> Answer<Json<SettingsChange>> {
+pub(super) async fn disable(
+    State(api): State<Api>,
+    Path(zone): Path<String>,
+) -> Answer<Json<SettingsChange>> {
     let (name, mut change) = (plain(&zone), SettingsChange::default());
     let edit = |now: Option<&str>| {
         let (mut before, mut after) = (0, 0);
@@ -153,7 +130,8 @@ async fn disable(State(api): State<Api>, Path(zone): Path<String>) -> Answer<Jso
 /// Changes a table of a text. The text keeps its comments only if nothing changes.
 fn edited(text: Option<&str>, table: &str, edit: impl FnOnce(&mut Table)) -> Answer<Option<String>> {
     let text = text.unwrap_or_default();
-    let root: Table = text.parse().map_err(|_| invalid(format!("the section {table} is not TOML")))?;
+    let root: Table =
+        text.parse().map_err(|_| ApiError::invalid(format!("the section {table} is not TOML")))?;
     let mut keys = root.get(table).and_then(Value::as_table).cloned().unwrap_or_default();
     edit(&mut keys);
     let new = Table::from_iter([(table.to_owned(), keys.into())]);
@@ -173,7 +151,7 @@ fn is_called(zone: &Value, name: &str) -> bool {
 }
 
 fn served(api: &Api) -> Answer<Vec<ZoneStatus>> {
-    let services = api.state.services.borrow().clone();
+    let services = api.state.service_views();
     let hosts = Vec::from_iter(services.sorted().flat_map(|service| &service.hosts));
     Ok(api.state.applier()?.zones().iter().map(|zone| status(zone, &hosts)).collect())
 }

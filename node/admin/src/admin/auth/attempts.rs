@@ -7,7 +7,6 @@ use std::{
     collections::{HashMap, HashSet},
     net::IpAddr,
     sync::Arc,
-    time::Duration,
 };
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -18,12 +17,11 @@ use starling_base::{
 };
 use tokio::time::Instant;
 
-use crate::admin::ApiError;
+use crate::admin::{ApiError, error::ATTEMPTS_WINDOW};
 
 /// The listener sets this field in every request.
 const CLIENT: HeaderName = HeaderName::from_static("starling-client");
 const FAILURES_MAX: usize = 20;
-pub const WINDOW: Duration = Duration::from_secs(60);
 /// Further clients share one count.
 const CLIENTS_MAX: usize = 4_096;
 
@@ -79,7 +77,7 @@ impl Attempts {
 impl Window {
     /// It first forgets a window that has ended.
     fn client(&mut self, headers: &HeaderMap) -> Option<IpAddr> {
-        if self.start.is_some_and(|start| start.elapsed() >= WINDOW) {
+        if self.start.is_some_and(|start| start.elapsed() >= ATTEMPTS_WINDOW) {
             *self = Self::default();
         }
         let client: IpAddr = headers.get(CLIENT)?.to_str().ok()?.parse().ok()?;
@@ -120,7 +118,7 @@ mod tests {
         assert!(attempts.refuse_guesser(&from(1)).is_ok());
         assert!((0..30).all(|guess| attempts.count(&from(1), Some(&[guess])).is_err()));
         assert!(attempts.refuse_guesser(&from(2)).is_err());
-        tokio::time::advance(WINDOW).await;
+        tokio::time::advance(ATTEMPTS_WINDOW).await;
         assert!(attempts.refuse_guesser(&from(2)).is_ok());
     }
 }

@@ -9,15 +9,14 @@ use serde::{Deserialize, Serialize};
 use starling_edge::check::CheckKey;
 use starling_proto::traffic::Prefix;
 
-use super::HostCertificate;
-use crate::admin::{AdminState, Answer};
+use crate::admin::{AdminState, Answer, HostCertificate, calls::NodeCall};
 
 const ADDRESSES_MAX: usize = 4;
 
 /// What a node tells those that check it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Listeners {
+pub(crate) struct Listeners {
     pub key: CheckKey,
     pub addresses: Vec<IpAddr>,
     pub http: Vec<SocketAddr>,
@@ -28,17 +27,32 @@ pub(super) struct Listeners {
     pub certificates: BTreeMap<String, HostCertificate>,
 }
 
-impl AdminState {
-    pub(super) fn listeners(&self, hosts: &[String]) -> Answer<Listeners> {
-        let (checker, public) = (self.checker()?, self.control.public());
+/// The node answers once it serves its latest definition of `service`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ListenersCall {
+    pub service: Option<String>,
+    pub hosts: Vec<String>,
+}
+
+impl NodeCall for ListenersCall {
+    const PATH: &[&str] = &["check", "listeners"];
+    type Reply = Listeners;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        if let Some(name) = &self.service {
+            state.editor.settle(name).await;
+        }
+        let checker = state.checker()?;
+        let public = (state.public)();
+        let certificate = |host: &String| (host.clone(), (checker.certificate)(host));
         Ok(Listeners {
-            key: self.lists()?.edge().check_key(),
+            key: state.edge()?.check_key(),
             addresses: public.addresses.into_iter().take(ADDRESSES_MAX).collect(),
             http: public.http,
             https: public.https,
             proxies: checker.proxies.clone(),
             needs_proxy_header: checker.needs_proxy_header,
-            certificates: hosts.iter().map(|host| (host.clone(), (checker.certificate)(host))).collect(),
+            certificates: self.hosts.iter().map(certificate).collect(),
         })
     }
 }

@@ -22,7 +22,7 @@ pub enum CheckState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     pub state: CheckState,
     /// A row of [`Self::advice`], or a `detail` of `Cache-Status`.
     pub code: String,

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
@@ -12,23 +11,23 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_analytics::Missing;
 use starling_edge::check::Depth;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    CheckState::{self, Failed, Passed, Unchecked, Waiting, Warning},
-    outcome::Outcome,
+    outcome::{
+        CheckState::{self, Failed, Passed, Unchecked, Waiting, Warning},
+        Outcome,
+    },
     survey::{Page, Seen, Survey},
 };
-use crate::{
-    admin::{
-        AdminState, Answer, Api, ApiError, Finding, PendingCertificate, PendingState,
-        auth::Permit,
-        doctor::hosts::{Hosts, is_public_name},
-        extract::Params,
-        purge, services,
-    },
-    analytics::Missing,
+use crate::admin::{
+    AdminState, Answer, Api, ApiError, Finding, PendingCertificate, PendingState,
+    auth::permit::Permit,
+    extract::Params,
+    hosts::{Hosts, is_public_name},
+    purge,
 };
 
 /// A check ends within this time, however many nodes are silent.
@@ -78,13 +77,13 @@ pub struct CheckResult {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct Parameters {
+pub(crate) struct Parameters {
     /// The `id` of a change. The check waits up to five seconds for all nodes to apply it, and ten for new
     /// certificates.
     after: Option<String>,
 }
 
-pub(in crate::admin) async fn check(
+pub(crate) async fn check(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
@@ -96,13 +95,13 @@ pub(in crate::admin) async fn check(
         api.state.editor.settle(&name).await;
         api.state.await_orders(&name).await;
     }
-    services::find(&api, &name).ok_or_else(|| services::none(&name))?;
+    api.state.known_service(&name)?;
     api.state.check_hosts(Some(&name)).await.map(Json)
 }
 
 impl AdminState {
     /// Certificates that are awaited have findings of their own.
-    pub(in crate::admin) async fn findings_of_requests(&self, service: Option<&str>) -> Vec<Finding> {
+    pub(crate) async fn findings_of_requests(&self, service: Option<&str>) -> Vec<Finding> {
         let skipped =
             |problem| Finding::warning("requests", problem, "check one service at a time, with --service");
         let report = match self.check_hosts(service).await {
@@ -169,7 +168,7 @@ impl AdminState {
 
     /// The first hosts of all services come first.
     pub(super) fn hosts_of(&self, service: Option<&str>) -> Vec<String> {
-        let services = Arc::clone(&self.services.borrow());
+        let services = self.service_views();
         if let Some(name) = service {
             return services.get(name).map(|service| service.hosts.clone()).unwrap_or_default();
         }

@@ -6,7 +6,7 @@ use starling_edge::check::Depth;
 use tokio::time::Instant;
 
 use super::{
-    CheckState::{Failed, Warning},
+    outcome::CheckState::{Failed, Warning},
     survey::{Page, Seen},
 };
 use crate::admin::AdminState;
@@ -21,7 +21,7 @@ impl AdminState {
     /// Describes a page that the change of this service breaks at this PoP. `redirected` has hosts and paths at which
     /// visitors got redirects.
     #[starling_base::boxed]
-    pub(in crate::admin) async fn broken_page(
+    pub(crate) async fn broken_page(
         &self,
         service: &str,
         redirected: Vec<(String, String)>,

@@ -11,24 +11,20 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use serde::de::DeserializeOwned;
-use starling_edge::check::Depth;
+use starling_analytics::Missing;
+use starling_edge::{Edge, check::Depth};
+use starling_link::rpc::ask_each;
 use starling_proto::{NodeId, members::View, ticket::Claim};
 
 use super::{
-    CheckCall,
-    CheckState::{Failed, Unchecked},
-    listeners::Listeners,
-    outcome::Outcome,
+    listeners::{Listeners, ListenersCall},
+    outcome::{
+        CheckState::{Failed, Unchecked},
+        Outcome,
+    },
     visit::{ANY_LABEL, ORDER_TIMEOUT, Order},
 };
-use crate::{
-    admin::{
-        AdminState,
-        overview::{Relayed, UNKNOWN_REQUEST},
-    },
-    analytics::{EARLIER_RELEASE, Missing, Peers},
-};
+use crate::admin::AdminState;
 
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -73,36 +69,22 @@ impl Page {
 impl AdminState {
     pub(super) async fn survey_of(&self, service: Option<&str>, pages: &[Page]) -> Survey<'_> {
         let hosts = Vec::from_iter(BTreeSet::from_iter(pages.iter().map(|page| page.host.clone())));
-        let (view, call) =
-            (&(self.view)(), &CheckCall::Listeners { service: service.map(str::to_owned), hosts });
-        let live =
-            view.members.iter().filter(|(_, member)| member.status.is_in_ring()).map(|(id, _)| *id).collect();
-        let mut answers = Peers::each(live, |id| async move {
-            (id, self.call_checker(view, id, call.clone(), CALL_TIMEOUT).await)
-        })
-        .await;
+        let call = &ListenersCall { service: service.map(str::to_owned), hosts };
+        let view = (self.view)();
+        let live = view.members.iter().filter(|(_, member)| member.status.is_in_ring()).map(|(id, _)| *id);
+        let ask = |id| async move { (id, self.relay(id, call.clone(), CALL_TIMEOUT).await) };
+        let mut answers = ask_each(live.collect(), ask).await;
         answers.sort_by_key(|(id, _)| *id);
-        let mut survey =
-            Survey { state: self, view: Arc::clone(view), nodes: Vec::new(), missing: Vec::new() };
+        let mut survey = Survey { state: self, view, nodes: Vec::new(), missing: Vec::new() };
         for (id, answer) in answers {
             match answer {
                 Ok(listeners) => survey.nodes.push((id, listeners)),
-                Err(reason) => survey.missing.push(Missing { node: view.name_of(&id), reason }),
+                Err(why) => {
+                    survey.missing.push(Missing { node: survey.view.name_of(&id), reason: why.to_string() })
+                }
             }
         }
         survey
-    }
-
-    pub(super) async fn call_checker<T: DeserializeOwned>(
-        &self,
-        view: &View,
-        node: NodeId,
-        call: CheckCall,
-        limit: Duration,
-    ) -> Result<T, String> {
-        let answer = self.relay(view, node, Relayed::Check(call), limit).await;
-        let answer = answer.map_err(|why| why.replace(UNKNOWN_REQUEST, EARLIER_RELEASE))?;
-        serde_json::from_value(answer).map_err(|error| error.to_string())
     }
 }
 
@@ -140,7 +122,7 @@ impl Survey<'_> {
                 .await
                 .concat()
         };
-        Peers::each(nodes, of_node).await.concat()
+        ask_each(nodes, of_node).await.concat()
     }
 
     /// What one node offers to visitors, all must offer.
@@ -188,8 +170,7 @@ impl Survey<'_> {
             let urls = open.iter().map(|seen| (seen.url.clone(), self.depth_at(seen, depth))).collect();
             let order =
                 Order { listeners: listeners.clone(), address: address.filter(|_| visitor != *node), urls };
-            let call = CheckCall::Visit(Box::new(order));
-            let outcomes = self.state.call_checker(&self.view, visitor, call, ORDER_TIMEOUT).await;
+            let outcomes = self.state.relay(visitor, order, ORDER_TIMEOUT).await;
             let outcomes = outcomes.unwrap_or_else(|why| {
                 vec![Outcome::new(Unchecked, "no-checker", "").because(why); open.len()]
             });
@@ -225,7 +206,7 @@ impl Survey<'_> {
 
     /// With a `shield_region`, the nodes of other regions need not reach the origin, unless they serve a staged change.
     fn depth_at(&self, seen: &Seen, wanted: Depth) -> Depth {
-        let Some(services) = self.state.lists.as_ref().map(|lists| lists.edge().services()) else {
+        let Some(services) = self.state.edge.as_ref().map(Edge::services) else {
             return wanted;
         };
         let service = services.for_authority(&seen.page.host).filter(|service| service.staged().is_none());

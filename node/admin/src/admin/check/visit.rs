@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use starling_edge::check::{Depth, FIELD};
 use starling_origin::visitor::{self, CertificateFault};
+use starling_proto::{AddressClass, HostPattern};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
@@ -25,12 +26,13 @@ use tokio::{
 use url::{Position, Url};
 
 use super::{
-    CheckState::{Failed, Passed, Unchecked, Waiting, Warning},
-    HostCertificate,
     listeners::Listeners,
-    outcome::Outcome,
+    outcome::{
+        CheckState::{Failed, Passed, Unchecked, Waiting, Warning},
+        Outcome,
+    },
 };
-use crate::admin::ServiceViews;
+use crate::admin::{AdminState, Answer, HostCertificate, ServiceViews, calls::NodeCall};
 
 /// No visit of an order begins after this time.
 const START_TIMEOUT: Duration = Duration::from_secs(4);
@@ -50,7 +52,7 @@ pub(super) const ANY_LABEL: &str = "starling-check";
 
 /// The visits of one node at one address.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::admin) struct Order {
+pub(crate) struct Order {
     pub(super) listeners: Listeners,
     /// There is none if the node visits itself.
     pub(super) address: Option<IpAddr>,
@@ -72,9 +74,18 @@ struct Visit<'a> {
     is_untrusted: bool,
 }
 
+impl NodeCall for Order {
+    const PATH: &[&str] = &["check", "visit"];
+    type Reply = Vec<Outcome>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        Ok(self.visit_all(&state.service_views()).await)
+    }
+}
+
 impl Order {
     #[starling_base::boxed]
-    pub(super) async fn run(&self, services: &ServiceViews) -> Vec<Outcome> {
+    async fn visit_all(&self, services: &ServiceViews) -> Vec<Outcome> {
         let began = Instant::now();
         let visit = |(url, depth): (String, Depth)| async move {
             match Url::parse(&url) {
@@ -151,11 +162,9 @@ impl Visit<'_> {
     /// Judges a redirect that the node would not get.
     fn leaves(&self, from: &Url, to: &Url) -> Option<Outcome> {
         let host = host_of(to);
+        // A handshake for a name that was made up could order a certificate.
         let is_named = |written: &String| {
-            // A handshake for a name that was made up could order a certificate.
-            let parent =
-                written.strip_prefix('*').filter(|parent| !parent.is_empty() && !host.contains(ANY_LABEL));
-            written == host || parent.is_some_and(|parent| host.ends_with(parent))
+            written == host || (!host.contains(ANY_LABEL) && HostPattern(written).names(host))
         };
         let is_served = matches!(to.scheme(), "http" | "https")
             && (host == host_of(from)
@@ -165,8 +174,8 @@ impl Visit<'_> {
             return None;
         }
         let is_private = match to.host() {
-            Some(url::Host::Ipv4(ip)) => ip.is_loopback() || ip.is_private(),
-            Some(url::Host::Ipv6(ip)) => ip.is_loopback() || ip.is_unique_local(),
+            Some(url::Host::Ipv4(ip)) => AddressClass::of(ip.into()).is_internal(),
+            Some(url::Host::Ipv6(ip)) => AddressClass::of(ip.into()).is_internal(),
             _ => host == "localhost",
         };
         Some(match is_served || is_private {

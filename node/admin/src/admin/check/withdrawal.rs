@@ -6,24 +6,24 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
-use starling_anycast::{Routes, Withdrawn};
-use starling_base::problem::Problem;
+use starling_anycast::Routes;
 use starling_edge::check::Depth;
 use starling_proto::{NodeId, members::Status, traffic::PopName};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    CheckCall,
-    CheckState::Failed,
-    Checker, Inner,
+    outcome::CheckState::Failed,
     survey::{CALL_TIMEOUT, Page, Seen, Survey},
 };
-use crate::admin::AdminState;
+use crate::admin::{
+    AdminState, Answer,
+    calls::NodeCall,
+    checker::{Cause, CheckerParts, Verdict},
+};
 
 const POLL: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(2);
@@ -37,28 +37,6 @@ const ORIGIN_ROUNDS: u32 = 15;
 const ROUNDS: u32 = 2;
 /// A failure that may be the origin's needs more rounds, since it may hit nodes at random.
 const SITE_ROUNDS: u32 = 4;
-
-#[derive(Default)]
-pub(super) struct State {
-    asked: Option<Instant>,
-    /// The result of this node's own rounds, once they are enough.
-    found: Option<Verdict>,
-    /// What this node's DNS follows.
-    applied: Verdict,
-}
-
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Verdict {
-    withdrawn: Withdrawn,
-    /// By the name of the node.
-    causes: BTreeMap<String, Cause>,
-}
-
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct Cause {
-    text: String,
-    remedy: String,
-}
 
 type Place = (NodeId, Option<IpAddr>);
 
@@ -78,21 +56,18 @@ struct Suspect {
     passes: u32,
 }
 
-impl State {
-    pub fn ask(&mut self) -> Option<Verdict> {
-        self.asked = Some(Instant::now());
-        self.found.clone()
-    }
-}
+/// Gets the verdict of a node, which then keeps checking for a while.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct VerdictCall {}
 
-impl Checker {
-    pub fn diagnosis(&self) -> Vec<Problem> {
-        let problem = |(node, Cause { text, remedy }): (&String, &Cause)| {
-            let text =
-                format!("{node} is withdrawn from DNS, because it fails a request that others serve: {text}");
-            Problem::failure("NodeWithdrawn", text, remedy).about("node", node).in_check("requests")
-        };
-        self.0.withdrawal.lock().applied.causes.iter().map(problem).collect()
+impl NodeCall for VerdictCall {
+    const PATH: &[&str] = &["check", "withdrawn"];
+    type Reply = Option<Verdict>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let mut withdrawal = state.checker()?.withdrawal.lock();
+        withdrawal.asked = Some(Instant::now());
+        Ok(withdrawal.found.clone())
     }
 }
 
@@ -104,7 +79,7 @@ impl AdminState {
         tokio::join!(self.check_while_asked(checker), self.follow_verdicts(checker, routes));
     }
 
-    async fn follow_verdicts(&self, checker: &Inner, routes: Option<Routes>) {
+    async fn follow_verdicts(&self, checker: &CheckerParts, routes: Option<Routes>) {
         let Some(routes) = routes else { return };
         loop {
             sleep(POLL).await;
@@ -125,7 +100,7 @@ impl AdminState {
 
     /// There is none while a node that has just taken over runs its first rounds.
     async fn verdict(&self) -> Option<Verdict> {
-        if self.control.public().dns.is_empty() {
+        if (self.public)().dns.is_empty() {
             return Some(Verdict::default());
         }
         let view = (self.view)();
@@ -134,7 +109,7 @@ impl AdminState {
         );
         if alive.len() > 1 {
             for id in alive {
-                if let Ok(verdict) = self.call_checker(&view, id, CheckCall::Withdrawn, CALL_TIMEOUT).await {
+                if let Ok(verdict) = self.relay(id, VerdictCall {}, CALL_TIMEOUT).await {
                     return verdict;
                 }
             }
@@ -142,7 +117,7 @@ impl AdminState {
         Some(Verdict::default())
     }
 
-    async fn check_while_asked(&self, checker: &Inner) {
+    async fn check_while_asked(&self, checker: &CheckerParts) {
         let mut rounds = Rounds::default();
         loop {
             sleep(PAUSE).await;
@@ -170,7 +145,7 @@ impl AdminState {
     }
 
     fn pages_of_round(&self, rounds: &mut Rounds) -> Vec<Page> {
-        let services = Arc::clone(&self.services.borrow());
+        let services = self.service_views();
         let hosts = || services.iter().flat_map(|service| &service.hosts);
         let in_turn =
             hosts().skip(rounds.next_host).chain(hosts()).take(HOSTS_PER_ROUND).map(|host| Page::of(host));

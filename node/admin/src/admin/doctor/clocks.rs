@@ -1,6 +1,6 @@
 //! Compares the clocks of nodes by the four times of a call, as NTP does (RFC 5905 section 8).
 
-use super::Finding;
+use crate::admin::Finding;
 
 const WARNING_MS: u64 = 1_000;
 /// The status reports a difference from here on.
@@ -45,7 +45,8 @@ pub(super) fn findings(offsets: &[(&str, Offset)]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Severity, *};
+    use super::*;
+    use crate::admin::Severity;
 
     #[test]
     fn the_clock_that_differs_from_most_is_named_and_a_slow_path_is_not() {

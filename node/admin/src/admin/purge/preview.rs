@@ -1,21 +1,16 @@
 //! `/v1/purge-preview`: what a purge would remove. It has its own route, so that no earlier release takes it for a purge.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::collections::{BTreeSet, HashMap};
 
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_analytics::{Filter, Missing, Window};
 use starling_proto::purge::Selector;
 use starling_store::Survey;
 
-use crate::{
-    admin::{
-        AdminState, Answer, Api, ApiError, PurgeBody, auth::Permit, extract::JsonBody, overview::Relayed,
-    },
-    analytics::{Filter, Missing, Window},
+use crate::admin::{
+    AdminState, Answer, Api, ApiError, PurgeBody, auth::permit::Permit, calls::NodeCall, extract::JsonBody,
 };
 
 /// The present load is that of this many seconds.
@@ -61,18 +56,18 @@ pub struct NodePreview {
     pub share_read: f64,
 }
 
-pub(in crate::admin) async fn preview(
+pub(crate) async fn preview(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     JsonBody(body): JsonBody<PurgeBody>,
 ) -> Answer<Json<PurgePreview>> {
-    let (soft, views) = (body.soft, Arc::clone(&api.state.services.borrow()));
-    let mut request = super::checked(body, &views, &permit)?;
-    let service = api.state.lists()?.edge().services().by_name(&request.service).cloned();
+    let (soft, views) = (body.soft, api.state.service_views());
+    let mut request = checked(body, &views, &permit)?;
+    let service = api.state.edge()?.services().by_name(&request.service).cloned();
     service.iter().for_each(|service| service.complete_purge(&mut request.selectors));
-    let survey = Relayed::Survey { service: request.service.clone(), selectors: request.selectors };
+    let survey = SurveyCall { service: request.service.clone(), selectors: request.selectors };
     let ((surveys, missing), load) =
-        tokio::join!(api.state.ask_all::<Survey>(survey), present_load(&api.state, &request.service));
+        tokio::join!(api.state.ask_all(survey), present_load(&api.state, &request.service));
 
     let settings = service.as_ref().map(|service| &service.settings);
     let has_one_shield = settings.is_some_and(|settings| settings.shield_region.is_some());
@@ -106,9 +101,18 @@ pub(in crate::admin) async fn preview(
     }))
 }
 
-impl AdminState {
-    pub(in crate::admin) async fn survey(&self, service: &str, selectors: &[Selector]) -> Answer<Survey> {
-        let survey = self.lists()?.edge().survey(service, selectors).await;
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct SurveyCall {
+    service: String,
+    selectors: Vec<Selector>,
+}
+
+impl NodeCall for SurveyCall {
+    const PATH: &[&str] = &["survey"];
+    type Reply = Survey;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let survey = state.edge()?.survey(&self.service, &self.selectors).await;
         survey.map_err(|error| ApiError::unavailable(error.to_string()))
     }
 }

@@ -3,14 +3,13 @@
 use http::Method;
 use starling_base::tokens::Scope::{Admin, Read};
 
-use super::COMMIT_ERRORS;
+use super::row::{
+    Access::{Editor, Global, PerService},
+    COMMIT_ERRORS, Route, route,
+};
 use crate::admin::{
-    audit,
-    openapi::{BODY_ERRORS, JSON, schema},
-    router::{
-        Access::{Editor, Global, PerService},
-        Route, route,
-    },
+    audit_log,
+    describe::{BODY_ERRORS, JSON, schema},
     services::{apply, domains, forms, staged, versions},
 };
 
@@ -76,7 +75,7 @@ pub(super) fn routes() -> Vec<Route> {
             .status(409, "Another change is staged, or a node cannot serve a definition.")
             .status(413, "The body is incomplete or larger than 8 MiB.")
             .statuses(COMMIT_ERRORS),
-        route(Method::GET, "/v1/audit", Global(&[Admin]), audit::list)
+        route(Method::GET, "/v1/audit", Global(&[Admin]), audit_log::list)
             .named("listAuditEntries", "List who purged or changed what, in the whole mesh")
             .status(200, "The entries."),
     ]

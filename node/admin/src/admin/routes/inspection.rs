@@ -1,14 +1,13 @@
-//! The rows that look into the caches and the recent requests of all nodes.
+//! The rows that look into the caches and the recent requests of all nodes, and those that check the mesh.
 
 use http::Method;
 use starling_base::tokens::Scope::{Purge, Read};
 
-use crate::admin::{
-    purge::preview,
-    requests,
-    router::{Access::PerService, Route, route},
-    why,
+use super::row::{
+    Access::{Global, PerService},
+    Route, route,
 };
+use crate::admin::{check, doctor, purge::preview, requests, why};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -30,5 +29,20 @@ pub(super) fn routes() -> Vec<Route> {
             .named("previewPurge", "Count what a purge would remove, and the origin load that follows")
             .note("The body is that of `POST /v1/purge`. Nothing is purged. A large cache is sampled.")
             .status(200, "The counts of the nodes that answered."),
+    ]
+}
+
+pub(super) fn checks() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/doctor", Global(&[Read]), doctor::diagnose)
+            .named("diagnose", "Check ports, clocks, limits, DNS, certificates and origins on all nodes")
+            .note("Nodes connect to each other and to their origins, and request each host. The response takes at most 25 seconds.")
+            .status(200, "The findings, each with its remedy."),
+        route(Method::GET, "/v1/services/{name}/check", PerService(&[Read]), check::report::check)
+            .named("checkService", "Request each host of a service at each node, from another node")
+            .note("The requests bypass the cache, and so reach the origin.")
+            .status(200, "The verdict, and each result with its remedy.")
+            .status(404, "There is no such service.")
+            .status(503, "The check did not end in time."),
     ]
 }

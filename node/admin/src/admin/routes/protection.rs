@@ -3,15 +3,13 @@
 use http::Method;
 use starling_base::tokens::Scope::{Admin, Read};
 
-use super::COMMIT_ERRORS;
+use super::row::{
+    Access::{Global, PerService},
+    COMMIT_ERRORS, Route, route,
+};
 use crate::admin::{
-    lists,
-    openapi::{BODY_ERRORS, JSON, schema},
-    router::{
-        Access::{Global, PerService},
-        Route, route,
-    },
-    rules,
+    describe::{BODY_ERRORS, JSON, schema},
+    lists, rules,
 };
 
 pub(super) fn routes() -> Vec<Route> {

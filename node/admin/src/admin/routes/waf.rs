@@ -3,13 +3,12 @@
 use http::Method;
 use starling_base::tokens::Scope::{Admin, Read};
 
-use super::COMMIT_ERRORS;
+use super::row::{
+    Access::{Editor, Global, PerService},
+    COMMIT_ERRORS, Route, route,
+};
 use crate::admin::{
-    openapi::{BODY_ERRORS, opaque},
-    router::{
-        Access::{Editor, Global, PerService},
-        Route, route,
-    },
+    describe::{BODY_ERRORS, opaque},
     waf::{self, matches},
 };
 

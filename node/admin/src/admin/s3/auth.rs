@@ -10,9 +10,9 @@ use starling_base::tokens::Scope;
 use super::error::{Result, S3Error};
 use crate::admin::{
     Api,
-    auth::Permit,
+    auth::permit::Permit,
     signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unix_s},
-    sigv4::{self, ALGORITHM, Claim, sha256},
+    sigv4::{self, Claim},
 };
 
 pub(super) const CONTENT_SHA256: &str = "x-amz-content-sha256";

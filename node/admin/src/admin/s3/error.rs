@@ -88,3 +88,7 @@ impl From<BucketError> for S3Error {
         Self::new(status, code, error.to_string())
     }
 }
+
+pub(super) fn incomplete(message: &str) -> S3Error {
+    S3Error::bad_request("IncompleteBody", message)
+}

@@ -7,13 +7,12 @@ use starling_base::access_log::timestamp;
 use starling_bucket::{Buckets, File};
 
 use super::{
-    Call,
+    call::Call,
     error::{Result, S3Error},
     xml::Xml,
 };
-use crate::admin::{auth::Permit, sigv4};
+use crate::admin::{auth::permit::Permit, sigv4};
 
-pub(super) const PAGE_MAX: usize = 1000;
 /// Keys that are read at a time when there is a delimiter. Those below a common prefix are read in vain.
 const GROUPED_BATCH: usize = 64;
 

@@ -4,8 +4,10 @@
 //! request is recognised by its signature, not by its path.
 
 mod auth;
+mod call;
 mod checksum;
 mod error;
+mod keep_alive;
 mod list;
 mod multipart;
 mod payload;
@@ -21,51 +23,20 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::FutureExt;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use percent_encoding::percent_decode_str;
-use starling_bucket::{Bucket, Buckets};
+use http::{HeaderValue, StatusCode, header};
+use starling_state::audit::{AuditEntry, AuditKind};
 
 use self::{
+    call::{Call, bucket_and_key, set_field},
     error::{Result, S3Error},
-    payload::{Incoming, Payload},
+    payload::{Payload, incoming::Incoming},
     xml::Xml,
 };
-use super::{Api, audit, auth::Permit, signing};
-use crate::audit::{AuditEntry, AuditKind};
-
-/// Query parameters that modify an operation. Any other selects one, so `PUT /b/k?acl` is never taken for an upload.
-const PARAMETERS: [&str; 14] = [
-    "continuation-token",
-    "delimiter",
-    "encoding-type",
-    "fetch-owner",
-    "key-marker",
-    "list-type",
-    "marker",
-    "max-keys",
-    "max-parts",
-    "max-uploads",
-    "part-number-marker",
-    "prefix",
-    "start-after",
-    "upload-id-marker",
-];
+use super::{Api, audit};
 
 /// Request fields that ask for a guarantee which buckets do not give.
 const UNSUPPORTED_FIELDS: [&str; 3] =
     ["x-amz-server-side-encryption", "x-amz-object-lock", "x-amz-write-offset"];
-
-/// An authorised request for a bucket or one of its objects.
-struct Call {
-    buckets: Buckets,
-    permit: Permit,
-    bucket: Bucket,
-    name: String,
-    key: String,
-    query: BTreeMap<String, String>,
-    headers: HeaderMap,
-    now_ms: u64,
-}
 
 /// Answers S3 requests, and passes all others on.
 pub(super) async fn intercept(State(api): State<Api>, request: Request, next: Next) -> Response {
@@ -150,61 +121,15 @@ async fn answer(api: &Api, mut head: http::request::Parts, incoming: &mut Incomi
         (_, "", _) => Err(S3Error::not_implemented(&format!("{method} /BUCKET?{operation}"))),
         ("GET" | "HEAD", _, "") => read::get(&call, &head.method).await,
         ("GET", _, "tagging") => read::tags(&call).await,
-        ("PUT", _, "") if is_copy => Ok(xml::keep_alive(write::copy(call)).await),
+        ("PUT", _, "") if is_copy => Ok(keep_alive(write::copy(call)).await),
         ("PUT", _, "") => write::put(&call, payload).await,
         ("DELETE", _, "") => write::delete(&call).await,
         ("POST", _, "uploads") => multipart::create(&call).await,
-        ("PUT", _, "partNumber&uploadId") if is_copy => Ok(xml::keep_alive(multipart::copy_part(call)).await),
+        ("PUT", _, "partNumber&uploadId") if is_copy => Ok(keep_alive(multipart::copy_part(call)).await),
         ("PUT", _, "partNumber&uploadId") => multipart::upload_part(&call, payload).await,
         ("GET", _, "uploadId") => multipart::list_parts(&call).await,
         ("POST", _, "uploadId") => multipart::complete(call, payload).await,
         ("DELETE", _, "uploadId") => multipart::abort(&call).await,
         _ => Err(S3Error::not_implemented(&format!("{method} /BUCKET/KEY?{operation}"))),
-    }
-}
-
-fn bucket_and_key(path: &str) -> Result<(String, String)> {
-    let path =
-        percent_decode_str(path).decode_utf8().map_err(|_| S3Error::invalid("the key is not UTF-8"))?;
-    let path = path.strip_prefix('/').unwrap_or(&path);
-    let (name, key) = path.split_once('/').unwrap_or((path, ""));
-    Ok((name.to_owned(), key.to_owned()))
-}
-
-impl Call {
-    /// The names of the query parameters that select the operation, sorted and joined by `&`.
-    fn operation(&self) -> String {
-        let selects = |name: &&str| {
-            !PARAMETERS.contains(name)
-                && !["x-", "X-", "response-"].iter().any(|start| name.starts_with(start))
-        };
-        self.query.keys().map(String::as_str).filter(selects).collect::<Vec<_>>().join("&")
-    }
-
-    fn field(&self, name: &str) -> Option<&str> {
-        signing::field(&self.headers, name)
-    }
-
-    /// An absent parameter is empty.
-    fn parameter(&self, name: &str) -> &str {
-        self.query.get(name).map_or("", String::as_str)
-    }
-
-    fn number(&self, name: &str, default: usize) -> Result<usize> {
-        match self.parameter(name) {
-            "" => Ok(default),
-            text => text.parse().map_err(|_| S3Error::invalid(format!("{name} is not a whole number"))),
-        }
-    }
-
-    fn page_size(&self, name: &str) -> Result<usize> {
-        Ok(self.number(name, list::PAGE_MAX)?.min(list::PAGE_MAX))
-    }
-}
-
-/// Sets a response field, unless its name or value cannot be sent.
-fn set_field(fields: &mut HeaderMap, name: &str, value: &str) {
-    if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
-        fields.insert(name, value);
     }
 }

@@ -20,13 +20,13 @@ use starling_base::access_log::timestamp;
 use starling_bucket::{Bucket, Condition, File};
 
 use super::{
-    Call,
+    call::{Call, PAGE_MAX},
     error::{Result, S3Error},
-    list::{PAGE_MAX, cut_page},
+    list::cut_page,
     payload::Payload,
     read::Source,
     write,
-    xml::{self, Xml, quoted},
+    xml::{Xml, quoted},
 };
 use crate::admin::sigv4;
 
@@ -91,7 +91,7 @@ pub(super) async fn complete(call: Call, payload: Payload<'_>) -> Result<Respons
     if !parts.is_sorted_by(|one, next| one.part_number < next.part_number) {
         return Err(S3Error::bad_request("InvalidPartOrder", "the parts are not in ascending order"));
     }
-    Ok(xml::keep_alive(assemble(call, parts)).await)
+    Ok(keep_alive(assemble(call, parts)).await)
 }
 
 async fn assemble(call: Call, parts: Vec<Part>) -> Result<(HeaderMap, Xml)> {

@@ -3,7 +3,7 @@
 //! The checks end with the last byte. Until then the bytes are in blocks that no object refers to.
 
 mod chunked;
-mod incoming;
+pub(super) mod incoming;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -15,12 +15,11 @@ use serde::de::DeserializeOwned;
 use starling_bucket::{Bucket, File};
 
 use self::chunked::Decoder;
-pub(super) use self::incoming::Incoming;
 use super::{
     auth::{CONTENT_SHA256, ChunkSigner, UNSIGNED_PAYLOAD},
+    call::set_field,
     checksum::Checksum,
-    error::{Result, S3Error},
-    set_field,
+    error::{Result, S3Error, incomplete},
     xml::quoted,
 };
 use crate::admin::signing::field;
@@ -139,8 +138,4 @@ impl<'a> Payload<'a> {
         }
         Ok((etag, fields))
     }
-}
-
-fn incomplete(message: &str) -> S3Error {
-    S3Error::bad_request("IncompleteBody", message)
 }

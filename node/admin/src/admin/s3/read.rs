@@ -15,12 +15,20 @@ use md5::{Digest, Md5};
 use starling_bucket::{Bucket, File, content_type};
 
 use super::{
-    Call, bucket_and_key,
+    call::{Call, bucket_and_key, set_field},
     error::{Result, S3Error},
-    set_field,
-    write::{STORED_FIELDS, is_stored},
     xml::{Xml, quoted},
 };
+
+/// The request fields that are stored with an object, beside `x-amz-meta-*`.
+const STORED_FIELDS: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
 
 pub(super) async fn get(call: &Call, method: &Method) -> Result<Response> {
     let file = find(&call.bucket, &call.key).await?;
@@ -129,4 +137,8 @@ fn is_modified(call: &Call, prefix: &str, file: &File) -> Result<bool> {
 
 fn modified(file: &File) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(file.modified_ms / 1000)
+}
+
+pub(super) fn is_stored(name: &str) -> bool {
+    STORED_FIELDS.contains(&name) || name.starts_with("x-amz-meta-")
 }

@@ -6,24 +6,14 @@ use serde::Deserialize;
 use starling_bucket::{Condition, File, check_key};
 
 use super::{
-    Call,
+    call::{Call, PAGE_MAX, set_field},
     error::{Result, S3Error},
-    list::PAGE_MAX,
     payload::Payload,
-    read::Source,
-    set_field,
+    read::{Source, is_stored},
     xml::Xml,
 };
+use crate::admin::audit;
 
-/// The request fields that are stored with an object, beside `x-amz-meta-*`.
-pub(super) const STORED_FIELDS: [&str; 6] = [
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "content-type",
-    "expires",
-];
 const METADATA_BYTES_MAX: usize = 4096;
 
 #[derive(Deserialize)]
@@ -92,7 +82,7 @@ pub(super) async fn delete_many(call: &Call, payload: Payload<'_>) -> Result<Res
         return Err(S3Error::not_implemented("a conditional delete"));
     }
     let keys: Vec<String> = objects.into_iter().map(|object| object.key).collect();
-    crate::admin::audit::note(None, format!("{} keys: {}", keys.len(), keys.join(", ")));
+    audit::note(None, format!("{} keys: {}", keys.len(), keys.join(", ")));
     call.bucket.delete(&keys).await?;
     let deleted = keys.iter().filter(|_| !quiet).map(|key| Xml::new("Deleted").text("Key", key));
     Ok(Xml::new("DeleteResult").children(deleted).into_response())
@@ -115,10 +105,6 @@ pub(super) fn condition(call: &Call) -> Result<Condition> {
         (None, Some("*")) => Ok(Condition::Absent),
         _ => Err(S3Error::not_implemented("a condition other than If-Match or If-None-Match: *")),
     }
-}
-
-pub(super) fn is_stored(name: &str) -> bool {
-    STORED_FIELDS.contains(&name) || name.starts_with("x-amz-meta-")
 }
 
 /// The fields to store with a new object. Their size and the key's are checked here, before the body is read.

@@ -13,23 +13,23 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::tasks::spawn_blocking;
 use starling_proto::{purge::Catalog, settings::formats::NAME_RULE, ticket::is_name};
+use starling_state::{
+    audit::AuditEntry,
+    services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
+};
 
 use super::{
-    commit, invalid,
+    change::commit,
     staged::{self, Staging},
     versions::between,
 };
-use crate::{
-    admin::{
-        Answer, Api, ApiError, audit,
-        conditions::{ETag, IfMatch},
-        dashboard,
-        extract::json_within,
-        review::{self, Reviewed},
-        rules::demand_enforcement,
-    },
-    audit::AuditEntry,
-    services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
+use crate::admin::{
+    Answer, Api, ApiError, audit,
+    conditions::{ETag, IfMatch},
+    dashboard_service::defines_dashboard,
+    extract::json_within,
+    levels::demand_enforcement,
+    review::{self, Reviewed},
 };
 
 /// JSON escapes the line ends and quotes of the definitions.
@@ -38,7 +38,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct Apply {
+pub(crate) struct Apply {
     /// Each definition is one `[[services]]` table, as TOML.
     services: BTreeMap<String, String>,
     /// Other services that were set at run time are deleted, or return to the node's file if that has them.
@@ -71,10 +71,7 @@ pub struct AppliedChange {
     pub version: Option<u64>,
 }
 
-pub(in crate::admin) async fn apply(
-    State(api): State<Api>,
-    request: Request,
-) -> Answer<Json<Reviewed<ApplyReport>>> {
+pub(crate) async fn apply(State(api): State<Api>, request: Request) -> Answer<Json<Reviewed<ApplyReport>>> {
     let Apply { services, prune, dry_run, stage } =
         json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     // Each change gets an entry of its own.
@@ -99,7 +96,7 @@ pub(in crate::admin) async fn apply(
                 "unstage"
             }
             (None | Some(FROM_FILE), Some(_)) => {
-                return Err(invalid(format!("service {name}: its removal cannot be staged")));
+                return Err(ApiError::invalid(format!("service {name}: its removal cannot be staged")));
             }
             (Some(text), Some(template)) => {
                 let Some(record) = staged::prepare(&api, template, name.clone(), text.to_owned())? else {
@@ -139,13 +136,13 @@ async fn read(
                     *text = stored;
                     warnings.extend(own);
                 }
-                Err(why) if editor.parse(name, text).is_ok() => return Err(invalid(why)),
+                Err(why) if editor.parse(name, text).is_ok() => return Err(ApiError::invalid(why)),
                 Err(_) => {}
             }
         }
         Ok((services, warnings))
     });
-    read.await.map_err(|error| ApiError::unavailable(error.to_string()))?
+    read.await?
 }
 
 /// Returns the valid edits in their order, and the names that need none.
@@ -156,17 +153,17 @@ async fn check(
     prune: bool,
 ) -> Answer<(Vec<Edit>, Vec<String>)> {
     if let Some(name) = services.keys().find(|name| !is_name(name)) {
-        return Err(invalid(format!("service {name:?}: {NAME_RULE}")));
+        return Err(ApiError::invalid(format!("service {name:?}: {NAME_RULE}")));
     }
     if let Some((name, _)) = services.iter().find(|(_, text)| *text == FROM_FILE) {
-        return Err(invalid(format!("service {name}: it has no hosts")));
+        return Err(ApiError::invalid(format!("service {name}: it has no hosts")));
     }
     let (mut edits, mut unchanged) = (Vec::new(), Vec::new());
     for change in catalog
         .services()
         .filter(|change| prune && is_name(&change.name) && !services.contains_key(&change.name))
     {
-        if change.definition.as_deref().is_some_and(|text| text != FROM_FILE && !dashboard::is_own(text)) {
+        if change.definition.as_deref().is_some_and(|text| text != FROM_FILE && !defines_dashboard(text)) {
             edits.push((
                 change.name.clone(),
                 api.state.editor.of_file(&change.name).map(|_| FROM_FILE.to_owned()),
@@ -185,8 +182,8 @@ async fn check(
     }
     let editor = api.state.editor.clone();
     let ordered = spawn_blocking(move || editor.order(edits)).await;
-    let ordered = ordered.map_err(|error| ApiError::unavailable(error.to_string()))?;
-    Ok((ordered.map_err(|problems| invalid(problems.join("\n")))?, unchanged))
+    let ordered = ordered?;
+    Ok((ordered.map_err(|problems| ApiError::invalid(problems.join("\n")))?, unchanged))
 }
 
 async fn execute(

@@ -8,20 +8,14 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::Serialize;
+use starling_proto::HostPattern;
 
-use super::{Answer, Api, Permit, find, none};
-use crate::admin::{CertificateSource, CertificateStatus, PendingCertificate, doctor::hosts::Hosts};
-
-/// What DNS records can point at.
-pub trait DnsTargets {
-    /// Whether visitors reach a node at this address.
-    fn has(&self, address: &IpAddr) -> bool;
-    /// The records that lead a host to the nodes, as lines of a zone file.
-    fn for_host(&self, host: &str) -> Vec<String>;
-}
+use crate::admin::{
+    Answer, Api, CertificateSource, CertificateStatus, PendingCertificate, auth::permit::Permit, hosts::Hosts,
+};
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin) struct Domains {
+pub(crate) struct Domains {
     domains: Vec<Domain>,
 }
 
@@ -58,16 +52,16 @@ struct DomainCertificate {
     problem: Option<String>,
 }
 
-pub(in crate::admin) async fn list(
+pub(crate) async fn list(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
 ) -> Answer<Json<Domains>> {
     permit.demand(&name)?;
-    let hosts = find(&api, &name).ok_or_else(|| none(&name))?.hosts;
+    let hosts = api.state.known_service(&name)?.hosts;
     let resolved = Hosts::resolve(hosts.clone()).await;
     let (certificates, pending) = (api.state.certificates.list(), api.state.certificates.pending());
-    let targets = api.state.control.dns_targets();
+    let targets = (api.state.dns_targets)();
     let is_own = |address| targets.as_ref().is_some_and(|targets| targets.has(address));
     let domain = |host: String| {
         let (found, is_name) = (resolved.of(&host), host.contains('.') && host.parse::<IpAddr>().is_err());
@@ -91,7 +85,7 @@ pub(in crate::admin) async fn list(
 fn certificate_of(host: &str, all: &[CertificateStatus]) -> Option<DomainCertificate> {
     let named =
         |name: String| all.iter().filter(|one| one.hosts.contains(&name)).max_by_key(|one| &one.ends_at);
-    let found = named(host.to_owned()).or_else(|| named(format!("*.{}", host.split_once('.')?.1)))?;
+    let found = named(host.to_owned()).or_else(|| named(HostPattern::wildcard_over(host)?))?;
     Some(DomainCertificate {
         source: found.source,
         ends_at: found.ends_at.clone(),

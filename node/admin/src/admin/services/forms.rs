@@ -3,41 +3,28 @@
 use std::collections::BTreeSet;
 
 use axum::{
-    Json,
+    Extension, Json,
     body::Body,
     extract::{Path, State},
 };
 use http::Request;
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_proto::settings::{Key, Shape};
 
-use super::{Answer, Api, IfMatch, check, definition, versions};
+use super::{
+    change::{check, definition_of},
+    versions,
+};
+use crate::admin::{Answer, Api, ServiceKey, auth::permit::Permit, conditions::IfMatch};
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin) struct ServiceSchema {
+pub(crate) struct ServiceSchema {
     /// A table comes before its keys.
     keys: Vec<ServiceKey>,
 }
 
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct ServiceKey {
-    /// Such as `policy.default_ttl`.
-    path: &'static str,
-    /// Other spellings of the last part of the path.
-    aliases: BTreeSet<&'static str>,
-    /// `value`, `list`, `table` or `tables`.
-    shape: &'static str,
-    /// This and the default are Markdown.
-    description: String,
-    default: &'static str,
-    /// The unit and range of the values.
-    values: &'static str,
-    required: bool,
-}
-
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin) struct ServicePreview {
+pub(crate) struct ServicePreview {
     /// A unified diff from the current definition.
     diff: String,
     warnings: Vec<String>,
@@ -47,40 +34,18 @@ pub(in crate::admin) struct ServicePreview {
     unstageable: Option<String>,
 }
 
-impl ServiceKey {
-    /// A hidden key has none.
-    pub fn new(key: &'static Key, path: &'static str, aliases: BTreeSet<&'static str>) -> Option<Self> {
-        let shape = match key.shape {
-            Shape::Hidden => return None,
-            Shape::Value => "value",
-            Shape::List => "list",
-            Shape::Table => "table",
-            Shape::Tables => "tables",
-        };
-        let Key { default, values, is_required, .. } = key;
-        Some(Self {
-            path,
-            aliases,
-            shape,
-            description: key.description(),
-            default,
-            values,
-            required: *is_required,
-        })
-    }
+pub(crate) async fn schema(State(api): State<Api>) -> Json<ServiceSchema> {
+    Json(ServiceSchema { keys: (api.state.service_keys)() })
 }
 
-pub(in crate::admin) async fn schema(State(api): State<Api>) -> Json<ServiceSchema> {
-    Json(ServiceSchema { keys: api.state.control.service_keys() })
-}
-
-pub(in crate::admin) async fn preview(
+pub(crate) async fn preview(
     State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
     condition: IfMatch,
     request: Request<Body>,
 ) -> Answer<Json<ServicePreview>> {
-    let (new, warnings) = check(&api, &name, &definition(request).await?).await?;
+    let (new, warnings) = check(&api, &permit, &name, &definition_of(request).await?).await?;
     let (catalog, view) = (api.state.records.catalog(), (api.state.view)());
     condition.check(&api.state.service_tag(&catalog, &name))?;
     let old = api.state.definition(&catalog, &name).map(str::to_owned);

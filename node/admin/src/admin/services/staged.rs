@@ -1,6 +1,6 @@
 //! Stages a change on one PoP, shows how it fares, and ends it by command.
 
-use std::{cmp::Reverse, collections::BTreeSet, ops::Range};
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use axum::{
     Extension, Json,
@@ -9,21 +9,11 @@ use axum::{
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
+use starling_analytics::Group;
+use starling_base::{access_log::timestamp, clock::unix_ms, records::EditError};
 use starling_edge::ALL;
 use starling_proto::purge::Catalog;
-
-use super::{Reviewed, check, invalid, watch::PopReport};
-use crate::{
-    admin::{
-        AdminState, Answer, Api, ApiError, audit,
-        auth::Permit,
-        conditions::IfMatch,
-        extract::{Empty, JsonBody},
-        operations::SET_TIMEOUT,
-        rules::without_rules,
-    },
-    analytics::{Filter, Group, Window},
+use starling_state::{
     audit::Author,
     services::{
         history::change_id,
@@ -32,9 +22,18 @@ use crate::{
     },
 };
 
+use super::{change::check, trial::BASELINE_MS, watch::PopReport};
+use crate::admin::{
+    Answer, Api, ApiError, Reviewed, audit,
+    auth::permit::Permit,
+    conditions::IfMatch,
+    extract::{Empty, JsonBody},
+    operations::SET_TIMEOUT,
+    without_rules,
+};
+
 const DURATION_MS: u64 = 300_000;
 const DURATION_MS_MAX: u64 = 7 * 86_400_000;
-pub(super) const BASELINE_MS: u64 = 600_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "StagedChange")]
@@ -61,14 +60,14 @@ pub struct StagedStatus {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin) struct StagedList {
+pub(crate) struct StagedList {
     /// The newest first.
     staged: Vec<StagedStatus>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct NewStagedChange {
+pub(crate) struct NewStagedChange {
     /// One `[[services]]` table, as TOML.
     definition: String,
     /// `pop` or `region/pop`.
@@ -83,7 +82,7 @@ pub(in crate::admin) struct NewStagedChange {
 /// Where changes are staged, and for how long.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct Staging {
+pub(crate) struct Staging {
     /// `pop` or `region/pop`.
     pop: String,
     /// A change is promoted after this time. The default is five minutes.
@@ -93,10 +92,7 @@ pub(in crate::admin) struct Staging {
     manual: bool,
 }
 
-pub(in crate::admin) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Json<StagedList> {
+pub(crate) async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Json<StagedList> {
     let mut all: Vec<_> = StagedRecord::all(&api.state.records.catalog())
         .filter(|record| permit.covers(&record.name))
         .collect();
@@ -104,7 +100,7 @@ pub(in crate::admin) async fn list(
     Json(StagedList { staged: statuses(&api, all).await })
 }
 
-pub(in crate::admin) async fn show(
+pub(crate) async fn show(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
@@ -113,13 +109,14 @@ pub(in crate::admin) async fn show(
     status(&api, &name).await.map(Json)
 }
 
-pub(in crate::admin) async fn create(
+pub(crate) async fn create(
     State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(NewStagedChange { definition, pop, duration_ms, manual }): JsonBody<NewStagedChange>,
 ) -> Answer<(StatusCode, Json<Reviewed<StagedStatus>>)> {
-    let (definition, warnings) = check(&api, &name, &definition).await?;
+    let (definition, warnings) = check(&api, &permit, &name, &definition).await?;
     let template = Staging { pop, duration_ms, manual }.template(&api).await?;
     let record = prepare(&api, &template, name.clone(), definition)?;
     condition.check(&api.state.service_tag(&api.state.records.catalog(), &name))?;
@@ -131,7 +128,7 @@ pub(in crate::admin) async fn create(
 }
 
 /// Promotes or aborts.
-pub(in crate::admin) async fn end<const PROMOTES: bool>(
+pub(crate) async fn end<const PROMOTES: bool>(
     State(api): State<Api>,
     Path(name): Path<String>,
     _: JsonBody<Empty>,
@@ -211,7 +208,7 @@ pub(super) fn prepare(
     definition: String,
 ) -> Answer<Option<StagedRecord>> {
     if name == ALL {
-        return Err(invalid("the rules for all services cannot be staged".to_owned()));
+        return Err(ApiError::invalid("the rules for all services cannot be staged"));
     }
     let (catalog, definition) = (api.state.records.catalog(), Some(definition));
     if let Some(running) = StagedRecord::running(&catalog, &name) {
@@ -222,27 +219,12 @@ pub(super) fn prepare(
             format!("another change of {name} is staged on {}: promote or abort it first", running.pop);
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
     }
-    api.state.editor.check_staged(&name, definition.as_deref().unwrap_or_default()).map_err(invalid)?;
+    api.state
+        .editor
+        .check_staged(&name, definition.as_deref().unwrap_or_default())
+        .map_err(ApiError::invalid)?;
     let base = catalog.service(&name).map(|change| change_id(change.at));
     Ok(Some(StagedRecord { name, base, definition, ..template.clone() }))
-}
-
-impl AdminState {
-    /// The requests of these services at their one PoP.
-    pub(super) async fn traffic_at_pop(
-        &self,
-        records: &[StagedRecord],
-        time_ms: Range<u64>,
-    ) -> Answer<Vec<Group>> {
-        let Some(pop) = records.first().map(|record| format!("{}/{}", record.region, record.pop)) else {
-            return Ok(Vec::new());
-        };
-        let time = time_ms.start / 1_000..time_ms.end / 1_000 + 1;
-        let window =
-            Window::of_traffic(time, None, self.clock.now_ms() / 1_000).map_err(ApiError::unavailable)?;
-        let services = Some(records.iter().map(|record| record.name.clone()).collect());
-        Ok(self.analytics()?.traffic(window, Filter { services, pop: Some(pop), node: None }).await.services)
-    }
 }
 
 /// Fills in the recent outcomes of these services at their one PoP.
@@ -278,7 +260,7 @@ pub(super) async fn begin(api: &Api, record: StagedRecord) -> Answer<()> {
             let base = catalog.service(&record.name).map(|change| change_id(change.at));
             match base == record.base && StagedRecord::running(catalog, &record.name).is_none() {
                 true => Ok(Some(record.encode())),
-                false => Err(CommitError::Refused(Catalog::stale("service", &record.name))),
+                false => Err(EditError::Stale(Catalog::stale("service", &record.name))),
             }
         };
         let id = state.records.edit(STAGED, &record.name, stage).await;

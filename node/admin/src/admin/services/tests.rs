@@ -1,12 +1,12 @@
 //! Tests `/v1/services`.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use serde_json::{Value, json};
-use starling_base::tokens::Token;
+use starling_base::tokens::{Scope, Token};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

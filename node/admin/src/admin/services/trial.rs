@@ -1,14 +1,16 @@
 //! Finds the staged changes that take a site down without raising its errors: by a collapse of 2xx, or by real requests.
 
+use std::ops::Range;
+
+use starling_analytics::{Filter, Group, Window};
 use starling_edge::check::Redirects;
+use starling_state::services::{outcomes::Successes, staging::StagedRecord};
 use tokio::task::JoinSet;
 
-use super::staged::BASELINE_MS;
-use crate::{
-    admin::AdminState,
-    services::{outcomes::Successes, staging::StagedRecord},
-};
+use crate::admin::{AdminState, Answer, ApiError};
 
+/// A change is compared with the requests of this time before it.
+pub(super) const BASELINE_MS: u64 = 600_000;
 /// The ticks between two runs.
 const PAUSE_TICKS: u32 = 15;
 /// The ticks that visitors have to show that the site works, before the first run takes their place.
@@ -78,4 +80,22 @@ async fn collapse(state: &AdminState, record: &StagedRecord, successes: Successe
         }
     }
     successes.collapse_from(baseline)
+}
+
+impl AdminState {
+    /// The requests of these services at their one PoP.
+    pub(super) async fn traffic_at_pop(
+        &self,
+        records: &[StagedRecord],
+        time_ms: Range<u64>,
+    ) -> Answer<Vec<Group>> {
+        let Some(pop) = records.first().map(|record| format!("{}/{}", record.region, record.pop)) else {
+            return Ok(Vec::new());
+        };
+        let time = time_ms.start / 1_000..time_ms.end / 1_000 + 1;
+        let window =
+            Window::of_traffic(time, None, self.clock.now_ms() / 1_000).map_err(ApiError::unavailable)?;
+        let services = Some(records.iter().map(|record| record.name.clone()).collect());
+        Ok(self.analytics()?.traffic(window, Filter { services, pop: Some(pop), node: None }).await.services)
+    }
 }

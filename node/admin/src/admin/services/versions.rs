@@ -8,21 +8,22 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
-
-use super::{Reviewed, ServiceSet, as_written, check, commit, file_definition, none};
-use crate::{
-    admin::{
-        Answer, Api, ApiError, audit,
-        auth::Permit,
-        conditions::IfMatch,
-        extract::{JsonBody, Params},
-    },
+use starling_state::{
     audit::Author,
     services::{
         FROM_FILE, diff,
         history::{self, Cause, VersionAction},
         staging::StagedRecord,
     },
+};
+
+use super::change::{ServiceSet, check, commit};
+use crate::admin::{
+    Answer, Api, ApiError, Reviewed, audit,
+    auth::permit::Permit,
+    conditions::IfMatch,
+    confinement,
+    extract::{JsonBody, Params},
 };
 
 const STAGED: &str = "staged";
@@ -61,7 +62,7 @@ pub struct ServiceDiff {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct Compared {
+pub(crate) struct Compared {
     /// A version, or `staged`. The default is the version before `to`.
     from: Option<String>,
     /// A version, or `staged`. The default is the staged change if there is one, and otherwise the current version.
@@ -70,12 +71,12 @@ pub(in crate::admin) struct Compared {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct ServiceRollback {
+pub(crate) struct ServiceRollback {
     /// The default is the last version that differs from the current one.
     pub version: Option<u64>,
 }
 
-pub(in crate::admin) async fn list(
+pub(crate) async fn list(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
@@ -88,7 +89,7 @@ pub(in crate::admin) async fn list(
     Ok(Json(ServiceHistory { name, versions }))
 }
 
-pub(in crate::admin) async fn compare(
+pub(crate) async fn compare(
     State(api): State<Api>,
     Path(name): Path<String>,
     Params(Compared { from, to }): Params<Compared>,
@@ -99,7 +100,7 @@ pub(in crate::admin) async fn compare(
     let current = versions.iter().find(|version| version.current).unwrap_or(&versions[0]).version;
     let to = to.unwrap_or_else(|| if staged.is_some() { STAGED.to_owned() } else { current.to_string() });
     let definition = |wanted: &str| match wanted {
-        STAGED => staged.clone().map(Some).ok_or_else(|| super::staged::not_running(&name)),
+        STAGED => staged.clone().map(Some).ok_or_else(|| not_running(&name)),
         _ => find(&versions, wanted).map(|version| version.definition.clone()),
     };
     let new = definition(&to)?;
@@ -114,8 +115,9 @@ pub(in crate::admin) async fn compare(
     Ok(Json(ServiceDiff { name, from: from.unwrap_or_else(|| "nothing".to_owned()), to, diff }))
 }
 
-pub(in crate::admin) async fn roll_back(
+pub(crate) async fn roll_back(
     State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(ServiceRollback { version }): JsonBody<ServiceRollback>,
@@ -145,10 +147,10 @@ pub(in crate::admin) async fn roll_back(
         )));
     };
     let warnings = if definition == FROM_FILE {
-        crate::admin::confinement::check(&api, &name, FROM_FILE).await?;
+        confinement::check(&api, &permit, &name, FROM_FILE).await?;
         Vec::new()
     } else {
-        check(&api, &name, &definition).await?.1
+        check(&api, &permit, &name, &definition).await?.1
     };
     let cause = Cause {
         author: audit::current().author,
@@ -194,13 +196,11 @@ fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
     });
     Some(Vec::from_iter(of_mesh.into_iter().chain(of_file)))
         .filter(|all| !all.is_empty())
-        .ok_or_else(|| none(name))
+        .ok_or_else(|| ApiError::no_service(name))
 }
 
 /// A history with the newest version first.
-pub(in crate::admin) fn listed(
-    (stored, current): (Vec<history::Version>, Option<u64>),
-) -> Vec<ServiceVersion> {
+pub(crate) fn listed((stored, current): (Vec<history::Version>, Option<u64>)) -> Vec<ServiceVersion> {
     let versions = stored.into_iter().rev().map(|version| ServiceVersion {
         version: version.number,
         time: Some(timestamp(version.time_ms)),
@@ -213,7 +213,7 @@ pub(in crate::admin) fn listed(
     versions.collect()
 }
 
-pub(in crate::admin) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
+pub(crate) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
     versions.iter().find(|version| wanted.parse() == Ok(version.version)).ok_or_else(|| {
         let kept =
             Vec::from_iter(versions.iter().rev().map(|version| version.version.to_string())).join(", ");
@@ -223,4 +223,8 @@ pub(in crate::admin) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -
             format!("there is no version {wanted:?}; the history has {kept}"),
         )
     })
+}
+
+pub(super) fn file_definition(api: &Api, name: &str) -> Option<String> {
+    api.state.editor.of_file(name)?.shown.as_deref().map(str::to_owned)
 }

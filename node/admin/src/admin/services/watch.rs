@@ -14,25 +14,23 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     channels::seen,
     clock::unix_ms,
-    records::{CommitError, Retries},
+    records::{CommitError, EditError, Retries},
 };
 use starling_edge::check::Redirects;
+use starling_link::rpc::ask_each;
 use starling_proto::{
     NodeId,
     members::{Status, View},
     purge::{EntryId, ServiceChange},
 };
+use starling_state::services::{
+    history::{self, Cause, VersionAction},
+    outcomes::Outcomes,
+    staging::{STAGED, StagedRecord, StagedState},
+};
 
 use super::trial::{Progress, Trial};
-use crate::{
-    admin::{AdminState, overview::Relayed, rules::demand_enforcement},
-    analytics::Peers,
-    services::{
-        history::{self, Cause, VersionAction},
-        outcomes::Outcomes,
-        staging::{STAGED, StagedRecord, StagedState},
-    },
-};
+use crate::admin::{AdminState, Answer, calls::NodeCall, levels::demand_enforcement};
 
 const TICK: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,7 +46,7 @@ const ENDED_KEPT_MS: u64 = 7 * 86_400_000;
 
 /// A staged change at one node.
 #[derive(Serialize, Deserialize)]
-pub(in crate::admin) struct NodeOutcomes {
+pub(crate) struct NodeOutcomes {
     outcomes: Outcomes,
     served_ms: u64,
     #[serde(default)]
@@ -70,6 +68,18 @@ struct Watched {
     overdue_ticks: u32,
     /// Only the PoP's first node runs it.
     trial: Trial,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct StagedCall {}
+
+impl NodeCall for StagedCall {
+    const PATH: &[&str] = &["staged"];
+    type Reply = HashMap<String, NodeOutcomes>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        Ok(state.staged_here())
+    }
 }
 
 impl AdminState {
@@ -94,7 +104,7 @@ impl AdminState {
                 if let Some(old) = ended.iter().find(|record| record.at.ms + ENDED_KEPT_MS < unix_ms())
                     && is_first
                     && self.is_up_to_date()
-                    && self.records.replace(&catalog, STAGED, &old.name, None).await.is_ok()
+                    && self.records.compare_and_set(&catalog, STAGED, &old.name, None).await.is_ok()
                 {
                     continue;
                 }
@@ -122,8 +132,8 @@ impl AdminState {
         }
     }
 
-    pub(in crate::admin) fn staged_here(&self) -> HashMap<String, NodeOutcomes> {
-        let Some(edge) = self.lists.as_ref().map(|lists| lists.edge()) else {
+    fn staged_here(&self) -> HashMap<String, NodeOutcomes> {
+        let Some(edge) = &self.edge else {
             return HashMap::new();
         };
         let (services, catalog) = (edge.services(), self.records.catalog());
@@ -151,11 +161,9 @@ impl AdminState {
 
     pub(super) async fn ask_pop(&self, region: &str, pop: &str) -> PopReport {
         let view = &(self.view)();
-        let ask = |id| async move {
-            let answer = self.relay(view, id, Relayed::Staged, CALL_TIMEOUT).await.ok();
-            (view.name_of(&id), answer.and_then(|answer| serde_json::from_value(answer).ok()))
-        };
-        let mut answers = Peers::each(nodes_of(view, region, pop).collect(), ask).await;
+        let ask =
+            |id| async move { (view.name_of(&id), self.relay(id, StagedCall {}, CALL_TIMEOUT).await.ok()) };
+        let mut answers = ask_each(nodes_of(view, region, pop).collect(), ask).await;
         answers.sort_by(|one, other| one.0.cmp(&other.0));
         PopReport(answers)
     }
@@ -181,7 +189,7 @@ impl AdminState {
         record: StagedRecord,
         state: StagedState,
         reason: String,
-    ) -> Result<Option<EntryId>, CommitError> {
+    ) -> Result<Option<EntryId>, EditError> {
         let _turn = self.editor.turn(&record.name).await;
         let mut retries = Retries::start();
         loop {
@@ -197,7 +205,7 @@ impl AdminState {
         record: StagedRecord,
         state: StagedState,
         reason: String,
-    ) -> Result<Option<EntryId>, CommitError> {
+    ) -> Result<Option<EntryId>, EditError> {
         let basis = self.records.catalog();
         let latest =
             || StagedRecord::of(&self.records.catalog(), &record.name).filter(|now| now.at == record.at);
@@ -224,7 +232,7 @@ impl AdminState {
             return Ok(None);
         }
         let ended = StagedRecord { state, reason: Some(reason), definition: None, ..record };
-        let id = self.records.replace(&basis, STAGED, &ended.name, Some(ended.encode())).await?;
+        let id = self.records.compare_and_set(&basis, STAGED, &ended.name, Some(ended.encode())).await?;
         self.editor.settle(&ended.name).await;
         Ok(Some(id))
     }

@@ -1,14 +1,15 @@
 //! A node that records what the API asks of it. Magic tags, names and URLs select its failures.
 
-use starling_base::trust::Trust;
+use starling_base::{clock::Clock, records::EditError, trust::Trust};
 use starling_bucket as bucket;
-use starling_proto::purge::{Change, EntryId};
-use tokio::time::Instant;
+use starling_link::rpc::Nodes;
+use starling_proto::purge::{Catalog, Change, EntryId};
+use tokio::{sync::watch, time::Instant};
 
 use super::*;
 
 #[derive(Default)]
-pub(in crate::admin) struct FakeNode {
+pub(crate) struct FakeNode {
     pub purges: Arc<Mutex<Vec<PurgeRequest>>>,
     pub waits: Arc<Mutex<Vec<(String, Wait, Duration)>>>,
     pub service_changes: Mutex<Vec<(String, Option<String>)>>,
@@ -33,11 +34,12 @@ impl FakeNode {
         };
         let parse = Box::new(|_: &str, _: &str| Err("nothing is parsed here".to_owned()));
         let (_, reconciler) =
-            crate::services::begin(Vec::new(), parse, watch::channel(Arc::default()).1).unwrap();
+            starling_state::services::begin(Vec::new(), parse, watch::channel(Arc::default()).1).unwrap();
+        let view: Getter<_> = Arc::new(move || Arc::clone(&view));
         let state = AdminState {
             buckets: no_buckets(),
             editor: reconciler.editor(),
-            audit: crate::audit::Audit::new("n1".to_owned(), "/dev/null/audit".into()),
+            audit: starling_state::audit::Audit::new("n1".to_owned(), "/dev/null/audit".into()),
             roster: None,
             cluster: None,
             lists: None,
@@ -55,7 +57,8 @@ impl FakeNode {
             services: node.services.subscribe(),
             examine: Arc::new(|_| ready(Ok(Default::default())).boxed()),
             check: Arc::new(|_, _| Ok(())),
-            view: Arc::new(move || Arc::clone(&view)),
+            nodes: Nodes { view: Arc::clone(&view), link: None },
+            view,
             key_of: Arc::new(|url| (url.authority == "shop.example").then(|| Key::of(&url.path_and_query))),
             follow: Arc::new(|_, _| Err(starling_telemetry::FollowError::Busy)),
             alerts: Arc::new(Vec::new),
@@ -65,6 +68,16 @@ impl FakeNode {
             clock: Clock::start(),
             metrics: Arc::default(),
             certificates: Arc::new(NoCertificates),
+            edge: None,
+            mesh_settings: None,
+            public: Arc::new(Default::default),
+            checker: None,
+            dns_server: None,
+            dns_targets: Arc::new(|| None),
+            search_requests: Arc::new(|_| ready(Err("it keeps no requests".to_owned())).boxed()),
+            service_keys: Arc::new(Vec::new),
+            disks: Arc::new(Vec::new),
+            diagnosis: Arc::new(Vec::new),
         };
         (node, state)
     }
@@ -93,7 +106,12 @@ impl Purger for FakeNode {
 }
 
 impl Control for FakeNode {
-    fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError> {
+    fn replace_service(
+        &self,
+        _: Arc<Catalog>,
+        name: String,
+        definition: Option<String>,
+    ) -> Operation<EntryId, EditError> {
         self.services.send_modify(|views| {
             let views = Arc::make_mut(views);
             views.remove(&name);
@@ -105,8 +123,8 @@ impl Control for FakeNode {
         self.service_changes.lock().push((name.clone(), definition));
         Box::pin(ready(match name.as_str() {
             "gone" => return lost(),
-            "busy" => Err(CommitError::Unavailable("no quorum".to_owned())),
-            "full" => Err(CommitError::Refused("the disk is full".to_owned())),
+            "busy" => Err(CommitError::Unavailable("no quorum".to_owned()).into()),
+            "full" => Err(CommitError::Refused("the disk is full".to_owned()).into()),
             _ => Ok(EntryId { region: Region::new("eu"), version: Version { epoch: 0x19a, index: 7 } }),
         }))
     }

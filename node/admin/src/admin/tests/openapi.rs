@@ -43,7 +43,7 @@ async fn every_operation_is_named_and_every_reference_resolves() {
 #[tokio::test]
 async fn every_operation_demands_the_token_that_the_document_names() {
     let document = document().await;
-    let node = Node::start(Scope::ALL.map(|scope| token(scope.as_str(), scope, None)).into()).await;
+    let node = Node::start(Scope::OF_FILE.map(|scope| token(scope.as_str(), scope, None)).into()).await;
     for (method, path, operation) in operations(&document) {
         let path = path.replace(['{', '}'], "") + "?name=shop";
         let (status, _) = node.send(&method, &path, &[], "").await;

@@ -15,21 +15,21 @@ use serde_json::json;
 
 use super::{
     edgegrid::{self, Nonces},
-    received,
+    purging::received,
 };
-use crate::admin::{Answer, Api, ApiError, PurgeBody, purge};
+use crate::admin::{Answer, Api, ApiError, PurgeBody, purge::selectors};
 
 const BODY_BYTES_MAX: usize = 50_000;
 
 #[derive(Deserialize, JsonSchema)]
 #[schemars(rename = "AkamaiPurge")]
-pub(in crate::admin) struct Objects {
+pub(crate) struct Objects {
     objects: Vec<String>,
     /// The host of objects that are paths.
     hostname: Option<String>,
 }
 
-pub(in crate::admin) async fn purge_production(
+pub(crate) async fn purge_production(
     State(api): State<Api>,
     Extension(nonces): Extension<Arc<Nonces>>,
     Path((action, kind)): Path<(String, String)>,
@@ -38,7 +38,7 @@ pub(in crate::admin) async fn purge_production(
     purge_objects(&api, &nonces, [&action, &kind, "production"], request).await
 }
 
-pub(in crate::admin) async fn purge_network(
+pub(crate) async fn purge_network(
     State(api): State<Api>,
     Extension(nonces): Extension<Arc<Nonces>>,
     Path((action, kind, network)): Path<(String, String, String)>,
@@ -55,8 +55,8 @@ async fn purge_objects(api: &Api, nonces: &Nonces, path: [&str; 3], request: Req
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body", message));
     }
     let body = named(path, &body)?;
-    let services = Arc::clone(&api.state.services.borrow());
-    let receipt = api.purge(purge::request(&body, &services, &permit)?).await?;
+    let services = api.state.service_views();
+    let receipt = api.purge(selectors::request(&body, &services, &permit)?).await?;
     let answer = json!({
         "httpStatus": 201,
         "detail": "Request accepted",

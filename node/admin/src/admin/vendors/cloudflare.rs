@@ -1,7 +1,5 @@
 //! Cloudflare's API v4: purges of a zone, and what clients look up before. A zone is a service.
 
-use std::sync::Arc;
-
 use axum::{
     Json,
     body::Body,
@@ -14,12 +12,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use starling_base::tokens::{Scope, bearer};
 
-use super::{id_of, purge_of, service};
+use super::purging::{purge_of, service};
 use crate::admin::{
-    Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, auth::Permit, extract::body_of,
+    Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, auth::permit::Permit,
+    dashboard_service::is_dashboard, extract::body_of,
 };
 
-pub(in crate::admin) async fn purge(
+pub(crate) async fn purge(
     State(api): State<Api>,
     Path(zone): Path<String>,
     request: Request<Body>,
@@ -27,7 +26,7 @@ pub(in crate::admin) async fn purge(
     purge_zone(&api, &zone, request, false).await
 }
 
-pub(in crate::admin) async fn invalidate(
+pub(crate) async fn invalidate(
     State(api): State<Api>,
     Path(zone): Path<String>,
     request: Request<Body>,
@@ -44,7 +43,7 @@ async fn purge_zone(api: &Api, zone: &str, request: Request<Body>, soft: bool) -
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub(in crate::admin) struct ZonesQuery {
+pub(crate) struct ZonesQuery {
     name: Option<String>,
     #[serde(default = "first_page")]
     page: u64,
@@ -54,14 +53,14 @@ fn first_page() -> u64 {
     1
 }
 
-pub(in crate::admin) async fn zones(
+pub(crate) async fn zones(
     State(api): State<Api>,
     Query(query): Query<ZonesQuery>,
     headers: HeaderMap,
 ) -> Answer {
     // A client looks a zone up before it purges.
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
-    let services = Arc::clone(&api.state.services.borrow());
+    let services = api.state.service_views();
     let zones: Vec<Value> = match &query.name {
         Some(name) => zone_called(name, &services, &permit).into_iter().collect(),
         None => services.sorted().filter(|service| permit.covers(&service.name)).map(own_zone).collect(),
@@ -77,7 +76,7 @@ pub(in crate::admin) async fn zones(
     Ok(Json(answer).into_response())
 }
 
-pub(in crate::admin) async fn verify(State(api): State<Api>, headers: HeaderMap) -> Answer {
+pub(crate) async fn verify(State(api): State<Api>, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let holder = permit.holder.unwrap_or_default();
     Ok(result(json!({ "id": id_of(&holder), "status": "active" })))
@@ -90,7 +89,7 @@ fn zone_called(name: &str, services: &ServiceViews, permit: &Permit) -> Option<V
     let covered = || services.iter().filter(|service| permit.covers(&service.name));
     let mut under = covered()
         .filter(|service| service.hosts.iter().any(|host| host.ends_with(&below)))
-        .filter(|service| !crate::admin::dashboard::is_served_by(service));
+        .filter(|service| !is_dashboard(service));
     let only = under.next().filter(|_| under.next().is_none());
     let service = covered().find(|service| service.hosts.contains(&name)).or(only);
     let service = service.or_else(|| services.for_host(&name));
@@ -113,7 +112,7 @@ fn permit(api: &Api, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, Ap
 }
 
 /// The body that [`named`] reads. It has no Rust type, because each mistake in it has its own error code.
-pub(in crate::admin) fn body_schema(_: &mut SchemaGenerator) -> Schema {
+pub(crate) fn body_schema(_: &mut SchemaGenerator) -> Schema {
     let list = |items: Value| json!({ "type": "array", "items": items });
     let text = json!({ "type": "string" });
     let variant = json!({ "type": "object", "properties": { "url": text }, "required": ["url"] });

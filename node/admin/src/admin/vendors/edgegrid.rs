@@ -9,8 +9,11 @@ use http::{Method, request::Parts};
 use parking_lot::Mutex;
 use starling_base::tokens::Scope;
 
-use super::signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unsigned};
-use crate::admin::{Api, ApiError, auth::Permit};
+use crate::admin::{
+    Api, ApiError,
+    auth::permit::Permit,
+    signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unsigned},
+};
 
 const ALGORITHM: &str = "EG1-HMAC-SHA256 ";
 /// The signature covers only this much of a body.
@@ -20,7 +23,7 @@ const NONCES_MAX: usize = 65_536;
 
 /// The recent nonces, which prevent replays. A nonce is dropped when its signature has expired.
 #[derive(Default)]
-pub(in crate::admin) struct Nonces(Mutex<Seen>);
+pub(crate) struct Nonces(Mutex<Seen>);
 
 #[derive(Default)]
 struct Seen {

@@ -1,7 +1,5 @@
 //! Fastly's API: purges by surrogate key, by URL and of all, and the look-up of a service by its name.
 
-use std::sync::Arc;
-
 use axum::{
     Json,
     body::Body,
@@ -15,20 +13,20 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use starling_base::tokens::{Scope, bearer};
 
-use super::{id_of, purge_of, service};
+use super::purging::{purge_of, service};
 use crate::admin::{
     Answer, Api, ApiError, PurgeBody, PurgeReceipt,
-    auth::Permit,
+    auth::permit::Permit,
     extract::{Empty, body_of},
-    purge,
+    purge::selectors,
 };
 
 /// The command line does not start without this document, although it needs nothing in it when it has a token.
-pub(in crate::admin) async fn accounts() -> Json<Empty> {
+pub(crate) async fn accounts() -> Json<Empty> {
     Json(Empty {})
 }
 
-pub(in crate::admin) async fn purge_key(
+pub(crate) async fn purge_key(
     State(api): State<Api>,
     Path((id, key)): Path<(String, String)>,
     headers: HeaderMap,
@@ -42,7 +40,7 @@ struct Keys {
     surrogate_keys: Vec<String>,
 }
 
-pub(in crate::admin) async fn purge_keys(
+pub(crate) async fn purge_keys(
     State(api): State<Api>,
     Path(id): Path<String>,
     request: Request<Body>,
@@ -67,11 +65,7 @@ pub(in crate::admin) async fn purge_keys(
     Ok(Json(ids).into_response())
 }
 
-pub(in crate::admin) async fn purge_all(
-    State(api): State<Api>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Answer {
+pub(crate) async fn purge_all(State(api): State<Api>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     // Fastly's call has no soft mode, so that header is ignored.
     let body = PurgeBody { all: true, ..PurgeBody::default() };
     purge_service(&api, &headers, &id, body).await?;
@@ -79,7 +73,7 @@ pub(in crate::admin) async fn purge_all(
 }
 
 /// The path contains the URL verbatim, with its query and an optional scheme.
-pub(in crate::admin) async fn purge_url(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Answer {
+pub(crate) async fn purge_url(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge])?;
     let target = uri.path_and_query().map_or("", |target| target.as_str());
     let written = target.strip_prefix("/purge/").unwrap_or(target);
@@ -89,15 +83,15 @@ pub(in crate::admin) async fn purge_url(State(api): State<Api>, uri: Uri, header
         false => percent_decode_str(written).decode_utf8_lossy(),
     };
     let body = PurgeBody { urls: vec![url.into_owned()], soft: is_soft(&headers), ..PurgeBody::default() };
-    let services = Arc::clone(&api.state.services.borrow());
-    let receipt = api.purge(purge::request(&body, &services, &permit)?).await?;
+    let services = api.state.service_views();
+    let receipt = api.purge(selectors::request(&body, &services, &permit)?).await?;
     Ok(Json(json!({ "status": "ok", "id": receipt.id })).into_response())
 }
 
 /// The list has one page, because clients ask for more only if they see a `Link` header.
-pub(in crate::admin) async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer {
+pub(crate) async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
-    let services = Arc::clone(&api.state.services.borrow());
+    let services = api.state.service_views();
     let all = permit.covered(&services).into_iter().map(|service| described(&service.name, &service.name));
     Ok(Json(all.collect::<Vec<_>>()).into_response())
 }
@@ -107,11 +101,11 @@ fn described(service: &str, name: &str) -> serde_json::Value {
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub(in crate::admin) struct Search {
+pub(crate) struct Search {
     name: String,
 }
 
-pub(in crate::admin) async fn search(
+pub(crate) async fn search(
     State(api): State<Api>,
     Query(Search { name }): Query<Search>,
     headers: HeaderMap,

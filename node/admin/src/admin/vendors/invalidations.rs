@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-use super::cloudfront::Batch;
+use super::batch::Batch;
 
 const KEPT_MAX: usize = 1000;
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// The latest invalidations, the last one first.
 #[derive(Default)]
-pub(in crate::admin) struct Invalidations(Mutex<VecDeque<Invalidation>>);
+pub(crate) struct Invalidations(Mutex<VecDeque<Invalidation>>);
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Invalidation {

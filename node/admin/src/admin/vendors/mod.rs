@@ -11,27 +11,25 @@
 //! | `/ccu/v3/` | Akamai | a signature, [`edgegrid`] |
 
 pub(super) mod akamai;
+mod batch;
 pub(super) mod cloudflare;
 pub(super) mod cloudfront;
 mod edgegrid;
 pub(super) mod fastly;
 mod invalidations;
+mod purging;
 
 use std::sync::Arc;
 
 use axum::{
     Extension, Router,
-    body::{Body, Bytes},
+    body::Body,
     middleware::{self, Next},
     response::Response,
 };
-use http::{Request, StatusCode, header, request::Parts};
+use http::{Request, StatusCode, header};
 
-use super::{
-    Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, auth::Permit, extract::body_of, purge, signing,
-    sigv4,
-};
-use crate::services::id_of;
+use super::{Api, ApiError};
 
 /// Renders an error in a vendor's format.
 type Refusal = fn(&ApiError) -> Response;
@@ -71,48 +69,4 @@ async fn translate_errors(request: Request<Body>, next: Next) -> Response {
         told.headers_mut().insert(header::RETRY_AFTER, after.clone());
     }
     told
-}
-
-/// Reads a whole request, because its signature covers the body.
-async fn received(request: Request<Body>) -> Result<(Parts, Bytes), ApiError> {
-    let (head, body) = request.into_parts();
-    let body = body_of(Request::new(body)).await?;
-    Ok((head, body))
-}
-
-/// Finds a service by its id, its name, one of its `purge_ids`, or a host.
-fn service(api: &Api, permit: &Permit, id: &str) -> Result<ServiceView, ApiError> {
-    let services = Arc::clone(&api.state.services.borrow());
-    // A host must have a dot. Otherwise every typo would match the catch-all service.
-    let by_host = || services.for_host(id).filter(|_| id.contains('.'));
-    match services.for_id(id).or_else(by_host) {
-        Some(service) if permit.covers(&service.name) => Ok(service.clone()),
-        // A limited token must not learn which other services exist.
-        _ => {
-            permit.demand_all()?;
-            let message = format!(
-                "there is no service {id:?}: give its name or one of its hosts, or put this id into its `purge_ids`"
-            );
-            Err(ApiError::new(StatusCode::NOT_FOUND, "no-service", message))
-        }
-    }
-}
-
-/// Purges within one service. It refuses the URLs of another service, because they would purge nothing.
-async fn purge_of(
-    api: &Api,
-    permit: &Permit,
-    service: &ServiceView,
-    body: PurgeBody,
-) -> Result<PurgeReceipt, ApiError> {
-    let has_hosts = !(body.urls.is_empty() && body.hosts.is_empty() && body.prefixes.is_empty());
-    let body = PurgeBody { service: (!has_hosts).then(|| service.name.clone()), ..body };
-    let services = Arc::clone(&api.state.services.borrow());
-    let request = purge::request(&body, &services, permit)?;
-    if request.service != service.name {
-        let message =
-            format!("the selectors belong to the service {:?}, not to {:?}", request.service, service.name);
-        return Err(ApiError::new(StatusCode::BAD_REQUEST, "invalid", message));
-    }
-    api.purge(request).await
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_analytics::Missing;
 use starling_base::tasks::spawn_blocking;
 use starling_firewall::{Event, Observed, Suggestions};
 
-use crate::{
-    admin::{AdminState, Answer, Api, ApiError, auth::Permit, extract::Params, overview::Relayed},
-    analytics::Missing,
+use crate::admin::{
+    AdminState, Answer, Api, ApiError, auth::permit::Permit, calls::NodeCall, extract::Params,
 };
 
 const LIMIT_MAX: usize = 1_000;
@@ -33,7 +33,7 @@ pub struct WafSuggestions {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct MatchesQuery {
+pub(crate) struct MatchesQuery {
     service: Option<String>,
     /// The most requests to return. The default is 50.
     #[schemars(range(min = 1, max = LIMIT_MAX))]
@@ -42,14 +42,14 @@ pub(in crate::admin) struct MatchesQuery {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct SuggestionsQuery {
+pub(crate) struct SuggestionsQuery {
     service: Option<String>,
     /// A suggestion needs this many ordinary clients. Without it, that is 3, or three writes of a site's only author.
     #[schemars(range(min = 1))]
     clients: Option<usize>,
 }
 
-pub(in crate::admin) async fn list(
+pub(crate) async fn list(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Params(query): Params<MatchesQuery>,
@@ -64,7 +64,7 @@ pub(in crate::admin) async fn list(
     Ok(Json(WafMatches { events, missing }))
 }
 
-pub(in crate::admin) async fn suggest(
+pub(crate) async fn suggest(
     State(api): State<Api>,
     Extension(permit): Extension<Permit>,
     Params(query): Params<SuggestionsQuery>,
@@ -73,30 +73,35 @@ pub(in crate::admin) async fn suggest(
         return Err(ApiError::field("clients", "a suggestion needs at least one client"));
     }
     let (observed, missing) = gather(&api.state, &permit, query.service, EVENTS_MAX).await?;
-    let (added, services) = (api.state.firewall()?.exclusions(), api.state.lists()?.edge().services());
+    let (added, services) = (api.state.edge()?.firewall().exclusions(), api.state.edge()?.services());
     let present = move |name: &str| {
         let settings = services.by_name(name).and_then(|service| service.settings.waf.as_ref());
         let own = settings.into_iter().flat_map(|settings| &settings.exclusions);
         own.chain(added.get(name).into_iter().flatten()).cloned().collect()
     };
     let found = spawn_blocking(move || starling_firewall::suggest(&observed, present, query.clients));
-    let found = found.await.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    let found = found.await?;
     Ok(Json(WafSuggestions { found, missing }))
 }
 
-impl AdminState {
-    /// This node's events of the services that still have a firewall.
-    pub(in crate::admin) fn observed(
-        &self,
-        wanted: Option<BTreeSet<String>>,
-        limit: usize,
-    ) -> Answer<Observed> {
-        let services = self.lists()?.edge().services();
+/// Gets a node's events of the services that still have a firewall.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct WafEvents {
+    services: Option<BTreeSet<String>>,
+    limit: usize,
+}
+
+impl NodeCall for WafEvents {
+    const PATH: &[&str] = &["waf_events"];
+    type Reply = Observed;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let services = state.edge()?.services();
         let is_wanted = |name: &str| {
-            wanted.as_ref().is_none_or(|wanted| wanted.contains(name))
+            self.services.as_ref().is_none_or(|wanted| wanted.contains(name))
                 && services.by_name(name).is_some_and(|service| service.settings.waf.is_some())
         };
-        Ok(self.firewall()?.observed(is_wanted, limit))
+        Ok(state.edge()?.firewall().observed(is_wanted, self.limit))
     }
 }
 
@@ -108,13 +113,13 @@ async fn gather(
 ) -> Answer<(Observed, Vec<Missing>)> {
     if let Some(name) = &service {
         permit.demand(name)?;
-        if !state.lists()?.edge().services().firewalls().any(|(known, _)| known == name) {
+        if !state.edge()?.services().firewalls().any(|(known, _)| known == name) {
             return Err(ApiError::not_found(format!("no service {name:?} has a firewall")));
         }
     }
     let services = service.map(|name| BTreeSet::from([name])).or_else(|| permit.services());
     let limit = limit.min(EVENTS_MAX / (state.view)().members.len().max(1));
-    let (answers, missing) = state.ask_all::<Observed>(Relayed::WafEvents { services, limit }).await;
+    let (answers, missing) = state.ask_all(WafEvents { services, limit }).await;
     let mut all = Observed::default();
     for (_, Observed { events, clients }) in answers {
         all.events.extend(events);

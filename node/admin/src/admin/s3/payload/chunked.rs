@@ -3,7 +3,11 @@
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 
-use super::{ChunkSigner, Incoming, Result, incomplete};
+use super::incoming::Incoming;
+use crate::admin::s3::{
+    auth::ChunkSigner,
+    error::{Result, incomplete},
+};
 
 const TRAILER_LINES_MAX: usize = 8;
 

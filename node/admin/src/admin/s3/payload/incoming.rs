@@ -8,13 +8,13 @@ use futures_util::StreamExt;
 use http::{HeaderMap, header};
 use tokio::time::timeout;
 
-use super::{Result, S3Error, incomplete};
+use crate::admin::s3::error::{Result, S3Error, incomplete};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 const LINE_BYTES_MAX: usize = 512;
 
-pub(in super::super) struct Incoming {
+pub(crate) struct Incoming {
     frames: BodyDataStream,
     buffer: Bytes,
     /// The client waits for `100 Continue`, which the first read of a body sends.

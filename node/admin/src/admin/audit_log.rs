@@ -1,0 +1,113 @@
+//! `/v1/audit`: queries the audit logs of all nodes, and copies entries to other nodes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::access_log::timestamp;
+use starling_link::rpc::ask_each;
+use starling_proto::members::Status;
+use starling_state::audit::{AuditEntry, AuditFilter};
+
+use super::{AdminState, Answer, Api, ApiError, calls::NodeCall, extract::Params, settings::parse_time};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+const COPIES: usize = 2;
+const COPIES_PER_CALL: usize = 1_000;
+/// The pause after sending copies, in which a burst forms one batch.
+const COPY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditReport {
+    /// The newest first. The last id is the `before` of the next page.
+    pub entries: Vec<AuditEntry>,
+    /// The nodes that did not answer. Other nodes may have copies of their entries.
+    pub missing: Vec<String>,
+}
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    Params(mut filter): Params<AuditFilter>,
+) -> Answer<Json<AuditReport>> {
+    if !(1..=AuditFilter::LIMIT_MAX).contains(&filter.limit) {
+        return Err(ApiError::field("limit", format!("a page has 1 to {} entries", AuditFilter::LIMIT_MAX)));
+    }
+    let since = filter.since.map(parse_time).transpose().map_err(|why| ApiError::field("since", why))?;
+    filter.since = since.map(timestamp);
+    let state = &api.state;
+    let view = &(state.view)();
+    let filter = &filter;
+    // Each reply is merged as it arrives, so the memory does not grow with the number of nodes.
+    let found = &parking_lot::Mutex::new(BTreeMap::new());
+    let ask = |id| async move {
+        if id != view.me && view.members[&id].status != Status::Alive {
+            return Some(view.name_of(&id));
+        }
+        let Ok(entries) = state.relay(id, filter.clone(), CALL_TIMEOUT).await else {
+            return Some(view.name_of(&id));
+        };
+        let mut found = found.lock();
+        found.extend(entries.into_iter().map(|entry| (entry.id.clone(), entry)));
+        while found.len() > filter.limit {
+            found.pop_first();
+        }
+        None
+    };
+    let ids = view.expected().map(|(id, _)| *id).collect();
+    let mut missing: Vec<_> = ask_each(ids, ask).await.into_iter().flatten().collect();
+    missing.sort();
+    let entries = std::mem::take(&mut *found.lock()).into_values().rev().collect();
+    Ok(Json(AuditReport { entries, missing }))
+}
+
+impl AdminState {
+    /// Sends each new entry to the next live nodes by id, until it is dropped.
+    #[starling_base::boxed]
+    pub async fn copy_audit(self) {
+        loop {
+            let entries = self.audit.take_unsent().await;
+            let view = (self.view)();
+            let others = view.members.range(view.me..).chain(view.members.range(..view.me));
+            let peers: Vec<_> = others
+                .filter(|(id, member)| **id != view.me && member.status == Status::Alive)
+                .map(|(id, _)| *id)
+                .collect();
+            for batch in entries.chunks(COPIES_PER_CALL) {
+                let mut copies = 0;
+                // A node of an earlier release refuses, and the next one takes its place.
+                for peer in peers.iter().take(3 * COPIES) {
+                    let sent = self.relay(*peer, AuditCopies(batch.to_vec()), CALL_TIMEOUT);
+                    copies += usize::from(sent.await.is_ok());
+                    if copies == COPIES {
+                        break;
+                    }
+                }
+            }
+            tokio::time::sleep(COPY_PAUSE).await;
+        }
+    }
+}
+
+impl NodeCall for AuditFilter {
+    const PATH: &[&str] = &["audit"];
+    type Reply = Vec<AuditEntry>;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let entries = state.audit.read(self).await;
+        entries.map_err(|error| ApiError::unavailable(format!("its audit log cannot be read: {error}")))
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct AuditCopies(Vec<AuditEntry>);
+
+impl NodeCall for AuditCopies {
+    const PATH: &[&str] = &["audit_copies"];
+    type Reply = ();
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        state.audit.keep(self.0);
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Calls from this node's API to those of other nodes.
+//!
+//! The node that is asked checks the token, and relays the request over the link, whose peers hold tickets. The messages
+//! are JSON, so that neighbouring releases can add fields.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use starling_analytics::Missing;
+use starling_base::access_log::timestamp;
+use starling_link::rpc::{CallError, Rpc, ask_each};
+use starling_proto::{
+    NodeId,
+    members::{Member, Status, View},
+    ticket::Claim,
+    wire::{Call, Reply},
+};
+
+use super::{AdminState, Answer};
+
+/// A node reads its cache within five seconds.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(7);
+/// Refusals travel between nodes as text, so these words are a part of the protocol.
+pub(super) const UNKNOWN_REQUEST: &str = "it does not know this request";
+
+/// A request that any node can answer. It needs a row in [`answers`](super::answers).
+pub(super) trait NodeCall: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// The names around its arguments in a message: `{"a": {"b": ARGUMENTS}}`, or `{"a": "b"}` if it has no arguments.
+    const PATH: &[&str];
+    type Reply: Serialize + DeserializeOwned + Send;
+
+    /// Answers it at this node.
+    fn run(self, state: &AdminState) -> impl Future<Output = Answer<Self::Reply>> + Send;
+
+    fn encode(&self) -> Value {
+        let wrap =
+            |inner, name: &&str| if inner == json!({}) { json!(name) } else { json!({ *name: inner }) };
+        Self::PATH.iter().rev().fold(json!(self), wrap)
+    }
+
+    fn decode(message: &Value) -> Option<Self> {
+        let no_arguments = json!({});
+        let mut inner = message;
+        for name in Self::PATH {
+            inner = if inner == name { &no_arguments } else { inner.get(name)? };
+        }
+        Self::deserialize(inner).ok()
+    }
+}
+
+struct Message(Value);
+
+impl Rpc for Message {
+    type Reply = Bytes;
+
+    fn into_call(self) -> Call {
+        Call::Admin(self.0.to_string().into())
+    }
+
+    fn read(reply: Reply) -> Result<Bytes, CallError> {
+        if let Reply::Admin(json) = reply { Ok(json) } else { Err(CallError::OtherReply) }
+    }
+}
+
+/// The replies of several nodes, this node's first, and the nodes that gave none.
+type Replies<T> = (Vec<(Claim, T)>, Vec<Missing>);
+
+impl AdminState {
+    /// Calls one node, which may be this one.
+    pub(super) async fn relay<C: NodeCall>(
+        &self,
+        node: NodeId,
+        call: C,
+        limit: Duration,
+    ) -> Result<C::Reply, CallError> {
+        if node == (self.view)().me {
+            return call.run(self).boxed().await.map_err(|error| CallError::Failed(error.message));
+        }
+        match self.nodes.call(node, Message(call.encode()), limit).boxed().await {
+            Ok(json) => {
+                serde_json::from_slice(&json).map_err(|error| CallError::Unreadable(error.to_string()))
+            }
+            Err(CallError::Failed(why)) if why == UNKNOWN_REQUEST => Err(CallError::EarlierRelease),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Asks all live nodes. The other members count as missing.
+    pub(super) async fn ask_all<C: NodeCall>(&self, call: C) -> Replies<C::Reply> {
+        let view = (self.view)();
+        let ids = view.expected().map(|(id, _)| *id).collect();
+        self.ask_members(&view, ids, call, |status| status == Status::Alive).await
+    }
+
+    /// Asks the nodes after a change. As for a purge, suspect nodes count, and absent ones catch up when they return.
+    pub(super) async fn ask_present<C: NodeCall>(&self, call: C) -> Replies<C::Reply> {
+        let view = (self.view)();
+        let present = view.expected().filter(|(id, member)| member.status.is_in_ring() || **id == view.me);
+        self.ask_members(&view, present.map(|(id, _)| *id).collect(), call, |_| true).await
+    }
+
+    async fn ask_members<C: NodeCall>(
+        &self,
+        view: &View,
+        ids: Vec<NodeId>,
+        call: C,
+        is_asked: fn(Status) -> bool,
+    ) -> Replies<C::Reply> {
+        let call = &call;
+        let ask = |id| async move {
+            let member = &view.members[&id];
+            let reply = if id == view.me || is_asked(member.status) {
+                self.relay(id, call.clone(), CACHE_TIMEOUT).await.map_err(|why| why.to_string())
+            } else {
+                Err(self.absence(&id, member))
+            };
+            (id != view.me, member.profile.ticket.claim.clone(), reply)
+        };
+        let mut all = ask_each(ids, ask).await;
+        all.sort_by(|one, other| (one.0, &one.1.name).cmp(&(other.0, &other.1.name)));
+
+        let mut replies = Vec::new();
+        let mut missing = Vec::new();
+        for (_, claim, reply) in all {
+            match reply {
+                Ok(reply) => replies.push((claim, reply)),
+                Err(reason) => missing.push(Missing { node: claim.name, reason }),
+            }
+        }
+        (replies, missing)
+    }
+
+    /// Why a node that is not alive is not asked.
+    pub(super) fn absence(&self, id: &NodeId, member: &Member) -> String {
+        let silent_ms = self.silent_ms(id, member);
+        let since = timestamp(self.clock.wall_ms().saturating_sub(silent_ms));
+        let state = if member.status == Status::Left { "it has stopped, and is" } else { "it has been" };
+        format!("{state} silent since {} UTC ({} ago)", since[..16].replace('T', " "), span(silent_ms))
+    }
+}
+
+/// A duration, rounded down to the unit that people would use.
+pub fn span(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}

@@ -1,0 +1,196 @@
+//! `/v1/doctor`: every node examines itself, and the node that was asked compares and merges the results.
+
+mod clocks;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use starling_base::clock::unix_ms;
+use starling_link::rpc::{CallError, ask_each};
+use starling_proto::{
+    NodeId,
+    members::{Member, Status, View},
+};
+use tokio::time::{Instant, timeout_at};
+
+use self::clocks::Offset;
+use super::{
+    AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
+    StatusReport,
+    calls::NodeCall,
+    extract::Params,
+    hosts::Hosts,
+    overview::{AnyReport, ReportCall},
+};
+
+/// A whole diagnosis ends within this time, however many nodes are silent.
+pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(25);
+/// The time that one node has, with the way there and back.
+const NODE_TIMEOUT: Duration = Duration::from_secs(8);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Parameters {
+    /// The hosts, certificates and origins of other services are not checked.
+    service: Option<String>,
+    /// Each node adds what a support bundle needs.
+    #[serde(default)]
+    details: bool,
+}
+
+/// The result of asking one node.
+enum Outcome {
+    Examined(Examination, Offset),
+    /// The node has no such checks, but may have sent its status.
+    Older(Option<Box<StatusReport>>),
+    Failed(String),
+    Absent,
+}
+
+pub(super) async fn diagnose(
+    State(api): State<Api>,
+    Params(Parameters { service, details }): Params<Parameters>,
+) -> Answer<Json<Diagnosis>> {
+    let state = &api.state;
+    if let Some(name) = service.as_ref().filter(|name| state.services.borrow().get(name).is_none()) {
+        return Err(ApiError::field("service", format!("there is no service {name:?}")));
+    }
+    let (mut diagnosis, of_requests) = tokio::join!(
+        examine_all(state, service.clone(), details),
+        state.findings_of_requests(service.as_deref())
+    );
+    diagnosis.findings = merge([diagnosis.findings, of_requests].concat());
+    Ok(Json(diagnosis))
+}
+
+async fn examine_all(state: &AdminState, service: Option<String>, details: bool) -> Diagnosis {
+    let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
+    let (view, services) = ((state.view)(), state.service_views());
+    let chosen = services.sorted().filter(|one| service.as_ref().is_none_or(|name| *name == one.name));
+    let hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
+    let request = ExaminationRequest { service, addresses: hosts.addresses(), details };
+    let (view, request) = (&*view, &request);
+    let mut outcomes = ask_each(view.expected().map(|(id, _)| *id).collect(), |id| async move {
+        let late = |_| Outcome::Failed("the time for all nodes ran out".to_owned());
+        (&view.members[&id], timeout_at(deadline, ask(state, view, id, request)).await.unwrap_or_else(late))
+    })
+    .await;
+    outcomes.sort_by_key(|&(member, _)| {
+        let claim = &member.profile.ticket.claim;
+        (&claim.region, &claim.pop, &claim.name)
+    });
+    combine(outcomes, &hosts)
+}
+
+async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationRequest) -> Outcome {
+    if !view.members[&id].status.is_in_ring() {
+        return Outcome::Absent;
+    }
+    let sent_ms = unix_ms();
+    match state.relay(id, request.clone(), NODE_TIMEOUT).await {
+        Ok(examination) => {
+            let offset = Offset::of((sent_ms, unix_ms()), examination.times_ms);
+            Outcome::Examined(examination, offset)
+        }
+        Err(CallError::EarlierRelease) => {
+            let report = state.relay(id, ReportCall {}, NODE_TIMEOUT).await;
+            Outcome::Older(report.ok().and_then(AnyReport::status).map(Box::new))
+        }
+        Err(CallError::Unreadable(why)) => Outcome::Failed(format!("its answer is not understood: {why}")),
+        Err(why) => Outcome::Failed(why.to_string()),
+    }
+}
+
+impl NodeCall for ExaminationRequest {
+    const PATH: &[&str] = &["examine"];
+    type Reply = Examination;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        (state.examine)(self).await.map_err(ApiError::unavailable)
+    }
+}
+
+fn combine(outcomes: Vec<(&Member, Outcome)>, hosts: &Hosts) -> Diagnosis {
+    let (mut findings, mut nodes, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut served, mut absent) = (BTreeSet::new(), BTreeMap::new());
+    for (member, outcome) in outcomes {
+        let (claim, address) = (&member.profile.ticket.claim, member.profile.addresses.mesh.ip());
+        let (name, region, pop) = (claim.name.clone(), claim.region.clone(), claim.pop.clone());
+        let at_node = |finding| Finding { nodes: vec![claim.name.clone()], ..finding };
+        let mut node = ExaminedNode {
+            node: name,
+            region,
+            pop,
+            examined: false,
+            version: None,
+            clock_ahead_ms: None,
+            details: None,
+        };
+        match outcome {
+            Outcome::Absent => drop(absent.insert(address, claim.name.as_str())),
+            _ => drop(served.insert(address)),
+        }
+        match outcome {
+            Outcome::Examined(examination, offset) => {
+                findings.extend(examination.findings.into_iter().map(at_node));
+                served.extend(examination.addresses);
+                offsets.push((claim.name.as_str(), offset));
+                (node.examined, node.clock_ahead_ms) = (true, Some(offset.ahead_ms));
+                (node.version, node.details) = (Some(examination.version), examination.details);
+            }
+            Outcome::Older(status) => {
+                let problem =
+                    "the node runs an earlier release, so only its ports and its status are checked";
+                findings.push(at_node(Finding::warning("nodes", problem, "upgrade it")));
+                let lines = status.iter().flat_map(|status| &status.problems);
+                findings.extend(lines.map(|line| at_node(Finding::of_status(line))));
+                node.version = status.map(|status| status.version);
+            }
+            Outcome::Failed(why) => {
+                let problem = format!("{} was not examined", claim.name);
+                let remedy = "mend the findings about its ports, if there are any, or run `starling doctor` on its machine";
+                findings.push(Finding::failure("nodes", problem, remedy).because(why));
+            }
+            Outcome::Absent => findings.push(of_absent(member)),
+        }
+        nodes.push(node);
+    }
+    findings.extend(of_versions(&nodes));
+    findings.extend(clocks::findings(&offsets));
+    findings.extend(hosts.findings(&served, &absent));
+    Diagnosis { findings, nodes, hosts: hosts.count() }
+}
+
+fn of_absent(member: &Member) -> Finding {
+    let (claim, is_dead) = (&member.profile.ticket.claim, member.status == Status::Dead);
+    let (name, state) = (&claim.name, if is_dead { "is dead" } else { "was stopped" });
+    let problem =
+        format!("{name} ({}/{}, {}) {state}", claim.region, claim.pop, member.profile.addresses.mesh);
+    let remedy = format!(
+        "start it; if it runs, run `starling doctor` on its machine; if it is gone for good, run `starling peers remove {name}`"
+    );
+    Finding::failure("nodes", problem, remedy).failing_if(is_dead)
+}
+
+fn of_versions(nodes: &[ExaminedNode]) -> Option<Finding> {
+    let examined = nodes.iter().filter(|node| node.examined);
+    let versions = Vec::from_iter(BTreeSet::from_iter(examined.filter_map(|node| node.version.as_deref())));
+    let problem = format!("the nodes run different builds: {}", versions.join(", "));
+    (versions.len() > 1)
+        .then(|| Finding::warning("nodes", problem, "finish the upgrade; --json shows each node's build"))
+}
+
+/// Sorts findings, and makes one of those that differ only in their nodes.
+fn merge(findings: Vec<Finding>) -> Vec<Finding> {
+    let mut merged = BTreeMap::<_, BTreeSet<_>>::new();
+    for mut finding in findings {
+        let nodes = std::mem::take(&mut finding.nodes);
+        merged.entry(finding).or_default().extend(nodes);
+    }
+    merged.into_iter().map(|(finding, nodes)| Finding { nodes: Vec::from_iter(nodes), ..finding }).collect()
+}

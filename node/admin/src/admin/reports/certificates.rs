@@ -1,0 +1,62 @@
+//! The JSON of `/v1/certificates`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The source of a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum CertificateSource {
+    /// The node's own configuration names its file.
+    File,
+    /// The mesh ordered it through ACME.
+    Ordered,
+    /// An operator uploaded it to all nodes.
+    Uploaded,
+}
+
+/// A certificate that the node presents to clients.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Certificate")]
+pub struct CertificateStatus {
+    /// The name of an uploaded certificate.
+    pub name: Option<String>,
+    pub source: CertificateSource,
+    pub hosts: Vec<String>,
+    /// The expiry time.
+    #[schemars(extend("format" = "date-time"))]
+    pub ends_at: String,
+    /// A current or imminent problem with the validity period.
+    pub problem: Option<String>,
+}
+
+/// A host for which HTTPS is refused until its certificate is issued.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PendingCertificate {
+    pub host: String,
+    pub state: PendingState,
+    /// Why the last order failed.
+    pub cause: Option<String>,
+    /// The DNS records to add, as lines of a zone file.
+    pub records: Vec<String>,
+}
+
+/// How far the order of a certificate is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PendingState {
+    /// No order has failed.
+    Ordering,
+    /// DNS does not lead to the nodes yet.
+    WaitingForDns,
+    /// An order has failed for another reason, and will be repeated.
+    Failed,
+}
+
+impl PendingCertificate {
+    pub fn new(host: String, state: PendingState, cause: Option<String>, records: Vec<String>) -> Self {
+        Self { host, state, cause, records }
+    }
+}

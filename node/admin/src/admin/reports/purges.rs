@@ -1,0 +1,88 @@
+//! The JSON bodies of purges and warm-ups, which the CLI shares with the API.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_cluster::purges::{PurgeReceipt, Wait};
+
+pub(crate) const WARM_URLS_MAX: usize = 1000;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schemars(rename = "Purge")]
+pub struct PurgeBody {
+    /// The default is the service whose hosts match the URLs, else `default`, else the only service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// `https://host/path?query` or `host/path?query`. A `*` at the end of a path makes it a prefix.
+    pub urls: Vec<String>,
+    /// A tag has up to 1024 bytes. The tags of `Cache-Tag` match in any letter case.
+    pub tags: Vec<String>,
+    /// Hosts, without port.
+    pub hosts: Vec<String>,
+    /// `host/path`, without a query.
+    pub prefixes: Vec<String>,
+    /// The purge applies to the whole service.
+    pub all: bool,
+    /// The objects become stale instead of being removed.
+    pub soft: bool,
+    pub wait: Wait,
+    /// The longest wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 60_000), extend("default" = 5_000))]
+    pub timeout_ms: Option<u64>,
+    /// A repeated purge with the same key is committed once. A purge with another service, mode or set of selectors is
+    /// a new purge, even with the same key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 255))]
+    pub idempotency_key: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Receipts")]
+pub struct PurgesReport {
+    /// The last purges that were sent to this node, the latest first.
+    pub purges: Vec<PurgeReceipt>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Warm")]
+pub struct WarmBody {
+    /// `https://host/path?query`. The default scheme is `http`.
+    #[schemars(length(min = 1, max = WARM_URLS_MAX))]
+    pub urls: Vec<String>,
+}
+
+/// The result for one URL.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Warmed")]
+pub struct WarmResult {
+    pub url: String,
+    /// The response's status; absent when there was none.
+    pub status: Option<u16>,
+    /// The cache result, as the access log shows it.
+    pub cache: String,
+    pub body_bytes: u64,
+    pub error: Option<String>,
+}
+
+impl WarmResult {
+    /// Whether the response was complete and not an error.
+    pub fn is_success(&self) -> bool {
+        self.error.is_none() && self.status.is_some_and(|status| status < 400)
+    }
+
+    /// Whether a node already had the body.
+    pub fn was_cached(&self) -> bool {
+        self.cache_status_has(["hit", "fwd-status=304"])
+    }
+
+    /// Whether a node has the body now.
+    pub fn is_stored(&self) -> bool {
+        self.was_cached() || self.cache_status_has(["stored", "collapsed"])
+    }
+
+    fn cache_status_has(&self, words: [&str; 2]) -> bool {
+        self.cache.split([';', ',']).any(|word| words.contains(&word.trim()))
+    }
+}

@@ -1,0 +1,75 @@
+//! The JSON of `/v1/routes` and of drains.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_anycast::{bgp, rpki};
+use starling_proto::traffic::{Advert, PopReport, Weights};
+
+/// The node's announcements and their reasons.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Routes")]
+pub struct RoutesReport {
+    pub node: String,
+    /// The name of the node that decided for the PoP.
+    pub decider: String,
+    pub decided_ago_ms: u64,
+    /// One entry for each prefix, and then for each blackhole. A withdrawn prefix has no attributes.
+    pub adverts: Vec<Advert>,
+    /// Pending or refused actions, with reasons.
+    pub notes: Vec<String>,
+    pub drain_node: DrainStatus,
+    pub drain_pop: DrainStatus,
+    /// The PoPs that the decision considered. The node's own PoP comes first.
+    pub pops: Vec<PopStatus>,
+    /// The DNS weights, with their reasons.
+    pub weights: Weights,
+    /// The sessions with the PoP's routers.
+    pub routers: Option<Vec<bgp::PeerState>>,
+    /// The validity of the prefixes, with `[anycast.rpki]`.
+    pub rpki: Option<rpki::Report>,
+}
+
+/// The health, capacity and load of a PoP.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PopStatus {
+    /// `region/pop`.
+    pub name: String,
+    #[serde(flatten)]
+    pub report: PopReport,
+}
+
+/// The scope of a drain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(rename = "Drain")]
+pub struct DrainBody {
+    /// The drain applies to the whole PoP, not only to this node.
+    pub pop: bool,
+    /// Proceed even if the neighbours lack capacity.
+    pub force: bool,
+}
+
+/// The progress of a drain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Draining")]
+pub struct DrainStatus {
+    /// Whether traffic is being sent away.
+    pub draining: bool,
+    pub state: DrainState,
+    /// The reasons for a delay.
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainState {
+    /// No drain is requested.
+    #[default]
+    Off,
+    /// The drain begins when the neighbours have spare capacity.
+    Staged,
+    /// Traffic is sent away.
+    Draining,
+    /// The routes are withdrawn.
+    Drained,
+}

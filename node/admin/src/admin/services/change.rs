@@ -1,0 +1,147 @@
+//! The way of every change of a service: read its text, check it, commit it, and record its version.
+
+use axum::body::Body;
+use http::{Request, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::records::{EditError, Retries};
+use starling_proto::purge::EntryId;
+use starling_state::services::history::{self, Cause};
+
+use crate::admin::{
+    AdminState, Answer, Api, ApiError, audit,
+    auth::permit::Permit,
+    conditions::IfMatch,
+    confinement,
+    extract::{body_of, demand_type, json},
+    levels::demand_enforcement,
+    operations::SET_TIMEOUT,
+    review::{self, Reviewed},
+};
+
+/// The result of a change of a service.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceSet {
+    pub name: String,
+    /// The log entry, as `region/epoch/index`.
+    pub id: String,
+    /// It is absent if a concurrent change has won, or if the history could not be written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// The reason why this node does not serve the new definition.
+    pub problem: Option<String>,
+}
+
+/// Reads the body, and converts JSON to TOML.
+pub(crate) async fn definition_of(request: Request<Body>) -> Result<String, ApiError> {
+    if demand_type(request.headers(), "application/toml").is_ok() {
+        let body = body_of(request).await?;
+        return String::from_utf8(body.into()).map_err(|_| {
+            ApiError::new(StatusCode::BAD_REQUEST, "toml", "the body is not UTF-8, which TOML requires")
+        });
+    }
+    demand_type(request.headers(), "application/json").map_err(|error| ApiError {
+        message: "send Content-Type: application/toml or application/json".to_owned(),
+        ..error
+    })?;
+    let body: serde_json::Map<String, serde_json::Value> = json(request).await?;
+    toml::to_string(&body).map_err(|error| {
+        let message = format!("the body cannot be converted to TOML: {error}");
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "json", message)
+    })
+}
+
+/// Checks a text, and makes it the definition of a service.
+pub(crate) async fn set(
+    api: &Api,
+    permit: &Permit,
+    name: String,
+    written: String,
+    mut condition: IfMatch,
+) -> Answer<Reviewed<ServiceSet>> {
+    if !permit.is_admin() {
+        // What an editor may write depends on the current version.
+        let tag = api.state.service_tag(&api.state.records.catalog(), &name);
+        condition.check(&tag)?;
+        condition = IfMatch::any_of([tag]);
+    }
+    let (definition, warnings) = check(api, permit, &name, &written).await?;
+    let cause = Cause::of(audit::current().author, Some(&definition));
+    Ok(Reviewed { result: commit(api, name, Some(definition), cause, condition).await?, warnings })
+}
+
+/// Deletes a service, or returns it to the file.
+pub(crate) async fn unset(
+    api: &Api,
+    name: String,
+    definition: Option<String>,
+    condition: IfMatch,
+) -> Answer<Reviewed<ServiceSet>> {
+    let warnings = review::services(&api.state, vec![(name.clone(), definition.clone())]).await?;
+    let cause = Cause::of(audit::current().author, definition.as_deref());
+    Ok(Reviewed { result: commit(api, name, definition, cause, condition).await?, warnings })
+}
+
+/// Returns the stored form of a text, and the warnings about it.
+pub(super) async fn check(
+    api: &Api,
+    permit: &Permit,
+    name: &str,
+    written: &str,
+) -> Answer<(String, Vec<String>)> {
+    let (definition, mut warnings) = api.state.editor.read(name, written).map_err(ApiError::invalid)?;
+    confinement::check(api, permit, name, &definition).await?;
+    (api.state.check)(name, &definition).map_err(ApiError::invalid)?;
+    warnings.extend(review::services(&api.state, vec![(name.to_owned(), Some(definition.clone()))]).await?);
+    demand_enforcement(&api.state, &definition).await?;
+    Ok((definition, warnings))
+}
+
+/// Commits a checked definition, and records its version, even if the client disconnects.
+pub(super) async fn commit(
+    api: &Api,
+    name: String,
+    definition: Option<String>,
+    cause: Cause,
+    condition: IfMatch,
+) -> Answer<ServiceSet> {
+    let restores = cause.restores.map(|number| format!(", as version {number}")).unwrap_or_default();
+    let change = replace(api.state.clone(), name.clone(), definition, cause, condition);
+    let (id, version) = api.state.operations.commit(SET_TIMEOUT, change).await??;
+
+    let detail = version.map_or_else(|| id.to_string(), |number| format!("version {number}{restores}"));
+    audit::note(Some(&name), detail);
+    let problem = api.state.service(&name).and_then(|service| service.problem);
+    Ok(ServiceSet { name, id: id.to_string(), version, problem })
+}
+
+/// Returns the entry and the version. The inner error is that of the client's condition.
+async fn replace(
+    state: AdminState,
+    name: String,
+    definition: Option<String>,
+    cause: Cause,
+    condition: IfMatch,
+) -> Result<Answer<(EntryId, Option<u64>)>, EditError> {
+    let _turn = state.editor.turn(&name).await;
+    let mut retries = Retries::start();
+    let (id, before) = loop {
+        let basis = state.records.catalog();
+        if let Err(refusal) = condition.check(&state.service_tag(&basis, &name)) {
+            return Ok(Err(refusal));
+        }
+        let before = basis.service(&name).cloned();
+        match state.control.replace_service(basis, name.clone(), definition.clone()).await {
+            Ok(id) => break (id, before),
+            Err(error) => retries.after(error).await?,
+        }
+    };
+
+    let catalog = state.records.catalog();
+    // A concurrent change may have won already, and is recorded by its own node.
+    let Some(now) = catalog.service(&name).filter(|now| now.definition == definition) else {
+        return Ok(Ok((id, None)));
+    };
+    let version = history::record(&state.records, (state.view)().me, before.as_ref(), now, cause).await;
+    Ok(Ok((id, version)))
+}

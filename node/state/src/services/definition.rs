@@ -1,0 +1,68 @@
+//! The text of a service as the mesh stores it, and as its author wrote it.
+//!
+//! Earlier releases know a time only under a key with a unit. So `ttl = "1h"` is stored as `'ttl_ms' = "1h"`, which they read,
+//! and the quotes mark the key as one that is shown without its unit.
+
+use std::ops::Range;
+
+use toml::de::{DeTable, DeValue};
+
+/// This definition stands for that of each node's file. Earlier releases cannot parse it, and use the file after a restart.
+pub const FROM_FILE: &str = "from_file = true\n";
+
+#[derive(Clone, Debug, Default)]
+pub struct Definition {
+    /// The stored form.
+    pub text: String,
+    /// Warnings of values that are probably not meant.
+    pub doubts: Vec<String>,
+    /// Warnings of what the written text had beside the service.
+    pub left_out: Vec<String>,
+}
+
+impl Definition {
+    pub fn new(text: String) -> Self {
+        Self { text, ..Self::default() }
+    }
+}
+
+pub fn stored_key(declared: &str) -> String {
+    format!("'{declared}'")
+}
+
+/// The ranges must not overlap.
+pub fn replaced(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
+    edits.sort_by_key(|(range, _)| range.start);
+    let (mut result, mut done) = (String::new(), 0);
+    for (range, with) in edits {
+        result.extend([&text[done..range.start], with.as_str()]);
+        done = range.end;
+    }
+    result + &text[done..]
+}
+
+/// The text of a stored definition as its author wrote it.
+pub fn as_written(stored: &str) -> String {
+    let mut edits = Vec::new();
+    if stored.contains("_ms'") || stored.contains("_s'") {
+        find_marks(stored, &DeValue::Table(DeTable::parse_recoverable(stored).0.into_inner()), &mut edits);
+    }
+    replaced(stored, edits)
+}
+
+fn find_marks(text: &str, value: &DeValue<'_>, edits: &mut Vec<(Range<usize>, String)>) {
+    for item in value.as_array().into_iter().flatten() {
+        find_marks(text, item.get_ref(), edits);
+    }
+    for (key, value) in value.as_table().into_iter().flatten() {
+        let quoted = text[key.span()].strip_prefix('\'');
+        let name = quoted.and_then(|name| name.strip_suffix("_ms'").or(name.strip_suffix("_s'")));
+        let has_unit = value.get_ref().as_str().is_some_and(|time| time.ends_with(char::is_alphabetic));
+        if let Some(name) = name
+            && (has_unit || &text[value.span()] == "0")
+        {
+            edits.push((key.span(), name.to_owned()));
+        }
+        find_marks(text, value.get_ref(), edits);
+    }
+}
