@@ -1,19 +1,52 @@
 //! Released functions that the node does not use. Programs that call them keep working.
 
+use std::sync::Arc;
+
 use starling_base::{problem::Problem, records::CommitError, tokens::released::Tokens};
-use starling_edge::{Edge, PurgeObserver};
+use starling_edge::{Edge, PurgeObserver, ServicesError};
 use starling_proto::{
     NodeId, UnixMs,
     purge::{Catalog, EntryId, Hlc, ServiceChange, kinds::SERVICE},
+    settings::released::{each, shared},
 };
+use starling_service::released::{ServiceSettings, Services};
 use starling_store::Store;
+use tokio::sync::watch;
 
 use crate::{
     audit::Audit,
     invites::{Invites, Limit},
     lists::{Feed, Lists},
-    services::{Setter, limits},
+    services::{self, Editor, FileServices, Reconciler, Setter, limits},
 };
+
+/// Parses a definition. The error is a message for the operator.
+pub type Parse = Box<dyn Fn(&str, &str) -> Result<ServiceSettings, String> + Send>;
+
+/// Returns the initial services and their reconciler.
+pub fn begin(
+    file: Vec<ServiceSettings>,
+    parse: Parse,
+    catalog: watch::Receiver<Arc<Catalog>>,
+) -> Result<(Services, Reconciler), ServicesError> {
+    let parse = Box::new(move |name: &str, text: &str| parse(name, text).map(Into::into));
+    let (services, reconciler) = services::begin(each(file), parse, catalog)?;
+    Ok((services.into(), reconciler))
+}
+
+impl Editor {
+    /// The service as this node's file defines it, even if it is overridden.
+    pub fn of_file(&self, name: &str) -> Option<Arc<ServiceSettings>> {
+        self.file_settings(name).map(shared)
+    }
+}
+
+impl FileServices {
+    /// Replaces the file's services. They are served as soon as they are built.
+    pub fn replace(&self, services: Vec<ServiceSettings>) {
+        self.reload(each(services));
+    }
+}
 
 /// Builds a change whose timestamp is after `known`, whatever the clock shows.
 pub fn service_change(

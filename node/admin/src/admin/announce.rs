@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize, Serializer};
 use starling_proto::traffic::Advert;
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, RoutesReport, calls::NodeCall,
-    extract::JsonBody,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, RoutesReport, add_route_aliases,
+    calls::NodeCall, extract::JsonBody,
 };
 
 /// The time until a drain has begun or is staged.

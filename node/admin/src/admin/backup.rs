@@ -23,7 +23,7 @@ use starling_state::services::FROM_FILE;
 
 use super::{
     Answer, Api, ApiError, audit, auth::permit::Permit, conditions::IfMatch, extract::json_within,
-    services::change,
+    levels::demand_enforcement, services::change,
 };
 
 const BODY_BYTES_MAX: usize = 64 << 20;

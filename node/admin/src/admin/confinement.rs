@@ -57,7 +57,7 @@ pub(super) async fn check(api: &Api, permit: &Permit, name: &str, definition: &s
 
 /// Refuses the condition of a function that the caller may not set.
 pub(super) fn check_condition(permit: &Permit, uses: &Uses<Fact>) -> Answer<()> {
-    match uses.lists.iter().next() {
+    match uses.lists.first() {
         Some(list) if !permit.is_admin() => Err(refusal(format!("read the list {list}"))),
         _ => Ok(()),
     }

@@ -10,6 +10,7 @@ use starling_analytics::Missing;
 use starling_base::{access_log::timestamp, records::Retries, tasks::spawn_blocking};
 use starling_proto::purge::{Catalog, kinds::SETTING};
 use starling_state::{
+    audit::AuthorKind,
     services::{
         diff,
         history::{Cause, VersionAction},
@@ -23,6 +24,7 @@ use super::{
     calls::NodeCall,
     conditions::{ETag, IfMatch},
     extract::{JsonBody, Params},
+    levels::demand_level,
     operations::SET_TIMEOUT,
     services::{change::definition_of, versions},
 };
@@ -177,8 +179,12 @@ pub(super) async fn list(
 ) -> Answer<Json<SettingsReport>> {
     let (applier, with_secrets) = (api.state.applier()?, permit.is_admin());
     let (nodes, missing) = api.state.ask_all(DeparturesCall { after_change: false }).await;
-    let shown = |one: Departure| Departure { detail: one.detail.filter(|_| with_secrets), ..one };
-    let departures = nodes.into_iter().flat_map(|(_, departures)| departures).map(shown).collect();
+    let mut departures: Vec<_> = nodes.into_iter().flat_map(|(_, departures)| departures).collect();
+    if !with_secrets {
+        for departure in &mut departures {
+            departure.detail = None;
+        }
+    }
     let catalog = api.state.records.catalog();
     let sections = applier.sections().into_iter().map(|name| status(&*applier, &catalog, name, with_secrets));
     Ok(Json(SettingsReport { sections: sections.collect(), departures, missing }))

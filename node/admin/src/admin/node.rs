@@ -1,6 +1,9 @@
 //! The handlers for this node itself: health, metrics, status, warm-up and reload.
 
-use std::time::Duration;
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    time::Duration,
+};
 
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use http::{HeaderMap, StatusCode, header};

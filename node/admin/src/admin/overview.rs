@@ -16,12 +16,11 @@ use starling_link::rpc::ask_each;
 use starling_proto::{
     NodeId,
     members::{Load, Status, View},
-    wire::Reply,
 };
 
 use super::{
     AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, MemoryStatus, PeerState, RoutesReport,
-    StatusReport,
+    StatusReport, add_route_aliases,
     announce::{DrainCall, WithAliases},
     calls::NodeCall,
     extract::JsonBody,

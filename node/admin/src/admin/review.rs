@@ -25,7 +25,7 @@ use starling_rules::{
 };
 use starling_state::services::{Edit, FROM_FILE};
 
-use super::{AdminState, Answer, ApiError, auth::permit::Permit, confinement};
+use super::{AdminState, Answer, ApiError, TrialRequest, auth::permit::Permit, confinement};
 
 /// The rules for all services are tried with so many of them.
 const SERVICES_MAX: usize = 64;
@@ -108,7 +108,6 @@ pub(super) fn list_deletion(state: &AdminState, name: &str) -> Answer<Vec<String
 }
 
 /// Whether any node may serve DNS. One of an earlier release does not say.
-
 pub fn mesh_serves_dns(catalog: &Catalog) -> bool {
     catalog.value(SETTING.name, "dns").is_some() || may_any(&Roster::of(catalog), |node| !node.dns.is_empty())
 }

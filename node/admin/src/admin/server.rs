@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use starling_base::{metrics::Metrics, tokens::Tokens};
+use starling_base::{metrics::Metrics, tasks::Tasks, tokens::Tokens};
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;

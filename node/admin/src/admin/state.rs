@@ -125,7 +125,8 @@ impl AdminState {
     pub(super) fn definition<'a>(&self, catalog: &'a Catalog, name: &str) -> Option<&'a str> {
         let definition =
             catalog.service(name).map_or(Some(FROM_FILE), |change| change.definition.as_deref())?;
-        (definition != FROM_FILE || name == ALL || self.editor.of_file(name).is_some()).then_some(definition)
+        (definition != FROM_FILE || name == ALL || self.editor.file_settings(name).is_some())
+            .then_some(definition)
     }
 
     pub(super) fn service_tag(&self, catalog: &Catalog, name: &str) -> ETag {

@@ -404,7 +404,7 @@ async fn an_invalid_ring_query_names_its_error() {
 
 #[tokio::test]
 async fn a_taken_address_is_named() {
-    let taken = StdListener::bind("127.0.0.1:0").unwrap();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = vec![taken.local_addr().unwrap()];
     let error =
         Admin::bind(Settings { listen: listen.clone(), hosts: vec![], tokens: vec![] }).err().unwrap();

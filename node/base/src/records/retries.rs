@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use starling_proto::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::EditError;
 
 const TIMEOUT: Duration = Duration::from_secs(8);
-const PAUSE_MS_MAX: u64 = 160;
+const PAUSES: Backoff = Backoff::from_millis(10, 160);
 
 pub struct Retries {
     deadline: Instant,
-    pause_ms: u64,
+    backoff: Backoff,
 }
 
 impl Retries {
     pub fn start() -> Self {
-        Self { deadline: Instant::now() + TIMEOUT, pause_ms: 10 }
+        Self { deadline: Instant::now() + TIMEOUT, backoff: PAUSES }
     }
 
     /// Returns when the edit should begin again from the current catalog, or gives the error back.
@@ -24,8 +25,8 @@ impl Retries {
         if !matches!(error, EditError::Stale(_)) || Instant::now() >= self.deadline {
             return Err(error);
         }
-        sleep(Duration::from_millis(rand::random_range(1..=self.pause_ms))).await;
-        self.pause_ms = PAUSE_MS_MAX.min(2 * self.pause_ms);
+        let pause_ms = rand::random_range(1..=self.backoff.advance().as_millis() as u64);
+sleep(Duration::from_millis(pause_ms)).await;
         Ok(())
     }
 }

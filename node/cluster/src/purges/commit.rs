@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use starling_base::channels::seen;
+use starling_base::{channels::seen, records::EditError};
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Catalog, Change, EntryId, Region, Stamp},
+    purge::{Change, EntryId, Region, Stamp},
     wire::Committed,
 };
 use tokio::time::{Instant, timeout_at};
@@ -93,7 +93,9 @@ impl Purges {
             Ok((_, None)) => &counters.committed,
             Ok((_, Some(_))) => &counters.committed_elsewhere,
             // Its author begins again, or reports it.
-            Err(Failure::Refused(why)) if Catalog::is_stale(why) => {
+            Err(Failure::Refused(why))
+                if matches!(CommitError::Refused(why.clone()).into(), EditError::Stale(_)) =>
+            {
                 return Err(Failure::Refused(why.clone()));
             }
             Err(Failure::Unknown(_)) => &counters.unknown,

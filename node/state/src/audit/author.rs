@@ -5,6 +5,7 @@ use std::fmt;
 use http::{HeaderMap, HeaderName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::tokens::person_of;
 
 /// A client names the person or account behind it in this field.
 pub const USER_FIELD: HeaderName = HeaderName::from_static("starling-user");

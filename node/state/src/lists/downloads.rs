@@ -16,7 +16,7 @@ use starling_rules::geo::Geo;
 
 use super::{
     fetch::{REFRESH_MS_MIN, check_url, fetch},
-    settings::{Opened, modified},
+    settings::{GeoSettings, Opened, modified},
 };
 
 const URLS_MAX: usize = 4;

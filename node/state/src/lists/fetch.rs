@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
-use http_body_util::Empty;
+use http_body_util::{BodyExt, Empty};
 use starling_origin::{OriginSettings, Pool, PoolSettings, Request};
 
 pub(super) const REFRESH_MS_MIN: u64 = 1_000;
@@ -29,7 +29,7 @@ pub(super) async fn fetch(url: &str, bytes_max: usize) -> Result<Vec<u8>, String
     let mut url = url.to_owned();
     for _ in 0..=REDIRECTS_MAX {
         let (uri, server) = check_url(&url)?;
-        let pool = Pool::new(PoolSettings { origins: vec![server.clone()], ..PoolSettings::default() });
+        let pool = Pool::build(PoolSettings { origins: vec![server.clone()], ..PoolSettings::default() });
         let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION")));
         let request = Request {
             method: Method::GET,

@@ -74,7 +74,8 @@ impl Editor {
     }
 
     /// The service as this node's file defines it, even if it is overridden.
-    pub fn of_file(&self, name: &str) -> Option<Arc<ServiceSettings>> {
+    #[doc(hidden)]
+    pub fn file_settings(&self, name: &str) -> Option<Arc<ServiceSettings>> {
         self.registry.lock().file().get(name).cloned()
     }
 
@@ -162,7 +163,7 @@ impl Editor {
         match definition.as_deref() {
             None => Ok(Vec::new()),
             Some(FROM_FILE) => {
-                Ok(self.of_file(name).map(|settings| settings.hosts.clone()).unwrap_or_default())
+                Ok(self.file_settings(name).map(|settings| settings.hosts.clone()).unwrap_or_default())
             }
             Some(definition) => {
                 let settings = self.parse(name, definition)?;

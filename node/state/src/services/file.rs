@@ -35,7 +35,8 @@ impl FileServices {
     }
 
     /// Replaces the file's services. They are served as soon as they are built.
-    pub fn replace(&self, services: Vec<ServiceSettings>) {
+    #[doc(hidden)]
+    pub fn reload(&self, services: Vec<ServiceSettings>) {
         self.registry.lock().replace_file(services);
         self.changed.notify_one();
     }

@@ -20,7 +20,7 @@ use starling_proto::{
 };
 
 use super::definition::FROM_FILE;
-use crate::audit::author::Author;
+use crate::audit::Author;
 
 /// The kind of the records. It has its own room in the catalog, apart from that of the definitions.
 pub const VERSION: &str = kinds::VERSION.name;

@@ -19,7 +19,7 @@ use starling_proto::{
 };
 
 use super::{history::change_id, outcomes::Outcomes};
-use crate::audit::author::Author;
+use crate::audit::Author;
 
 /// The kind of the records. The key is the name of the service.
 pub const STAGED: &str = kinds::STAGED.name;

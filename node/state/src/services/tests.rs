@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use starling_origin::{OriginSettings, PoolSettings};
-use starling_proto::purge::{Entry, Region, Version};
+use starling_proto::purge::{Entry, Hlc, Region, ServiceChange, Version};
 
 use super::*;
+use crate::released::service_change;
 
 fn at(ms: u64) -> Hlc {
     Hlc { ms, count: 0, node: NodeId::from_bytes([1; 32]) }

@@ -9,6 +9,7 @@ use starling_analytics::{Filter, Missing, Window};
 use starling_proto::purge::Selector;
 use starling_store::Survey;
 
+use super::selectors::checked;
 use crate::admin::{
     AdminState, Answer, Api, ApiError, PurgeBody, auth::permit::Permit, calls::NodeCall, extract::JsonBody,
 };

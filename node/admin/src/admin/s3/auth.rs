@@ -12,7 +12,7 @@ use crate::admin::{
     Api,
     auth::permit::Permit,
     signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unix_s},
-    sigv4::{self, Claim},
+    sigv4::{self, ALGORITHM, Claim, sha256},
 };
 
 pub(super) const CONTENT_SHA256: &str = "x-amz-content-sha256";

@@ -2,8 +2,11 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use axum::{body::Body, response::Response};
-use futures_util::stream;
+use axum::{
+    body::Body,
+    response::{IntoResponse, Response},
+};
+use futures_util::{StreamExt, stream};
 use http::HeaderMap;
 use tokio::time::timeout;
 

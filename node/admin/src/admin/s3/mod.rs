@@ -29,6 +29,7 @@ use starling_state::audit::{AuditEntry, AuditKind};
 use self::{
     call::{Call, bucket_and_key, set_field},
     error::{Result, S3Error},
+    keep_alive::keep_alive,
     payload::{Payload, incoming::Incoming},
     xml::Xml,
 };

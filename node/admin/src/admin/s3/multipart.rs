@@ -22,6 +22,7 @@ use starling_bucket::{Bucket, Condition, File};
 use super::{
     call::{Call, PAGE_MAX},
     error::{Result, S3Error},
+    keep_alive::keep_alive,
     list::cut_page,
     payload::Payload,
     read::Source,

@@ -14,7 +14,7 @@ use md5::{Digest, Md5};
 use serde::de::DeserializeOwned;
 use starling_bucket::{Bucket, File};
 
-use self::chunked::Decoder;
+use self::{chunked::Decoder, incoming::Incoming};
 use super::{
     auth::{CONTENT_SHA256, ChunkSigner, UNSIGNED_PAYLOAD},
     call::set_field,

@@ -21,7 +21,7 @@ use super::{
 };
 
 /// The request fields that are stored with an object, beside `x-amz-meta-*`.
-const STORED_FIELDS: [&str; 6] = [
+pub(super) const STORED_FIELDS: [&str; 6] = [
     "cache-control",
     "content-disposition",
     "content-encoding",

@@ -9,7 +9,7 @@ use super::{
     call::{Call, PAGE_MAX, set_field},
     error::{Result, S3Error},
     payload::Payload,
-    read::{Source, is_stored},
+    read::{STORED_FIELDS, Source, is_stored},
     xml::Xml,
 };
 use crate::admin::audit;

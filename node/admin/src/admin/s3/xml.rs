@@ -3,7 +3,6 @@
 use std::fmt::Display;
 
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
 use http::{HeaderName, header};
 use starling_base::access_log::timestamp;
 use starling_bucket::File;

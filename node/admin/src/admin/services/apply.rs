@@ -166,7 +166,7 @@ async fn check(
         if change.definition.as_deref().is_some_and(|text| text != FROM_FILE && !defines_dashboard(text)) {
             edits.push((
                 change.name.clone(),
-                api.state.editor.of_file(&change.name).map(|_| FROM_FILE.to_owned()),
+                api.state.editor.file_settings(&change.name).map(|_| FROM_FILE.to_owned()),
             ));
         }
     }

@@ -11,13 +11,18 @@ use starling_base::access_log::timestamp;
 use starling_state::{
     audit::Author,
     services::{
-        FROM_FILE, diff,
+        FROM_FILE,
+        definition::as_written,
+        diff,
         history::{self, Cause, VersionAction},
         staging::StagedRecord,
     },
 };
 
-use super::change::{ServiceSet, check, commit};
+use super::{
+    change::{ServiceSet, check, commit},
+    staged::not_running,
+};
 use crate::admin::{
     Answer, Api, ApiError, Reviewed, audit,
     auth::permit::Permit,
@@ -185,7 +190,7 @@ fn shown(api: &Api, name: &str, definition: Option<String>) -> Option<String> {
 /// At least one version, the newest first, with the definitions as the catalog has them.
 fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
     let of_mesh = listed(history::of(&api.state.records.catalog(), name));
-    let of_file = api.state.editor.of_file(name).map(|_| ServiceVersion {
+    let of_file = api.state.editor.file_settings(name).map(|_| ServiceVersion {
         version: 0,
         time: None,
         author: Author::default(),
@@ -226,5 +231,5 @@ pub(crate) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&
 }
 
 pub(super) fn file_definition(api: &Api, name: &str) -> Option<String> {
-    api.state.editor.of_file(name)?.shown.as_deref().map(str::to_owned)
+    api.state.editor.file_settings(name)?.shown.as_deref().map(str::to_owned)
 }

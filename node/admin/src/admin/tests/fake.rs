@@ -2,6 +2,7 @@
 
 use starling_base::{clock::Clock, records::EditError, trust::Trust};
 use starling_bucket as bucket;
+use starling_cluster::purges::Purger;
 use starling_link::rpc::Nodes;
 use starling_proto::purge::{Catalog, Change, EntryId};
 use tokio::{sync::watch, time::Instant};

@@ -11,6 +11,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use starling_base::tokens::{Scope, bearer};
+use starling_state::services::id_of;
 
 use super::purging::{purge_of, service};
 use crate::admin::{

@@ -267,6 +267,7 @@ pub(super) fn refusal(error: &ApiError) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::{PurgeBody, ServiceView};
 
     fn service(hosts: &[&str]) -> ServiceView {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use starling_base::tokens::{Scope, bearer};
+use starling_state::services::id_of;
 
 use super::purging::{purge_of, service};
 use crate::admin::{
