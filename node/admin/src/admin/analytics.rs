@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 
-use axum::{Extension, Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use starling_analytics::{Filter, TimingsReport, TopLists, TrafficReport, Window};
 use starling_steering::SteeringReport;
 
-use super::{Answer, Api, ApiError, auth::permit::Permit, extract::Params};
+use super::{Answer, Api, ApiError, Params, Permit};
 
 const ROWS_DEFAULT: usize = 10;
 const ROWS_MAX: usize = 100;
@@ -35,8 +35,8 @@ pub(super) struct Parameters {
 }
 
 pub(super) async fn traffic(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(query): Params<Parameters>,
 ) -> Answer<Json<TrafficReport>> {
     let now = api.state.clock.now_ms() / 1_000;
@@ -51,8 +51,8 @@ pub(super) async fn traffic(
 }
 
 pub(super) async fn top(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(query): Params<Parameters>,
 ) -> Answer<Json<TopLists>> {
     let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
@@ -60,18 +60,15 @@ pub(super) async fn top(
 }
 
 pub(super) async fn timings(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(query): Params<Parameters>,
 ) -> Answer<Json<TimingsReport>> {
     let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
     Ok(Json(api.state.analytics()?.timings(window, query.filter(&permit)?, limit).await))
 }
 
-pub(super) async fn steering(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Answer<Json<SteeringReport>> {
+pub(super) async fn steering(api: Api, permit: Permit) -> Answer<Json<SteeringReport>> {
     let mut report = api.state.edge()?.steering().report();
     report.services.retain(|steered| permit.covers(&steered.service));
     Ok(Json(report))

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use axum::{Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use starling_proto::traffic::Advert;
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, RoutesReport, add_route_aliases,
-    calls::NodeCall, extract::JsonBody,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, JsonBody, RoutesReport, add_route_aliases,
+    calls::NodeCall,
 };
 
 /// The time until a drain has begun or is staged.
@@ -28,17 +28,17 @@ impl Serialize for WithAliases {
     }
 }
 
-pub(super) async fn routes(State(api): State<Api>) -> Answer<Json<WithAliases>> {
+pub(super) async fn routes(api: Api) -> Answer<Json<WithAliases>> {
     Ok(Json(WithAliases((api.state.routes)().ok_or_else(undecided)?)))
 }
 
 /// The health-check sidecars poll this many times a second. A response shows that the node still makes decisions.
-pub(super) async fn adverts(State(api): State<Api>) -> Answer<Json<Vec<Advert>>> {
+pub(super) async fn adverts(api: Api) -> Answer<Json<Vec<Advert>>> {
     (api.state.adverts)().map(Json).ok_or_else(undecided)
 }
 
 pub(super) async fn set_draining<const DRAINING: bool>(
-    State(api): State<Api>,
+    api: Api,
     JsonBody(body): JsonBody<DrainBody>,
 ) -> Answer<Json<DrainStatus>> {
     DrainCall { draining: DRAINING, body }.run(&api.state).await.map(Json)

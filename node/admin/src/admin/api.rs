@@ -1,13 +1,15 @@
 //! The state of all handlers, and the purges and receipts that many of them need.
 
-use std::{ops::Deref, sync::Arc, time::Duration};
+use std::{convert::Infallible, ops::Deref, sync::Arc, time::Duration};
 
+use axum::extract::FromRequestParts;
+use http::request::Parts;
 use serde_json::{Map, Value};
 use starling_proto::purge::EntryId;
 use starling_state::audit::describe_purge;
 
 use super::{
-    AdminState, Answer, PurgeReceipt, PurgeRequest, Wait, audit, auth::Authorizer,
+    AdminState, Answer, PurgeReceipt, PurgeRequest, Wait, audit, auth::Authorizer, describe::Describe,
     operations::after_validation,
 };
 
@@ -58,3 +60,13 @@ impl Api {
         receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default()
     }
 }
+
+impl FromRequestParts<Self> for Api {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(_: &mut Parts, api: &Self) -> Result<Self, Infallible> {
+        Ok(api.clone())
+    }
+}
+
+impl Describe for Api {}

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::{Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
@@ -10,7 +10,7 @@ use starling_link::rpc::ask_each;
 use starling_proto::members::Status;
 use starling_state::audit::{AuditEntry, AuditFilter};
 
-use super::{AdminState, Answer, Api, ApiError, calls::NodeCall, extract::Params, settings::parse_time};
+use super::{AdminState, Answer, Api, ApiError, Params, calls::NodeCall, settings::parse_time};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 const COPIES: usize = 2;
@@ -26,10 +26,7 @@ pub struct AuditReport {
     pub missing: Vec<String>,
 }
 
-pub(super) async fn list(
-    State(api): State<Api>,
-    Params(mut filter): Params<AuditFilter>,
-) -> Answer<Json<AuditReport>> {
+pub(super) async fn list(api: Api, Params(mut filter): Params<AuditFilter>) -> Answer<Json<AuditReport>> {
     if !(1..=AuditFilter::LIMIT_MAX).contains(&filter.limit) {
         return Err(ApiError::field("limit", format!("a page has 1 to {} entries", AuditFilter::LIMIT_MAX)));
     }

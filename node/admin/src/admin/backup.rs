@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    Extension, Json,
-    extract::{Request, State},
-};
+use axum::{Json, extract::Request};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,8 +19,8 @@ use starling_proto::{
 use starling_state::services::FROM_FILE;
 
 use super::{
-    Answer, Api, ApiError, audit, auth::permit::Permit, conditions::IfMatch, extract::json_within,
-    levels::demand_enforcement, services::change,
+    Answer, Api, ApiError, IfMatch, Permit, audit, extract::json_within, levels::demand_enforcement,
+    services::change,
 };
 
 const BODY_BYTES_MAX: usize = 64 << 20;
@@ -101,10 +98,10 @@ impl SavedRecord {
     }
 }
 
-pub(super) async fn backup(State(api): State<Api>) -> Answer<Json<Backup>> {
+pub(super) async fn backup(api: Api) -> Answer<Json<Backup>> {
     // An empty backup must not replace a good one.
     if api.state.records.catalog().encoded().next().is_none() {
-        demand_caught_up(&api)?;
+        api.state.demand_caught_up()?;
     }
     api.state.certificates.hand_over().await;
     let saved = |ServiceChange { name, at, definition }| SavedRecord {
@@ -127,9 +124,9 @@ pub(super) async fn backup(State(api): State<Api>) -> Answer<Json<Backup>> {
     }))
 }
 
-pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<Json<Restored>> {
+pub(super) async fn restore(api: Api, request: Request) -> Answer<Json<Restored>> {
     let mut backup: Backup = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
-    demand_caught_up(&api)?;
+    api.state.demand_caught_up()?;
     let changes = backup.changes()?;
     for definition in changes
         .iter()
@@ -153,13 +150,9 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
     Ok(Json(Restored { records, certificates }))
 }
 
-pub(super) async fn overwrite(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    request: Request,
-) -> Answer<Json<Restored>> {
+pub(super) async fn overwrite(api: Api, permit: Permit, request: Request) -> Answer<Json<Restored>> {
     let mut backup: Backup = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
-    demand_caught_up(&api)?;
+    api.state.demand_caught_up()?;
     let names = backup.names();
     backup = backup.only(&names);
     let mut changes = backup.changes()?;
@@ -239,11 +232,4 @@ fn upload<'a>(name: &'a str, text: &'a str) -> Option<(&'a str, &'a str)> {
 
 fn upload_name(name: &str, text: &str) -> Option<String> {
     upload(name, text).map(|(name, _)| format!("certificate/{name}"))
-}
-
-fn demand_caught_up(api: &Api) -> Answer<()> {
-    let is_caught_up = (api.state.status)().caught_up;
-    is_caught_up
-        .then_some(())
-        .ok_or_else(|| ApiError::unavailable("this node has not caught up with the mesh"))
 }

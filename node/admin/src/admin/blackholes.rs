@@ -2,10 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_anycast::blackhole::{BLACKHOLES_MAX, Blackhole, KIND};
@@ -13,7 +10,7 @@ use starling_base::access_log::timestamp;
 use starling_proto::{ticket::Claim, traffic::PopName};
 use tokio::time::{Instant, sleep};
 
-use super::{Answer, Api, ApiError, RoutesReport, audit, extract::JsonBody, overview::ReportCall};
+use super::{Answer, Api, ApiError, JsonBody, RoutesReport, audit, overview::ReportCall};
 
 const DURATION_MS: u64 = 3_600_000;
 const DURATION_MS_MAX: u64 = 30 * 86_400_000;
@@ -46,7 +43,7 @@ pub struct BlackholeStatus {
     pub lacking: Vec<String>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Json<Blackholes> {
+pub(super) async fn list(api: Api) -> Json<Blackholes> {
     let nodes = routes_of_all(&api).await;
     let blackholes =
         current(&api).iter().map(|(address, blackhole)| status(*address, blackhole, &nodes)).collect();
@@ -54,7 +51,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Blackholes> {
 }
 
 pub(super) async fn set(
-    State(api): State<Api>,
+    api: Api,
     Path(address): Path<String>,
     JsonBody(NewBlackhole { duration_ms, pop }): JsonBody<NewBlackhole>,
 ) -> Answer<Json<BlackholeStatus>> {
@@ -104,13 +101,13 @@ pub(super) async fn set(
     }
 }
 
-pub(super) async fn delete(State(api): State<Api>, Path(address): Path<String>) -> Answer<Json<Blackholes>> {
+pub(super) async fn delete(api: Api, Path(address): Path<String>) -> Answer<Json<Blackholes>> {
     let address = parse(&address)?;
     if Blackhole::all(&api.state.records.catalog()).iter().all(|(other, _)| *other != address) {
         return Err(ApiError::not_found(format!("{address} has no blackhole")));
     }
     api.applied(api.state.records.set(KIND, &address.to_string(), None, None).await?).await;
-    Ok(list(State(api)).await)
+    Ok(list(api).await)
 }
 
 fn parse(text: &str) -> Answer<IpAddr> {

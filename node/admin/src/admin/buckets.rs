@@ -20,10 +20,7 @@ use starling_bucket::{
 use tokio::sync::Semaphore;
 
 use super::{
-    Answer, Api, ApiError,
-    auth::permit::Permit,
-    describe::Describe,
-    extract::{Empty, JsonBody, Params, json_within},
+    Answer, Api, ApiError, Empty, JsonBody, Params, Permit, describe::Describe, extract::json_within,
 };
 
 const LIST_MAX: usize = 10_000;
@@ -56,8 +53,7 @@ impl FromRequestParts<Api> for Authorised {
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
         let captures = Path::<Vec<String>>::from_request_parts(parts, api).await;
-        let Path(captures) =
-            captures.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "path", error.body_text()))?;
+        let Path(captures) = captures.map_err(|error| ApiError::bad_request("path", error.body_text()))?;
         let mut captures = captures.into_iter();
         let service = captures.next().unwrap_or_default();
         let permit = parts.extensions.get::<Permit>().expect("bucket routes need a token");
@@ -186,11 +182,7 @@ pub(super) async fn upload(
     check_key(&key)?;
     if headers.contains_key(header::CONTENT_RANGE) {
         // RFC 9110 section 14.5: the part must not be taken for the whole.
-        return Err(ApiError::new(
-            StatusCode::BAD_REQUEST,
-            "invalid",
-            "a PUT replaces the whole file: send no Content-Range",
-        ));
+        return Err(ApiError::bad_request("invalid", "a PUT replaces the whole file: send no Content-Range"));
     }
     let condition = condition(&headers)?;
     let length = body.size_hint().exact();

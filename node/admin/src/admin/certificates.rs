@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Path, Request, State},
+    extract::{Path, Request},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub struct CertificateList {
     pub pending: Vec<PendingCertificate>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Json<CertificateList> {
+pub(super) async fn list(api: Api) -> Json<CertificateList> {
     Json(CertificateList {
         certificates: api.state.certificates.list(),
         pending: api.state.certificates.pending(),
@@ -37,7 +37,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<CertificateList> {
 }
 
 pub(super) async fn upload(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     request: Request,
 ) -> Answer<Json<CertificateSet>> {
@@ -48,7 +48,7 @@ pub(super) async fn upload(
     set(&api, name, Some(pem)).await
 }
 
-pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<CertificateSet>> {
+pub(super) async fn delete(api: Api, Path(name): Path<String>) -> Answer<Json<CertificateSet>> {
     set(&api, name, None).await
 }
 

@@ -15,7 +15,7 @@ use starling_proto::{Authority, settings::formats::is_dns_name};
 use starling_rules::{facts::Fact, language::Uses};
 use starling_state::services::FROM_FILE;
 
-use super::{Answer, Api, ApiError, auth::permit::Permit};
+use super::{Answer, Api, ApiError, Permit};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 

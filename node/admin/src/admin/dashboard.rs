@@ -3,22 +3,18 @@
 //! The files hold no data, so they need no token.
 
 use axum::{
-    Extension, Json,
-    extract::State,
+    Json,
     response::{IntoResponse, Response},
 };
-use http::{StatusCode, header};
+use http::header;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::settings::formats::is_dns_name;
 use starling_state::services::definition::as_written;
 
 use super::{
-    Answer, Api, ApiError,
-    auth::permit::Permit,
-    conditions::IfMatch,
+    Answer, Api, ApiError, IfMatch, JsonBody, Permit,
     dashboard_service::{DASHBOARD, defines_dashboard, is_dashboard, template},
-    extract::JsonBody,
     levels::demand_level,
     services::change,
 };
@@ -40,8 +36,8 @@ pub(super) struct PublishedDashboard {
 }
 
 pub(super) async fn publish(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     JsonBody(DashboardHost { host }): JsonBody<DashboardHost>,
 ) -> Answer<Json<PublishedDashboard>> {
     if !is_dns_name(&host) {
@@ -56,7 +52,7 @@ pub(super) async fn publish(
         .and_then(|text| as_written(&text).parse::<toml::Table>().ok())
     else {
         let message = format!("another service is called {DASHBOARD}: give it a new name first");
-        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+        return Err(ApiError::conflict("exists", message));
     };
     table.insert("hosts".to_owned(), vec![host.clone()].into());
     let set = change::set(&api, &permit, DASHBOARD.to_owned(), table.to_string(), condition).await?;

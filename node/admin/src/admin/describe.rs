@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::{
     Extension, Json,
     body::Body,
-    extract::{Path, Query, Request, State},
+    extract::{Path, Query, Request},
     response::Response,
 };
 use http::{HeaderMap, Method, Uri};
@@ -100,7 +100,6 @@ impl<Head, T: Describe> Describe for (Head, T) {
 
 impl<T> Describe for Extension<T> {}
 impl<T> Describe for Path<T> {}
-impl<T> Describe for State<T> {}
 impl Describe for Body {}
 impl Describe for HeaderMap {}
 impl Describe for Method {}

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use starling_anycast::dns::Explanation;
 use starling_proto::traffic::Prefix;
 
-use super::{Answer, Api, ApiError, extract::Params};
+use super::{Answer, Api, ApiError, Params};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -18,7 +18,7 @@ pub(super) struct ClientQuery {
 }
 
 pub(super) async fn why(
-    State(api): State<Api>,
+    api: Api,
     Params(ClientQuery { client }): Params<ClientQuery>,
 ) -> Answer<Json<Explanation>> {
     let address = client.parse::<IpAddr>().map(|address| Prefix::from(address.to_canonical()));
@@ -27,7 +27,7 @@ pub(super) async fn why(
     })?;
     let names = api.state.dns_server.as_ref().filter(|names| names.is_serving()).ok_or_else(|| {
         let message = "this node serves no DNS zone: ask one that does, or run `starling dns enable ZONE`";
-        ApiError::new(StatusCode::CONFLICT, "unsupported", message)
+        ApiError::conflict("unsupported", message)
     })?;
     Ok(Json(names.explain(subnet)))
 }

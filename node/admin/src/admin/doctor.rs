@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use starling_base::clock::unix_ms;
@@ -21,9 +21,8 @@ use tokio::time::{Instant, timeout_at};
 use self::clocks::Offset;
 use super::{
     AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
-    StatusReport,
+    Params, StatusReport,
     calls::NodeCall,
-    extract::Params,
     hosts::Hosts,
     overview::{AnyReport, ReportCall},
 };
@@ -53,7 +52,7 @@ enum Outcome {
 }
 
 pub(super) async fn diagnose(
-    State(api): State<Api>,
+    api: Api,
     Params(Parameters { service, details }): Params<Parameters>,
 ) -> Answer<Json<Diagnosis>> {
     let state = &api.state;

@@ -61,6 +61,14 @@ impl ApiError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
+    pub(super) fn bad_request(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, code, message)
+    }
+
+    pub(super) fn conflict(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, code, message)
+    }
+
     pub(super) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
     }
@@ -115,7 +123,7 @@ impl From<ControlError> for ApiError {
         match error {
             ControlError::Failed(why) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", why),
             ControlError::Unavailable(_) => Self::unavailable(error.to_string()),
-            ControlError::Unsupported(why) => Self::new(StatusCode::CONFLICT, "unsupported", why),
+            ControlError::Unsupported(why) => Self::conflict("unsupported", why),
         }
     }
 }
@@ -124,7 +132,7 @@ impl From<EditError> for ApiError {
     fn from(error: EditError) -> Self {
         let unavailable = |code, why| Self::new(StatusCode::SERVICE_UNAVAILABLE, code, why);
         match error {
-            EditError::Stale(why) => Self::new(StatusCode::CONFLICT, "conflict", why),
+            EditError::Stale(why) => Self::conflict("conflict", why),
             EditError::Commit(CommitError::Refused(why)) => Self::invalid(why),
             EditError::Commit(CommitError::NoQuorum(why)) => unavailable("no-quorum", why),
             EditError::Commit(CommitError::NotDurable(why)) => unavailable("not-durable", why),

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
-    Extension, Json,
+    Json,
     body::Body,
-    extract::{Path, Request, State},
+    extract::{Path, Request},
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
@@ -24,11 +24,10 @@ use starling_proto::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, audit,
-    auth::permit::Permit,
+    AdminState, Answer, Api, ApiError, ETag, Empty, IfMatch, JsonBody, Params, Permit, audit,
     calls::NodeCall,
-    conditions::{ETag, IfMatch, etag},
-    extract::{Empty, JsonBody, Params, body_within, demand_type, json_within},
+    conditions::etag,
+    extract::{body_within, demand_type, json_within},
     levels::{demand_current_release, demand_level},
     review::{self, Reviewed},
 };
@@ -114,10 +113,7 @@ impl NodeCall for FunctionsCall {
     }
 }
 
-pub(super) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Answer<Json<FunctionsReport>> {
+pub(super) async fn list(api: Api, permit: Permit) -> Answer<Json<FunctionsReport>> {
     let mut functions = api.state.functions()?.list();
     functions.retain(|function| permit.covers(&function.service));
     let (answers, missing) = api.state.ask_all(FunctionsCall(None)).await;
@@ -137,7 +133,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn get(
-    State(api): State<Api>,
+    api: Api,
     Path((service, name)): Path<(String, String)>,
 ) -> Answer<(ETag, Json<Status>)> {
     let key = format!("{service}/{name}");
@@ -148,8 +144,8 @@ pub(super) async fn get(
 }
 
 pub(super) async fn put(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
     request: Request,
@@ -162,8 +158,8 @@ pub(super) async fn put(
 }
 
 pub(super) async fn put_project(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(function): Path<(String, String)>,
     condition: IfMatch,
     request: Request,
@@ -176,7 +172,7 @@ pub(super) async fn put_project(
 }
 
 pub(super) async fn roll_back(
-    State(api): State<Api>,
+    api: Api,
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
     JsonBody(Rollback { version }): JsonBody<Rollback>,
@@ -185,7 +181,7 @@ pub(super) async fn roll_back(
 }
 
 pub(super) async fn delete(
-    State(api): State<Api>,
+    api: Api,
     Path((service, name)): Path<(String, String)>,
     condition: IfMatch,
 ) -> Answer<Json<FunctionChange>> {
@@ -228,7 +224,7 @@ async fn settle(
 }
 
 pub(super) async fn list_keys(
-    State(api): State<Api>,
+    api: Api,
     Path((service, namespace)): Path<(String, String)>,
     Params(KeyQuery { prefix, cursor, limit }): Params<KeyQuery>,
 ) -> Answer<Json<KeyList>> {
@@ -241,7 +237,7 @@ pub(super) async fn list_keys(
 }
 
 pub(super) async fn get_value(
-    State(api): State<Api>,
+    api: Api,
     Path((service, namespace, key)): Path<(String, String, String)>,
 ) -> Answer<Response> {
     let found = api.state.namespace(&service, &namespace)?.get(&key).await?;
@@ -250,7 +246,7 @@ pub(super) async fn get_value(
 }
 
 pub(super) async fn put_value(
-    State(api): State<Api>,
+    api: Api,
     Path((service, namespace, name)): Path<(String, String, String)>,
     Params(Lifetime { ttl }): Params<Lifetime>,
     request: Request,
@@ -269,7 +265,7 @@ pub(super) async fn put_value(
 }
 
 pub(super) async fn delete_value(
-    State(api): State<Api>,
+    api: Api,
     Path((service, namespace, key)): Path<(String, String, String)>,
 ) -> Answer<Json<Empty>> {
     api.state.namespace(&service, &namespace)?.delete(&key).await?;

@@ -1,9 +1,6 @@
 //! `/v1/invites`: the tokens with which machines join the mesh.
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use futures_util::FutureExt;
 use http::{HeaderName, StatusCode, header};
 use schemars::JsonSchema;
@@ -12,7 +9,7 @@ use starling_base::access_log::timestamp;
 use starling_proto::{Authority, NodeId, UnixMs};
 use starling_state::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
 
-use super::{Answer, Api, ApiError, extract::JsonBody, operations::SET_TIMEOUT};
+use super::{Answer, Api, ApiError, JsonBody, operations::SET_TIMEOUT};
 
 const ADDRESSES_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -64,16 +61,16 @@ pub struct InviteList {
     pub invites: Vec<InviteStatus>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Json<InviteList> {
+pub(super) async fn list(api: Api) -> Json<InviteList> {
     Json(InviteList { invites: all(&api).collect() })
 }
 
 pub(super) async fn create(
-    State(api): State<Api>,
+    api: Api,
     JsonBody(new): JsonBody<NewInvite>,
 ) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<InviteStatus>))> {
     let uses = new.check()?;
-    let conflict = |message| ApiError::new(StatusCode::CONFLICT, "unsupported", message);
+    let conflict = |message| ApiError::conflict("unsupported", message);
     let cluster = api.state.cluster.ok_or_else(|| {
         conflict(
             "this node is not part of a cluster: `starling cluster create` makes it the first node of one",
@@ -107,7 +104,7 @@ pub(super) async fn create(
     Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(invite))))
 }
 
-pub(super) async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<InviteStatus>> {
+pub(super) async fn revoke(api: Api, Path(id): Path<String>) -> Answer<Json<InviteStatus>> {
     let (invites, now, revoked) = (Invites(api.state.records.clone()), api.state.clock.wall_ms(), id.clone());
     let revoke = async move { invites.revoke(&revoked, now).await }.boxed();
     if let Some(entry) = api.state.operations.run(SET_TIMEOUT, revoke).await? {

@@ -1,6 +1,5 @@
 //! Refuses a change that a node of an earlier release would not enforce.
 
-use http::StatusCode;
 use starling_link::rpc::ask_each;
 use starling_proto::{NodeId, members::View, purge::Catalog, roster::Roster};
 
@@ -38,7 +37,7 @@ pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -
         "these nodes are not known to {ability}: {}; upgrade them, or remove them with `starling peers remove`",
         names.join(", ")
     );
-    Err(ApiError::new(StatusCode::CONFLICT, "earlier-release", message))
+    Err(ApiError::conflict("earlier-release", message))
 }
 
 /// The other members of which the roster does not say that they enforce rules.

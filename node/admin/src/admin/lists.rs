@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Path, Request, State},
+    extract::{Path, Request},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,9 +14,8 @@ use starling_rules::list;
 use starling_state::lists::{Entry, Feed, Lists, Origin, without_query};
 
 use super::{
-    Answer, Api, ApiError,
-    conditions::{ETag, IfMatch},
-    extract::{JsonBody, Params, json_within},
+    Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params,
+    extract::json_within,
     review::{self, Reviewed},
 };
 
@@ -88,7 +87,7 @@ pub struct ListChange {
     pub missing: Vec<String>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Answer<Json<ListsReport>> {
+pub(super) async fn list(api: Api) -> Answer<Json<ListsReport>> {
     let lists = api.state.lists()?;
     let feeds = lists.feeds();
     let status = |(name, entries): (String, usize)| {
@@ -104,7 +103,7 @@ pub(super) async fn list(State(api): State<Api>) -> Answer<Json<ListsReport>> {
 }
 
 pub(super) async fn show(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Params(page): Params<Page>,
 ) -> Answer<(ETag, Json<ListEntries>)> {
@@ -119,7 +118,7 @@ pub(super) async fn show(
 }
 
 pub(super) async fn edit(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     condition: IfMatch,
     request: Request,
@@ -149,7 +148,7 @@ pub(super) async fn edit(
 }
 
 pub(super) async fn follow(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(feed): JsonBody<Feed>,
@@ -167,7 +166,7 @@ pub(super) async fn follow(
 }
 
 pub(super) async fn delete(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     condition: IfMatch,
 ) -> Answer<Json<Reviewed<ListChange>>> {

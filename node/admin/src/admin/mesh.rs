@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use axum::{Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
@@ -11,7 +11,7 @@ use starling_proto::{
     ticket::Claim,
 };
 
-use super::{Answer, Api, ApiError, PathStatus, extract::Params, target_url};
+use super::{Answer, Api, ApiError, Params, PathStatus, target_url};
 
 /// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
@@ -141,10 +141,7 @@ pub(super) struct RingQuery {
     url: Option<String>,
 }
 
-pub(super) async fn ring(
-    State(api): State<Api>,
-    Params(query): Params<RingQuery>,
-) -> Answer<Json<RingReport>> {
+pub(super) async fn ring(api: Api, Params(query): Params<RingQuery>) -> Answer<Json<RingReport>> {
     let key = match (query.key, query.url) {
         (None, None) => None,
         (Some(key), None) => Some(parse_key(&key).ok_or_else(|| {
@@ -162,7 +159,7 @@ pub(super) async fn ring(
     Ok(Json(ring_report(&(api.state.view)(), key)))
 }
 
-pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
+pub(super) async fn peers(api: Api) -> Json<PeersReport> {
     let view = &*(api.state.view)();
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));

@@ -1,8 +1,8 @@
 //! `/v1/settings`: the sections of the configuration that are set once for all nodes.
 
 use axum::{
-    Extension, Json,
-    extract::{Path, Request, State},
+    Json,
+    extract::{Path, Request},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,11 +19,8 @@ use starling_state::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, ServiceHistory, audit,
-    auth::permit::Permit,
+    AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit, ServiceHistory, audit,
     calls::NodeCall,
-    conditions::{ETag, IfMatch},
-    extract::{JsonBody, Params},
     levels::demand_level,
     operations::SET_TIMEOUT,
     services::{change::definition_of, versions},
@@ -173,10 +170,7 @@ async fn refuse_lockout(api: &Api, text: Option<&str>) -> Answer<()> {
     demand_level(&api.state, 2, "require a token on loopback").await
 }
 
-pub(super) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Answer<Json<SettingsReport>> {
+pub(super) async fn list(api: Api, permit: Permit) -> Answer<Json<SettingsReport>> {
     let (applier, with_secrets) = (api.state.applier()?, permit.is_admin());
     let (nodes, missing) = api.state.ask_all(DeparturesCall { after_change: false }).await;
     let mut departures: Vec<_> = nodes.into_iter().flat_map(|(_, departures)| departures).collect();
@@ -191,9 +185,9 @@ pub(super) async fn list(
 }
 
 pub(super) async fn show(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
-    Extension(permit): Extension<Permit>,
+    permit: Permit,
 ) -> Answer<(ETag, Json<SettingStatus>)> {
     let (applier, catalog) = (api.state.applier()?, api.state.records.catalog());
     let status = status(&*applier, &catalog, section(&api, &name)?, permit.is_admin());
@@ -201,7 +195,7 @@ pub(super) async fn show(
 }
 
 pub(super) async fn set_all(
-    State(api): State<Api>,
+    api: Api,
     Params(trial): Params<SettingsTrial>,
     condition: IfMatch,
     request: Request,
@@ -214,7 +208,7 @@ pub(super) async fn set_all(
 }
 
 pub(super) async fn set_one(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Params(trial): Params<SettingsTrial>,
     condition: IfMatch,
@@ -252,7 +246,7 @@ async fn set(
 }
 
 pub(super) async fn delete(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     condition: IfMatch,
 ) -> Answer<Json<SettingsChange>> {
@@ -266,9 +260,9 @@ pub(super) async fn delete(
 }
 
 pub(super) async fn history(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
-    Extension(permit): Extension<Permit>,
+    permit: Permit,
 ) -> Answer<Json<ServiceHistory>> {
     let mut versions =
         versions::listed(settings::versions(&api.state.records.catalog(), section(&api, &name)?));
@@ -279,7 +273,7 @@ pub(super) async fn history(
 }
 
 pub(super) async fn roll_back(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(body): JsonBody<versions::ServiceRollback>,
@@ -304,8 +298,7 @@ pub(super) async fn roll_back(
 
 pub(super) async fn check(api: &Api, text: String) -> Answer<Checked> {
     let applier = api.state.applier()?;
-    let checked = spawn_blocking(move || applier.check(&text)).await;
-    checked?.map_err(ApiError::invalid)
+    spawn_blocking(move || applier.check(&text)).await?.map_err(ApiError::invalid)
 }
 
 fn status(applier: &dyn Applier, catalog: &Catalog, name: &str, with_secrets: bool) -> SettingStatus {

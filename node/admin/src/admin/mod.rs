@@ -68,8 +68,12 @@ mod waf;
 mod why;
 mod zones;
 
+// The signatures of most handlers have these.
 use api::Api;
+use auth::permit::Permit;
+use conditions::{ETag, IfMatch};
 use error::Answer;
+use extract::{Empty, JsonBody, Params};
 
 pub use aliases::add_route_aliases;
 pub use audit_log::AuditReport;

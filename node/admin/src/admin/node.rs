@@ -5,18 +5,15 @@ use std::{
     time::Duration,
 };
 
-use axum::{Extension, Json, extract::State, response::IntoResponse};
+use axum::{Json, response::IntoResponse};
 use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::{
-    Answer, Api, ApiError, MemoryStatus, StatusReport, WarmBody, WarmResult,
-    auth::permit::Permit,
-    extract::{Empty, JsonBody},
-    reports::purges::WARM_URLS_MAX,
-    target_url,
+    Answer, Api, ApiError, Empty, JsonBody, MemoryStatus, Permit, StatusReport, WarmBody, WarmResult,
+    reports::purges::WARM_URLS_MAX, target_url,
 };
 
 /// The longest that a request to warm URLs may take. One of them may be a film.
@@ -41,7 +38,7 @@ pub(super) async fn healthz() -> &'static str {
     "ok\n"
 }
 
-pub(super) async fn readyz(State(api): State<Api>) -> (StatusCode, &'static str) {
+pub(super) async fn readyz(api: Api) -> (StatusCode, &'static str) {
     match (api.state.status)() {
         StatusReport { draining: true, .. } => (StatusCode::SERVICE_UNAVAILABLE, "draining\n"),
         StatusReport { ready: false, .. } => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
@@ -49,7 +46,7 @@ pub(super) async fn readyz(State(api): State<Api>) -> (StatusCode, &'static str)
     }
 }
 
-pub(super) async fn metrics(State(api): State<Api>, headers: HeaderMap) -> Answer {
+pub(super) async fn metrics(api: Api, headers: HeaderMap) -> Answer {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let (kind, text) = api.state.metrics.render_for(accept).map_err(|_| {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", "a metric could not be written")
@@ -57,10 +54,7 @@ pub(super) async fn metrics(State(api): State<Api>, headers: HeaderMap) -> Answe
     Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
 }
 
-pub(super) async fn status(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Json<StatusReport> {
+pub(super) async fn status(api: Api, permit: Permit) -> Json<StatusReport> {
     let mut report = (api.state.status)();
     let mut problems = (api.state.diagnosis)();
     report.origins.retain(|origin| permit.covers(&origin.service));
@@ -77,14 +71,11 @@ pub(super) async fn status(
     Json(report)
 }
 
-pub(super) async fn openapi(State(api): State<Api>) -> Json<&'static Map<String, Value>> {
+pub(super) async fn openapi(api: Api) -> Json<&'static Map<String, Value>> {
     Json((api.openapi)())
 }
 
-pub(super) async fn warm(
-    State(api): State<Api>,
-    JsonBody(body): JsonBody<WarmBody>,
-) -> Answer<Json<WarmResults>> {
+pub(super) async fn warm(api: Api, JsonBody(body): JsonBody<WarmBody>) -> Answer<Json<WarmResults>> {
     if body.urls.is_empty() || body.urls.len() > WARM_URLS_MAX {
         return Err(ApiError::field("urls", format!("give 1 to {WARM_URLS_MAX} URLs")));
     }
@@ -98,6 +89,6 @@ pub(super) async fn warm(
     Ok(Json(WarmResults { results }))
 }
 
-pub(super) async fn reload(State(api): State<Api>, _: JsonBody<Empty>) -> Answer<Json<Reloaded>> {
+pub(super) async fn reload(api: Api, _: JsonBody<Empty>) -> Answer<Json<Reloaded>> {
     Ok(Json(Reloaded { notes: api.state.operations.run(RELOAD_TIMEOUT, api.state.control.reload()).await? }))
 }

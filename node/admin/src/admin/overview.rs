@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,11 +16,10 @@ use starling_proto::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, MemoryStatus, PeerState, RoutesReport,
-    StatusReport, add_route_aliases,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, JsonBody, MemoryStatus, PeerState,
+    RoutesReport, StatusReport, add_route_aliases,
     announce::{DrainCall, WithAliases},
     calls::NodeCall,
-    extract::JsonBody,
 };
 
 /// Time for a call, beyond the work that it asks for.
@@ -70,7 +66,7 @@ pub(super) struct RecentPurges {
     purges: Vec<RecentPurge>,
 }
 
-pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
+pub(super) async fn nodes(api: Api) -> Json<MeshNodes> {
     let view = (api.state.view)();
     let ids = view.expected().map(|(id, _)| *id).collect();
     let mut nodes = ask_each(ids, |id| describe(&api.state, &view, id)).await;
@@ -99,7 +95,7 @@ async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     }
 }
 
-pub(super) async fn purges(State(api): State<Api>) -> Answer<Json<RecentPurges>> {
+pub(super) async fn purges(api: Api) -> Answer<Json<RecentPurges>> {
     let purges = api.state.analytics()?.recent_purges().await;
     let purges =
         purges.map_err(|error| ApiError::unavailable(format!("this node cannot read the logs: {error}")))?;
@@ -107,7 +103,7 @@ pub(super) async fn purges(State(api): State<Api>) -> Answer<Json<RecentPurges>>
 }
 
 pub(super) async fn set_draining<const DRAINING: bool>(
-    State(api): State<Api>,
+    api: Api,
     Path(node): Path<String>,
     JsonBody(body): JsonBody<DrainBody>,
 ) -> Answer<Json<DrainStatus>> {

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use starling_analytics::{Filter, Window};
 use starling_plan::{CALCULATORS, Calculator, Observed, Plan, PlanError};
 
-use super::{AdminState, Answer, Api, ApiError, analytics::seconds, extract::Params};
+use super::{AdminState, Answer, Api, ApiError, Params, analytics::seconds};
 
 const TOP_ROWS: usize = 100;
 
@@ -26,7 +23,7 @@ pub(super) struct Parameters {
 }
 
 pub(super) async fn plan(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Params(query): Params<Parameters>,
 ) -> Answer<Json<Plan>> {

@@ -7,8 +7,8 @@ pub(super) mod selectors;
 use std::time::Duration;
 
 use axum::{
-    Extension, Json,
-    extract::{Path, State, rejection::PathRejection},
+    Json,
+    extract::{Path, rejection::PathRejection},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use schemars::JsonSchema;
@@ -16,18 +16,14 @@ use serde::Deserialize;
 use starling_proto::purge::EntryId;
 
 use self::selectors::{checked, timeout};
-use super::{
-    Answer, Api, ApiError, PurgeBody, PurgeReceipt, PurgesReport, Wait,
-    auth::permit::Permit,
-    extract::{JsonBody, Params},
-};
+use super::{Answer, Api, ApiError, JsonBody, Params, Permit, PurgeBody, PurgeReceipt, PurgesReport, Wait};
 
 /// The field that carries an idempotency key (draft-ietf-httpapi-idempotency-key-header).
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 pub(super) async fn create(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     headers: HeaderMap,
     JsonBody(mut body): JsonBody<PurgeBody>,
 ) -> Answer<(StatusCode, Json<PurgeReceipt>)> {
@@ -39,17 +35,17 @@ pub(super) async fn create(
 
 /// A receipt does not show what was purged, so the token of any service may read it.
 pub(super) async fn receipt(
-    State(api): State<Api>,
+    api: Api,
     path: Result<Path<String>, PathRejection>,
     Params(query): Params<ReceiptQuery>,
 ) -> Answer<Json<PurgeReceipt>> {
-    let Path(text) = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "id", error.body_text()))?;
+    let Path(text) = path.map_err(|error| ApiError::bad_request("id", error.body_text()))?;
     let (id, (wait, timeout)) = (id(&text)?, query.wait()?);
     let receipt = api.receipt(id, wait, timeout).await?;
     receipt.map(Json).ok_or_else(|| ApiError::not_found(format!("no purge {text} is known here")))
 }
 
-pub(super) async fn receipts(State(api): State<Api>) -> Answer<Json<PurgesReport>> {
+pub(super) async fn receipts(api: Api) -> Answer<Json<PurgesReport>> {
     Ok(Json(PurgesReport { purges: api.state.purges.receipts() }))
 }
 
@@ -128,5 +124,5 @@ pub(super) fn id(text: &str) -> Result<EntryId, ApiError> {
         let is_one = is_plain && !id.region.as_str().contains('/');
         is_one.then_some(id).ok_or_else(|| format!("{text:?} names no purge: an id is `region/epoch/index`"))
     })
-    .map_err(|message| ApiError::new(StatusCode::BAD_REQUEST, "id", message))
+    .map_err(|message| ApiError::bad_request("id", message))
 }

@@ -1,9 +1,6 @@
 //! `/v1/records`: the kinds of records, how full they are, and the changes that lost to concurrent ones.
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
@@ -140,11 +137,11 @@ impl Collector for RecordMetrics {
     }
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Json<RecordsReport> {
+pub(super) async fn list(api: Api) -> Json<RecordsReport> {
     Json(RecordsReport::of(&api.state.records.catalog()))
 }
 
-pub(super) async fn dismiss(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<RecordsReport>> {
+pub(super) async fn dismiss(api: Api, Path(name): Path<String>) -> Answer<Json<RecordsReport>> {
     let (records, mut last) = (&api.state.records, None);
     let catalog = records.catalog();
     for record in Vec::from_iter(catalog.records(CONFLICT.name)) {

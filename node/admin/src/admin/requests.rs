@@ -1,6 +1,6 @@
 //! `/v1/requests`: searches in the recent requests of all nodes.
 
-use axum::{Extension, Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,10 +10,7 @@ use starling_telemetry::{
     recent::{Found, LIMIT_MAX, Ranking, Search, UrlFigures},
 };
 
-use super::{
-    AdminState, Answer, Api, ApiError, analytics::seconds, auth::permit::Permit, calls::NodeCall,
-    extract::Params,
-};
+use super::{AdminState, Answer, Api, ApiError, Params, Permit, analytics::seconds, calls::NodeCall};
 
 const LIMIT: usize = 50;
 
@@ -51,8 +48,8 @@ pub(super) struct RankedUrls {
 }
 
 pub(super) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(parameters): Params<Parameters>,
 ) -> Answer<Json<RecentRequests>> {
     let (found, missing) = search_mesh(&api.state, parameters.search(&permit)?).await;
@@ -60,8 +57,8 @@ pub(super) async fn list(
 }
 
 pub(super) async fn urls<const BY_FAILURES: bool>(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(parameters): Params<Parameters>,
 ) -> Answer<Json<RankedUrls>> {
     let mut search = parameters.search(&permit)?;

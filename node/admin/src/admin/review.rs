@@ -25,7 +25,7 @@ use starling_rules::{
 };
 use starling_state::services::{Edit, FROM_FILE};
 
-use super::{AdminState, Answer, ApiError, TrialRequest, auth::permit::Permit, confinement};
+use super::{AdminState, Answer, ApiError, Permit, TrialRequest, confinement};
 
 /// The rules for all services are tried with so many of them.
 const SERVICES_MAX: usize = 64;

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use futures_util::FutureExt;
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -13,11 +10,7 @@ use serde::{Deserialize, Serialize};
 use starling_cluster::roster::{CommandError, RegionReport, RosterManager};
 use starling_state::invites::{Invites, SHARE_KEY};
 
-use super::{
-    AdminState, Answer, Api, ApiError,
-    calls::NodeCall,
-    extract::{Empty, JsonBody},
-};
+use super::{AdminState, Answer, Api, ApiError, Empty, JsonBody, calls::NodeCall};
 
 /// The time that a region's Raft group has to remove a member.
 pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,11 +56,11 @@ impl NodeCall for RecoverCall {
     }
 }
 
-pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>) -> Answer<Json<Empty>> {
+pub(super) async fn remove_peer(api: Api, Path(node): Path<String>) -> Answer<Json<Empty>> {
     let view = (api.state.view)();
     if view.named(&node).next().is_some() && view.named(&node).all(|(_, member)| member.status.is_in_ring()) {
         let message = format!("{node} is alive: stop it first");
-        return Err(ApiError::new(StatusCode::CONFLICT, "alive", message));
+        return Err(ApiError::conflict("alive", message));
     }
     let unknown = ApiError::not_found(format!(
         "no node {node:?} is known here, and the region's group has no such member"
@@ -78,28 +71,24 @@ pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>
     was_known.then_some(Json(Empty {})).ok_or(unknown)
 }
 
-pub(super) async fn revoke(
-    State(api): State<Api>,
-    Path(node): Path<String>,
-    _: JsonBody<Empty>,
-) -> Answer<Json<Revoked>> {
+pub(super) async fn revoke(api: Api, Path(node): Path<String>, _: JsonBody<Empty>) -> Answer<Json<Revoked>> {
     let roster = api.state.roster()?;
     let id = api.state.operations.run(COMMIT_TIMEOUT, async move { roster.revoke(&node).await }).await?;
     Ok(Json(Revoked { id: id.to_string() }))
 }
 
-pub(super) async fn regions(State(api): State<Api>) -> Json<Regions> {
+pub(super) async fn regions(api: Api) -> Json<Regions> {
     Json(Regions { regions: api.state.roster.iter().flat_map(RosterManager::regions).collect() })
 }
 
-pub(super) async fn retire(State(api): State<Api>, Path(region): Path<String>) -> Answer<Json<Empty>> {
+pub(super) async fn retire(api: Api, Path(region): Path<String>) -> Answer<Json<Empty>> {
     let roster = api.state.roster()?;
     api.state.operations.run(COMMIT_TIMEOUT, async move { roster.retire(&region).await }).await?;
     Ok(Json(Empty {}))
 }
 
 pub(super) async fn recover(
-    State(api): State<Api>,
+    api: Api,
     Path(region): Path<String>,
     _: JsonBody<Empty>,
 ) -> Answer<Json<Recovery>> {
@@ -111,10 +100,10 @@ pub(super) async fn recover(
     let node =
         nodes.first().ok_or_else(|| ApiError::not_found(format!("region {region:?} has no live node")))?;
     let recovery = api.state.relay(*node, RecoverCall {}, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;
-    recovery.map(Json).map_err(|why| ApiError::new(StatusCode::CONFLICT, "conflict", why.to_string()))
+    recovery.map(Json).map_err(|why| ApiError::conflict("conflict", why.to_string()))
 }
 
-pub(super) async fn removable(State(api): State<Api>) -> Answer<Json<Empty>> {
+pub(super) async fn removable(api: Api) -> Answer<Json<Empty>> {
     let Some(roster) = &api.state.roster else { return Ok(Json(Empty {})) };
     let (mut needs, of_buckets, has_handed_over) = tokio::join!(
         roster.needs().boxed(),

@@ -25,7 +25,7 @@ pub(super) fn router(api: Api) -> Router {
     let mut router = Router::new();
     for Route { method, path, access, handler, operation, is_audited } in routes::all() {
         let filter = MethodFilter::try_from(method).expect("routes use standard methods");
-        let handler = routing::on(filter, move |State(api), request| handler(request, api));
+        let handler = routing::on(filter, move |api, request| handler(request, api));
         let check = middleware::from_fn_with_state((api.clone(), access), authorise);
         let mut handler = handler.route_layer(check);
         if is_audited {
@@ -48,7 +48,7 @@ pub(super) fn health_only(api: Api) -> Router {
     Router::new()
         .route("/healthz", routing::get(node::healthz))
         .route("/readyz", routing::get(node::readyz))
-        .fallback(ApiError::new(StatusCode::BAD_REQUEST, "tls", message))
+        .fallback(ApiError::bad_request("tls", message))
         .with_state(api)
 }
 

@@ -2,10 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use axum::{
-    Extension, Json,
-    extract::{Request, State},
-};
+use axum::{Json, extract::Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_edge::{ALL, Explanation, RuleReport};
@@ -14,11 +11,8 @@ use starling_proto::members::Status;
 use starling_state::services::{FROM_FILE, definition::as_written};
 
 use super::{
-    AdminState, Answer, Api, ApiError, TrialRequest,
-    auth::permit::Permit,
+    AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit, TrialRequest,
     calls::NodeCall,
-    conditions::{ETag, IfMatch},
-    extract::{JsonBody, Params},
     services::{
         self, Changed,
         change::{self, definition_of},
@@ -64,8 +58,8 @@ impl NodeCall for MatchesCall {
 }
 
 pub(super) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(selection): Params<Selection>,
 ) -> Answer<(ETag, Json<RulesReport>)> {
     let state = &api.state;
@@ -109,23 +103,15 @@ pub(super) async fn list(
     Ok((ETag(report.etag.clone()), Json(report)))
 }
 
-pub(super) async fn explain(
-    State(api): State<Api>,
-    JsonBody(trial): JsonBody<TrialRequest>,
-) -> Answer<Json<Explanation>> {
+pub(super) async fn explain(api: Api, JsonBody(trial): JsonBody<TrialRequest>) -> Answer<Json<Explanation>> {
     let explanation = api.state.edge()?.try_request(trial.build()?).await;
     explanation.map(Json).ok_or_else(|| ApiError::field("url", "no service has its host"))
 }
 
-pub(super) async fn put(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    condition: IfMatch,
-    request: Request,
-) -> Answer<Changed> {
+pub(super) async fn put(api: Api, permit: Permit, condition: IfMatch, request: Request) -> Answer<Changed> {
     change::set(&api, &permit, ALL.to_owned(), definition_of(request).await?, condition).await.map(Json)
 }
 
-pub(super) async fn reset(State(api): State<Api>, condition: IfMatch) -> Answer<Changed> {
+pub(super) async fn reset(api: Api, condition: IfMatch) -> Answer<Changed> {
     change::unset(&api, ALL.to_owned(), Some(FROM_FILE.to_owned()), condition).await.map(Json)
 }

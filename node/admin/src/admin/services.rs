@@ -3,11 +3,7 @@
 //! A definition is one `[[services]]` table, as TOML or JSON. It is stored as TOML, and [`super::CheckService`]
 //! validates it.
 
-use axum::{
-    Extension, Json,
-    body::Body,
-    extract::{Path, State},
-};
+use axum::{Json, body::Body, extract::Path};
 use http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,10 +14,7 @@ use self::{
     versions::file_definition,
 };
 use super::{
-    Answer, Api, ApiError, ServiceSource, ServiceView,
-    auth::permit::Permit,
-    conditions::{ETag, IfMatch},
-    extract::{Empty, JsonBody},
+    Answer, Api, ApiError, ETag, Empty, IfMatch, JsonBody, Permit, ServiceSource, ServiceView,
     review::Reviewed,
 };
 
@@ -77,15 +70,15 @@ pub(super) fn shown_tag(definition: Option<&str>) -> ETag {
     ETag::of(definition.or(Some(FROM_FILE)))
 }
 
-pub(super) async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Json<ServiceList> {
+pub(super) async fn list(api: Api, permit: Permit) -> Json<ServiceList> {
     let services = api.state.service_views();
     let covered = permit.covered(&services).into_iter();
     Json(ServiceList { services: covered.map(|service| status(service, &permit)).collect() })
 }
 
 pub(super) async fn show(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
 ) -> Answer<(ETag, Json<ServiceStatus>)> {
     permit.demand(&name)?;
@@ -103,14 +96,14 @@ pub(super) async fn show(
 }
 
 pub(super) async fn create(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     request: Request<Body>,
 ) -> Answer<(StatusCode, Changed)> {
     let definition = definition_of(request).await?;
     let name = name_of(&definition)?;
     let message = format!("there is a service {name:?} already; PUT /v1/services/{name} changes it");
-    let exists = ApiError::new(StatusCode::CONFLICT, "exists", message);
+    let exists = ApiError::conflict("exists", message);
     if api.state.service(&name).is_some() {
         return Err(exists);
     }
@@ -122,8 +115,8 @@ pub(super) async fn create(
 }
 
 pub(super) async fn put(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     condition: IfMatch,
     request: Request<Body>,
@@ -133,17 +126,13 @@ pub(super) async fn put(
     Ok((done, Json(change::set(&api, &permit, name, definition, condition).await?)))
 }
 
-pub(super) async fn delete(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-    condition: IfMatch,
-) -> Answer<Changed> {
+pub(super) async fn delete(api: Api, Path(name): Path<String>, condition: IfMatch) -> Answer<Changed> {
     api.state.known_service(&name)?;
     change::unset(&api, name, None, condition).await.map(Json)
 }
 
 pub(super) async fn reset(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     condition: IfMatch,
     _: JsonBody<Empty>,
@@ -170,10 +159,9 @@ fn status(service: &ServiceView, permit: &Permit) -> ServiceStatus {
 }
 
 fn name_of(definition: &str) -> Result<String, ApiError> {
-    let table: toml::Table = definition.parse().map_err(|error: toml::de::Error| {
-        let message = format!("the body is not TOML: {}", error.message());
-        ApiError::invalid(message)
-    })?;
+    let table = definition.parse::<toml::Table>();
+    let table =
+        table.map_err(|error| ApiError::invalid(format!("the body is not TOML: {}", error.message())))?;
     let only = table.get("services").and_then(toml::Value::as_array).filter(|all| all.len() == 1);
     let name =
         table.get("name").or_else(|| only?[0].get("name")).and_then(toml::Value::as_str).map(str::to_owned);

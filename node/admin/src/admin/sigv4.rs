@@ -8,8 +8,7 @@ use starling_base::{
 };
 
 use super::{
-    Api, ApiError,
-    auth::permit::Permit,
+    Api, ApiError, Permit,
     signing::{demand_near, field, is_same, unsigned},
 };
 

@@ -109,6 +109,13 @@ impl AdminState {
         Ok(&self.checker.as_ref().ok_or_else(|| ApiError::unavailable("this node runs no checks"))?.0)
     }
 
+    pub(super) fn demand_caught_up(&self) -> Answer<()> {
+        if (self.status)().caught_up {
+            return Ok(());
+        }
+        Err(ApiError::unavailable("this node has not caught up with the mesh"))
+    }
+
     pub(super) fn service_views(&self) -> Arc<ServiceViews> {
         Arc::clone(&self.services.borrow())
     }

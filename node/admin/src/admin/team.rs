@@ -1,9 +1,6 @@
 //! `/v1/team` and `/v1/session`: invites people, and begins and ends their sessions.
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,14 +14,12 @@ use starling_proto::purge::{Catalog, kinds::TOKEN};
 use starling_state::audit::Author;
 
 use super::{
-    Answer, Api, ApiError, TokenChange, audit,
+    Answer, Api, ApiError, Empty, JsonBody, Params, Permit, TokenChange, audit,
     auth::{
         demand_same_origin,
         grant::{Grant, Role},
-        permit::Permit,
     },
     dashboard,
-    extract::{Empty, JsonBody, Params},
     tokens::{self, NewToken},
 };
 
@@ -105,7 +100,7 @@ pub(super) struct Revoked {
     session: Option<u32>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Json<Team> {
+pub(super) async fn list(api: Api) -> Json<Team> {
     let catalog = api.state.records.catalog();
     let read = |key: &str| {
         let ((name, number), grant) = (key.split_once(SESSION_SEPARATOR)?, Grant::of(&catalog, key)?);
@@ -128,7 +123,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Team> {
 }
 
 pub(super) async fn invite(
-    State(api): State<Api>,
+    api: Api,
     headers: HeaderMap,
     JsonBody(NewInvitation { name, role, services, expires_in_ms }): JsonBody<NewInvitation>,
 ) -> Answer<(StatusCode, Json<Invitation>)> {
@@ -146,8 +141,8 @@ pub(super) async fn invite(
 }
 
 pub(super) async fn link_device(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     headers: HeaderMap,
     _: JsonBody<Empty>,
 ) -> Answer<(StatusCode, Json<Invitation>)> {
@@ -169,7 +164,7 @@ async fn create_link(
         let is_free = |key: &String| Grant::of(&basis, key).is_none_or(|grant| grant.has_ended());
         let key = keys(person, None).find(is_free).ok_or_else(|| {
             let message = format!("{person} has {SESSIONS_MAX} sessions and invitations: revoke one first");
-            ApiError::new(StatusCode::CONFLICT, "exists", message)
+            ApiError::conflict("exists", message)
         })?;
         let (code, value) = grant.mint(&key);
         match records.compare_and_set(&basis, TOKEN.name, &key, Some(value)).await {
@@ -185,7 +180,7 @@ async fn create_link(
 }
 
 pub(super) async fn accept(
-    State(api): State<Api>,
+    api: Api,
     headers: HeaderMap,
     JsonBody(Acceptance { code }): JsonBody<Acceptance>,
 ) -> Answer<(StatusCode, Json<Caller>)> {
@@ -213,21 +208,18 @@ pub(super) async fn accept(
     Ok((StatusCode::CREATED, Json(Caller { token: Some(token), ..Caller::of(permit) })))
 }
 
-pub(super) async fn show(Extension(permit): Extension<Permit>) -> Json<Caller> {
+pub(super) async fn show(permit: Permit) -> Json<Caller> {
     Json(Caller::of(permit))
 }
 
-pub(super) async fn sign_out(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Answer<Json<TokenChange>> {
+pub(super) async fn sign_out(api: Api, permit: Permit) -> Answer<Json<TokenChange>> {
     let key = permit.holder.filter(|key| person_of(key).is_some()).ok_or_else(no_session)?;
     let id = tokens::issued(&api)?.revoke(&key).await?;
     Ok(Json(tokens::applied(&api, key, id).await))
 }
 
 pub(super) async fn revoke(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Params(Revoked { session }): Params<Revoked>,
 ) -> Answer<Json<TokenChange>> {

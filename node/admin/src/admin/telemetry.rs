@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, future::ready};
 
-use axum::{Extension, Json, body::Body, extract::State, response::IntoResponse};
+use axum::{Json, body::Body, response::IntoResponse};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, header};
 use schemars::JsonSchema;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::tokens::Scope;
 use starling_telemetry::{FollowError, alerts::AlertReport};
 
-use super::{Answer, Api, ApiError, auth::permit::Permit, extract::Params};
+use super::{Answer, Api, ApiError, Params, Permit};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -21,8 +21,8 @@ pub(super) struct LogsQuery {
 }
 
 pub(super) async fn logs(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     headers: HeaderMap,
     Params(query): Params<LogsQuery>,
 ) -> Answer {
@@ -44,6 +44,6 @@ pub(super) struct AlertList {
     alerts: Vec<AlertReport>,
 }
 
-pub(super) async fn alerts(State(api): State<Api>) -> Json<AlertList> {
+pub(super) async fn alerts(api: Api) -> Json<AlertList> {
     Json(AlertList { alerts: (api.state.alerts)() })
 }

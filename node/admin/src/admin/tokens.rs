@@ -1,9 +1,6 @@
 //! `/v1/tokens`: lists tokens, and issues and revokes them for the whole mesh.
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,12 +16,8 @@ use starling_proto::{
 };
 
 use super::{
-    Answer, Api, ApiError, ServiceSource, audit,
-    auth::{
-        grant::{Grant, Role},
-        permit::Permit,
-    },
-    extract::JsonBody,
+    Answer, Api, ApiError, JsonBody, Permit, ServiceSource, audit,
+    auth::grant::{Grant, Role},
 };
 
 const SERVICES_MAX: usize = 1_000;
@@ -52,7 +45,7 @@ pub struct TokenStatus {
 }
 
 /// The result of issuing or revoking a token.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TokenChange {
     /// The name is also the access key id.
     pub name: String,
@@ -95,7 +88,7 @@ pub(super) struct TokenList {
     tokens: Vec<TokenStatus>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
+pub(super) async fn list(api: Api) -> Answer<Json<TokenList>> {
     let issued = issued(&api)?;
     let mut all: Vec<_> =
         api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
@@ -106,7 +99,7 @@ pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
 }
 
 pub(super) async fn create(
-    State(api): State<Api>,
+    api: Api,
     headers: HeaderMap,
     JsonBody(new): JsonBody<NewToken>,
 ) -> Answer<(StatusCode, Json<TokenChange>)> {
@@ -138,7 +131,7 @@ pub(super) async fn create(
         issued.issue_until(&new.name, &scopes, new.services, expires_ms).await
     };
     let (token, id) = outcome.map_err(|error| match error {
-        IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
+        IssueError::Exists => ApiError::conflict("exists", error.to_string()),
         IssueError::Record(error) => error.into(),
     })?;
     tracing::info!(token = new.name, by = permit.holder, scopes = ?new.scopes, "a token was issued");
@@ -146,18 +139,14 @@ pub(super) async fn create(
     let hash = blake3::hash(token.as_bytes());
     let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
         let message = "another request created or revoked a token of this name at the same time";
-        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+        return Err(ApiError::conflict("exists", message));
     };
     let (can_sign, expires_at) = ((!is_editor).then_some(valid.secret.is_some()), expires_ms.map(timestamp));
     let change = TokenChange { token: Some(token), can_sign, expires_at, notes, ..change };
     Ok((StatusCode::CREATED, Json(change)))
 }
 
-pub(super) async fn revoke(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<TokenChange>> {
+pub(super) async fn revoke(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<TokenChange>> {
     let issued = issued(&api)?;
     if issued.get(&name).is_none() {
         refuse_configured(&api, &name)?;
@@ -227,21 +216,12 @@ fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
     }
     let message =
         format!("the token {name:?} is in this node's [[admin.tokens]], and can only be changed there");
-    Err(ApiError::new(StatusCode::CONFLICT, "exists", message))
+    Err(ApiError::conflict("exists", message))
 }
 
 pub(super) async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
     let (complete, missing) = api.applied(id.clone()).await;
-    TokenChange {
-        name,
-        token: None,
-        can_sign: None,
-        expires_at: None,
-        notes: Vec::new(),
-        id: id.to_string(),
-        complete,
-        missing,
-    }
+    TokenChange { name, id: id.to_string(), complete, missing, ..TokenChange::default() }
 }
 
 fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {

@@ -5,10 +5,9 @@ pub(super) mod matches;
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    Extension, Json,
-    extract::{Path, Request, State},
+    Json,
+    extract::{Path, Request},
 };
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
@@ -18,10 +17,9 @@ use starling_proto::settings::formats::{NAME_RULE, is_name};
 use starling_state::references;
 
 use super::{
-    AdminState, Answer, Api, ApiError, audit,
-    auth::permit::Permit,
+    AdminState, Answer, Api, ApiError, JsonBody, Permit, audit,
     calls::NodeCall,
-    extract::{JsonBody, body_within, demand_type},
+    extract::{body_within, demand_type},
 };
 
 pub(super) const ARCHIVE: &str = "application/gzip";
@@ -98,10 +96,7 @@ impl NodeCall for SettleWaf {
     }
 }
 
-pub(super) async fn show(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Answer<Json<WafReport>> {
+pub(super) async fn show(api: Api, permit: Permit) -> Answer<Json<WafReport>> {
     let (firewall, all) = (api.state.edge()?.firewall(), api.state.edge()?.services());
     let (mut sets, failures) = (Vec::new(), firewall.failures());
     let describe = |name: &str, set: Option<Arc<Set>>| WafSet {
@@ -142,11 +137,7 @@ pub(super) async fn show(
     Ok(Json(WafReport { services, sets, exclusions }))
 }
 
-pub(super) async fn put_set(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-    request: Request,
-) -> Answer<Json<WafChange>> {
+pub(super) async fn put_set(api: Api, Path(name): Path<String>, request: Request) -> Answer<Json<WafChange>> {
     if !is_name(&name) {
         return Err(ApiError::field("name", NAME_RULE));
     }
@@ -165,24 +156,20 @@ pub(super) async fn put_set(
     commit(&api, None, summary, SETS, vec![(name, Some(value))]).await
 }
 
-pub(super) async fn delete_set(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<WafChange>> {
+pub(super) async fn delete_set(api: Api, Path(name): Path<String>) -> Answer<Json<WafChange>> {
     if !has(&api.state, SETS, &name) {
         return Err(ApiError::not_found(format!("there is no set {name:?}")));
     }
     let services = api.state.edge()?.services();
     if let Some((service, _)) = services.firewalls().find(|(_, settings)| settings.rules == name) {
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            "in-use",
-            format!("the service {service} uses this set"),
-        ));
+        return Err(ApiError::conflict("in-use", format!("the service {service} uses this set")));
     }
     references::keep(&api.state.records, SETS, &name).await?;
     commit(&api, None, format!("deleted {name}"), SETS, vec![(name, None)]).await
 }
 
 pub(super) async fn exclude(
-    State(api): State<Api>,
+    api: Api,
     Path(service): Path<String>,
     JsonBody(NewExclusions { exclusions }): JsonBody<NewExclusions>,
 ) -> Answer<Json<WafChange>> {
@@ -210,7 +197,7 @@ pub(super) async fn exclude(
 }
 
 pub(super) async fn remove_exclusion(
-    State(api): State<Api>,
+    api: Api,
     Path((service, id)): Path<(String, String)>,
 ) -> Answer<Json<WafChange>> {
     let key = format!("{service}/{id}");

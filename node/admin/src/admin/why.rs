@@ -1,16 +1,12 @@
 //! `/v1/why`: where in the mesh the object of a request is cached, or why it is not.
 
-use axum::{Extension, Json, extract::State};
-use http::StatusCode;
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::{Missing, SET_COOKIE_DAYS};
 use starling_edge::{Advice, CachedCopy, Finding, Inspection};
 
-use super::{
-    AdminState, Answer, Api, ApiError, TrialRequest, auth::permit::Permit, calls::NodeCall,
-    extract::JsonBody, span,
-};
+use super::{AdminState, Answer, Api, ApiError, JsonBody, Permit, TrialRequest, calls::NodeCall, span};
 
 const BROWSERS_CODINGS: &str = "Accept-Encoding: gzip, deflate, br, zstd";
 /// The results that another coding does not improve.
@@ -35,8 +31,8 @@ pub struct WhyReport {
 }
 
 pub(super) async fn why(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     JsonBody(trial): JsonBody<TrialRequest>,
 ) -> Answer<Json<WhyReport>> {
     let mut report = ask_like_a_browser(&api, &permit, trial.clone()).await?;
@@ -106,7 +102,7 @@ async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyRepor
     // A limited token does not learn which other hosts have a service.
     if !service.as_ref().map_or(permit.services.is_none(), |service| permit.covers(service)) {
         let message = format!("this token is not for a service with the host {:?}", request.authority);
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message));
+        return Err(ApiError::forbidden(message));
     }
     let finding = Finding::new(
         "no-service",

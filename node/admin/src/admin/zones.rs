@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_anycast::dns::ZoneSettings;
@@ -13,7 +10,7 @@ use starling_base::channels::seen;
 use starling_proto::{purge::kinds::SETTING, roster::Roster};
 use toml::{Table, Value};
 
-use super::{Answer, Api, ApiError, SettingsChange, extract::JsonBody, mesh_settings::check};
+use super::{Answer, Api, ApiError, JsonBody, SettingsChange, mesh_settings::check};
 
 /// The time for the nodes to enter their new listeners in the roster.
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,12 +49,12 @@ pub struct ZoneChange {
     pub zones: Vec<ZoneStatus>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Answer<Json<ZonesReport>> {
+pub(super) async fn list(api: Api) -> Answer<Json<ZonesReport>> {
     Ok(Json(ZonesReport { zones: served(&api)? }))
 }
 
 pub(super) async fn enable(
-    State(api): State<Api>,
+    api: Api,
     Path(zone): Path<String>,
     JsonBody(NewZone { geoip, port }): JsonBody<NewZone>,
 ) -> Answer<Json<ZoneChange>> {
@@ -104,10 +101,7 @@ pub(super) async fn enable(
     Ok(Json(ZoneChange { change, zones }))
 }
 
-pub(super) async fn disable(
-    State(api): State<Api>,
-    Path(zone): Path<String>,
-) -> Answer<Json<SettingsChange>> {
+pub(super) async fn disable(api: Api, Path(zone): Path<String>) -> Answer<Json<SettingsChange>> {
     let (name, mut change) = (plain(&zone), SettingsChange::default());
     let edit = |now: Option<&str>| {
         let (mut before, mut after) = (0, 0);

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use axum::extract::FromRequestParts;
+use http::request::Parts;
 use starling_base::tokens::{Scope, person_of};
 use starling_proto::{UnixMs, ticket::is_name};
 
 use super::grant::Grant;
-use crate::admin::{ApiError, ServiceView, ServiceViews, dashboard_service::DASHBOARD};
+use crate::admin::{ApiError, ServiceView, ServiceViews, dashboard_service::DASHBOARD, describe::Describe};
 
 #[derive(Clone, Default)]
 pub(crate) struct Permit {
@@ -74,3 +76,14 @@ impl Permit {
         }
     }
 }
+
+/// The router has checked the token, unless the route is public or a vendor's.
+impl<S: Sync> FromRequestParts<S> for Permit {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        parts.extensions.get().cloned().ok_or_else(|| ApiError::forbidden("this route checks no token"))
+    }
+}
+
+impl Describe for Permit {}

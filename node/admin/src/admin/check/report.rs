@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
@@ -23,9 +20,7 @@ use super::{
     survey::{Page, Seen, Survey},
 };
 use crate::admin::{
-    AdminState, Answer, Api, ApiError, Finding, PendingCertificate, PendingState,
-    auth::permit::Permit,
-    extract::Params,
+    AdminState, Answer, Api, ApiError, Finding, Params, PendingCertificate, PendingState, Permit,
     hosts::{Hosts, is_public_name},
     purge,
 };
@@ -84,8 +79,8 @@ pub(crate) struct Parameters {
 }
 
 pub(crate) async fn check(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     Params(Parameters { after }): Params<Parameters>,
 ) -> Answer<Json<CheckReport>> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use axum::{Extension, Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::{Filter, Missing, Window};
@@ -10,9 +10,7 @@ use starling_proto::purge::Selector;
 use starling_store::Survey;
 
 use super::selectors::checked;
-use crate::admin::{
-    AdminState, Answer, Api, ApiError, PurgeBody, auth::permit::Permit, calls::NodeCall, extract::JsonBody,
-};
+use crate::admin::{AdminState, Answer, Api, ApiError, JsonBody, Permit, PurgeBody, calls::NodeCall};
 
 /// The present load is that of this many seconds.
 const LOAD_SECONDS: u64 = 60;
@@ -58,8 +56,8 @@ pub struct NodePreview {
 }
 
 pub(crate) async fn preview(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     JsonBody(body): JsonBody<PurgeBody>,
 ) -> Answer<Json<PurgePreview>> {
     let (soft, views) = (body.soft, api.state.service_views());

@@ -12,8 +12,7 @@ use starling_service::purge::add_written;
 
 use super::mistakes;
 use crate::admin::{
-    Answer, ApiError, PurgeBody, PurgeRequest, ServiceView, ServiceViews,
-    auth::permit::Permit,
+    Answer, ApiError, Permit, PurgeBody, PurgeRequest, ServiceView, ServiceViews,
     dashboard_service::is_dashboard,
     urls::{host_name, split},
 };
@@ -181,7 +180,7 @@ fn service_of<'a>(
         };
         if !permit.covers(&service.name) {
             let message = format!("this token is not for the service that has the host {host:?}");
-            return Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message));
+            return Err(ApiError::forbidden(message));
         }
         if found.is_some_and(|other| other.name != service.name) {
             let message = "the URLs belong to several services: send one purge for each";

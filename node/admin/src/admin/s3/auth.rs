@@ -9,8 +9,7 @@ use starling_base::tokens::Scope;
 
 use super::error::{Result, S3Error};
 use crate::admin::{
-    Api,
-    auth::permit::Permit,
+    Api, Permit,
     signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unix_s},
     sigv4::{self, ALGORITHM, Claim, sha256},
 };

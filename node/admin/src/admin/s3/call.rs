@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use starling_bucket::{Bucket, Buckets};
 
 use super::error::{Result, S3Error};
-use crate::admin::{auth::permit::Permit, signing};
+use crate::admin::{Permit, signing};
 
 pub(super) const PAGE_MAX: usize = 1000;
 

@@ -11,7 +11,7 @@ use super::{
     error::{Result, S3Error},
     xml::Xml,
 };
-use crate::admin::{auth::permit::Permit, sigv4};
+use crate::admin::{Permit, sigv4};
 
 /// Keys that are read at a time when there is a delimiter. Those below a common prefix are read in vain.
 const GROUPED_BATCH: usize = 64;

@@ -18,7 +18,7 @@ mod xml;
 use std::collections::BTreeMap;
 
 use axum::{
-    extract::{Query, Request, State},
+    extract::{Query, Request},
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -40,7 +40,7 @@ const UNSUPPORTED_FIELDS: [&str; 3] =
     ["x-amz-server-side-encryption", "x-amz-object-lock", "x-amz-write-offset"];
 
 /// Answers S3 requests, and passes all others on.
-pub(super) async fn intercept(State(api): State<Api>, request: Request, next: Next) -> Response {
+pub(super) async fn intercept(api: Api, request: Request, next: Next) -> Response {
     if !auth::is_for_s3(&request) {
         return next.run(request).await;
     }

@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    Json,
-    extract::{Request, State},
-};
+use axum::{Json, extract::Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::tasks::spawn_blocking;
@@ -24,8 +21,7 @@ use super::{
     versions::between,
 };
 use crate::admin::{
-    Answer, Api, ApiError, audit,
-    conditions::{ETag, IfMatch},
+    Answer, Api, ApiError, ETag, IfMatch, audit,
     dashboard_service::defines_dashboard,
     extract::json_within,
     levels::demand_enforcement,
@@ -71,14 +67,12 @@ pub struct AppliedChange {
     pub version: Option<u64>,
 }
 
-pub(crate) async fn apply(State(api): State<Api>, request: Request) -> Answer<Json<Reviewed<ApplyReport>>> {
+pub(crate) async fn apply(api: Api, request: Request) -> Answer<Json<Reviewed<ApplyReport>>> {
     let Apply { services, prune, dry_run, stage } =
         json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     // Each change gets an entry of its own.
     audit::skip();
-    if !(api.state.status)().caught_up {
-        return Err(ApiError::unavailable("this node has not caught up with the mesh"));
-    }
+    api.state.demand_caught_up()?;
     let (services, mut warnings) = read(&api, services).await?;
     let catalog = api.state.records.catalog();
     let (edits, mut unchanged) = check(&api, &catalog, services, prune).await?;
@@ -181,8 +175,7 @@ async fn check(
         }
     }
     let editor = api.state.editor.clone();
-    let ordered = spawn_blocking(move || editor.order(edits)).await;
-    let ordered = ordered?;
+    let ordered = spawn_blocking(move || editor.order(edits)).await?;
     Ok((ordered.map_err(|problems| ApiError::invalid(problems.join("\n")))?, unchanged))
 }
 

@@ -9,10 +9,7 @@ use starling_proto::purge::EntryId;
 use starling_state::services::history::{self, Cause};
 
 use crate::admin::{
-    AdminState, Answer, Api, ApiError, audit,
-    auth::permit::Permit,
-    conditions::IfMatch,
-    confinement,
+    AdminState, Answer, Api, ApiError, IfMatch, Permit, audit, confinement,
     extract::{body_of, demand_type, json},
     levels::demand_enforcement,
     operations::SET_TIMEOUT,
@@ -36,9 +33,8 @@ pub struct ServiceSet {
 pub(crate) async fn definition_of(request: Request<Body>) -> Result<String, ApiError> {
     if demand_type(request.headers(), "application/toml").is_ok() {
         let body = body_of(request).await?;
-        return String::from_utf8(body.into()).map_err(|_| {
-            ApiError::new(StatusCode::BAD_REQUEST, "toml", "the body is not UTF-8, which TOML requires")
-        });
+        return String::from_utf8(body.into())
+            .map_err(|_| ApiError::bad_request("toml", "the body is not UTF-8, which TOML requires"));
     }
     demand_type(request.headers(), "application/json").map_err(|error| ApiError {
         message: "send Content-Type: application/toml or application/json".to_owned(),

@@ -2,16 +2,13 @@
 
 use std::net::IpAddr;
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_proto::HostPattern;
 
 use crate::admin::{
-    Answer, Api, CertificateSource, CertificateStatus, PendingCertificate, auth::permit::Permit, hosts::Hosts,
+    Answer, Api, CertificateSource, CertificateStatus, PendingCertificate, Permit, hosts::Hosts,
 };
 
 #[derive(Serialize, JsonSchema)]
@@ -52,11 +49,7 @@ struct DomainCertificate {
     problem: Option<String>,
 }
 
-pub(crate) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<Domains>> {
+pub(crate) async fn list(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<Domains>> {
     permit.demand(&name)?;
     let hosts = api.state.known_service(&name)?.hosts;
     let resolved = Hosts::resolve(hosts.clone()).await;

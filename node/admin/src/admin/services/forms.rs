@@ -2,11 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::{
-    Extension, Json,
-    body::Body,
-    extract::{Path, State},
-};
+use axum::{Json, body::Body, extract::Path};
 use http::Request;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -15,7 +11,7 @@ use super::{
     change::{check, definition_of},
     versions,
 };
-use crate::admin::{Answer, Api, ServiceKey, auth::permit::Permit, conditions::IfMatch};
+use crate::admin::{Answer, Api, IfMatch, Permit, ServiceKey};
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ServiceSchema {
@@ -34,13 +30,13 @@ pub(crate) struct ServicePreview {
     unstageable: Option<String>,
 }
 
-pub(crate) async fn schema(State(api): State<Api>) -> Json<ServiceSchema> {
+pub(crate) async fn schema(api: Api) -> Json<ServiceSchema> {
     Json(ServiceSchema { keys: (api.state.service_keys)() })
 }
 
 pub(crate) async fn preview(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     condition: IfMatch,
     request: Request<Body>,

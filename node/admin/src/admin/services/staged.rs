@@ -2,10 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,11 +21,7 @@ use starling_state::{
 
 use super::{change::check, trial::BASELINE_MS, watch::PopReport};
 use crate::admin::{
-    Answer, Api, ApiError, Reviewed, audit,
-    auth::permit::Permit,
-    conditions::IfMatch,
-    extract::{Empty, JsonBody},
-    operations::SET_TIMEOUT,
+    Answer, Api, ApiError, Empty, IfMatch, JsonBody, Permit, Reviewed, audit, operations::SET_TIMEOUT,
     without_rules,
 };
 
@@ -92,7 +85,7 @@ pub(crate) struct Staging {
     manual: bool,
 }
 
-pub(crate) async fn list(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Json<StagedList> {
+pub(crate) async fn list(api: Api, permit: Permit) -> Json<StagedList> {
     let mut all: Vec<_> = StagedRecord::all(&api.state.records.catalog())
         .filter(|record| permit.covers(&record.name))
         .collect();
@@ -100,18 +93,14 @@ pub(crate) async fn list(State(api): State<Api>, Extension(permit): Extension<Pe
     Json(StagedList { staged: statuses(&api, all).await })
 }
 
-pub(crate) async fn show(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<StagedStatus>> {
+pub(crate) async fn show(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<StagedStatus>> {
     permit.demand(&name)?;
     status(&api, &name).await.map(Json)
 }
 
 pub(crate) async fn create(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(NewStagedChange { definition, pop, duration_ms, manual }): JsonBody<NewStagedChange>,
@@ -129,7 +118,7 @@ pub(crate) async fn create(
 
 /// Promotes or aborts.
 pub(crate) async fn end<const PROMOTES: bool>(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     _: JsonBody<Empty>,
 ) -> Answer<Json<StagedStatus>> {
@@ -147,13 +136,13 @@ pub(crate) async fn end<const PROMOTES: bool>(
     let status = status(&api, &name).await?;
     if status.state != wanted {
         let message = format!("the staged change of {name} was {} at the same moment", status.state.as_str());
-        return Err(ApiError::new(StatusCode::CONFLICT, "not-staged", message));
+        return Err(ApiError::conflict("not-staged", message));
     }
     Ok(Json(status))
 }
 
 pub(super) fn not_running(name: &str) -> ApiError {
-    ApiError::new(StatusCode::CONFLICT, "not-staged", format!("no change of {name:?} is staged"))
+    ApiError::conflict("not-staged", format!("no change of {name:?} is staged"))
 }
 
 impl Staging {
@@ -188,7 +177,7 @@ impl Staging {
                 "these nodes of {pop} do not answer, or run a release without staged changes: {}",
                 silent.join(", ")
             );
-            return Err(ApiError::new(StatusCode::CONFLICT, "earlier-release", message));
+            return Err(ApiError::conflict("earlier-release", message));
         }
         Ok(StagedRecord {
             region: (*region).clone(),
@@ -217,7 +206,7 @@ pub(super) fn prepare(
         }
         let message =
             format!("another change of {name} is staged on {}: promote or abort it first", running.pop);
-        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+        return Err(ApiError::conflict("exists", message));
     }
     api.state
         .editor

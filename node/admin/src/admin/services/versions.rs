@@ -1,9 +1,6 @@
 //! The history of a service, the difference of two versions, and the return to one.
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,13 +20,7 @@ use super::{
     change::{ServiceSet, check, commit},
     staged::not_running,
 };
-use crate::admin::{
-    Answer, Api, ApiError, Reviewed, audit,
-    auth::permit::Permit,
-    conditions::IfMatch,
-    confinement,
-    extract::{JsonBody, Params},
-};
+use crate::admin::{Answer, Api, ApiError, IfMatch, JsonBody, Params, Permit, Reviewed, audit, confinement};
 
 const STAGED: &str = "staged";
 
@@ -81,11 +72,7 @@ pub(crate) struct ServiceRollback {
     pub version: Option<u64>,
 }
 
-pub(crate) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<ServiceHistory>> {
+pub(crate) async fn list(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<ServiceHistory>> {
     permit.demand(&name)?;
     let (with_definition, mut versions) = (permit.may_edit(&name), versions(&api, &name)?);
     for version in &mut versions {
@@ -95,7 +82,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn compare(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Params(Compared { from, to }): Params<Compared>,
 ) -> Answer<Json<ServiceDiff>> {
@@ -121,8 +108,8 @@ pub(crate) async fn compare(
 }
 
 pub(crate) async fn roll_back(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(ServiceRollback { version }): JsonBody<ServiceRollback>,
@@ -130,7 +117,7 @@ pub(crate) async fn roll_back(
     let tag = api.state.service_tag(&api.state.records.catalog(), &name);
     condition.check(&tag)?;
     let versions = versions(&api, &name)?;
-    let conflict = |message: String| ApiError::new(StatusCode::CONFLICT, "no-version", message);
+    let conflict = |message: String| ApiError::conflict("no-version", message);
     let wanted = match version {
         Some(number) => find(&versions, &number.to_string())?,
         // The operator may mean the staged change, and would get an older version on all PoPs.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{
     Extension, Json,
     body::Body,
-    extract::{Path, State},
+    extract::Path,
     response::{IntoResponse, Response},
 };
 use http::{Request, StatusCode, header};
@@ -30,7 +30,7 @@ pub(crate) struct Objects {
 }
 
 pub(crate) async fn purge_production(
-    State(api): State<Api>,
+    api: Api,
     Extension(nonces): Extension<Arc<Nonces>>,
     Path((action, kind)): Path<(String, String)>,
     request: Request<Body>,
@@ -39,7 +39,7 @@ pub(crate) async fn purge_production(
 }
 
 pub(crate) async fn purge_network(
-    State(api): State<Api>,
+    api: Api,
     Extension(nonces): Extension<Arc<Nonces>>,
     Path((action, kind, network)): Path<(String, String, String)>,
     request: Request<Body>,
@@ -69,7 +69,7 @@ async fn purge_objects(api: &Api, nonces: &Nonces, path: [&str; 3], request: Req
 
 /// The purge that `/ccu/v3/{action}/{kind}/{network}` means.
 fn named([action, kind, network]: [&str; 3], body: &[u8]) -> Result<PurgeBody, ApiError> {
-    let wrong = |message: String| ApiError::new(StatusCode::BAD_REQUEST, "invalid", message);
+    let wrong = |message: String| ApiError::bad_request("invalid", message);
     let soft = match action {
         "invalidate" => true,
         "delete" => false,

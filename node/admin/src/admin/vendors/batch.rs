@@ -1,6 +1,5 @@
 //! CloudFront's `InvalidationBatch`, and the purge that it means.
 
-use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{ApiError, PurgeBody, ServiceView};
@@ -44,7 +43,7 @@ impl Batch {
     }
 
     pub fn read(body: &[u8]) -> Result<Self, ApiError> {
-        let wrong = |code, message: String| ApiError::new(StatusCode::BAD_REQUEST, code, message);
+        let wrong = |code, message: String| ApiError::bad_request(code, message);
         let text =
             std::str::from_utf8(body).map_err(|_| wrong("invalid", "the body is not UTF-8".to_owned()))?;
         if text.trim().is_empty() {
@@ -62,7 +61,7 @@ impl Batch {
 
     /// Translates the batch into a purge. A path applies to every host of the service.
     pub fn named(&self, service: &ServiceView) -> Result<PurgeBody, ApiError> {
-        let wrong = |message| ApiError::new(StatusCode::BAD_REQUEST, "invalid", message);
+        let wrong = |message| ApiError::bad_request("invalid", message);
         let mut body =
             PurgeBody { idempotency_key: Some(self.caller_reference.clone()), ..PurgeBody::default() };
         for path in &self.paths.items.path {

@@ -3,7 +3,7 @@
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Query, State},
+    extract::{Path, Query},
     response::{IntoResponse, Response},
 };
 use http::{HeaderMap, Request, StatusCode};
@@ -15,23 +15,15 @@ use starling_state::services::id_of;
 
 use super::purging::{purge_of, service};
 use crate::admin::{
-    Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, auth::permit::Permit,
-    dashboard_service::is_dashboard, extract::body_of,
+    Answer, Api, ApiError, Permit, PurgeBody, ServiceView, ServiceViews, dashboard_service::is_dashboard,
+    extract::body_of,
 };
 
-pub(crate) async fn purge(
-    State(api): State<Api>,
-    Path(zone): Path<String>,
-    request: Request<Body>,
-) -> Answer {
+pub(crate) async fn purge(api: Api, Path(zone): Path<String>, request: Request<Body>) -> Answer {
     purge_zone(&api, &zone, request, false).await
 }
 
-pub(crate) async fn invalidate(
-    State(api): State<Api>,
-    Path(zone): Path<String>,
-    request: Request<Body>,
-) -> Answer {
+pub(crate) async fn invalidate(api: Api, Path(zone): Path<String>, request: Request<Body>) -> Answer {
     purge_zone(&api, &zone, request, true).await
 }
 
@@ -54,11 +46,7 @@ fn first_page() -> u64 {
     1
 }
 
-pub(crate) async fn zones(
-    State(api): State<Api>,
-    Query(query): Query<ZonesQuery>,
-    headers: HeaderMap,
-) -> Answer {
+pub(crate) async fn zones(api: Api, Query(query): Query<ZonesQuery>, headers: HeaderMap) -> Answer {
     // A client looks a zone up before it purges.
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let services = api.state.service_views();
@@ -77,7 +65,7 @@ pub(crate) async fn zones(
     Ok(Json(answer).into_response())
 }
 
-pub(crate) async fn verify(State(api): State<Api>, headers: HeaderMap) -> Answer {
+pub(crate) async fn verify(api: Api, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let holder = permit.holder.unwrap_or_default();
     Ok(result(json!({ "id": id_of(&holder), "status": "active" })))
@@ -125,7 +113,7 @@ pub(crate) fn body_schema(_: &mut SchemaGenerator) -> Schema {
 
 /// Parses the selectors of a purge.
 fn named(body: &[u8]) -> Result<PurgeBody, ApiError> {
-    let wrong = |code, message: String| ApiError::new(StatusCode::BAD_REQUEST, code, message);
+    let wrong = |code, message: String| ApiError::bad_request(code, message);
     let body: Value = match body {
         // Some proxies and clients lose the body of a DELETE.
         [] => Value::Null,

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Extension,
     body::Body,
-    extract::{Path, Query, State},
+    extract::{Path, Query},
     response::{IntoResponse, Response},
 };
 use futures_util::future::join_all;
@@ -84,7 +84,7 @@ struct Reason<'a> {
 }
 
 pub(crate) async fn create(
-    State(api): State<Api>,
+    api: Api,
     Extension(kept): Extension<Arc<Invalidations>>,
     Path(distribution): Path<String>,
     request: Request<Body>,
@@ -100,7 +100,7 @@ pub(crate) async fn create(
         Some(earlier) if earlier.batch == batch => with_status(&api, &kept, earlier).await?,
         Some(_) => {
             let message = "this CallerReference came with other paths before";
-            return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+            return Err(ApiError::conflict("exists", message));
         }
         None => {
             let receipt = purge_of(&api, &permit, &service, batch.named(&service)?).await?;
@@ -117,7 +117,7 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn show(
-    State(api): State<Api>,
+    api: Api,
     Extension(kept): Extension<Arc<Invalidations>>,
     Path((distribution, id)): Path<(String, String)>,
     request: Request<Body>,
@@ -145,7 +145,7 @@ pub(crate) struct ListQuery {
 }
 
 pub(crate) async fn list(
-    State(api): State<Api>,
+    api: Api,
     Extension(kept): Extension<Arc<Invalidations>>,
     Path(distribution): Path<String>,
     Query(ListQuery { marker, max_items }): Query<ListQuery>,

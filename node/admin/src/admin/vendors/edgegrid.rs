@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 use starling_base::tokens::Scope;
 
 use crate::admin::{
-    Api, ApiError,
-    auth::permit::Permit,
+    Api, ApiError, Permit,
     signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unsigned},
 };
 

@@ -3,7 +3,7 @@
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Query, State},
+    extract::{Path, Query},
     response::{IntoResponse, Response},
 };
 use http::{HeaderMap, Request, StatusCode, Uri};
@@ -16,10 +16,7 @@ use starling_state::services::id_of;
 
 use super::purging::{purge_of, service};
 use crate::admin::{
-    Answer, Api, ApiError, PurgeBody, PurgeReceipt,
-    auth::permit::Permit,
-    extract::{Empty, body_of},
-    purge::selectors,
+    Answer, Api, ApiError, Empty, Permit, PurgeBody, PurgeReceipt, extract::body_of, purge::selectors,
 };
 
 /// The command line does not start without this document, although it needs nothing in it when it has a token.
@@ -28,7 +25,7 @@ pub(crate) async fn accounts() -> Json<Empty> {
 }
 
 pub(crate) async fn purge_key(
-    State(api): State<Api>,
+    api: Api,
     Path((id, key)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Answer {
@@ -41,11 +38,7 @@ struct Keys {
     surrogate_keys: Vec<String>,
 }
 
-pub(crate) async fn purge_keys(
-    State(api): State<Api>,
-    Path(id): Path<String>,
-    request: Request<Body>,
-) -> Answer {
+pub(crate) async fn purge_keys(api: Api, Path(id): Path<String>, request: Request<Body>) -> Answer {
     let headers = request.headers().clone();
     // The token is checked before the body is read.
     permit(&api, &headers, &[Scope::Purge])?;
@@ -66,7 +59,7 @@ pub(crate) async fn purge_keys(
     Ok(Json(ids).into_response())
 }
 
-pub(crate) async fn purge_all(State(api): State<Api>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn purge_all(api: Api, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     // Fastly's call has no soft mode, so that header is ignored.
     let body = PurgeBody { all: true, ..PurgeBody::default() };
     purge_service(&api, &headers, &id, body).await?;
@@ -74,7 +67,7 @@ pub(crate) async fn purge_all(State(api): State<Api>, Path(id): Path<String>, he
 }
 
 /// The path contains the URL verbatim, with its query and an optional scheme.
-pub(crate) async fn purge_url(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Answer {
+pub(crate) async fn purge_url(api: Api, uri: Uri, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge])?;
     let target = uri.path_and_query().map_or("", |target| target.as_str());
     let written = target.strip_prefix("/purge/").unwrap_or(target);
@@ -90,7 +83,7 @@ pub(crate) async fn purge_url(State(api): State<Api>, uri: Uri, headers: HeaderM
 }
 
 /// The list has one page, because clients ask for more only if they see a `Link` header.
-pub(crate) async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer {
+pub(crate) async fn list(api: Api, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let services = api.state.service_views();
     let all = permit.covered(&services).into_iter().map(|service| described(&service.name, &service.name));
@@ -106,11 +99,7 @@ pub(crate) struct Search {
     name: String,
 }
 
-pub(crate) async fn search(
-    State(api): State<Api>,
-    Query(Search { name }): Query<Search>,
-    headers: HeaderMap,
-) -> Answer {
+pub(crate) async fn search(api: Api, Query(Search { name }): Query<Search>, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let service = service(&api, &permit, &name)?;
     Ok(Json(described(&service.name, &name)).into_response())
@@ -150,7 +139,7 @@ fn is_soft(headers: &HeaderMap) -> bool {
 }
 
 fn wrong(message: impl Into<String>) -> ApiError {
-    ApiError::new(StatusCode::BAD_REQUEST, "invalid", message)
+    ApiError::bad_request("invalid", message)
 }
 
 pub(super) fn refusal(error: &ApiError) -> Response {

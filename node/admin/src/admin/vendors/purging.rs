@@ -4,8 +4,7 @@ use axum::body::{Body, Bytes};
 use http::{Request, StatusCode, request::Parts};
 
 use crate::admin::{
-    Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, auth::permit::Permit, extract::body_of,
-    purge::selectors,
+    Api, ApiError, Permit, PurgeBody, PurgeReceipt, ServiceView, extract::body_of, purge::selectors,
 };
 
 /// Reads a whole request, because its signature covers the body.
@@ -47,7 +46,7 @@ pub(super) async fn purge_of(
     if request.service != service.name {
         let message =
             format!("the selectors belong to the service {:?}, not to {:?}", request.service, service.name);
-        return Err(ApiError::new(StatusCode::BAD_REQUEST, "invalid", message));
+        return Err(ApiError::bad_request("invalid", message));
     }
     api.purge(request).await
 }

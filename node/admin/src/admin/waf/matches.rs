@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use axum::{Extension, Json, extract::State};
+use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
 use starling_base::tasks::spawn_blocking;
 use starling_firewall::{Event, Observed, Suggestions};
 
-use crate::admin::{
-    AdminState, Answer, Api, ApiError, auth::permit::Permit, calls::NodeCall, extract::Params,
-};
+use crate::admin::{AdminState, Answer, Api, ApiError, Params, Permit, calls::NodeCall};
 
 const LIMIT_MAX: usize = 1_000;
 /// The nodes together report at most so many events.
@@ -50,8 +48,8 @@ pub(crate) struct SuggestionsQuery {
 }
 
 pub(crate) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(query): Params<MatchesQuery>,
 ) -> Answer<Json<WafMatches>> {
     let limit = query.limit.unwrap_or(50);
@@ -65,8 +63,8 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn suggest(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
+    api: Api,
+    permit: Permit,
     Params(query): Params<SuggestionsQuery>,
 ) -> Answer<Json<WafSuggestions>> {
     if query.clients == Some(0) {
@@ -80,8 +78,7 @@ pub(crate) async fn suggest(
         own.chain(added.get(name).into_iter().flatten()).cloned().collect()
     };
     let found = spawn_blocking(move || starling_firewall::suggest(&observed, present, query.clients));
-    let found = found.await?;
-    Ok(Json(WafSuggestions { found, missing }))
+    Ok(Json(WafSuggestions { found: found.await?, missing }))
 }
 
 /// Gets a node's events of the services that still have a firewall.
