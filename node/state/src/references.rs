@@ -26,7 +26,8 @@ pub fn of(kind: &str, key: &str, value: &str) -> Vec<(&'static str, String)> {
 /// Copies a record that is about to be deleted, since a service beyond a partition may have come to name it. The oldest
 /// copies that no service names make room.
 pub async fn keep(records: &Records, kind: &str, key: &str) -> Result<(), CommitError> {
-    let (catalog, name) = (records.catalog(), format!("{kind}/{key}"));
+    let catalog = records.catalog();
+    let name = format!("{kind}/{key}");
     let Some(value) = catalog.value(kind, key) else { return Ok(()) };
     let mut copies: Vec<_> = catalog.records(KEPT.name).filter(|copy| copy.value.is_some()).collect();
     copies.sort_by_key(|copy| std::cmp::Reverse(copy.at));

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::{Json, extract::Path};
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -76,7 +75,7 @@ pub(super) async fn nodes(api: Api) -> Json<MeshNodes> {
 
 async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     let member = &view.members[&id];
-    let (claim, liveness) = (&member.profile.ticket.claim, PeerState::from(member.status));
+    let claim = &member.profile.ticket.claim;
     let report = match member.status {
         Status::Alive => state.relay(id, ReportCall {}, CALL_TIMEOUT).await.map_err(|why| why.to_string()),
         _ => Err(state.absence(&id, member)),
@@ -86,7 +85,7 @@ async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
         id: id.to_string(),
         region: claim.region.clone(),
         pop: claim.pop.clone(),
-        state: liveness,
+        state: member.status.into(),
         durable: member.is_durable(),
         is_self: id == view.me,
         ticket_ends_at: (claim.expires_ms != u64::MAX).then(|| timestamp(claim.expires_ms)),
@@ -116,12 +115,11 @@ pub(super) async fn set_draining<const DRAINING: bool>(
 /// The live node with this name or id.
 fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
     let mut found = view.named(node).filter(|(_, member)| member.status.is_in_ring());
-    let (status, code, message) = match (found.next(), found.next()) {
-        (Some((id, _)), None) => return Ok(*id),
-        (None, _) => (StatusCode::NOT_FOUND, "not-found", format!("no live node is called {node:?}")),
-        _ => (StatusCode::CONFLICT, "ambiguous", format!("several nodes are called {node:?}: use the id")),
-    };
-    Err(ApiError::new(status, code, message))
+    match (found.next(), found.next()) {
+        (Some((id, _)), None) => Ok(*id),
+        (None, _) => Err(ApiError::not_found(format!("no live node is called {node:?}"))),
+        _ => Err(ApiError::conflict("ambiguous", format!("several nodes are called {node:?}: use the id"))),
+    }
 }
 
 /// A [`NodeReport`] of any release.

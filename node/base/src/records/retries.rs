@@ -26,7 +26,7 @@ impl Retries {
             return Err(error);
         }
         let pause_ms = rand::random_range(1..=self.backoff.advance().as_millis() as u64);
-sleep(Duration::from_millis(pause_ms)).await;
+        sleep(Duration::from_millis(pause_ms)).await;
         Ok(())
     }
 }

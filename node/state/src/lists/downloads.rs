@@ -77,8 +77,10 @@ impl GeoSource {
 
     /// Removes the copies of URLs that are no longer listed.
     pub fn remove_others(&self, data: &Path) {
-        // Most of them do not exist.
-        (self.urls.len()..URLS_MAX).for_each(|index| drop(fs::remove_file(copy(data, index))));
+        for index in self.urls.len()..URLS_MAX {
+            // Most of them do not exist.
+            let _ = fs::remove_file(copy(data, index));
+        }
     }
 
     fn check(&mut self, root: &Section<'_>) {

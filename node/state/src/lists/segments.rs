@@ -199,7 +199,8 @@ fn parse(text: &str, now: UnixMs) -> impl Iterator<Item = (&str, UnixMs)> {
 fn written(segment: Segment) -> Option<String> {
     let mut entries = Vec::from_iter(segment);
     entries.sort_by_key(|(_, until)| std::cmp::Reverse(*until));
-    let (mut text, mut current) = (String::new(), FOR_EVER);
+    let mut text = String::new();
+    let mut current = FOR_EVER;
     for (entry, until) in entries {
         if std::mem::replace(&mut current, until) != until {
             writeln!(text, "@{until}").expect("a string takes all");

@@ -33,7 +33,8 @@ pub fn stored_key(declared: &str) -> String {
 /// The ranges must not overlap.
 pub fn replaced(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
     edits.sort_by_key(|(range, _)| range.start);
-    let (mut result, mut done) = (String::new(), 0);
+    let mut result = String::new();
+    let mut done = 0;
     for (range, with) in edits {
         result.extend([&text[done..range.start], with.as_str()]);
         done = range.end;

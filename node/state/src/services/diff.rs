@@ -13,7 +13,8 @@ pub fn unified(old: &str, new: &str) -> String {
         let near = at.saturating_sub(CONTEXT_LINES)..lines.len().min(at + CONTEXT_LINES + 1);
         lines[near].iter().any(|(mark, _)| *mark != ' ')
     };
-    let (mut text, mut before) = (String::new(), [0, 0]);
+    let mut text = String::new();
+    let mut before = [0, 0];
     for run in Vec::from_iter(0..lines.len()).chunk_by(|one, next| is_shown(*one) == is_shown(*next)) {
         let hunk = &lines[run[0]..run[0] + run.len()];
         let counts = ['+', '-'].map(|other| hunk.iter().filter(|(mark, _)| *mark != other).count());
@@ -36,9 +37,11 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(char, &'a str)> {
         .zip(new[head..].iter().rev())
         .take_while(|(one, other)| one == other)
         .count();
-    let (left, right) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    let left = &old[head..old.len() - tail];
+    let right = &new[head..new.len() - tail];
     let mut lines = Vec::from_iter(old[..head].iter().map(|line| (' ', *line)));
-    let (mut i, mut j) = (0, 0);
+    let mut i = 0;
+    let mut j = 0;
     if left.len() * right.len() <= PAIRS_MAX {
         let mut common = vec![vec![0_u16; right.len() + 1]; left.len() + 1];
         for i in (0..left.len()).rev() {

@@ -88,7 +88,8 @@ impl Editor {
     /// Checks edits against the state that they lead to. Returns them in an order in which each host is free when it is
     /// claimed, or a line for each problem. It may read files.
     pub fn order(&self, edits: Vec<Edit>) -> Result<Vec<Edit>, Vec<String>> {
-        let (mut open, mut problems) = (Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut problems = Vec::new();
         for edit in edits {
             match self.hosts_after(&edit) {
                 Ok(hosts) => open.push((edit, hosts)),

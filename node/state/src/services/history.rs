@@ -122,7 +122,8 @@ pub async fn record(
     let version = &mut versions[at];
     let number = version.number;
     if version.key.is_none() && version.change == change_id(now.at) {
-        (version.cause, version.time_ms) = (cause, unix_ms());
+        version.cause = cause;
+        version.time_ms = unix_ms();
     }
     let error = match tokio::time::timeout(RECORD_TIMEOUT, write(records, me, &now.name, versions)).await {
         Ok(Ok(())) => return Some(number),
@@ -174,7 +175,8 @@ fn include(versions: &mut Vec<Version>, change: &ServiceChange) -> usize {
     if at > 0 && versions[at - 1].definition == change.definition {
         return at - 1;
     }
-    let (definition, time_ms) = (change.definition.clone(), change.at.ms);
+    let definition = change.definition.clone();
+    let time_ms = change.at.ms;
     let cause = Cause::of(Author::default(), definition.as_deref());
     versions.insert(at, Version { number: 1, change: id, time_ms, cause, definition, key: None });
     renumber(versions);

@@ -26,7 +26,8 @@ pub fn diagnosis(store: &Store) -> Vec<Problem> {
     let mut warnings: Vec<_> = catalog.usage().filter(is_full).map(of_catalog).collect();
     warnings.extend(StagedRecord::all(&catalog).filter_map(overdue));
     let stats = store.stats();
-    let (percent, merged) = (stats.purge_table_percent, stats.purge_selectors_merged);
+    let percent = stats.purge_table_percent;
+    let merged = stats.purge_selectors_merged;
     if percent >= WARN_PERCENT || merged > 0 {
         let text = format!(
             "the purge table is {percent} % full; at 100 % old purges become purges of their whole service, as {merged} have \

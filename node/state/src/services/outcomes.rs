@@ -120,8 +120,8 @@ impl Outcomes {
             ("got no answer", self.unanswered, baseline.unanswered, 0.5),
         ];
         kinds.map(|(what, errors, usual, margin)| {
-            let (requests, usual_share) =
-                (self.requests as f64, usual as f64 / baseline.requests.max(1) as f64);
+            let requests = self.requests as f64;
+            let usual_share = usual as f64 / baseline.requests.max(1) as f64;
             Comparison {
                 what,
                 errors,

@@ -182,7 +182,9 @@ impl Registry {
     pub fn list_of(&self, names: &[String]) -> Vec<Listed> {
         let mut wanted: Vec<_> = names.iter().filter_map(|name| self.wanted(name)).collect();
         wanted.sort_by_key(|(at, _)| *at);
-        let (mut of_file, mut of_mesh, mut list) = (HashMap::new(), HashMap::new(), Vec::new());
+        let mut of_file = HashMap::new();
+        let mut of_mesh = HashMap::new();
+        let mut list = Vec::new();
         for (at, settings) in wanted {
             // The mesh's services compete among themselves first, so that all nodes agree on the winner.
             let mut taken = first_taken(settings, &of_mesh);

@@ -107,10 +107,11 @@ impl StagedRecord {
         }
         let current = catalog.service(&this.name).map(|change| change_id(change.at));
         if current.as_ref() == Some(&this.id) && this.state != StagedState::Promoted {
-            (this.state, this.reason) = (StagedState::Promoted, None);
+            this.state = StagedState::Promoted;
+            this.reason = None;
         } else if this.is_running() && current != this.base {
-            (this.state, this.reason) =
-                (StagedState::Superseded, Some("the service was changed meanwhile".to_owned()));
+            this.state = StagedState::Superseded;
+            this.reason = Some("the service was changed meanwhile".to_owned());
         }
         Some(this)
     }

@@ -80,8 +80,14 @@ pub struct Examination {
 
 impl Finding {
     pub fn failure(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (check, problem, remedy) = (check.to_owned(), problem.into(), remedy.into());
-        Self { severity: Severity::Failure, check, problem, detail: None, remedy, nodes: Vec::new() }
+        Self {
+            severity: Severity::Failure,
+            check: check.to_owned(),
+            problem: problem.into(),
+            detail: None,
+            remedy: remedy.into(),
+            nodes: Vec::new(),
+        }
     }
 
     pub fn warning(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {

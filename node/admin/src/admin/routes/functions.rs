@@ -14,7 +14,8 @@ use crate::admin::{
 };
 
 pub(super) fn routes() -> Vec<Route> {
-    let (function, key) = ("/v1/functions/{service}/{name}", "/v1/kv/{service}/{namespace}/{*key}");
+    let function = "/v1/functions/{service}/{name}";
+    let key = "/v1/kv/{service}/{namespace}/{*key}";
     let changes: fn(Route) -> Route = |route| {
         let route = route.note("The node waits some seconds for all nodes to make the change.");
         route

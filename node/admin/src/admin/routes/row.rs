@@ -102,7 +102,8 @@ impl Route {
     }
 
     pub fn named(mut self, id: &'static str, summary: &'static str) -> Self {
-        (self.operation.id, self.operation.summary) = (id, summary);
+        self.operation.id = id;
+        self.operation.summary = summary;
         self
     }
 

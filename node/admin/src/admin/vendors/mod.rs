@@ -1,13 +1,13 @@
 //! The purge APIs of other CDNs. A customer who migrates changes a base URL and keeps their scripts and SDKs.
 //!
-//! Each vendor's file translates requests into a [`PurgeBody`], and receipts and errors into the vendor's format.
+//! Each vendor's file translates requests into a `PurgeBody`, and receipts and errors into the vendor's format.
 //! Validation, authorisation and the commit are the same as for `/v1/purge`.
 //!
 //! | paths | vendor | a token comes as |
 //! | --- | --- | --- |
 //! | `/client/v4/` | Cloudflare | `Authorization: Bearer`, `X-Auth-Key` |
 //! | `/service/`, `/purge/` | Fastly | `Fastly-Key` |
-//! | `/2020-05-31/` | CloudFront | a signature, [`sigv4`] |
+//! | `/2020-05-31/` | CloudFront | a signature, [`super::sigv4`] |
 //! | `/ccu/v3/` | Akamai | a signature, [`edgegrid`] |
 
 pub(super) mod akamai;

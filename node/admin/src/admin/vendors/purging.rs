@@ -18,7 +18,7 @@ pub(super) async fn received(request: Request<Body>) -> Result<(Parts, Bytes), A
 pub(super) fn service(api: &Api, permit: &Permit, id: &str) -> Result<ServiceView, ApiError> {
     let services = api.state.service_views();
     // A host must have a dot. Otherwise every typo would match the catch-all service.
-    let by_host = || services.for_host(id).filter(|_| id.contains('.'));
+    let by_host = || if id.contains('.') { services.for_host(id) } else { None };
     match services.for_id(id).or_else(by_host) {
         Some(service) if permit.covers(&service.name) => Ok(service.clone()),
         // A limited token must not learn which other services exist.
