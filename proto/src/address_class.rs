@@ -43,6 +43,16 @@ impl AddressClass {
         }
     }
 
+    /// Whether a node may name the address to visitors anywhere. That includes the ranges for documentation, which labs use.
+    pub fn is_global(self) -> bool {
+        matches!(self, Self::Public | Self::Special)
+    }
+
+    /// Whether the address leads to another machine, but only from nearby, as behind NAT.
+    pub fn is_nearby(self) -> bool {
+        self != Self::Loopback && !self.is_global()
+    }
+
     /// Whether the address is of this machine or of a private network.
     pub fn is_internal(self) -> bool {
         matches!(self, Self::Loopback | Self::Private)
@@ -87,6 +97,13 @@ mod tests {
             let (class, _) = networks.iter().find(|(_, network)| network.contains(&address)).unwrap();
             assert_eq!(AddressClass::of(address), *class, "{address}");
         }
+    }
+
+    #[test]
+    fn an_address_is_global_or_nearby_unless_it_is_loopback() {
+        let classes = [Loopback, Private, LinkLocal, Shared, Unroutable, Special, Public];
+        assert_eq!(classes.map(AddressClass::is_global), [false, false, false, false, false, true, true]);
+        assert_eq!(classes.map(AddressClass::is_nearby), [false, true, true, true, true, false, false]);
     }
 
     #[test]
