@@ -26,7 +26,15 @@ mod tokens;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::OptionFuture};
-use starling_base::tasks::{Supervisor, named, spawn_blocking};
+use starling_analytics::Analytics;
+use starling_base::{
+    access_log::AccessLog,
+    clock::Clock,
+    tasks::{Supervisor, named, spawn_blocking},
+};
+use starling_rocksdb::formats;
+use starling_state::services;
+use starling_store::Store;
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -42,15 +50,9 @@ pub use self::{
     process::{run, run_on},
 };
 use crate::{
-    access_log::AccessLog,
-    analytics::Analytics,
-    certificates::CertificateManager,
-    clock::Clock,
+    certificates::{self, Certificates},
     config::{self, Config},
-    formats,
     routing::{Announcers, Routing},
-    services,
-    store::Store,
 };
 
 /// Each log gets this long to be flushed at shutdown.
@@ -90,9 +92,7 @@ impl Running {
         let clock = Clock::start();
         let access_log = AccessLog::open(&config.log.access)?;
         formats::check(&config.store.dir)?;
-        let store =
-            Store::open_with(config.store.clone(), config.outline.added.disks.clone(), clock.now_ms())
-                .await?;
+        let store = Store::open_with(config.store.clone(), config.disks.clone(), clock.now_ms()).await?;
         if let Err(error) = formats::note(&config.store.dir) {
             // Only earlier releases need the file.
             tracing::warn!(%error, "the release could not be recorded in the data directory");
@@ -117,43 +117,29 @@ impl Running {
         let admin_addresses = listeners.admin.addresses();
         let parse = move |name: &str, text: &str| {
             config::parse_service(name, text, lifetime_max_ms)
-                .map(|service| crate::admin::connect_dashboard(service, &admin_addresses))
+                .map(|service| starling_admin::admin::connect_dashboard(service, &admin_addresses))
                 .map_err(|error| error.to_string())
         };
         let (services, reconciler) =
             services::begin(config.take_services(), Box::new(parse), store.catalog())?;
         let tasks = TaskTracker::new();
-        let announcers = Announcers::open(config.anycast.clone(), config.dns.as_ref(), clock, &tasks)?;
-        let certificates = CertificateManager::open(
-            config.acme.clone(),
-            &config.node.data,
-            clock,
-            Arc::clone(&config.front.managed),
-            config.front.secret.clone(),
-            announcers.names(),
-        )?;
-        certificates.acme.configure(config.acme.clone(), &config.outline.added.acme)?;
+        let announcers = Announcers::bind(config.anycast.clone(), config.dns.clone(), clock, &tasks)?;
+        let acme = certificates::open(&config, clock, announcers.dns_server())?;
         // This is the last step that can fail, so `stop` ends every task that starts from here on.
         let (core, unstarted) =
             Core::open(&config, identity, clock, access_log, store, tasks, (services, reconciler.views()))
                 .await?;
 
-        let congestion = config.outline.added.tcp_congestion.as_deref();
+        let congestion = config.machine.tcp_congestion.as_deref();
         crate::congestion::apply(congestion, &listeners.front, core.link().as_ref());
         let local = core.start_health(&config, Some(announcers.driver()));
         public::start(&core, &config, &listeners);
         let view = core.view(Arc::clone(&local));
-        let names = announcers.names();
-        let routing = core.start_routing(
-            announcers.at(core.public.clone(), config.outline.added.dns_port),
-            &view,
-            &listeners,
-        );
+        let routing = core.start_routing(announcers.at(core.public.clone()), &view, &listeners);
         clients::start(&core, &view, listeners.front.counters(), &routing.dns_server());
         let analytics = core.start_analytics(&config, &view);
-        steering::start(&core, &view, &analytics, names);
+        steering::start(&core, &view, &analytics, &routing.dns_server());
         let forwarder = core.start_forwarder(&config, &view);
-        let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
         let settings =
             Settings::start(&config, &core, &view, (routing.reloader(), acme.clone(), forwarder.clone()))
                 .await;
@@ -172,12 +158,13 @@ impl Running {
             standing: standing.as_ref(),
         };
         core.start_followers(Arc::clone(&view));
-        let admin_state = deps.admin_state(view, certificates);
+        let admin_state = deps.admin_state(view);
         core.start_services(reconciler, lifetime_max_ms);
         core.start_changes(&admin_state);
         core.start_checks(&admin_state, &routing);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
-            let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());
+            let certificates = Certificates::shared(&acme, &config);
+            let calls = Calls::new(&core, mesh, certificates, analytics.clone(), admin_state.clone());
             mesh.start(unstarted, local, core.on_fetch(), calls.into_handler());
             if let Some(roster) = core.roster.clone() {
                 mesh.keep_while_member("roster", roster.run());
@@ -220,9 +207,9 @@ impl Running {
 
     /// The longest that [`stop`](Self::stop) takes.
     fn stop_limit(&self) -> Duration {
-        self.routing.stop_limit().max(crate::region::RESIGN_TIMEOUT)
+        self.routing.stop_limit().max(starling_cluster::region::RESIGN_TIMEOUT)
             + 2 * self.drain_timeout
-            + crate::bucket::HAND_OVER_TIMEOUT
+            + starling_bucket::HAND_OVER_TIMEOUT
             + END_LIMIT
     }
 

@@ -2,37 +2,38 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
 
 use futures_util::future::{BoxFuture, FutureExt};
 use http::StatusCode;
-use starling_base::tasks::Tasks;
+use starling_acme::{
+    Acme, AcmeError, Channels, Exchange, OTHER_SECRET, Orderer, Peers, Pending, Prove, Source, Targets,
+    UploadError, Uploads,
+};
+use starling_admin::admin::{
+    self, ApiError, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
+};
+use starling_anycast::dns;
+use starling_base::{access_log::timestamp, clock::Clock, secret::ClusterSecret, tasks::Tasks};
+use starling_cluster::region::GroupStatus;
+use starling_front as front;
+use starling_link::{
+    Link, Peer,
+    rpc::{self, CallError},
+};
 use starling_proto::{
     NodeId,
     members::{Status, View},
-    wire::{Call, Refusal, Reply},
+    wire::{Refusal, Reply},
 };
+use starling_state::services::ServiceViews;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{
-    access_log::timestamp,
-    acme::{
-        Acme, Channels, Exchange, OTHER_SECRET, Orderer, Peers, Prove, Settings, Source, UploadError, Uploads,
-    },
-    admin::{self, ApiError, CertificateSource, CertificateStatus},
-    anycast::dns,
-    clock::Clock,
-    front::{self, Managed},
-    link::{AskErrorKind, Link, Peer},
-    mesh::Mesh,
-    region::GroupStatus,
-    secret::ClusterSecret,
-    services::ServiceViews,
-};
+use crate::{config::Config, mesh::Mesh};
 
 /// The known certificates, and the secret that encrypts them between nodes.
 #[derive(Clone)]
@@ -42,6 +43,11 @@ pub struct Certificates {
 }
 
 impl Certificates {
+    /// A node without the cluster secret shares none.
+    pub fn shared(acme: &Acme, config: &Config) -> Option<Self> {
+        Some(Self { acme: acme.clone(), secret: config.front.secret.clone()? })
+    }
+
     /// Answers another node.
     pub async fn answer(&self, sealed: &[u8]) -> Reply {
         match self.acme.answer(&self.secret, sealed).await {
@@ -51,62 +57,62 @@ impl Certificates {
     }
 }
 
-/// Owns the managed certificates and their orderer.
-pub struct CertificateManager {
-    pub acme: Acme,
-    orderer: Orderer,
-    secret: Option<ClusterSecret>,
+/// Loads the stored certificates, and lets the node's DNS answer challenges. Nothing is ordered yet.
+pub fn open(config: &Config, clock: Clock, names: dns::Names) -> Result<Acme, AcmeError> {
+    let prove: Prove = Box::new(move |name, texts| names.prove(name, texts));
+    let acme = Acme::load(&config.node.data, clock, Arc::clone(&config.front.managed), Some(prove))?;
+    acme.configure(config.acme.clone(), config.machine.acme_hook.clone())?;
+    Ok(acme)
 }
 
-impl CertificateManager {
-    /// Loads the stored certificates. It orders nothing yet.
-    pub fn open(
-        settings: Option<Settings>,
-        data: &Path,
-        clock: Clock,
-        managed: Arc<Managed>,
-        secret: Option<ClusterSecret>,
-        names: Option<dns::Names>,
-    ) -> anyhow::Result<Self> {
-        let prove = names.map(|names| -> Prove { Box::new(move |name, texts| names.prove(name, texts)) });
-        let acme = Acme::open(settings.as_ref(), data, clock, managed, prove)?;
-        let orderer = Orderer::new(acme.clone(), settings)?;
-        Ok(Self { acme, orderer, secret })
-    }
+/// What the orderer needs of the node.
+pub struct Parts<'a> {
+    pub acme: &'a Acme,
+    pub secret: Option<ClusterSecret>,
+    pub services: watch::Receiver<Arc<ServiceViews>>,
+    pub files: front::Certificates,
+    pub mesh: Option<&'a Mesh>,
+    pub tasks: &'a TaskTracker,
+    pub stop: &'a CancellationToken,
+}
 
-    /// The handle that answers peers' calls.
-    pub fn shared(&self) -> Option<Certificates> {
-        Some(Certificates { acme: self.acme.clone(), secret: self.secret.clone()? })
-    }
-
+impl Parts<'_> {
     /// Orders certificates for the services' hosts that have none from the operator. Returns the admin API's handle.
-    pub fn run(
-        self,
-        services: watch::Receiver<Arc<ServiceViews>>,
-        files: front::Certificates,
-        mesh: Option<&Mesh>,
-        tasks: &TaskTracker,
-        stop: &CancellationToken,
-    ) -> Arc<dyn admin::Certificates> {
-        let exchange = mesh.zip(self.secret).map(|(mesh, secret)| {
-            let (link, view, standing) =
-                (mesh.link.clone(), mesh.gossip.view(), mesh.replication.group.status());
-            Exchange { secret, peers: Arc::new(ByLink { link, view, standing }) }
+    pub fn start(self) -> Arc<dyn admin::Certificates> {
+        let Self { acme, secret, services, files, mesh, tasks, stop } = self;
+        let exchange = mesh.zip(secret).map(|(mesh, secret)| {
+            let standing = mesh.replication.group.status();
+            let peers = ByLink { link: mesh.link.clone(), view: mesh.gossip.view(), standing };
+            Exchange { secret, peers: Arc::new(peers) }
         });
         let api = AdminCertificates {
-            uploads: Uploads::new(self.acme.clone(), exchange.clone(), mesh.is_none()),
-            acme: self.acme,
+            uploads: Uploads::new(acme.clone(), exchange.clone(), mesh.is_none()),
+            acme: acme.clone(),
             shown: files.clone(),
             tasks: tasks.clone(),
         };
         let (hosts, following) = hosts(services);
         tasks.keep_until("certificate hosts", stop, following);
-        tasks.keep(
-            "certificates",
-            stop,
-            self.orderer.among(exchange).run(Channels { hosts, files }, stop.child_token()),
-        );
+        let orderer = Orderer::of(acme.clone()).among(exchange);
+        tasks.keep("certificates", stop, orderer.run(Channels { hosts, files }, stop.child_token()));
         Arc::new(api)
+    }
+}
+
+/// What DNS records can point at now, for the admin API.
+pub fn dns_targets(acme: &Acme) -> Option<Box<dyn admin::DnsTargets>> {
+    Some(Box::new(DnsTargets(acme.targets())))
+}
+
+struct DnsTargets(Targets);
+
+impl admin::DnsTargets for DnsTargets {
+    fn has(&self, address: &IpAddr) -> bool {
+        self.0.has(address)
+    }
+
+    fn for_host(&self, host: &str) -> Vec<String> {
+        self.0.for_host(host)
     }
 }
 
@@ -137,8 +143,17 @@ impl admin::Certificates for AdminCertificates {
         self.shown.validity().into_iter().map(status).collect()
     }
 
-    fn pending(&self) -> Vec<admin::PendingCertificate> {
-        self.acme.pending()
+    fn pending(&self) -> Vec<PendingCertificate> {
+        let certificate = |(host, pending)| match pending {
+            Pending::Ordering => PendingCertificate::new(host, PendingState::Ordering, None, Vec::new()),
+            Pending::WaitingForDns { reason, records } => {
+                PendingCertificate::new(host, PendingState::WaitingForDns, Some(reason), records)
+            }
+            Pending::Failed(why) => {
+                PendingCertificate::new(host, PendingState::Failed, Some(why), Vec::new())
+            }
+        };
+        self.acme.pending().into_iter().map(certificate).collect()
     }
 
     fn hand_over(&self) -> BoxFuture<'_, bool> {
@@ -195,14 +210,12 @@ impl Peers for ByLink {
         let (link, peer) = (self.link.clone(), Peer::of(&self.view.borrow(), node));
         async move {
             let peer = peer.ok_or("it has gone")?;
-            match link.call(peer, Call::Certificates(message.into()), timeout).await {
-                Ok(Reply::Certificates(answer)) => Ok(answer.into()),
-                Ok(Reply::Refused(Refusal::Failed(why))) => Err(why),
-                Ok(_) => Err("it sent an unexpected reply".to_owned()),
-                Err(error) => match error.kind {
-                    AskErrorKind::Refused(Refusal::NotServed) => Err("it runs an earlier release".to_owned()),
-                    kind => Err(kind.to_string()),
-                },
+            match rpc::call(&link, peer, rpc::Certificates { sealed: message.into() }, timeout).await {
+                Ok(answer) => Ok(answer.into()),
+                Err(CallError::Refused(_) | CallError::OtherReply) => {
+                    Err("it sent an unexpected reply".to_owned())
+                }
+                Err(error) => Err(error.to_string()),
             }
         }
         .boxed()

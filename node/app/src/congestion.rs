@@ -3,8 +3,8 @@
 use std::io;
 
 use socket2::{Domain, SockRef, Socket, Type};
-
-use crate::{front::Front, link::Link};
+use starling_front::Front;
+use starling_link::Link;
 
 /// The algorithm of a socket that asks for `wanted`, or for none.
 pub(crate) fn granted(wanted: Option<&str>) -> io::Result<String> {

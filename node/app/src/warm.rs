@@ -4,16 +4,11 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method, Version, header};
 use http_body_util::{BodyExt, Empty};
+use starling_admin::admin::{TargetUrl, WARM_PEER, WarmResult};
+use starling_base::handler::{ClientHead, ClientRequest, ConnectionOptions, Scheme};
+use starling_edge::Edge;
 use starling_proto::cache::fields;
 use tokio::sync::mpsc;
-
-use crate::{
-    admin::{TargetUrl, WARM_PEER, WarmResult},
-    edge::{
-        Edge,
-        types::{ClientHead, ClientRequest, ConnectionOptions, Scheme},
-    },
-};
 
 /// URLs of one request that are fetched at a time.
 const CONCURRENCY: usize = 8;

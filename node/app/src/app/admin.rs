@@ -2,7 +2,23 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use futures_util::FutureExt;
+use starling_acme::{Acme, Targets};
+use starling_admin::admin::{
+    AdminState, Certificates, Checker, Getter, HostCertificate, Operations, RecordMetrics, TargetUrl,
+};
+use starling_analytics::Analytics;
+use starling_base::{
+    handler::{Request, Scheme},
+    metrics::{self, Metrics},
+};
+use starling_edge::Edge;
+use starling_forward::Forwarder;
+use starling_link::{LinkMetrics, rpc::Nodes};
 use starling_proto::{Key, roster::Roster};
+use starling_state::services::{Reconciler, staging::StagedMetrics};
+use starling_store::Store;
+use starling_telemetry::Telemetry;
 
 use super::{
     control::NodeControl,
@@ -11,21 +27,12 @@ use super::{
     reload::Reload,
 };
 use crate::{
-    acme::{Acme, Targets},
-    admin::{AdminState, Checker, HostCertificate, Operations, RecordMetrics, TargetUrl},
-    analytics::Analytics,
-    certificates::CertificateManager,
-    config::Config,
+    certificates,
+    config::{self, Config},
     doctor::Examiner,
-    edge::{Edge, Scheme, types::Request},
-    forward::Forwarder,
-    link::LinkMetrics,
     mesh::MeshSettings,
-    metrics::{self, Metrics},
     routing::Routing,
-    services::{Reconciler, staging::StagedMetrics},
     status::{self, MeshReporter, Reporter},
-    telemetry,
 };
 
 pub struct Deps<'a> {
@@ -42,65 +49,89 @@ pub struct Deps<'a> {
 }
 
 impl Deps<'_> {
-    /// Also starts the alerts and the certificate manager, whose handles the API needs.
-    pub fn admin_state(&self, view: ReadView, certificates: CertificateManager) -> AdminState {
-        let Self { config, core, listeners, reconciler, routing, .. } = *self;
-        let Core { purges, mesh, tasks, stop, .. } = core;
-        let (reporter, edge, telemetry) =
-            (Arc::new(self.reporter()), core.edge.clone(), core.telemetry.clone());
-        let observe = status::observer(&reporter, purges.clone());
-        let peers = telemetry::Peers { view: Arc::clone(&view), link: core.link() };
-        let following = telemetry.start(peers, observe, stop.child_token());
+    /// Builds the state of the admin API. It starts the alerts and the orderer of certificates, whose handles the API needs.
+    pub fn admin_state(&self, view: ReadView) -> AdminState {
+        let Self { config, core, reconciler, routing, acme, reload, .. } = *self;
+        let reporter = Arc::new(self.reporter());
+        let nodes = Nodes { view: Arc::clone(&view), link: core.link() };
+        let observe = status::observer(&reporter, core.purges.clone());
+        let following = core.telemetry.start(nodes.clone(), observe, core.stop.child_token());
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
-        let (adverts, files) = (Arc::clone(&routes), listeners.front.certificates());
-        self.acme.point_at(self.dns_targets(Arc::clone(&routes)));
+        acme.point_at(self.dns_targets(Arc::clone(&routes)));
         let mut metrics = self.metrics();
         metrics.register(Arc::clone(&reporter));
-        let zones = routing.zones();
-        let certificates = certificates.run(reconciler.views(), files, mesh.as_ref(), tasks, stop);
+        let certificates = self.start_certificates();
         super::public::note_start(core, Arc::clone(&reporter));
+
+        let control = NodeControl {
+            services: Arc::new(reconciler.setter(core.identity.id, core.clock, core.purges.committer())),
+            edge: core.edge.clone(),
+            draining: core.draining.clone(),
+            routes: routing.reloader(),
+            reload: Arc::clone(reload),
+        };
+        let zones = routing.zones();
+        let editor = reconciler
+            .editor()
+            .with_reader(|name, text| config::definition(name, text).map_err(|error| error.to_string()))
+            .with_zones(move |name| zones.cannot_steer(name));
+        let edge = core.edge.clone();
+        let telemetry = core.telemetry.clone();
         AdminState {
             purges: Arc::new(self.forwarder.clone()),
-            control: Arc::new(NodeControl {
-                services: Arc::new(reconciler.setter(core.identity.id, core.clock, purges.committer())),
-                edge: edge.clone(),
-                public: core.public.subscribe(),
-                draining: core.draining.clone(),
-                routes: routing.reloader(),
-                dns_server: routing.dns_server(),
-                reload: Arc::clone(self.reload),
-                reporter: Arc::clone(&reporter),
-            }),
-            operations: Operations::new(tasks.clone(), stop.child_token()),
-            examine: Examiner::new(config, Arc::clone(&reporter), core.link(), self.reload.sources.clone())
+            control: Arc::new(control),
+            operations: Operations::new(core.tasks.clone(), core.stop.child_token()),
+            examine: Examiner::new(config, Arc::clone(&reporter), core.link(), reload.sources.clone())
                 .into_handle(),
-            status: Arc::new(move || reporter.report()),
+            status: getter(&reporter, |reporter| reporter.report()),
+            diagnosis: getter(&reporter, |reporter| reporter.diagnosis()),
+            checker: Some(reporter.checker.clone()),
+            disks: getter(&core.store, Store::disks),
             services: reconciler.views(),
+            service_keys: Arc::new(|| config::service_keys("services")),
             check: reconciler.check(),
-            editor: reconciler
-                .editor()
-                .with_reader(|name, text| {
-                    crate::config::definition(name, text).map_err(|error| error.to_string())
-                })
-                .with_zones(move |name| zones.cannot_steer(name)),
+            editor,
             audit: core.audit.clone(),
             follow: Arc::new(move |filter, services| following.follow(filter, services)),
-            alerts: Arc::new(move || telemetry.alerts()),
+            alerts: getter(&core.telemetry, Telemetry::alerts),
+            search_requests: Arc::new(move |search| {
+                let telemetry = telemetry.clone();
+                async move { telemetry.recent().search(search).await }.boxed()
+            }),
             buckets: core.buckets.clone(),
             records: core.records.clone(),
+            edge: Some(core.edge.clone()),
             lists: Some(core.lists.clone()),
             functions: Some(core.functions.clone()),
             roster: core.roster.clone(),
             cluster: config.mesh.as_ref().and_then(MeshSettings::cluster),
-            routes: Arc::new(move || routes.report()),
-            adverts: Arc::new(move || adverts.adverts()),
+            mesh_settings: Some(Arc::new(reload.settings.clone())),
+            public: getter(&core.public.subscribe(), |public| public.borrow().clone()),
+            routes: getter(&routes, |routes| routes.report()),
+            adverts: getter(&routes, |routes| routes.adverts()),
+            dns_server: Some(routing.dns_server()),
+            dns_targets: getter(acme, certificates::dns_targets),
             view,
+            nodes,
             key_of: Arc::new(move |url| key_of(&edge, url)),
             analytics: Some(self.analytics.clone()),
             clock: core.clock,
             metrics: Arc::new(metrics),
             certificates,
         }
+    }
+
+    fn start_certificates(&self) -> Arc<dyn Certificates> {
+        let parts = certificates::Parts {
+            acme: self.acme,
+            secret: self.config.front.secret.clone(),
+            services: self.reconciler.views(),
+            files: self.listeners.front.certificates(),
+            mesh: self.core.mesh.as_ref(),
+            tasks: &self.core.tasks,
+            stop: &self.core.stop,
+        };
+        parts.start()
     }
 
     fn dns_targets(&self, routes: Arc<crate::routing::RoutesReporter>) -> impl Fn() -> Targets + use<> {
@@ -214,6 +245,12 @@ impl Deps<'_> {
         }
         metrics
     }
+}
+
+/// Returns a function that reads the current value from a clone of `handle`.
+fn getter<H: Clone + Send + Sync + 'static, T: 'static>(handle: &H, read: fn(&H) -> T) -> Getter<T> {
+    let handle = handle.clone();
+    Arc::new(move || read(&handle))
 }
 
 /// The key under which a GET without any fields is stored.

@@ -3,21 +3,17 @@
 use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
+use starling_base::{identity::NodeSettings, records::CommitError};
+use starling_bucket::{BucketError, BucketSettings, Host, Member, Progress};
+use starling_cluster::purges::{Purges, Wait};
+use starling_functions::bucket_settings;
 use starling_proto::{
     NodeId,
     purge::{Catalog, Change, EntryId, Record},
 };
+use starling_state::services::ServiceViews;
+use starling_store::Store;
 use tokio::{sync::watch, time::Instant};
-
-use crate::{
-    bucket::{BucketError, BucketSettings, Host, Member, Progress},
-    functions::bucket_settings,
-    identity::NodeSettings,
-    purges::{Purges, Wait},
-    records::CommitError,
-    services::ServiceViews,
-    store::Store,
-};
 
 /// A write waits this long for all live nodes.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(15);

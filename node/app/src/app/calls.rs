@@ -2,24 +2,24 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use starling_admin::admin::AdminState;
+use starling_analytics::Analytics;
 use starling_base::tasks::Tasks;
+use starling_cluster::purges::Replication;
+use starling_edge::Edge;
+use starling_link::IncomingCall;
 use starling_proto::{
     NodeId,
     wire::{Call, Refusal, Reply},
 };
+use starling_telemetry::Telemetry;
 use tokio::{sync::Semaphore, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::core::Core;
 use crate::{
-    admin::AdminState,
-    analytics::Analytics,
     certificates::Certificates,
-    edge::Edge,
-    link::IncomingCall,
     mesh::{Mesh, Prober},
-    purges::Replication,
-    telemetry::Telemetry,
 };
 
 /// So many calls for analytics and the admin API run at a time. The rest of their class waits.
@@ -103,7 +103,7 @@ impl Calls {
         match call {
             Call::Ping => Reply::Pong,
             Call::Counts(counts) => self.edge.count(counts),
-            Call::RoundTrips(position) => match self.admin.control.dns_server() {
+            Call::RoundTrips(position) => match &self.admin.dns_server {
                 Some(names) => Reply::RoundTrips(names.round_trips(*position).into()),
                 None => Reply::Refused(Refusal::NotServed),
             },

@@ -3,21 +3,17 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use starling_base::tasks::Tasks;
+use starling_anycast::dns::Names;
+use starling_base::{clock::ticks, tasks::Tasks};
+use starling_front as front;
+use starling_link::{Link, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::{Status, View},
     traffic::PopName,
-    wire::{Call, Reply},
 };
 
 use super::core::{Core, ReadView};
-use crate::{
-    anycast::dns::Names,
-    clock::ticks,
-    front,
-    link::{Link, Peer},
-};
 
 const TICK: Duration = Duration::from_millis(500);
 /// In each tick a node samples so many connections, and a name server calls so many nodes.
@@ -77,9 +73,7 @@ async fn read(
     let page = if node == view.me {
         names.round_trips(position).into()
     } else {
-        let reply = link?.call(Peer::of(view, node)?, Call::RoundTrips(position), CALL_TIMEOUT).await;
-        let Ok(Reply::RoundTrips(page)) = reply else { return None };
-        page
+        rpc::call(link?, Peer::of(view, node)?, rpc::RoundTrips { position }, CALL_TIMEOUT).await.ok()?
     };
     Some((node, names.learn(&PopName::of(&member.profile.ticket.claim), &page)?))
 }

@@ -3,54 +3,35 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use starling_base::problem::Problem;
-use starling_proto::{
-    purge::{Catalog, EntryId},
-    roster::Public,
+use starling_admin::admin::{
+    Control, ControlError, DrainBody, DrainStatus, Operation, TargetUrl, WarmResult,
 };
+use starling_base::records::EditError;
+use starling_edge::Edge;
+use starling_proto::purge::{Catalog, EntryId};
+use starling_state::services::Setter;
 use tokio::sync::watch;
 
 use super::reload::Reload;
-use crate::{
-    admin::{Control, ControlError, DrainBody, DrainStatus, Operation, TargetUrl, WarmResult},
-    anycast::dns,
-    edge::Edge,
-    records::CommitError,
-    routing,
-    services::Setter,
-    status::Reporter,
-    warm::warm,
-};
+use crate::{routing, warm::warm};
 
 pub struct NodeControl {
     pub services: Arc<Setter>,
     pub edge: Edge,
-    pub public: watch::Receiver<Public>,
     pub draining: watch::Sender<bool>,
     pub routes: routing::Reloader,
-    pub dns_server: dns::Names,
-    pub reporter: Arc<Reporter>,
     pub reload: Arc<Reload>,
 }
 
 impl Control for NodeControl {
-    fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError> {
-        let services = Arc::clone(&self.services);
-        async move { services.set(name, definition).await }.boxed()
-    }
-
     fn replace_service(
         &self,
         basis: Arc<Catalog>,
         name: String,
         definition: Option<String>,
-    ) -> Operation<EntryId, CommitError> {
+    ) -> Operation<EntryId, EditError> {
         let services = Arc::clone(&self.services);
-        async move { services.replace(&basis, &name, definition).await }.boxed()
-    }
-
-    fn dns_server(&self) -> Option<dns::Names> {
-        Some(self.dns_server.clone())
+        async move { services.compare_and_set(&basis, &name, definition).await }.boxed()
     }
 
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {
@@ -59,38 +40,6 @@ impl Control for NodeControl {
 
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus> {
         routing::set_draining(self.routes.routes(), self.draining.clone(), draining, body).boxed()
-    }
-
-    fn settings(&self) -> Option<Arc<dyn starling_admin::settings::Applier>> {
-        Some(Arc::new(self.reload.settings.clone()))
-    }
-
-    fn public(&self) -> Public {
-        self.public.borrow().clone()
-    }
-
-    fn checker(&self) -> Option<&crate::admin::Checker> {
-        Some(&self.reporter.checker)
-    }
-
-    fn dns_targets(&self) -> Option<Box<dyn crate::admin::DnsTargets>> {
-        Some(Box::new(self.reporter.acme.targets()))
-    }
-
-    fn recent(&self) -> Option<&crate::telemetry::recent::Recent> {
-        Some(self.reporter.telemetry.recent())
-    }
-
-    fn service_keys(&self) -> Vec<crate::admin::ServiceKey> {
-        crate::config::service_keys("services")
-    }
-
-    fn disks(&self) -> Vec<crate::store::DiskStatus> {
-        self.reporter.store.disks()
-    }
-
-    fn diagnosis(&self) -> Vec<Problem> {
-        self.reporter.diagnosis()
     }
 
     fn reload(&self) -> Operation<Vec<String>> {

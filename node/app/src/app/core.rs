@@ -2,43 +2,50 @@
 
 use std::sync::Arc;
 
-use starling_base::tasks::Tasks;
+use starling_admin::admin::AdminState;
+use starling_analytics::{self as analytics, Analytics};
+use starling_anycast::Routes;
+use starling_base::{
+    access_log::AccessLog,
+    clock::Clock,
+    identity::Identity,
+    records::Records,
+    tasks::Tasks,
+    tokens::{IssuedTokens, Tokens},
+    tracer::Tracer,
+    trust::Trust,
+};
+use starling_bucket::{self as bucket, Buckets};
+use starling_cluster::{
+    gossip::ReadLocal,
+    purges::{self, Purges},
+    region,
+    roster::{self, RosterManager},
+};
+use starling_edge::{Edge, EdgeParts, MeshParts};
+use starling_forward::{self as forward, Forwarder};
+use starling_functions::{self as functions, Functions};
+use starling_link::{Incoming, Link};
+use starling_prefetch::{self as prefetch, Prefetcher};
 use starling_proto::{members::View, purge::Region, roster::Public, traffic::PopName};
+use starling_relay::{self as relay, Relays};
+use starling_service::service::Services;
+use starling_state::{
+    audit::Audit,
+    lists::Lists,
+    services::{Reconciler, ServiceViews, limits},
+};
+use starling_store::Store;
+use starling_telemetry::{self as telemetry, NodeLabels, Telemetry};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{buckets, listeners::Listeners, tokens};
 use crate::{
-    access_log::AccessLog,
-    admin::AdminState,
-    analytics::{self, Analytics},
-    anycast::Routes,
-    audit::Audit,
-    bucket::{self, Buckets},
-    clock::Clock,
     config::Config,
-    edge::{Edge, EdgeParts, MeshParts, Services},
-    forward::{self, Forwarder},
-    functions::{self, Functions},
-    gossip::ReadLocal,
     health::{NodeStats, QueueDelay},
-    identity::Identity,
-    link::{Incoming, Link},
-    lists::Lists,
     mesh::{self, Mesh, Unstarted},
-    prefetch::{self, Prefetcher},
-    purges::{self, Purges},
-    records::Records,
-    region,
-    relay::{self, Relays},
-    roster::{self, RosterManager},
     routing::{Announcers, Deps, Routing},
-    services::{Reconciler, ServiceViews, limits},
-    store::Store,
-    telemetry::{self, NodeLabels, Telemetry},
-    tokens::{IssuedTokens, Tokens},
-    tracer::Tracer,
-    trust::Trust,
 };
 
 /// Returns the current view of the mesh. A standalone node sees only itself.
@@ -186,8 +193,8 @@ impl Core {
             mesh: parts_of_mesh,
             buckets: Some(buckets.clone()),
         });
-        edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.overload);
-        edge.cap_output(config.outline.added.output_rate_max.unwrap_or(0));
+        edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.limits.overload);
+        edge.cap_output(config.limits.output_rate_max.unwrap_or(0));
         edge.monitor().set_pop(&node.pop);
         let prefetcher = Prefetcher::start(prefetch::Parts {
             settings: config.prefetch.clone(),
@@ -204,7 +211,7 @@ impl Core {
             stop: stop.child_token(),
         });
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
-        edge.observe_purges(audit.purge_observer(tokens.clone()));
+        edge.observe_purges(audit.observe_purges(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
         let sets = edge.services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
         edge.firewall().require(sets, records.watch()).await;

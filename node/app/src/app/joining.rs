@@ -2,15 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_base::tasks::Tasks;
+use starling_base::{identity::read_key, tasks::Tasks, tokens::IssuedTokens};
+use starling_state::invites::Invites;
 
 use super::{core::Core, tokens::lone_secret};
 use crate::{
     config::{Config, Sources},
-    identity::read_key,
-    invites::Invites,
     join::{self, Membership, Signer, Standing},
-    tokens::IssuedTokens,
 };
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -22,7 +20,7 @@ pub(super) async fn start(core: &Core, config: &Config, sources: Option<&Sources
     let signer = settings.cluster_key.clone().map(|key| Signer {
         key,
         ticket_lifetime_ms: settings.ticket_lifetime_ms,
-        secret_file: config.outline.file("mesh.secret_file"),
+        secret_file: config.secret_file.clone(),
         audit: core.audit.clone(),
         config_file: sources.and_then(|sources| sources.file.clone()),
         listeners: [config.front.http.clone(), config.front.https.clone()],

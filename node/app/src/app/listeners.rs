@@ -3,17 +3,12 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
+use starling_admin::admin::Admin;
+use starling_base::{identity::Identity, secret::ClusterSecret};
+use starling_front::{self as front, Certificates, Front};
 use starling_proto::roster::Public;
 
-use crate::{
-    admin::Admin,
-    config::Config,
-    front::{self, Certificates, Front},
-    identity::Identity,
-    mesh::Mesh,
-    process::service_manager,
-    secret::ClusterSecret,
-};
+use crate::{config::Config, mesh::Mesh, process::service_manager};
 
 /// The addresses that a node listens on, with the ports that the system chose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::Context;
 use serde_json::json;
+use starling_base::output::print_line;
 use tokio::{
     runtime::{Handle, Runtime},
     signal::unix::{SignalKind, signal},
@@ -12,7 +13,6 @@ use tokio::{
 use super::{Addresses, Applied, Running};
 use crate::{
     config::{Config, LogFormat, Sources},
-    output::print_line,
     process::{
         control, huge_pages, open_files,
         service_manager::{self, KeepAlive},

@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// `core.public` has the addresses and listeners when this returns.
 pub(super) fn start(core: &Core, config: &Config, listeners: &Listeners) {
-    let (all, written) = (listeners.front.addresses(), config.outline.added.public_addresses.clone());
+    let (all, written) = (listeners.front.addresses(), config.machine.public_addresses.clone());
     let (http, https) = all.split_at(config.front.http.len().min(all.len()));
     core.public.send_modify(|public| (public.http, public.https) = (http.to_vec(), https.to_vec()));
     let mesh = core.mesh.as_ref().map(|mesh| (mesh.gossip.view(), mesh.addresses));

@@ -6,21 +6,23 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use starling_base::tasks::{Supervisor, spawn_blocking};
+use starling_acme::Acme;
+use starling_base::{
+    access_log::AccessLog,
+    identity::Identity,
+    tasks::{Supervisor, spawn_blocking},
+};
+use starling_cluster::gossip::Gossip;
+use starling_front::{CertificateError, Certificates};
+use starling_state::services::{FileServices, Reconciler};
+use starling_store::Store;
 
 use super::{applied::Applied, core::Core, listeners::Listeners, settings::Settings};
 use crate::{
-    access_log::AccessLog,
-    acme::Acme,
     config::{self, Config, Sources},
-    front::{CertificateError, Certificates},
-    gossip::Gossip,
-    identity::Identity,
     mesh::MeshSettings,
     process::service_manager,
     routing,
-    services::{FileServices, Reconciler},
-    store::Store,
 };
 
 /// The sources of a node's configuration, and what they held at its start.
@@ -48,18 +50,16 @@ pub struct Reload {
 
 /// The sections that need a restart, in a comparable form.
 pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
-    let Config { node, front, store, admin, admin_certificate, log, mesh, anycast, capacity, dns, .. } =
-        config;
+    let Config {
+        node, front, machine, store, admin, admin_certificate, log, mesh, anycast, capacity, ..
+    } = config;
     let mesh = mesh.as_ref().map(|mesh| MeshSettings { ticket: None, ..mesh.clone() });
     let listeners =
         (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
-    let listeners = (listeners, &config.outline.added.tcp_congestion, &config.outline.added.public_addresses);
+    let listeners = (listeners, &machine.tcp_congestion, &machine.public_addresses);
     let mut fixed = BTreeMap::from([
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
-        (
-            "limits",
-            format!("{:?} {:?} {:?}", front.limits, config.overload, config.outline.added.output_rate_max),
-        ),
+        ("limits", format!("{:?} {:?}", front.limits, config.limits)),
         ("store", format!("{store:?}")),
         ("buckets", format!("{:?}", config.buckets)),
         ("functions", format!("{:?}", config.functions)),
@@ -69,7 +69,7 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         ("log", format!("{log:?}")),
         ("anycast (capacity and limits)", format!("{capacity:?}")),
     ]);
-    fixed.extend(routing::fixed(anycast.as_ref(), dns.as_ref()));
+    fixed.extend(routing::fixed(anycast.as_ref()));
     fixed
 }
 
@@ -136,7 +136,7 @@ impl Reload {
         let mesh = config.as_ref().and_then(|config| config.mesh.as_ref());
         if let Some((file, gossip)) = mesh.and_then(|mesh| mesh.ticket.as_deref()).zip(self.gossip.clone()) {
             let view = Arc::clone(&gossip.view().borrow());
-            let stored = crate::text::read(file).ok().and_then(|text| text.parse().ok());
+            let stored = starling_base::text::read(file).ok().and_then(|text| text.parse().ok());
             // The ticket in use may have expired, which must not block other changes.
             if view.members.get(&view.me).map(|me| &me.profile.ticket) != stored.as_ref() {
                 let ticket = self.identity.renewed(file).map_err(|error| error.to_string())?;
@@ -148,10 +148,10 @@ impl Reload {
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
         let (pending, services) = (self.applied.update(&config), config.take_services());
-        self.store.set_volumes(&config.outline.added.disks.volumes);
+        self.store.set_volumes(&config.disks.volumes);
         let digest = config.services_digest;
         let mut notes = self.settings.reload(config);
-        self.services.replace(services);
+        self.services.reload(services);
         self.services_digest.send_replace(digest);
         notes.extend([true, false].into_iter().flat_map(|is_deleted| self.services.overridden(is_deleted)));
         notes.extend(pending);

@@ -17,15 +17,27 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use starling_admin::settings::{self, Departure, DepartureState};
+use starling_acme::Acme;
 use starling_base::{
     memory::patterns::accepted,
+    records::{Follower, Records},
     tasks::{Supervisor, Tasks, spawn_blocking},
+    trust::Trust,
 };
+use starling_edge::Edge;
+use starling_forward::Forwarder;
 use starling_proto::{
+    Backoff,
     purge::kinds::{Reader, SETTING},
     roster::Public,
 };
+use starling_state::{
+    audit::Author,
+    lists::{GeoSource, Lists},
+    services::history::Cause,
+    settings::{self, Departure, DepartureState},
+};
+use starling_telemetry::Telemetry;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -33,21 +45,13 @@ use tokio::{
 
 use super::core::{Core, ReadView};
 use crate::{
-    acme::Acme,
-    audit::Author,
     config::{
         Config,
         shared::{Part, SECTIONS, Shared, Text},
         without_url_details,
     },
-    forward::Forwarder,
     join::Membership,
-    lists::{GeoSource, Lists},
-    records::{Follower, Records},
     routing::Reloader,
-    services::history::Cause,
-    telemetry::Telemetry,
-    trust::Trust,
 };
 
 const RETRY: Duration = Duration::from_secs(2);
@@ -65,6 +69,7 @@ struct Inner {
     view: ReadView,
     public: watch::Sender<Public>,
     membership: Membership,
+    edge: Edge,
     lists: Lists,
     routes: Reloader,
     acme: Acme,
@@ -105,7 +110,7 @@ impl Settings {
         let membership = Membership::of(&config.node.data);
         let first_acme = membership.first_acme();
         let mut due = BTreeSet::from([Part::Dns, Part::Requests]);
-        due.extend((!config.outline.added.geo.urls.is_empty()).then_some(Part::Geo));
+        due.extend((!config.geo_source.urls.is_empty()).then_some(Part::Geo));
         let this = Self(Arc::new(Inner {
             node: config.node.name.clone(),
             records: core.records.clone(),
@@ -113,6 +118,7 @@ impl Settings {
             view: Arc::clone(view),
             public: core.public.clone(),
             membership,
+            edge: core.edge.clone(),
             lists: core.lists.clone(),
             routes,
             acme,
@@ -127,7 +133,7 @@ impl Settings {
                 first_acme: first_acme.clone(),
             }),
             departures: Mutex::default(),
-            requires_token: config.outline.added.require_token.into(),
+            requires_token: config.access.require_token.into(),
             geo_source: watch::Sender::default(),
             downloaded: watch::Sender::default(),
         }));
@@ -166,7 +172,7 @@ impl Settings {
 
     /// Whether the node has no places yet, and is trying its first download. Rules would misjudge every visitor.
     pub(crate) fn awaits_places(&self) -> bool {
-        self.is_downloading() && self.0.lists.edge().protection().environment.geo.is_empty()
+        self.is_downloading() && self.0.edge.protection().environment.geo.is_empty()
     }
 
     fn is_downloading(&self) -> bool {
@@ -250,28 +256,27 @@ impl Settings {
     }
 
     fn configure(&self, part: Part, config: &Config) -> Result<(), String> {
-        let (Inner { lists, routes, acme, telemetry, forwarder, geo_source, .. }, added) =
-            (&*self.0, &config.outline.added);
+        let Inner { lists, routes, acme, telemetry, forwarder, geo_source, .. } = &*self.0;
         match part {
-            Part::Access => *self.0.requires_token.lock() = added.require_token,
+            Part::Access => *self.0.requires_token.lock() = config.access.require_token,
             Part::Geo => {
-                geo_source
-                    .send_if_modified(|source| std::mem::replace(source, added.geo.clone()) != added.geo);
+                let source = &config.geo_source;
+                geo_source.send_if_modified(|known| std::mem::replace(known, source.clone()) != *source);
                 let mut settings = config.lists.clone();
-                let opened = added.geo.add_to(&mut settings.geo, &config.node.data);
+                let opened = source.add_to(&mut settings.geo, &config.node.data);
                 if opened.is_err() {
                     settings.geo = lists.settings().geo.clone();
                 }
                 lists.configure(settings);
                 opened?;
             }
-            Part::Dns => routes.configure(config.anycast.clone(), config.dns.as_ref(), added.dns_port)?,
+            Part::Dns => routes.configure(config.anycast.clone(), config.dns.clone())?,
             Part::Acme => acme
-                .configure(config.acme.clone(), &added.acme)
+                .configure(config.acme.clone(), config.machine.acme_hook.clone())
                 .map_err(|error| format!("`acme.ca_file` {error}"))?,
             Part::Telemetry => telemetry.configure(&config.telemetry),
             Part::Requests => {
-                telemetry.recent().configure(added.requests.keep.then_some(added.requests.memory_bytes_max))
+                telemetry.recent().configure(config.requests.keep.then_some(config.requests.memory_bytes_max))
             }
             Part::Forwarding => forwarder.configure(&config.purge_forward),
         }
@@ -284,7 +289,7 @@ impl Settings {
             let source = sources.borrow_and_update().clone();
             source.remove_others(&data);
             let rounds = async {
-                let mut backoff = RETRY;
+                let mut backoff = Backoff::new(RETRY, DOWNLOAD_PAUSE_MAX).with_factor(4);
                 loop {
                     let mut errors = Vec::new();
                     for (index, url) in source.urls.iter().enumerate() {
@@ -296,8 +301,12 @@ impl Settings {
                         }
                     }
                     errors.iter().for_each(|error| tracing::warn!("the places stay as they were: {error}"));
-                    let pause = if errors.is_empty() { DOWNLOAD_PAUSE_MAX } else { backoff };
-                    backoff = if errors.is_empty() { RETRY } else { DOWNLOAD_PAUSE_MAX.min(4 * backoff) };
+                    let pause = if errors.is_empty() {
+                        backoff.reset();
+                        DOWNLOAD_PAUSE_MAX
+                    } else {
+                        backoff.advance()
+                    };
                     self.0.downloaded.send_replace((source.clone(), errors));
                     sleep(pause.min(Duration::from_millis(source.refresh_ms))).await;
                 }

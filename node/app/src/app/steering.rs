@@ -7,22 +7,19 @@ use std::{
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
-use starling_base::tasks::Tasks;
+use starling_analytics::Analytics;
+use starling_anycast::dns::{Cdn, CdnChooser, Names};
+use starling_base::{clock::ticks, tasks::Tasks};
+use starling_edge::Edge;
+use starling_steering::Driver;
 
 use super::core::{Core, ReadView};
-use crate::{
-    analytics::Analytics,
-    anycast::dns::{Cdn, CdnChooser, Names},
-    clock::ticks,
-    edge::Edge,
-    steering::Driver,
-};
 
 const DECIDE_EVERY: Duration = Duration::from_millis(500);
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: Option<Names>) {
-    names.inspect(|names| names.share_with(Box::new(Chooser(core.edge.clone()))));
+pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: &Names) {
+    names.share_with(Box::new(Chooser(core.edge.clone())));
     let (edge, view, analytics, clock) = (core.edge.clone(), Arc::clone(view), analytics.clone(), core.clock);
     let mut driver = Driver::new(edge.steering().clone(), core.tasks.clone());
     core.tasks.keep_until("steering", &core.stop, async move {

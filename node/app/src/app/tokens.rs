@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use starling_base::{identity::Identity, secret::ClusterSecret, tokens::Tokens};
+use starling_edge::PurgeGuard;
 use starling_proto::ticket::Admission;
 
-use crate::{
-    edge::PurgeGuard, identity::Identity, mesh::MeshSettings, secret::ClusterSecret, tokens::Tokens,
-};
+use crate::mesh::MeshSettings;
 
 /// The key for secrets in the catalog where the operator gave no cluster secret. A mesh with tickets has none.
 pub fn default_secret(identity: &Identity, mesh: Option<&MeshSettings>) -> Option<ClusterSecret> {

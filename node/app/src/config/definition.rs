@@ -1,9 +1,9 @@
 //! Gives the text of a service the form in which the mesh stores it, which every release reads.
 
 use starling_proto::settings::{Content, Value};
+use starling_state::services::definition::Definition;
 
 use super::{ConfigError, HIDDEN, document::Document, services, shown, spelling};
-use crate::services::definition::Definition;
 
 /// Keeps comments and layout where it can. A text that has that form already is not checked.
 pub fn definition(name: &str, text: &str) -> Result<Definition, ConfigError> {
@@ -33,7 +33,7 @@ pub fn definition(name: &str, text: &str) -> Result<Definition, ConfigError> {
 }
 
 fn edited(text: &str, document: &Document<'_>) -> String {
-    crate::services::definition::replaced(text, document.edits.clone())
+    starling_state::services::definition::replaced(text, document.edits.clone())
 }
 
 /// This may change the meaning, as within a text of several lines, so the caller compares it.

@@ -3,11 +3,13 @@
 use std::{borrow::Cow, path::Path, sync::LazyLock};
 
 use regex::{Captures, Regex};
-use starling_proto::settings::{Content, Entry, Reader, Section, Shape, Source, Value, join, steps};
+use starling_proto::settings::{
+    Content, Entry, Reader, Section, Shape, Source, Value, formats::is_name, join, steps,
+};
 use toml::de::DeTable;
 
 use super::{
-    ConfigError, Place, Problem, is_name, layout,
+    ConfigError, Place, Problem, layout,
     problem::{PRINTED_MAX, Positions, did_you_mean},
     schema::{SCHEMA, split},
     spelling::{self, Edits},

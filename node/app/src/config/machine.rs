@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
+use starling_base::{identity::NodeSettings, metrics};
 use starling_proto::settings::{Content, Declared, Reader, Source, Value};
 
 use super::{
@@ -11,11 +12,7 @@ use super::{
     overrides::{self, find, set},
     services::canonical,
 };
-use crate::{
-    identity::NodeSettings,
-    join::{Membership, config_file::PACKAGED},
-    metrics,
-};
+use crate::join::{Membership, config_file::PACKAGED};
 
 /// What the operator has said about the machine, in a configuration that need not be valid yet.
 pub struct Given {

@@ -44,29 +44,24 @@ use std::{
     path::PathBuf,
 };
 
+use starling_admin::admin;
+use starling_anycast::{self as anycast, Sidecar, sidecar};
+use starling_base::text;
 use starling_proto::settings::{Declared, Section};
-pub use starling_proto::settings::{
-    formats::is_name,
-    units::{parse_bytes, parse_duration},
-};
 
 use self::document::Document;
-pub use self::machine::{Disk, Given, given};
-#[doc(hidden)]
-pub use self::{definition::definition, layout::service_names, part::Form};
 pub use self::{
+    definition::definition,
+    layout::service_names,
+    machine::{Disk, Given, given},
     outline::{Outline, without_url_details},
+    part::Form,
     problem::{ConfigError, Place, Problem},
     schema::settable_keys,
-    sections::{Config, LogFormat, LogSettings},
+    sections::{AccessSettings, Config, Limits, LogFormat, LogSettings, MachineSettings, RequestsSettings},
     services::{parse_draft, parse_service},
 };
 pub(crate) use self::{schema::service_keys, spelling::spelled};
-use crate::{
-    admin,
-    anycast::{self, Sidecar, sidecar},
-    text,
-};
 
 /// The file of the package and the container.
 pub const PACKAGED_FILE: &str = "/etc/starling/node.toml";
@@ -174,8 +169,7 @@ pub fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, Config
     read(Document::parse(name, text, "")?, sources)
 }
 
-/// The same for a text that lacks its service.
-#[doc(hidden)]
+/// Checks a text that lacks its service, as if it had one.
 pub fn parse_part(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
     let mut document = Document::parse(name, text, "")?;
     document.add_service("example.org");
@@ -192,13 +186,15 @@ fn read(mut document: Document<'_>, sources: &Sources) -> Result<Config, ConfigE
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
     let services_digest = services::digest(&document, &sources.origins);
-    let mut outline = Outline::of(&document.root);
-    outline.own = shared::Own::take(&mut document.root);
+    let outline = Outline::of(&document.root);
+    let own_sections = shared::Own::take(&mut document.root);
     let written = shown::written(&document.root);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
     config.services_digest = services_digest;
     shown::add(&mut config.services, written);
-    config.outline = outline.with(config.outline.added);
+    config.secret_file = outline.file("mesh.secret_file");
+    config.outline = outline;
+    config.own_sections = own_sections;
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)
 }

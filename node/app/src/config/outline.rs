@@ -4,7 +4,6 @@
 
 use std::{
     collections::BTreeSet,
-    net::IpAddr,
     path::{Path, PathBuf},
     sync::{Arc, LazyLock},
 };
@@ -40,42 +39,6 @@ const WRITTEN_FILES: [&str; 2] = ["log.access_file", "anycast.bird.file"];
 #[derive(Clone, Debug, Default)]
 pub struct Outline {
     settings: Arc<Vec<Setting>>,
-    pub(crate) added: AddedKeys,
-    pub(super) own: super::shared::Own,
-}
-
-starling_proto::settings! {
-    /// The keys that have no field in `Config` or its sections, because programs build those by literals.
-    #[derive(Clone, Debug)]
-    pub(crate) struct AddedKeys {
-        /// All clients together get [at most so many body bytes a second](protection.md#bandwidth).
-        output_rate_max as "limits.output_rate_max": Option<u64> = bytes(1_024..).optional().shown("no limit"),
-        /// The node sends to clients and peers with this [congestion control](long-links.md#congestion-control) of TCP,
-        /// such as `"bbr"` or `"cubic"`.
-        tcp_congestion as "node.tcp_congestion": Option<String> = text().optional().shown("the system's"),
-        /// Clients of the admin API [need a token on loopback too](tokens.md#loopback).
-        require_token as "access.require_token": bool = boolean().default(false),
-        acme: crate::acme::DnsSettings = flatten(),
-        /// Visitors reach the node at these addresses, and the mesh's DNS answers with them.
-        public_addresses as "node.public_addresses": Vec<IpAddr> = ip().list().shown("[found](settings.md#addresses)"),
-        /// The [settings of the mesh](settings.md#secrets-and-files) may name files in these directories, and in no others.
-        shared_dirs as "node.shared_dirs": Vec<PathBuf> =
-            file().list_or(&["/etc/starling/shared", "/usr/share/GeoIP", "/var/lib/GeoIP"]),
-        /// Without `listen`, the server uses this port.
-        dns_port as "dns.port": u16 = number(..).default(crate::routing::DNS_PORT),
-        requests: RequestsKeys = table(),
-        geo: crate::lists::GeoSource = flatten(),
-        disks: crate::store::DiskSettings = flatten(),
-    }
-
-    /// Each node keeps its [recent requests](logs.md#recent-requests) in memory.
-    #[derive(Clone, Debug)]
-    pub(crate) struct RequestsKeys {
-        /// With `false` the node keeps none, and forgets those that it has.
-        keep: bool = boolean().default(true),
-        /// They take this much memory, and at most a 256th of the node's limit.
-        memory_bytes_max: u64 = bytes(1 << 20..=256 << 20).default("16MiB"),
-    }
 }
 
 #[derive(Debug)]
@@ -95,11 +58,7 @@ impl Outline {
         let mut settings = Vec::new();
         collect(root, "", "", &mut settings);
         settings.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-        Self { settings: Arc::new(settings), ..Self::default() }
-    }
-
-    pub(super) fn with(self, added: AddedKeys) -> Self {
-        Self { added, ..self }
+        Self { settings: Arc::new(settings) }
     }
 
     /// One `path = value` for each setting. Those of services come last, because they may be many.

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
+use starling_admin::admin::ServiceKey;
 use starling_proto::settings::{Declared, Key, Shape};
 
 use super::{Config, spelling};
-use crate::admin::ServiceKey;
 
 pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let (mut keys, mut schema) = (Vec::new(), Schema::default());

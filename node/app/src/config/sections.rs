@@ -1,58 +1,108 @@
 //! The sections of a node's file, and the rules that span several modules.
 
-use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::HashSet, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use starling_acme as acme;
+use starling_admin::admin;
+use starling_anycast as anycast;
+use starling_base::{access_log, identity::NodeSettings, tokens::Scope};
+use starling_bucket as bucket;
+use starling_edge::OverloadSettings;
+use starling_forward as forward;
+use starling_front::{self as front, CertificateSettings};
 use starling_proto::settings::Section;
+use starling_service::{rules::Rule, settings::ServiceSettings};
+use starling_state::lists;
+use starling_store as store;
+use starling_telemetry as telemetry;
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-use super::{Outline, services};
-use crate::{
-    access_log, acme, admin, anycast, bucket,
-    edge::{OverloadSettings, Rule, ServiceSettings},
-    forward,
-    front::{self, CertificateSettings},
-    identity::NodeSettings,
-    lists,
-    mesh::MeshSettings,
-    store, telemetry,
-    tokens::Scope,
-};
+use super::{Outline, services, shared::Own};
+use crate::{mesh::MeshSettings, routing::DnsSettings};
 
 starling_proto::settings! {
-    /// The whole configuration of a node.
+    /// The whole configuration of a node. The reference lists the sections and their keys in this order.
     #[derive(Clone, Debug)]
     pub struct Config {
         node: NodeSettings = table(),
         front: front::Settings = flatten(),
+        machine as "node": MachineSettings = table(),
         store: store::Settings = table(),
+        disks: store::DiskSettings = flatten(),
         buckets: bucket::Settings = table(),
         services: Vec<ServiceSettings> = tables(),
         /// These [rules](rules.md) apply to all services, before their own. They have the keys of `[[services.rules]]`, except
         /// for those of origins.
         rules: Arc<[Arc<Rule>]> = Rule::list(),
         lists: lists::Settings = flatten(),
-        overload: OverloadSettings = flatten(),
-        outline: Outline = flatten().convert(|added, _| Outline::default().with(added)),
-        functions: crate::functions::Settings = table(),
+        geo_source: lists::GeoSource = flatten(),
+        limits: Limits = flatten(),
+        access: AccessSettings = flatten(),
+        acme: Option<acme::Settings> = optional_table(),
+        dns: Option<DnsSettings> = optional_table(),
+        requests: RequestsSettings = table(),
+        functions: starling_functions::Settings = table(),
         admin: admin::Settings = table(),
         admin_certificate: Option<CertificateSettings> = flatten().convert(AdminTls::build),
-        acme: Option<acme::Settings> = optional_table(),
         log: LogSettings = table(),
         telemetry: telemetry::Settings = flatten(),
         purge_forward: Vec<forward::Target> = tables(),
         mesh: Option<MeshSettings> = table().convert(MeshSettings::if_enabled),
-        prefetch: crate::prefetch::Settings = table(),
-        relay: crate::relay::Settings = table(),
+        prefetch: starling_prefetch::Settings = table(),
+        relay: starling_relay::Settings = table(),
         anycast: Option<anycast::Settings> = optional_table(),
-        dns: Option<anycast::dns::Settings> = optional_table(),
         /// A node without `[anycast]` also reports its load against a capacity.
         capacity: anycast::Capacity = internal(anycast::Capacity::default),
         /// Warnings about settings that are valid but probably unintended.
         notes: Vec<String> = internal(Vec::new),
+        /// The keys that are set, for support bundles and for finding changes.
+        outline: Outline = internal(Outline::default),
+        own_sections: Own = internal(Own::default),
+        /// `mesh.secret_file`, whose text a signer hands to new members.
+        secret_file: Option<PathBuf> = internal(|| None),
         /// `limits.connections_max`, before the process lowers it to what its descriptors allow.
         connections_wanted: usize = internal(|| 0),
         /// A hash of the services as they are written, by which nodes compare their files.
         services_digest: u64 = internal(|| 0),
+    }
+
+    /// The keys of `[node]` that describe its machine.
+    #[derive(Clone, Debug)]
+    pub struct MachineSettings {
+        /// The node sends to clients and peers with this [congestion control](long-links.md#congestion-control) of TCP,
+        /// such as `"bbr"` or `"cubic"`.
+        tcp_congestion: Option<String> = text().optional().shown("the system's"),
+        /// This program [adds and removes the TXT records](certificates.md#a-hook) that prove a host to the certificate
+        /// authority.
+        acme_hook: Option<PathBuf> = file().try_map(acme::hook_program).optional(),
+        /// Visitors reach the node at these addresses, and the mesh's DNS answers with them.
+        public_addresses: Vec<IpAddr> = ip().list().shown("[found](settings.md#addresses)"),
+        /// The [settings of the mesh](settings.md#secrets-and-files) may name files in these directories, and in no others.
+        shared_dirs: Vec<PathBuf> = file().list_or(&["/etc/starling/shared", "/usr/share/GeoIP", "/var/lib/GeoIP"]),
+    }
+
+    /// The keys of `[limits]` that bound all clients together. `front` has those for one client.
+    #[derive(Clone, Debug)]
+    pub struct Limits {
+        overload: OverloadSettings = flatten(),
+        /// All clients together get [at most so many body bytes a second](protection.md#bandwidth).
+        output_rate_max as "limits.output_rate_max": Option<u64> = bytes(1_024..).optional().shown("no limit"),
+    }
+
+    /// The keys of `[access]`.
+    #[derive(Clone, Debug)]
+    pub struct AccessSettings {
+        /// Clients of the admin API [need a token on loopback too](tokens.md#loopback).
+        require_token as "access.require_token": bool = boolean().default(false),
+    }
+
+    /// Each node keeps its [recent requests](logs.md#recent-requests) in memory.
+    #[derive(Clone, Debug)]
+    pub struct RequestsSettings {
+        /// With `false` the node keeps none, and forgets those that it has.
+        keep: bool = boolean().default(true),
+        /// They take this much memory, and at most a 256th of the node's limit.
+        memory_bytes_max: u64 = bytes(1 << 20..=256 << 20).default("16MiB"),
     }
 
     /// The certificate that `front` loads for the listeners of `admin`.
@@ -165,20 +215,24 @@ impl Config {
                 ));
             }
         }
-        if let Some(dns) = &mut self.dns {
+        if let Some(DnsSettings { server: dns, .. }) = &mut self.dns {
             dns.node.clone_from(&self.node.name);
             dns.complete(&root.at("dns"), self.anycast.as_mut().map(|anycast| &mut anycast.routes));
         }
     }
 
+    /// Whether `[geo]` names a file or a download.
+    pub(crate) fn has_places(&self) -> bool {
+        !self.lists.geo.files.is_empty() || !self.geo_source.urls.is_empty()
+    }
+
     /// Says so if rules read the client's place, and this file names no source of it.
-    #[doc(hidden)]
     pub fn missing_places(&self) -> Option<String> {
         let mut rules =
             self.rules.iter().chain(self.services.iter().flat_map(|service| service.rules.iter()));
         let rule =
             rules.find(|rule| rule.uses().flat_map(|uses| &uses.fields).any(|fact| fact.is_of_place()))?;
-        (self.lists.geo.files.is_empty() && self.outline.added.geo.urls.is_empty()).then(|| {
+        (!self.has_places()).then(|| {
             format!(
                 "{} reads the client's country or network, and [geo] names no GeoIP file: unless the mesh has one, every \
                  client is from the country XX",

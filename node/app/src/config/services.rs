@@ -6,17 +6,21 @@ use std::{
 };
 
 use starling_base::memory::patterns::{accepted, one_set};
+use starling_origin::{OriginSettings, PoolSettings};
 use starling_proto::{
     Authority,
-    settings::{Content, Declared, Section, Value, fields, formats::NAME_RULE},
+    settings::{
+        Content, Declared, Section, Value, fields,
+        formats::{NAME_RULE, is_name},
+    },
 };
+use starling_service::{
+    rules::{ALL, ALL_PRESETS, Rule, Source},
+    settings::ServiceSettings,
+};
+use starling_state::lists;
 
-use super::{ConfigError, Form, Place, Problem, document::Document, is_name};
-use crate::{
-    edge::{ALL, ALL_PRESETS, Rule, ServiceSettings, Source},
-    lists,
-    origin::{OriginSettings, PoolSettings},
-};
+use super::{ConfigError, Form, Place, Problem, document::Document};
 
 /// Every node keeps each definition that is set at run time.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -103,12 +107,12 @@ pub(super) fn check_shared_rules(rules: &[Arc<Rule>], section: &Section<'_>) {
 fn preset_rules(name: &str) -> Arc<[Arc<Rule>]> {
     static PARSED: [OnceLock<Arc<[Arc<Rule>]>>; ALL_PRESETS.len()] =
         [const { OnceLock::new() }; ALL_PRESETS.len()];
-    let Some(((_, text), parsed)) = ALL_PRESETS.iter().zip(&PARSED).find(|((known, _), _)| *known == name)
+    let Some((preset, parsed)) = ALL_PRESETS.iter().zip(&PARSED).find(|(preset, _)| preset.name == name)
     else {
         return Arc::default();
     };
     Arc::clone(parsed.get_or_init(|| {
-        let rules = accepted(|| Document::of_service(name, text, ALL).and_then(read_rules))
+        let rules = accepted(|| Document::of_service(name, preset.rules, ALL).and_then(read_rules))
             .expect("the presets are valid");
         rules.iter().map(|rule| Arc::new(Rule { source: Source::Preset, ..Rule::clone(rule) })).collect()
     }))

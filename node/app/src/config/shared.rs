@@ -10,17 +10,20 @@ use std::{
     sync::Arc,
 };
 
+use starling_anycast as anycast;
+use starling_forward as forward;
 use starling_proto::settings::{Content, Declared, Section, Source, Value, fields, join};
+use starling_state::lists;
+use starling_telemetry as telemetry;
 
 use super::{
-    Config, ConfigError, Outline,
+    AccessSettings, Config, ConfigError, MachineSettings, Outline, RequestsSettings,
     document::Document,
-    outline::AddedKeys,
     overrides::{find, set},
     schema::{SCHEMA, split},
     services::canonical,
 };
-use crate::{anycast, forward, lists, telemetry};
+use crate::routing::DnsSettings;
 
 const TEXT_BYTES_MAX: usize = 64 << 10;
 const SOURCE: &str = "settings";
@@ -57,15 +60,13 @@ pub(crate) struct Shared {
 /// A section comes after those that it relies on.
 pub(crate) static SECTIONS: [Shared; 10] = [
     Shared::new("geo", Part::Geo, |config, root| {
-        (config.lists.geo, config.outline.added.geo) =
-            (lists::Settings::read(root).geo, lists::GeoSource::read(root));
+        config.lists.geo = lists::Settings::read(root).geo;
+        config.geo_source = lists::GeoSource::read(root);
     }),
     Shared { needs: Some("zones"), ..Shared::new("dns", Part::Dns, read_dns) },
     Shared { path: "anycast.pops", ..Shared::new("pops", Part::Dns, read_pops) },
     Shared { needs: Some("email"), ..Shared::new("acme", Part::Acme, read_acme) },
-    Shared::new("access", Part::Access, |config, root| {
-        config.outline.added.require_token = AddedKeys::read(root).require_token
-    }),
+    Shared::new("access", Part::Access, |config, root| config.access = AccessSettings::read(root)),
     Shared::new("alerts", Part::Telemetry, |config, root| {
         config.telemetry.alerts = telemetry::Settings::read(root).alerts
     }),
@@ -73,7 +74,7 @@ pub(crate) static SECTIONS: [Shared; 10] = [
         config.telemetry.logs = telemetry::Settings::read(root).logs
     }),
     Shared::new("requests", Part::Requests, |config, root| {
-        config.outline.added.requests = AddedKeys::read(root).requests
+        config.requests = RequestsSettings::read(&root.at("requests"))
     }),
     Shared::new("tracing", Part::Telemetry, |config, root| {
         config.telemetry.tracing = telemetry::Settings::read(root).tracing
@@ -86,7 +87,7 @@ pub(crate) static SECTIONS: [Shared; 10] = [
 
 /// What a node's file, variables and flags set in those sections and in `[node]`, by path.
 #[derive(Clone, Default)]
-pub(crate) struct Own(Arc<BTreeMap<&'static str, Value>>);
+pub struct Own(Arc<BTreeMap<&'static str, Value>>);
 
 /// The text of a section.
 #[derive(Clone, PartialEq, Eq)]
@@ -106,9 +107,9 @@ impl Shared {
         let mut document = Document::parse(SOURCE, text.map_or("", |text| &text.toml), "")?;
         document.retain(&[self.path]);
         if text.is_some_and(|text| !text.is_trusted) {
-            check_files(&document.root, "", &config.outline.added.shared_dirs)?;
+            check_files(&document.root, "", &config.machine.shared_dirs)?;
         }
-        let own = &config.outline.own.0;
+        let own = &config.own_sections.0;
         let merged = match (find(&document.root, self.path), own.get(self.path)) {
             (Some(of_mesh), Some(own)) => Some(merged(of_mesh, own)),
             (_, own) => own.filter(|own| !self.is_partial(own)).cloned(),
@@ -123,7 +124,7 @@ impl Shared {
     /// The node's own keys that the mesh's text lacks, and those that it gives other values.
     pub fn own_keys(&self, config: &Config, text: Option<&str>) -> [Vec<String>; 2] {
         let mut keys = [Vec::new(), Vec::new()];
-        if let Some(own) = config.outline.own.0.get(self.path) {
+        if let Some(own) = config.own_sections.0.get(self.path) {
             let document = text.and_then(|text| Document::parse(SOURCE, text, "").ok());
             compare(
                 own,
@@ -137,12 +138,13 @@ impl Shared {
 
     /// The key that the node's own table lacks to work without the mesh's.
     pub fn lacks(&self, config: &Config) -> Option<&'static str> {
-        self.needs.filter(|_| config.outline.own.0.get(self.path).is_some_and(|own| self.is_partial(own)))
+        let own = config.own_sections.0.get(self.path)?;
+        if self.is_partial(own) { self.needs } else { None }
     }
 
     /// A hash of the node's own keys, if they work by themselves.
     pub fn own_hash(&self, config: &Config) -> Option<u32> {
-        let own = config.outline.own.0.get(self.path).filter(|own| !self.is_partial(own))?;
+        let own = config.own_sections.0.get(self.path).filter(|own| !self.is_partial(own))?;
         Some(u32::from_le_bytes(*blake3::hash(canonical(own).as_bytes()).as_bytes().first_chunk()?))
     }
 
@@ -194,7 +196,7 @@ pub(crate) fn check(config: &mut Config, text: &str) -> Result<Vec<(&'static str
     } else if found.is_empty() {
         return Err(refused(format!("the text has none of the tables {tables}")));
     }
-    config.outline.own = Own::default();
+    config.own_sections = Own::default();
     config.notes = super::spelling::doubts(&root, "", "");
     let whole: toml::Table =
         text.parse().map_err(|error: toml::de::Error| refused(error.message().to_owned()))?;
@@ -216,15 +218,15 @@ pub(crate) fn outline(text: &str) -> Vec<String> {
 
 fn read_dns(config: &mut Config, root: &Section<'_>) {
     config.dns = fields::optional_table().named("dns", "").read(root);
-    config.outline.added.dns_port = AddedKeys::read(root).dns_port;
-    if let Some(dns) = &mut config.dns {
+    if let Some(DnsSettings { server: dns, .. }) = &mut config.dns {
         dns.node.clone_from(&config.node.name);
         dns.complete(&root.at("dns"), None);
     }
 }
 
 fn read_pops(config: &mut Config, root: &Section<'_>) {
-    let (section, dns) = (root.at("anycast"), config.dns.clone().unwrap_or_default());
+    let section = root.at("anycast");
+    let dns = config.dns.clone().unwrap_or_default().server;
     let pops = anycast::Settings::read(&section).pops;
     section.unique("pops", "pop", pops.iter().map(|(name, _)| name));
     for ((_, places), table) in pops.iter().zip(section.at("pops").items()) {
@@ -235,7 +237,8 @@ fn read_pops(config: &mut Config, root: &Section<'_>) {
 
 fn read_acme(config: &mut Config, root: &Section<'_>) {
     config.acme = fields::optional_table().named("acme", "").read(root);
-    config.outline.added.acme = AddedKeys::read(root).acme;
+    // The file of the hook may have gone since the start.
+    config.machine.acme_hook = MachineSettings::read(&root.at("node")).acme_hook;
 }
 
 /// Tables merge key by key. One that names its own receiver stands alone, or that would get the mesh's credentials.

@@ -4,10 +4,10 @@
 use std::{collections::HashMap, sync::Arc};
 
 use starling_proto::settings::{self, Content};
+use starling_service::settings::ServiceSettings;
 use toml::{Table, Value};
 
 use super::HIDDEN;
-use crate::edge::ServiceSettings;
 
 /// The TOML of each service in a file, by name. It converts one service at a time, because a file may have very many.
 pub(super) fn written(root: &settings::Value) -> HashMap<String, Arc<str>> {

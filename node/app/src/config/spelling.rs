@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use starling_proto::settings::{Content, Entry, Key, Shape, Source, Value, fields::OFF, join};
+use starling_state::services::definition::stored_key;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -14,7 +15,6 @@ use super::{
     aliases,
     schema::{SCHEMA, split},
 };
-use crate::services::definition::stored_key;
 
 /// The replacements that give a text the spelling which every release reads.
 pub(super) type Edits = Vec<(Range<usize>, String)>;

@@ -9,8 +9,10 @@ mod spelling;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use starling_origin::OriginSettings;
+use starling_service::settings::ServiceSettings;
+
 use super::*;
-use crate::{edge::ServiceSettings, origin::OriginSettings};
 
 fn parsed(text: &str) -> Result<Config, ConfigError> {
     parse("site.toml", text, &Sources::default())

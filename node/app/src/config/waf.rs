@@ -4,8 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use starling_firewall::Files;
 use starling_proto::settings::Section;
-
-use crate::edge::ServiceSettings;
+use starling_service::settings::ServiceSettings;
 
 /// Reads each directory once. A set that fails is a problem of the configuration, so a reload keeps the previous one.
 pub(super) fn compile(services: &mut [ServiceSettings], root: &Section<'_>) {

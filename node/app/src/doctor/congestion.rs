@@ -1,8 +1,10 @@
 //! Checks the congestion control of TCP against the configuration and the loss on the paths to peers.
 
+use starling_admin::admin::Finding;
+use starling_link::Link;
 use starling_proto::members::View;
 
-use crate::{admin::Finding, congestion::granted, link::Link};
+use crate::congestion::granted;
 
 /// At this loss and 100 ms, Cubic carries a third of a megabyte a second.
 const LOSS_MIN: f64 = 0.005;

@@ -3,8 +3,9 @@
 use std::{ffi::CString, fs, os::unix::fs::MetadataExt, path::Path};
 
 use nix::unistd::{Gid, Uid, User, getgrouplist};
+use starling_admin::admin::Finding;
 
-use crate::{admin::Finding, config::Config};
+use crate::config::Config;
 
 /// Checks `file` and the files that it names. The owner of the data directory counts as the node's user.
 ///

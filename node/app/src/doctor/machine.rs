@@ -4,16 +4,18 @@ use std::path::PathBuf;
 
 use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
-use starling_base::memory::Budget;
+use starling_admin::admin::Finding;
+use starling_base::{
+    listen::{self, QUIC_BYTES},
+    memory::Budget,
+    metrics::memory_limit,
+    text::size,
+};
 
 use crate::{
-    admin::Finding,
     config::{Config, Disk},
     congestion::granted,
-    listen::{self, QUIC_BYTES},
-    metrics::memory_limit,
     process::open_files,
-    text::size,
 };
 
 pub struct Needs {
@@ -33,7 +35,7 @@ impl Needs {
             disk_bytes: config.store.disk_bytes_max,
             connections: config.connections_wanted,
             uses_quic: config.mesh.is_some() || !config.front.https.is_empty(),
-            tcp_congestion: config.outline.added.tcp_congestion.clone(),
+            tcp_congestion: config.machine.tcp_congestion.clone(),
         }
     }
 
@@ -120,7 +122,7 @@ fn files_max() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Severity::{Failure, Warning};
+    use starling_admin::admin::Severity::{Failure, Warning};
 
     #[test]
     fn each_limit_is_compared_with_its_setting() {

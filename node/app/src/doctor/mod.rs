@@ -16,15 +16,14 @@ use std::{
 
 use futures_util::FutureExt;
 use serde_json::{Value, json};
-use starling_base::tasks::spawn_blocking;
+use starling_admin::admin::{Examination, ExaminationRequest, Examine, Finding, StatusReport};
+use starling_base::{clock::unix_ms, tasks::spawn_blocking};
+use starling_link::Link;
 use tokio::{sync::Semaphore, time::timeout};
 
 pub use self::{files::unreadable_files, machine::Needs, startup::obstacles};
 use crate::{
-    admin::{Examination, ExaminationRequest, Examine, Finding, StatusReport},
-    clock::unix_ms,
     config::{self, Config, Sources},
-    link::Link,
     status::Reporter,
 };
 

@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use starling_admin::admin::Finding;
+use starling_origin::{FetchErrorKind, OriginHealth};
+use starling_service::service::{Service, Services};
 use tokio::time::timeout;
 
 use super::CHECK_TIMEOUT;
-use crate::{
-    admin::Finding,
-    config::without_url_details,
-    edge::{Service, Services},
-    origin::{FetchErrorKind, OriginHealth},
-};
+use crate::config::without_url_details;
 
 const ORIGINS_MAX: usize = 64;
 

@@ -9,6 +9,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use starling_admin::admin::Finding;
+use starling_link::{AskErrorKind, Link};
 use starling_proto::{
     NodeId,
     members::{Addresses, Status, View},
@@ -16,10 +18,6 @@ use starling_proto::{
 use tokio::{net::UdpSocket, time::timeout};
 
 use super::CHECK_TIMEOUT;
-use crate::{
-    admin::Finding,
-    link::{AskErrorKind, Link},
-};
 
 /// In a larger mesh each node probes those whose ids follow its own, so that every node is probed as often.
 const PEERS_MAX: usize = 32;

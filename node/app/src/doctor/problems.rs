@@ -1,11 +1,10 @@
 //! Turns the problems of the status into findings.
 
+use starling_acme::CERTIFY;
+use starling_admin::admin::{Finding, Severity, StatusReport};
 use starling_base::problem::Problem;
 
-use crate::{
-    admin::{Finding, Severity, StatusReport},
-    status::{CERTIFY, Reporter},
-};
+use crate::status::Reporter;
 
 /// Dead nodes, closed ports and clocks have checks of their own, which are more exact.
 const CHECKED: [&str; 3] = ["NodeDown", "NodeUnreachable", "ClocksDiffer"];

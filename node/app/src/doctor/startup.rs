@@ -6,14 +6,11 @@ use std::{
 };
 
 use nix::unistd::{AccessFlags, access};
+use starling_admin::admin::Finding;
+use starling_base::{identity::KEY_FILE, output::causes};
 
 use super::{Needs, of_note, unreadable_files};
-use crate::{
-    admin::Finding,
-    config::{self, Config, Sources},
-    identity::KEY_FILE,
-    output::causes,
-};
+use crate::config::{self, Config, Sources};
 
 /// Returns what would keep a node with these sources from starting or working well.
 pub fn obstacles(sources: &Sources) -> Vec<Finding> {

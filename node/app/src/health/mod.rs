@@ -5,22 +5,19 @@ mod queue_delay;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use starling_anycast::{Capacity, Routes};
+use starling_base::{clock::Clock, trust::Trust};
+use starling_cluster::gossip::Local;
+use starling_edge::Edge;
+use starling_origin::OriginHealth;
 use starling_proto::{
     members::{HOT_KEYS_MAX, Health, Load},
     traffic::{Pressure, RouteStatus},
 };
+use starling_store::Store;
 use tokio::sync::watch;
 
 pub use self::queue_delay::QueueDelay;
-use crate::{
-    anycast::{Capacity, Routes},
-    clock::Clock,
-    edge::Edge,
-    gossip::Local,
-    origin::OriginHealth,
-    store::Store,
-    trust::Trust,
-};
 
 /// The shortest interval between samples. More frequent calls get the previous one.
 const SAMPLE_MIN: Duration = Duration::from_millis(250);

@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::ensure;
 use futures_util::future::join_all;
-use starling_proto::{NodeId, purge::Catalog, roster::NODE};
+use starling_proto::{Backoff, NodeId, purge::Catalog, roster::NODE};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -54,14 +54,13 @@ impl Standing {
             }
         };
         let check = async {
-            let mut pause = PAUSES[1];
+            let mut backoff = Backoff::new(PAUSES[1], PAUSES[2]);
             loop {
-                let is_doubted = timeout(pause, self.doubt.notified()).await.is_ok();
+                let is_doubted = timeout(backoff.advance(), self.doubt.notified()).await.is_ok();
                 if is_doubted || self.is_withdrawn() || self.state.lock().seeks_address {
                     self.check_in().await;
                     sleep(PAUSES[1]).await;
                 }
-                pause = (2 * pause).min(PAUSES[2]);
             }
         };
         tokio::join!(follow_record, check);

@@ -14,13 +14,13 @@ use std::{
 use anyhow::Context;
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
+use starling_base::{identity, text};
 use starling_proto::{
     NodeId,
     ticket::{Ticket, cluster_key_from_text, cluster_key_to_text},
 };
 
 use super::{ClusterKey, address, config_file, protocol::Grant};
-use crate::{identity, text};
 
 pub const KEY_FILE: &str = "cluster.key";
 pub const PUBLIC_FILE: &str = "cluster.pub";

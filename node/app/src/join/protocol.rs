@@ -10,19 +10,19 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_base::{
+    clock::unix_ms,
+    identity::{self, IdentityError},
+};
+use starling_link::JoinConnection;
 use starling_proto::{
     NodeId,
     ticket::{Admission, Claim, Ticket, TicketError},
 };
+use starling_state::invites::Invites;
 use tokio::time::timeout;
 
 use super::run::Run;
-use crate::{
-    clock::unix_ms,
-    identity::{self, IdentityError},
-    invites::Invites,
-    link::JoinConnection,
-};
 
 /// The time for the connection, with its repeated handshakes, and the signer's proof.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use starling_base::{problem::Problem, tasks::spawn_blocking};
+use starling_base::{identity::problem_of_ticket, problem::Problem, tasks::spawn_blocking};
 use starling_proto::ticket::Ticket;
 
 use super::{Parts, Request, Standing, ask};
-use crate::identity::problem_of_ticket;
 
 /// The shortest and the longest time between two looks at the ticket.
 const TICK_MS: (u64, u64) = (50, 1_000);

@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context, ensure};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
+use starling_link::JoinConnection;
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{
     Signer, Standing,
     protocol::{ANSWER_TIMEOUT, Query, REQUEST_BYTES_MAX, SIGNERS_MAX, Statement},
 };
-use crate::link::JoinConnection;
 
 /// The time that a stranger has for its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,22 +7,21 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
+use starling_base::{
+    clock::Clock,
+    metrics::{Collector, Scrape, counters},
+    text,
+};
 use starling_proto::{
     NodeId,
     members::View,
     roster::Roster,
     ticket::{Admission, Claim, Ticket},
 };
+use starling_state::{audit::Audit, invites::Invites};
 use tokio::sync::{Mutex, watch};
 
 use super::protocol::{ClusterKey, Grant, Request, Statement};
-use crate::{
-    audit::Audit,
-    clock::Clock,
-    invites::Invites,
-    metrics::{Collector, Scrape, counters},
-    text,
-};
 
 /// A new member gets the addresses of this many nodes.
 const PEERS_MAX: usize = 5;

@@ -8,19 +8,15 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use starling_base::problem::Problem;
+use starling_base::{clock::Clock, identity::Identity, problem::Problem};
+use starling_cluster::gossip::Gossip;
 use starling_proto::{NodeId, members::View, roster::Roster, ticket::Ticket};
+use starling_state::invites::{Invites, SHARE_KEY};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
     Membership,
     run::{Phase, Run},
-};
-use crate::{
-    clock::Clock,
-    gossip::Gossip,
-    identity::Identity,
-    invites::{Invites, SHARE_KEY},
 };
 
 /// What a check-in has shown counts for this long.

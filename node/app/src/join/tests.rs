@@ -45,7 +45,10 @@ fn a_membership_supplies_the_keys_that_the_file_lacks() {
         membership.cluster().zip(Some(true))
     );
     assert!(config.front.secret.is_some() && config.acme.is_some());
-    assert_eq!(config.store.memory_bytes_max >> 20, (crate::metrics::memory_limit().unwrap() >> 20) / 4);
+    assert_eq!(
+        config.store.memory_bytes_max >> 20,
+        (starling_base::metrics::memory_limit().unwrap() >> 20) / 4
+    );
 
     fs::write(membership.file(), "name =").unwrap();
     let error = config::load(&Sources { file: Some(dir.path().join("node.toml")), ..Sources::default() });

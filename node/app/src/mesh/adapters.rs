@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use starling_cluster::gossip::{LinkUpdate, Probe, VerifiedHello};
+use starling_link::{AskErrorKind, Greeting, Link, Peer, Report};
 use starling_proto::{
     NodeId,
     members::{Addresses, View},
@@ -11,11 +13,6 @@ use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
     time::Instant,
-};
-
-use crate::{
-    gossip::{LinkUpdate, Probe, VerifiedHello},
-    link::{AskErrorKind, Greeting, Link, Peer, Report},
 };
 
 /// The limit of concurrent probes. Further ones wait in their channel.

@@ -15,7 +15,17 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
-use starling_base::tasks::Tasks;
+use starling_base::{
+    clock::Clock,
+    identity::{Identity, NodeSettings},
+    tasks::Tasks,
+};
+use starling_cluster::{
+    gossip::{self, Gossip, GossipError, Local, ReadLocal},
+    purges::Replication,
+    region::{self, HAND_OVER_TIMEOUT},
+};
+use starling_link::{ControlPlane, Incoming, IncomingCall, Link};
 use starling_proto::{
     UnixMs,
     members::{Addresses, Member, NodeState, Profile, Status, View},
@@ -25,6 +35,7 @@ use starling_proto::{
     traffic::{PopReport, Pops},
     wire::Hello,
 };
+use starling_store::Store;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
@@ -34,17 +45,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::adapters::Prober;
 pub use self::settings::MeshSettings;
-use crate::{
-    clock::Clock,
-    gossip::{self, Gossip, GossipError, Local, ReadLocal},
-    identity::Identity,
-    identity::NodeSettings,
-    link::{ControlPlane, Incoming, IncomingCall, Link},
-    process::control,
-    purges::Replication,
-    region::{self, HAND_OVER_TIMEOUT},
-    store::Store,
-};
+use crate::process::control;
 
 /// The capacity of each channel between link and gossip.
 const WAITING_MAX: usize = 256;

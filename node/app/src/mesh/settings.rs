@@ -7,13 +7,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use starling_admin::admin::Cluster;
+use starling_base::{identity::NodeSettings, text};
+use starling_cluster::{gossip, region};
+use starling_edge as edge;
+use starling_link as link;
 use starling_proto::{
     members::Addresses,
     settings::Section,
     ticket::{Admission, Claim, Ticket, cluster_key_from_text},
 };
 
-use crate::{admin::Cluster, edge, gossip, identity::NodeSettings, join::ClusterKey, link, region, text};
+use crate::join::ClusterKey;
 
 const QUIC_PORT_OFFSET: u16 = 100;
 

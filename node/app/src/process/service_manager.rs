@@ -28,9 +28,8 @@ use nix::{
     sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg},
     time::{ClockId, clock_gettime},
 };
+use starling_front::Front;
 use tokio::{runtime::Handle, task::JoinSet};
-
-use crate::front::Front;
 
 /// The timeout for sending a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +52,7 @@ pub fn stopping(limit: Duration) {
 }
 
 /// Stores the client listeners with the service manager, so that a restart refuses no connection. The next process
-/// adopts them in [`listen::inherit`](crate::listen::inherit).
+/// adopts them in [`listen::inherit`](starling_base::listen::inherit).
 ///
 /// Without `FileDescriptorStoreMax=`, systemd silently discards them.
 pub fn keep_listeners(front: &mut Front) {

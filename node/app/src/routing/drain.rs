@@ -2,14 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use starling_admin::admin::{ControlError, DrainBody, DrainState, DrainStatus};
+use starling_anycast::{DrainScope, Routes, Snapshot};
+use starling_base::channels::seen;
 use starling_proto::traffic::{Drain, DrainStep};
 use tokio::{sync::watch, time::timeout};
-
-use crate::{
-    admin::{ControlError, DrainBody, DrainState, DrainStatus},
-    anycast::{DrainScope, Routes, Snapshot},
-    channels::seen,
-};
 
 /// About twice the time that a drain needs to reach the peers and be decided. It is below the CLI's timeout.
 const ACK_TIMEOUT: Duration = Duration::from_secs(7);

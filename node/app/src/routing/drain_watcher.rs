@@ -2,6 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use starling_admin::admin::DrainState;
+use starling_anycast::{DrainScope, Routes, Snapshot, bgp::Bgp};
+use starling_base::channels::seen;
+use starling_cluster::{gossip::Gossip, region::Group};
+use starling_front::GracefulClose;
 use starling_proto::traffic::DrainStep;
 use tokio::{
     sync::watch,
@@ -9,14 +14,6 @@ use tokio::{
 };
 
 use super::drain::status;
-use crate::{
-    admin::DrainState,
-    anycast::{DrainScope, Routes, Snapshot, bgp::Bgp},
-    channels::seen,
-    front::GracefulClose,
-    gossip::Gossip,
-    region::Group,
-};
 
 /// The longest wait for the withdrawal to reach the routers.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);

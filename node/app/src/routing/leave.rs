@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_anycast::{self as anycast, DrainScope};
 use starling_proto::{
     members::{Member, Status},
     traffic::{Drain, PopName},
@@ -9,7 +10,6 @@ use starling_proto::{
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{CONVERGENCE, Routing, clients, is_near};
-use crate::anycast::{self, DrainScope};
 
 /// The longest wait for traffic to stop, without DNS routing.
 const STOP_LIMIT: Duration = Duration::from_secs(10);

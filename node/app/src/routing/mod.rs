@@ -15,7 +15,17 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use parking_lot::Mutex;
-use starling_base::tasks::Tasks;
+use starling_anycast::{self as anycast, Clients, Driver, Routes, bgp::Bgp, dns, driver::Mailbox};
+use starling_base::{
+    channels::seen,
+    clock::Clock,
+    metrics::{Collector, Scrape},
+    tasks::Tasks,
+    trust::Trust,
+};
+use starling_cluster::{gossip::Gossip, region::Group};
+use starling_edge::Edge;
+use starling_front::GracefulClose;
 use starling_proto::{
     NodeId,
     members::{Member, View},
@@ -31,28 +41,14 @@ use tokio_util::{
 
 pub use self::{
     drain::set_draining,
-    reloader::{Reloader, fixed},
+    reloader::{DnsSettings, Reloader},
     reporter::RoutesReporter,
     zones::Zones,
 };
 use self::{
     drain_watcher::DrainWatcher, leave::DrainTiming, reloader::State, sockets::Sockets, warm_up::WarmUpGate,
 };
-pub(crate) use self::{
-    public::{is_global, is_private, public_addresses},
-    reloader::DNS_PORT,
-};
-use crate::{
-    anycast::{self, Clients, Driver, Routes, bgp::Bgp, dns, driver::Mailbox},
-    channels::seen,
-    clock::Clock,
-    edge::Edge,
-    front::GracefulClose,
-    gossip::Gossip,
-    metrics::{Collector, Scrape},
-    region::Group,
-    trust::Trust,
-};
+pub(crate) use self::{public::public_addresses, reloader::fixed};
 
 /// The assumed TTL if this node serves no DNS. It is the default of `dns.zones.ttl_s`.
 const TTL: Duration = Duration::from_secs(20);
@@ -62,7 +58,7 @@ const CONVERGENCE: Duration = Duration::from_millis(500);
 /// The open announcers, before the first decision.
 pub struct Announcers {
     settings: Option<anycast::Settings>,
-    dns: Option<dns::Settings>,
+    dns: Option<DnsSettings>,
     routes: (Routes, Mailbox),
     adverts: watch::Sender<Arc<Vec<Advert>>>,
     weights: watch::Sender<Arc<Weights>>,
@@ -72,7 +68,6 @@ pub struct Announcers {
     listeners: Option<dns::Listeners>,
     zones: Zones,
     public: watch::Sender<Public>,
-    dns_port: u16,
     stop: DropGuard,
 }
 
@@ -108,15 +103,18 @@ pub(crate) struct DnsMetrics(dns::Names, Arc<dns::Counters>);
 
 impl Announcers {
     /// Binds the DNS listener and starts the BGP sessions, without routes. Dropping the result stops them.
-    pub fn open(
+    pub(crate) fn bind(
         settings: Option<anycast::Settings>,
-        dns: Option<&dns::Settings>,
+        dns_settings: Option<DnsSettings>,
         clock: Clock,
         tasks: &TaskTracker,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
         let zones = Zones::default();
-        dns.inspect(|settings| zones.set(settings));
+        let dns = dns_settings.as_ref().map(|dns| &dns.server);
+        if let Some(dns) = dns {
+            zones.set(dns);
+        }
         let (adverts, wanted) = watch::channel(Arc::default());
         let (weights, weighed) = watch::channel(Arc::default());
         let server = dns::Server::bind(&no_zones(), weighed)?;
@@ -131,7 +129,7 @@ impl Announcers {
             .context("anycast.bgp")?;
         Ok(Self {
             settings,
-            dns: dns.cloned(),
+            dns: dns_settings,
             routes: Routes::channel(clock),
             adverts,
             weights,
@@ -140,14 +138,13 @@ impl Announcers {
             listeners,
             zones,
             public: watch::Sender::default(),
-            dns_port: DNS_PORT,
             stop: stop.drop_guard(),
         })
     }
 
-    /// Gives DNS the node's addresses, and the port for settings without `listen`. It adds its listeners to `public`.
-    pub(crate) fn at(self, public: watch::Sender<Public>, dns_port: u16) -> Self {
-        Self { public, dns_port, ..self }
+    /// Gives DNS the node's addresses. It adds its listeners to `public`.
+    pub(crate) fn at(self, public: watch::Sender<Public>) -> Self {
+        Self { public, ..self }
     }
 
     /// A node without prefixes and DNS has nothing to decide.
@@ -161,8 +158,8 @@ impl Announcers {
     }
 
     /// The handle of the DNS server, which every node has.
-    pub fn names(&self) -> Option<dns::Names> {
-        Some(self.server.names())
+    pub(crate) fn dns_server(&self) -> dns::Names {
+        self.server.names()
     }
 
     /// Starts DNS, and the driver as soon as the node has prefixes or zones.
@@ -170,12 +167,13 @@ impl Announcers {
         let (is_driven, mut starts) = watch::channel(self.routes().is_some());
         let (names, stop, (routes, mailbox)) = (self.server.names(), self.stop.disarm(), self.routes);
         let settings = self.settings.unwrap_or_default();
-        let timing = DrainTiming::new(&settings, &pop, ttl(self.dns.as_ref()));
+        let dns = self.dns.as_ref().map(|dns| &dns.server);
+        let timing = DrainTiming::new(&settings, &pop, ttl(dns));
         let mut sockets = Sockets::new(names.clone(), tasks.clone(), stop.clone());
-        if let Some((listeners, dns)) =
-            self.listeners.zip(self.dns.clone().filter(|dns| !dns.listen.is_empty()))
+        if let Some((listeners, dns)) = self.listeners.zip(dns)
+            && !dns.listen.is_empty()
         {
-            sockets.serve(listeners, dns);
+            sockets.serve(listeners, dns.clone());
         }
         let dns_addresses = sockets.addresses();
         let reloader = Reloader {
@@ -191,7 +189,7 @@ impl Announcers {
             draining: deps.draining.subscribe(),
             public: self.public,
             failure: Arc::default(),
-            state: Arc::new((State::new(settings.clone(), self.dns, self.dns_port), sockets).into()),
+            state: Arc::new((State::new(settings.clone(), self.dns), sockets).into()),
         };
         let (edge, bgp, weights) = (deps.edge.clone(), self.bgp.clone(), self.weights.subscribe());
         let warm_up = WarmUpGate {

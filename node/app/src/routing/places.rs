@@ -5,6 +5,10 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+use starling_anycast::{
+    self as anycast,
+    dns::{self, NameserverSettings, RecordSettings},
+};
 use starling_proto::{
     members::View,
     roster::{Public, Roster},
@@ -13,10 +17,6 @@ use starling_proto::{
 };
 
 use super::public::is_global;
-use crate::anycast::{
-    self,
-    dns::{self, NameserverSettings, RecordSettings},
-};
 
 /// So many fit into a referral with all their addresses.
 const NAMESERVERS_MAX: usize = 6;

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use starling_proto::AddressClass;
+
 use crate::join::local_address;
 
 /// Addresses for documentation, to which only a default route leads.
@@ -32,21 +34,8 @@ fn choose(listeners: &[SocketAddr], advertised: Option<IpAddr>, routed: Vec<IpAd
     if global.is_empty() { Vec::from_iter(all.into_iter().min_by_key(IpAddr::is_loopback)) } else { global }
 }
 
-pub(crate) fn is_global(address: &IpAddr) -> bool {
-    match address {
-        // The last range is that of RFC 6598, which many VPNs use.
-        IpAddr::V4(v4) => {
-            !(v4.is_loopback()
-                || v4.is_private()
-                || v4.is_link_local()
-                || matches!(v4.octets(), [100, 64..128, ..]))
-        }
-        IpAddr::V6(v6) => v6.segments()[0] >> 13 == 1,
-    }
-}
-
-pub(crate) fn is_private(address: &IpAddr) -> bool {
-    !address.is_loopback() && !is_global(address)
+pub(super) fn is_global(address: &IpAddr) -> bool {
+    AddressClass::of(*address).is_global()
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use starling_anycast::{self as anycast, DrainScope, Routes, bgp::Bgp, dns};
 use starling_proto::{
     members::View,
     purge::Catalog,
@@ -17,12 +18,21 @@ use super::{
     sockets::{Sockets, own_addresses},
     ttl,
 };
-use crate::anycast::{self, DrainScope, Routes, bgp::Bgp, dns};
 
 const TICK: Duration = Duration::from_millis(500);
 /// An attempt to bind may close the former sockets for a moment.
 const BIND_PAUSE: Duration = Duration::from_secs(5);
-pub(crate) const DNS_PORT: u16 = 53;
+
+starling_proto::settings! {
+    /// With this section, the node is an [authoritative name server](routing.md) that sends each client to the best
+    /// PoP.
+    #[derive(Clone, Debug)]
+    pub struct DnsSettings {
+        /// Without `listen`, the server uses this port.
+        port: u16 = number(..).default(53),
+        server: dns::Settings = flatten(),
+    }
+}
 
 /// A cheap handle that applies new settings.
 #[derive(Clone)]
@@ -47,8 +57,7 @@ pub struct Reloader {
 #[derive(Default)]
 pub(super) struct State {
     anycast: anycast::Settings,
-    dns: Option<dns::Settings>,
-    port: u16,
+    dns: Option<DnsSettings>,
     roster: (Arc<Catalog>, Roster),
     /// The public addresses at the last attempt to bind, its time and its result.
     bound: Option<(Vec<IpAddr>, Instant, Result<(), String>)>,
@@ -58,7 +67,7 @@ pub(super) struct State {
 
 /// The settings that need a restart, by section, in a comparable form. They include those of sidecars, which are
 /// separate processes. Those of DNS need none.
-pub fn fixed(anycast: Option<&anycast::Settings>, _: Option<&dns::Settings>) -> [(&'static str, String); 5] {
+pub(crate) fn fixed(anycast: Option<&anycast::Settings>) -> [(&'static str, String); 4] {
     let anycast = anycast.filter(|settings| !settings.routes.prefixes.is_empty());
     let announcers = anycast.map(|settings| (settings.bgp.is_some(), &settings.bird, &settings.exabgp));
     [
@@ -66,28 +75,21 @@ pub fn fixed(anycast: Option<&anycast::Settings>, _: Option<&dns::Settings>) -> 
         ("anycast.bird", format!("{:?}", announcers.and_then(|(_, bird, _)| bird.as_ref()))),
         ("anycast.exabgp", format!("{:?}", announcers.and_then(|(.., exabgp)| exabgp.as_ref()))),
         ("anycast.ask", format!("{:?}", anycast.map(|settings| settings.ask.clone()).unwrap_or_default())),
-        ("dns", String::new()),
     ]
 }
 
 impl State {
-    pub fn new(anycast: anycast::Settings, dns: Option<dns::Settings>, port: u16) -> Self {
-        Self { anycast, dns, port, ..Self::default() }
+    pub fn new(anycast: anycast::Settings, dns: Option<DnsSettings>) -> Self {
+        Self { anycast, dns, ..Self::default() }
     }
 }
 
 impl Reloader {
-    /// Applies the reloadable settings, and returns the rest. Call it on a blocking thread of the runtime.
-    pub fn run(&self, settings: Option<anycast::Settings>, dns: Option<&dns::Settings>) -> Vec<String> {
-        self.configure(settings, dns, DNS_PORT).err().into_iter().chain(self.failure()).collect()
-    }
-
-    /// The same with the port for settings without `listen`. The error concerns the routers.
+    /// Applies the reloadable settings. The error concerns the routers. Call it on a blocking thread of the runtime.
     pub(crate) fn configure(
         &self,
         settings: Option<anycast::Settings>,
-        dns: Option<&dns::Settings>,
-        port: u16,
+        dns: Option<DnsSettings>,
     ) -> Result<(), String> {
         let speaker = self.bgp.as_ref().zip(settings.as_ref().and_then(|settings| settings.bgp.as_ref()));
         let renewed = speaker.map_or(Ok(()), |(bgp, speaker)| bgp.renew(speaker));
@@ -105,7 +107,7 @@ impl Reloader {
                 settings => settings.unwrap_or_default(),
             };
             settings.bgp = self.bgp.as_ref().map(Bgp::settings);
-            *state = State::new(settings, dns.cloned(), port);
+            *state = State::new(settings, dns);
             if needs_driver && !self.is_driven.send_replace(true) && *self.draining.borrow() {
                 // The driver takes over a drain that began without it.
                 self.routes.drain(DrainScope::Node, Some(Drain { force: true })).await;
@@ -149,8 +151,8 @@ impl Reloader {
         }
         state.roster.0 = catalog;
         let nodes = places::nodes(&view, &state.roster.1, &self.public.borrow());
-        let wanted =
-            state.dns.as_ref().map_or_else(super::no_zones, |dns| places::with_nameservers(dns, &nodes));
+        let dns = state.dns.as_ref().map(|dns| &dns.server);
+        let wanted = dns.map_or_else(super::no_zones, |dns| places::with_nameservers(dns, &nodes));
         let mut named = Ok(());
         if state.served.as_ref() != Some(&wanted) {
             named = self.names.renew(&wanted).map(|()| self.zones.set(&wanted));
@@ -160,7 +162,7 @@ impl Reloader {
         let before = std::mem::replace(&mut *self.failure.lock(), failure.clone());
         failure.iter().filter(|_| failure != before).for_each(|why| tracing::warn!("{why}"));
 
-        let is_of_roster = state.dns.is_some() && !places::are_written(&state.anycast);
+        let is_of_roster = dns.is_some() && !places::are_written(&state.anycast);
         let places = if is_of_roster {
             places::of_pops(&state.anycast, &nodes)
         } else {
@@ -170,8 +172,8 @@ impl Reloader {
             let mut settings = state.anycast.clone();
             settings.routes.places.clone_from(&places);
             settings.routes.has_fallback =
-                state.dns.as_ref().is_some_and(|dns| dns.zones.iter().all(|zone| zone.fallback.is_some()));
-            let mut timing = DrainTiming::new(&settings, &self.pop, ttl(state.dns.as_ref()));
+                dns.is_some_and(|dns| dns.zones.iter().all(|zone| zone.fallback.is_some()));
+            let mut timing = DrainTiming::new(&settings, &self.pop, ttl(dns));
             timing.has_own_address = is_of_roster;
             *self.timing.lock() = timing;
             // A stopped driver needs no settings.
@@ -188,10 +190,12 @@ impl Reloader {
         {
             return result.clone();
         }
-        let mut wanted = state.dns.clone();
-        if let Some(dns) = wanted.as_mut().filter(|dns| dns.listen.is_empty()) {
-            dns.listen = own_addresses(&public, state.port);
-        }
+        let wanted = state.dns.clone().map(|DnsSettings { port, mut server }| {
+            if server.listen.is_empty() {
+                server.listen = own_addresses(&public, port);
+            }
+            server
+        });
         let result = match wanted {
             Some(dns) if dns.listen.is_empty() => {
                 Err("the node knows no address of its own: set `dns.listen`".to_owned())

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use starling_admin::admin::{PopStatus, RoutesReport};
+use starling_anycast::{DrainScope, bgp::Bgp};
+use starling_base::clock::Clock;
 use starling_proto::{
     members::View,
     traffic::{Advert, PopName, PopReport, Weights},
@@ -9,11 +12,6 @@ use starling_proto::{
 use tokio::sync::watch;
 
 use super::drain::status;
-use crate::{
-    admin::{PopStatus, RoutesReport},
-    anycast::{DrainScope, bgp::Bgp},
-    clock::Clock,
-};
 
 /// The sources of `/v1/routes`.
 pub struct RoutesReporter {

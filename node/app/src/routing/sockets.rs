@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
+use starling_anycast::dns::{BindError, Listeners, Names, Settings};
 use starling_base::tasks::Tasks;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::public::routed;
-use crate::anycast::dns::{BindError, Listeners, Names, Settings};
 
 pub(super) struct Sockets {
     names: Names,

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use starling_base::{clock::Clock, trust::Trust};
 use starling_proto::{
     members::{Status, View},
     traffic::PopName,
 };
 
 use super::is_near;
-use crate::{clock::Clock, trust::Trust};
 
 /// Delays the first announcement until the node has warmed up.
 pub(super) struct WarmUpGate {

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-
-use crate::anycast::dns::{Settings, ZoneSettings};
+use starling_anycast::dns::{Settings, ZoneSettings};
 
 /// The zones that this node serves now; a cheap handle.
 #[derive(Clone, Default)]
@@ -59,7 +58,7 @@ fn plain(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::anycast::dns::RecordSettings;
+    use starling_anycast::dns::RecordSettings;
 
     #[test]
     fn only_names_that_lead_to_the_pops_below_an_apex_are_steered() {

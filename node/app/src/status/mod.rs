@@ -12,34 +12,26 @@ use std::{
     },
 };
 
-use starling_base::{problem::Problem, tasks::Supervisor};
+use starling_acme::Acme;
+use starling_admin::admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
+use starling_anycast::Routes;
+use starling_base::{clock::Clock, problem::Problem, tasks::Supervisor, trust::Trust};
+use starling_bucket::Buckets;
+use starling_cluster::{purges::Leases, region::GroupStatus, roster::RosterManager};
+use starling_edge::Edge;
+use starling_front as front;
+use starling_outcomes::cache_result::Outcome::{Hit, Miss, Pass, Revalidated, Stale, Uncacheable};
 use starling_proto::{
     NodeId,
     members::{Status, View},
 };
+use starling_service::service::Service;
+use starling_state::services::{FileServices, ServiceViews};
+use starling_store::Store;
+use starling_telemetry::{NodeLabels, Telemetry};
 use tokio::sync::watch;
 
-pub use self::{observation::observer, problems::CERTIFY};
-use crate::{
-    acme::Acme,
-    admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceViews, StatusReport, StoreStatus},
-    anycast::Routes,
-    bucket::Buckets,
-    clock::Clock,
-    edge::{
-        Edge,
-        Outcome::{Hit, Miss, Pass, Revalidated, Stale, Uncacheable},
-        Service,
-    },
-    front,
-    purges::Leases,
-    region::GroupStatus,
-    roster::RosterManager,
-    services::FileServices,
-    store::Store,
-    telemetry::{NodeLabels, Telemetry},
-    trust::Trust,
-};
+pub use self::observation::observer;
 
 /// A node that has data but reaches no peer serves after this time, and revalidates its cache.
 const ISOLATED_READY_MS: u64 = 60_000;
@@ -56,21 +48,21 @@ pub struct Reporter {
     pub certificates: Vec<front::Certificates>,
     pub(crate) front_counters: Arc<front::Counters>,
     pub acme: Acme,
-    pub checker: crate::admin::Checker,
+    pub checker: starling_admin::admin::Checker,
     pub telemetry: Telemetry,
     pub draining: watch::Receiver<bool>,
     pub trust: Trust,
     pub mesh: Option<MeshReporter>,
     pub routes: Option<Routes>,
     pub zones: crate::routing::Zones,
-    pub forwarder: crate::forward::Forwarder,
+    pub forwarder: starling_forward::Forwarder,
     pub roster: Option<RosterManager>,
-    pub relays: Option<crate::relay::Relays>,
+    pub relays: Option<starling_relay::Relays>,
     pub buckets: Buckets,
     pub file: FileServices,
-    pub lists: crate::lists::Lists,
-    pub functions: crate::functions::Functions,
-    pub records: crate::records::Records,
+    pub lists: starling_state::lists::Lists,
+    pub functions: starling_functions::Functions,
+    pub records: starling_base::records::Records,
     pub applied: Arc<crate::app::Applied>,
     pub(crate) settings: crate::app::Settings,
     pub tasks: Supervisor,
@@ -167,6 +159,7 @@ impl Reporter {
             mesh: self.mesh.as_ref().map(MeshReporter::report),
             problems: Problem::lines(self.problems(&stats)),
             group: self.mesh.as_ref().map(|mesh| mesh.group(self.trust.is_caught_up())),
+            ..StatusReport::default()
         }
     }
 

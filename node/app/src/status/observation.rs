@@ -5,16 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use starling_base::problem::Problem;
+use starling_base::{clock::unix_ms, problem::Problem};
+use starling_cluster::purges::Purges;
+use starling_front::Certificates;
+use starling_service::service::Services;
+use starling_telemetry::alerts::{Observation, Observe, OriginId, OriginState, Traffic};
 
 use super::Reporter;
-use crate::{
-    clock::unix_ms,
-    edge::Services,
-    front::Certificates,
-    purges::Purges,
-    telemetry::alerts::{Observation, Observe, OriginId, OriginState, Traffic},
-};
 
 /// An alert names a certificate by at most this many hosts.
 const HOSTS_MAX: usize = 3;

@@ -2,29 +2,28 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use starling_base::problem::Problem;
+use starling_acme::CERTIFY;
+use starling_admin::admin::without_rules;
+use starling_anycast::Routes;
+use starling_base::{
+    clock::unix_now,
+    metrics::{By, Collector, Scrape, expose},
+    problem::Problem,
+};
+use starling_cluster::roster::RosterManager;
+use starling_front::{CertificateValidity, Certificates};
 use starling_proto::{NodeId, members::View};
+use starling_relay::Relays;
+use starling_state::services::{ServiceView, limits};
+use starling_store::Stats;
 
 use super::{Reporter, purge_senders};
-use crate::{
-    admin::{ServiceView, without_rules},
-    anycast::Routes,
-    clock::unix_now,
-    front::{CertificateValidity, Certificates},
-    metrics::{By, Collector, Scrape, expose},
-    relay::Relays,
-    roster::RosterManager,
-    services::limits,
-    store::Stats,
-};
-
-pub const CERTIFY: &str = "add [acme] or [[certificates]], or upload one with `starling certificates set`";
 
 impl Reporter {
     /// The problems that modules report.
     fn of_modules(&self) -> Vec<Problem> {
         let mut problems = self.tasks.diagnosis();
-        problems.extend(crate::admin::RecordsReport::diagnosis(&self.records.catalog()));
+        problems.extend(starling_admin::admin::RecordsReport::diagnosis(&self.records.catalog()));
         problems.extend(self.edge.firewall().kept_sets());
         let refused = self.front_counters.clients_of_refused_connects();
         problems.extend(purge_senders::diagnosis(&self.edge.services(), &refused));
@@ -133,7 +132,7 @@ impl Reporter {
         };
         let services = self.services.borrow().clone();
         let lacks_dns = std::cell::LazyCell::new(|| {
-            self.zones.all().is_empty() && !crate::admin::mesh_serves_dns(&self.records.catalog())
+            self.zones.all().is_empty() && !starling_admin::admin::mesh_serves_dns(&self.records.catalog())
         });
         let mut problems = self.edge.steering().diagnosis(|name| *lacks_dns || self.zones.cannot_steer(name));
         problems.extend(self.edge.firewall().diagnosis(self.edge.services().firewalls()));

@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 
 use starling_base::problem::Problem;
-
-use crate::edge::Services;
+use starling_service::service::Services;
 
 const REMEDY: &str = "let the application purge `http://` URLs, because it takes the node for a proxy to `https://` ones; \
      for MediaWiki, set `$wgInternalServer = \"http://HOST\";` in LocalSettings.php";

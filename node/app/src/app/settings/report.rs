@@ -4,22 +4,22 @@ use std::{net::IpAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
-use starling_admin::settings::{
+use starling_admin::admin::Finding;
+use starling_anycast::dns::ZoneSettings;
+use starling_base::{
+    metrics::{By, Collector, Scrape, expose},
+    problem::Problem,
+};
+use starling_proto::{AddressClass, purge::kinds::SETTING, roster::Roster, traffic::PopName};
+use starling_state::settings::{
     self, Applier, Checked, Departure,
     DepartureState::{self, Added, Failed, Overridden, Pending},
 };
-use starling_base::problem::Problem;
-use starling_proto::{purge::kinds::SETTING, roster::Roster, traffic::PopName};
 
 use super::Settings;
-use crate::{
-    admin::Finding,
-    anycast::dns::ZoneSettings,
-    config::{
-        Config,
-        shared::{self, SECTIONS, Shared},
-    },
-    metrics::{By, Collector, Scrape, expose},
+use crate::config::{
+    Config,
+    shared::{self, SECTIONS, Shared},
 };
 
 /// A change waits this long for its downloads.
@@ -111,8 +111,7 @@ impl Settings {
     }
 
     fn warnings(&self, section: &str, config: &Config) -> Vec<String> {
-        let (services, view, catalog) =
-            (self.0.lists.edge().services(), (self.0.view)(), self.0.records.catalog());
+        let (services, view, catalog) = (self.0.edge.services(), (self.0.view)(), self.0.records.catalog());
         let exists = |name: &PopName| {
             let mut claims = view.members.values().map(|member| &member.profile.ticket.claim);
             claims
@@ -121,14 +120,14 @@ impl Settings {
         match section {
             "dns" => {
                 let nodes = Roster::of(&catalog).nodes.into_values();
-                let private = nodes.filter(|node| {
-                    node.public.iter().flat_map(|public| &public.addresses).any(crate::routing::is_private)
-                });
+                let is_nearby = |address: &IpAddr| AddressClass::of(*address).is_nearby();
+                let private = nodes
+                    .filter(|node| node.public.iter().flat_map(|public| &public.addresses).any(is_nearby));
                 let remedy = "set `node.public_addresses` in its file, or addresses for its PoP";
                 let mut all = Vec::from_iter(
                     private.map(|node| format!("{} has a private address: {remedy}", node.claim.name)),
                 );
-                if !has_places(config) && catalog.value(SETTING.name, "geo").is_none() {
+                if !config.has_places() && catalog.value(SETTING.name, "geo").is_none() {
                     all.push("the mesh has no GeoIP file, so DNS places only measured networks".to_owned());
                 }
                 all
@@ -165,7 +164,7 @@ impl Applier for Settings {
         checked.sections = shared::check(&mut config, text).map_err(|error| error.to_string())?;
         checked.warnings =
             checked.sections.iter().flat_map(|(name, _)| self.warnings(name, &config)).collect();
-        if checked.sections.iter().any(|(name, _)| *name == "geo") && !has_places(&config) {
+        if checked.sections.iter().any(|(name, _)| *name == "geo") && !config.has_places() {
             self.check_deletion("geo")?;
         }
         checked.warnings.extend(config.notes);
@@ -173,7 +172,7 @@ impl Applier for Settings {
     }
 
     fn check_deletion(&self, section: &str) -> Result<Vec<String>, String> {
-        let (edge, is_in_file) = (self.0.lists.edge(), self.0.public.borrow().sections.contains_key(section));
+        let (edge, is_in_file) = (&self.0.edge, self.0.public.borrow().sections.contains_key(section));
         let warning = match section {
             _ if is_in_file => None,
             "geo" if edge.services().needs().1 => {
@@ -230,8 +229,4 @@ impl Collector for Settings {
             gauge starling_settings_version = By("section", versions);
         }
     }
-}
-
-fn has_places(config: &Config) -> bool {
-    !(config.lists.geo.files.is_empty() && config.outline.added.geo.urls.is_empty())
 }

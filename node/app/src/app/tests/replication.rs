@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use starling_base::channels::seen;
+use starling_cluster::purges::Replicator;
 use starling_proto::{
     NodeId,
     members::View,
@@ -12,7 +14,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::config;
-use crate::{app::Running, channels::seen, mesh::Mesh, purges::Replicator};
+use crate::{app::Running, mesh::Mesh};
 
 /// A timeout that should never expire.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);

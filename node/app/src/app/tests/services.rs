@@ -3,19 +3,19 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use starling_base::{
+    clock::Clock,
+    records::{Commit, CommitError},
+};
+use starling_edge::Edge;
 use starling_proto::{
     NodeId,
     purge::{Catalog, Change, Entry, Hlc, Region, ServiceChange, Version},
 };
+use starling_service::service::Services;
+use starling_state::services::{Reconciler, ServiceSource, ServiceViews, begin};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-
-use crate::{
-    clock::Clock,
-    edge::{Edge, Services},
-    records::{Commit, CommitError},
-    services::{Reconciler, ServiceSource, ServiceViews, begin},
-};
 
 const SHOP: &str = "hosts = 'shop.org'\norigins = 'http://127.0.0.1:1'\nhealth = { interval_ms = 10 }\n";
 
@@ -104,19 +104,19 @@ async fn a_service_that_exceeds_the_catalog_fails_the_check_and_is_not_proposed(
     assert!(matches!(less, Err(CommitError::Unavailable(_))), "what takes less is proposed");
 }
 
-fn edge(store: &crate::store::Store, services: Services) -> Edge {
-    Edge::new(crate::edge::EdgeParts {
+fn edge(store: &starling_store::Store, services: Services) -> Edge {
+    Edge::new(starling_edge::EdgeParts {
         buckets: None,
         node: "n".to_owned(),
         store: store.clone(),
         services,
         clock: Clock::start(),
-        access_log: crate::access_log::AccessLog::open(&Default::default()).unwrap(),
+        access_log: starling_base::access_log::AccessLog::open(&Default::default()).unwrap(),
         tracer: Default::default(),
         purge_guard: Arc::new(|_, _| false),
-        purges: crate::purges::Purges::standalone(store.clone()),
+        purges: starling_cluster::purges::Purges::standalone(store.clone()),
         awaits_certificate: Arc::new(|_| false),
-        trust: crate::trust::Trust::alone(),
+        trust: starling_base::trust::Trust::alone(),
         mesh: None,
     })
 }
@@ -126,8 +126,8 @@ fn edge(store: &crate::store::Store, services: Services) -> Edge {
 async fn a_service_is_served_by_the_time_its_change_returns() {
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock::start();
-    let settings = crate::store::Settings { dir: dir.path().to_owned(), ..Default::default() };
-    let store = crate::store::Store::open(settings, clock.now_ms()).await.unwrap();
+    let settings = starling_store::Settings { dir: dir.path().to_owned(), ..Default::default() };
+    let store = starling_store::Store::open(settings, clock.now_ms()).await.unwrap();
     let Node { catalog, live, services } = start(Catalog::default());
     let edge = edge(&store, services);
     let sender = catalog.clone();

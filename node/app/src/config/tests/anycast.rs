@@ -252,7 +252,7 @@ fn announcers_and_dns_take_units_flags_and_variables() {
     let sources =
         sources("--set dns.tcp.idle_timeout_ms=5s", &[("STARLING_ANYCAST_BGP_ROUTER_ID", "10.0.0.3")]);
     let config = parse("site.toml", &text, &sources).unwrap();
-    let (bgp, dns) = (config.anycast.unwrap().bgp.unwrap(), config.dns.unwrap());
+    let (bgp, dns) = (config.anycast.unwrap().bgp.unwrap(), config.dns.unwrap().server);
     assert_eq!((bgp.peers[0].hold_s, bgp.router_id.octets()), (60, [10, 0, 0, 3]));
     assert_eq!((dns.udp_bytes_max, dns.tcp.idle_timeout_ms), (1024, 5_000));
 }

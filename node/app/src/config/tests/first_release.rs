@@ -37,7 +37,7 @@ fn its_file_means_the_same() {
     assert_eq!((anycast.routes.healthy_after_ms, load.failover_permille, load.shed_after_ms), (12, 130, 14));
     assert_eq!((load.restore_after_ms, load.shed_decay_half_life_ms), (15_000, 16));
     assert_eq!((&*anycast.failover_pops[0].pop.to_string(), anycast.overrides[0].prepends), ("eu/ams", 3));
-    assert_eq!((anycast.bgp.unwrap().peers[0].hold_s, config.dns.unwrap().zones[0].ttl_s), (30, 25));
+    assert_eq!((anycast.bgp.unwrap().peers[0].hold_s, config.dns.unwrap().server.zones[0].ttl_s), (30, 25));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::{fmt, net::SocketAddr, os::unix::fs::PermissionsExt as _, path::PathBuf
 
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_base::text::read_configured;
 use starling_proto::settings::{Format, Section};
 
 use super::resolver::{PORT, is_within, plain};
@@ -16,24 +17,21 @@ static ALGORITHMS: [(&str, hmac::Algorithm); 4] = [
 ];
 
 starling_proto::settings! {
-    /// These keys are read from the top of the file.
+    /// The keys of `[acme]` for looking hosts up, and for proving them at other name servers.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub(crate) struct DnsSettings {
+    pub struct DnsSettings {
         /// The node asks these resolvers where a host and its `_acme-challenge` lead.
-        resolvers as "acme.resolvers": Vec<SocketAddr> =
+        resolvers: Vec<SocketAddr> =
             Format::new("an IP address, with a port unless that is 53", socket).list().shown("those of `/etc/resolv.conf`"),
         /// Once the name servers have the record of `rfc2136` or the hook, the node waits this long for their other sites.
-        delay_ms as "acme.dns_delay_ms": u64 = millis(..=300_000).default("5s"),
-        zones as "acme.rfc2136": Vec<UpdatedZone> = tables(),
-        /// This program [adds and removes the TXT records](certificates.md#a-hook) that prove a host to the certificate
-        /// authority.
-        hook as "node.acme_hook": Option<PathBuf> = file().try_map(program).optional(),
+        delay_ms as "dns_delay_ms": u64 = millis(..=300_000).default("5s"),
+        zones as "rfc2136": Vec<UpdatedZone> = tables(),
     }
     then Self::check;
 
     /// The node proves the hosts of these zones by [dynamic updates](certificates.md#dynamic-updates) (RFC 2136).
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub(crate) struct UpdatedZone {
+    pub struct UpdatedZone {
         /// The zone has this name, such as `"example.org"`.
         zone: String = dns_name().required(),
         /// This primary name server takes the updates, over TCP.
@@ -45,27 +43,22 @@ starling_proto::settings! {
         /// This is the key's secret, in base64.
         secret: Option<Secret> = text().try_map(Secret::decode).optional(),
         /// This file holds the secret instead.
-        secret_file: Option<Secret> = file().try_map(|file| Secret::decode(crate::text::read_configured(&file)?)).optional(),
+        secret_file: Option<Secret> = file().try_map(|file| Secret::decode(read_configured(&file)?)).optional(),
     }
     then Self::check;
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Secret(Vec<u8>);
+pub struct Secret(Vec<u8>);
 
 impl DnsSettings {
-    /// Whether the node can change records at other name servers.
-    pub fn can_publish(&self) -> bool {
-        self.hook.is_some() || !self.zones.is_empty()
-    }
-
     pub(super) fn zone_of(&self, name: &str) -> Option<&UpdatedZone> {
         self.zones.iter().filter(|one| is_within(name, &one.zone)).max_by_key(|one| one.zone.len())
     }
 
-    fn check(&mut self, root: &Section<'_>) {
-        root.at_most("acme.resolvers", super::resolver::RESOLVERS_MAX);
-        root.unique("acme.rfc2136", "zone", self.zones.iter().map(|zone| &zone.zone));
+    fn check(&mut self, section: &Section<'_>) {
+        section.at_most("resolvers", super::resolver::RESOLVERS_MAX);
+        section.unique("rfc2136", "zone", self.zones.iter().map(|zone| &zone.zone));
     }
 }
 
@@ -110,8 +103,8 @@ fn server(text: &str) -> Option<String> {
     }
 }
 
-/// The path is made absolute, since a bare name would be looked up in `PATH`.
-fn program(file: PathBuf) -> Result<PathBuf, String> {
+/// Checks that the file of a hook can be run. The path is made absolute, since a bare name would be looked up in `PATH`.
+pub fn hook_program(file: PathBuf) -> Result<PathBuf, String> {
     let failed = |error| format!("{} cannot be run: {error}", file.display());
     let found = file.metadata().map_err(failed)?;
     if !found.is_file() || found.permissions().mode() & 0o111 == 0 {

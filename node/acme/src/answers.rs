@@ -4,13 +4,7 @@ use std::collections::VecDeque;
 
 use aws_lc_rs::digest;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use bytes::Bytes;
-use futures_util::future::{Either, ready};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
-
-use super::Acme;
-use crate::edge::types::{CHALLENGES, ClientBody, ClientRequest, ClientResponse, Handler};
 
 /// An order needs one response for a few seconds. The oldest are evicted.
 const ANSWERS_MAX: usize = 1_024;
@@ -77,36 +71,4 @@ impl Answers {
     pub fn of(&self, token: &str) -> Option<&Answer> {
         self.0.iter().map(|(answer, _)| answer).find(|answer| answer.token == token)
     }
-}
-
-/// A released handler that answers HTTP-01 challenges in front of another. The node uses `Edge::answer_challenges`.
-#[doc(hidden)]
-#[derive(Clone)]
-pub struct ChallengeResponder<H> {
-    /// `None` if ACME is off.
-    pub acme: Option<Acme>,
-    /// Handles all other requests.
-    pub inner: H,
-}
-
-impl<H: Handler> Handler for ChallengeResponder<H> {
-    fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send {
-        let answer = self.acme.as_ref().and_then(|acme| {
-            let token = request.head.path_and_query.strip_prefix(CHALLENGES)?;
-            let is_read = matches!(request.head.method, Method::GET | Method::HEAD);
-            acme.answer_to(token).filter(|_| is_read)
-        });
-        match answer {
-            Some(authorization) => Either::Left(ready(challenge_response(authorization))),
-            None => Either::Right(self.inner.handle(request)),
-        }
-    }
-}
-
-fn challenge_response(authorization: String) -> ClientResponse {
-    let mut headers = HeaderMap::new();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(header::CONTENT_LENGTH, authorization.len().into());
-    ClientResponse { status: StatusCode::OK, headers, body: ClientBody::full(Bytes::from(authorization)) }
 }

@@ -1,10 +1,12 @@
 //! Tests of when certificates are renewed, in virtual time.
 
+use starling_base::clock::Clock;
+use starling_front::Managed;
 use tempfile::TempDir;
 use tokio::time::advance;
 
 use super::*;
-use crate::{acme::records::Record, clock::Clock, front::Managed};
+use crate::{Settings, records::Record};
 
 const NAME: &str = "www.example.org";
 const MINUTE: Duration = Duration::from_secs(60);
@@ -13,8 +15,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// A node of this rank, with a new certificate.
 async fn node(place: usize) -> (Acme, TempDir) {
     let (data, front) = (tempfile::tempdir().expect("a directory"), Arc::new(Managed::new(true)));
-    let acme =
-        Acme::open(Some(&Settings::default()), data.path(), Clock::start(), front, None).expect("it opens");
+    let acme = Acme::load(data.path(), Clock::start(), front, None).expect("it opens");
+    acme.configure(Some(Settings::default()), None).expect("the roots are there");
     acme.expect(&BTreeSet::from([NAME.to_owned()]));
     acme.take_place(Some(place));
     issue(&acme).await;

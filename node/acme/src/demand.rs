@@ -7,13 +7,14 @@ use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
+use starling_front::Demand;
+use starling_proto::HostPattern;
 use tokio::{
     sync::{OnceCell, mpsc},
     time::{Instant, timeout},
 };
 
 use super::{Acme, Exchange, authority::AcmeClient, plan};
-use crate::front::Demand;
 
 /// Handshakes that wait at a time.
 const WAITING_MAX: usize = 256;
@@ -48,12 +49,15 @@ impl AllowList {
     }
 
     pub async fn allows(&self, name: &str) -> Permission {
-        let (settings, wildcard) = (&self.authority.settings, plan::wildcard_over(name));
+        // A name that can be ordered needs no escaping in the query of `on_demand_ask`.
+        if !plan::is_orderable(name) {
+            return Ok(false);
+        }
+        let settings = &self.authority.settings;
+        let wildcard = HostPattern::wildcard_over(name);
         let is_listed =
             settings.on_demand_hosts.iter().any(|host| host == name || Some(host) == wildcard.as_ref());
         match &settings.on_demand_ask {
-            // This also keeps the name from being anything but text in the query.
-            _ if !plan::is_orderable(name) => Ok(false),
             Some(url) if !is_listed => self.answer(name).get_or_init(|| self.ask(url, name)).await.clone(),
             _ => Ok(is_listed),
         }
@@ -128,7 +132,8 @@ impl Acme {
 
     /// Whether the name has its certificate, or has failed and rests.
     fn is_settled(&self, name: &str) -> bool {
-        let (state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
+        let state = self.0.state.lock();
+        let now = self.0.clock.wall_ms();
         let about = state.names.get(name);
         about.is_some_and(|about| about.rests_until > now || !self.0.front.is_awaited(name))
     }
@@ -150,7 +155,8 @@ impl Acme {
 
     /// The names that were demanded lately, and those with a certificate that has not expired.
     pub(super) fn names_on_demand(&self) -> BTreeSet<String> {
-        let (mut state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
+        let mut state = self.0.state.lock();
+        let now = self.0.clock.wall_ms();
         state.demanded.retain(|_, since| since.saturating_add(DEMANDED_FOR_MS) > now);
         let issued = state.records.iter().filter(|(name, kept)| {
             plan::is_orderable(name) && kept.leaf.as_ref().is_some_and(|(_, valid)| now < valid.end)

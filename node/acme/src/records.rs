@@ -12,10 +12,10 @@ use std::{
 };
 
 use rustls_pki_types::CertificateDer;
+use starling_base::{identity, pem, text};
 use starling_proto::UnixMs;
 
 use super::plan;
-use crate::{identity, pem, text};
 
 /// The account's record name. It cannot collide with a host, which contains a dot.
 pub const ACCOUNT: &str = "account";
@@ -44,7 +44,10 @@ pub struct Record {
 
 impl Record {
     pub fn parse(text: &str) -> Option<Self> {
-        let (head, secret) = text.split_once("\n\n").filter(|_| text.len() <= BYTES_MAX)?;
+        if text.len() > BYTES_MAX {
+            return None;
+        }
+        let (head, secret) = text.split_once("\n\n")?;
         let mut lines = head.lines();
         let directory = lines.next()?.strip_prefix("Directory: ")?.to_owned();
         let at_ms = lines.next()?.strip_prefix("Made-Ms: ")?.parse().ok()?;

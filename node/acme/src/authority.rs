@@ -2,31 +2,28 @@
 
 use std::{
     pin::Pin,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, header::RETRY_AFTER};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier,
     ChallengeType, Error, ExternalAccountKey, HttpClient, Identifier, NewAccount, NewOrder, Order,
     OrderStatus, Problem, RetryPolicy,
 };
-use rustls::{ClientConfig, crypto::aws_lc_rs};
+use rustls::ClientConfig;
 use rustls_pki_types::CertificateDer;
+use starling_base::{
+    http_client::{self, Builder, root_cause},
+    pem::{self, PemError},
+};
 
 use super::{
     answers::Answer,
     settings::{Challenge, Settings},
 };
-use crate::pem::{self, PemError};
 
 /// A CA normally signs within seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -95,12 +92,7 @@ pub struct Issued {
 
 impl AcmeClient {
     pub fn new(settings: Settings) -> Result<Self, PemError> {
-        let roots = pem::roots(settings.ca_file.as_deref())?;
-        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("the provider has suites for TLS 1.2 and 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = http_client::tls(pem::roots(settings.ca_file.as_deref())?);
         Ok(Self { settings, tls })
     }
 
@@ -245,9 +237,9 @@ impl AcmeClient {
     }
 
     fn client(&self, needs_tls: bool) -> Http {
-        let builder = HttpsConnectorBuilder::new().with_tls_config(self.tls.clone());
-        let builder = if needs_tls { builder.https_only() } else { builder.https_or_http() };
-        Http(Client::builder(TokioExecutor::new()).build(builder.enable_http1().build()))
+        let builder = Builder::new(self.tls.clone());
+        let builder = if needs_tls { builder.https_only() } else { builder };
+        Http(builder.build())
     }
 
     fn refused(&self, why: String, kind: FailureKind) -> Failure {
@@ -288,16 +280,8 @@ impl RateLimit {
     }
 }
 
-/// The outer errors say only that a request failed.
-fn root_cause<'a>(mut error: &'a (dyn std::error::Error + 'static)) -> &'a dyn std::error::Error {
-    while let Some(inner) = error.source() {
-        error = inner;
-    }
-    error
-}
-
 /// The ACME library's HTTP client, with time and size limits.
-struct Http(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
+struct Http(http_client::HttpClient<BodyWrapper<Bytes>>);
 
 impl HttpClient for Http {
     fn request(

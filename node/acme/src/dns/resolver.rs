@@ -29,7 +29,7 @@ const SERVERS_MAX: usize = 16;
 /// No public DNS has these (RFC 6761 section 6).
 const RESERVED: [&str; 4] = ["test", "example", "invalid", "localhost"];
 
-pub(in crate::acme) struct Resolver<'a> {
+pub(crate) struct Resolver<'a> {
     settings: &'a DnsSettings,
     resolvers: Vec<SocketAddr>,
 }
@@ -51,11 +51,8 @@ impl<'a> Resolver<'a> {
 
     pub async fn addresses(&self, name: &str) -> Vec<IpAddr> {
         let (v4, v6) = join(self.look_up(name, RecordType::A), self.look_up(name, RecordType::AAAA)).await;
-        v4.iter()
-            .chain(&v6)
-            .flat_map(|reply| &reply.answers)
-            .filter_map(|record| record.data.ip_addr())
-            .collect()
+        let records = v4.iter().chain(&v6).flat_map(|reply| &reply.answers);
+        records.filter_map(|record| record.data.ip_addr()).collect()
     }
 
     pub(super) async fn has_address(&self, name: &str) -> bool {
@@ -149,7 +146,8 @@ async fn query(server: SocketAddr, name: &str, kind: RecordType) -> Option<Messa
     };
     let reply = timeout(QUERY_TIMEOUT, exchange).await.ok()??;
     let is_answer = matches!(reply.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
-    (is_answer && reply.metadata.id == query.metadata.id && reply.queries == query.queries).then_some(reply)
+    let is_for_query = reply.metadata.id == query.metadata.id && reply.queries == query.queries;
+    (is_answer && is_for_query).then_some(reply)
 }
 
 async fn over_udp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
@@ -180,7 +178,7 @@ pub(super) fn absolute(name: &str) -> Result<Name, hickory_proto::ProtoError> {
 }
 
 /// Normalises a name. Names from DNS become arguments of the hook, so only plain labels pass.
-pub(in crate::acme) fn plain(text: &str) -> Option<String> {
+pub(crate) fn plain(text: &str) -> Option<String> {
     let name = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
         let is_plain = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
@@ -189,6 +187,6 @@ pub(in crate::acme) fn plain(text: &str) -> Option<String> {
     (name.len() <= 253 && name.split('.').all(is_label)).then(|| name.to_ascii_lowercase())
 }
 
-pub(in crate::acme) fn is_within(name: &str, zone: &str) -> bool {
+pub(crate) fn is_within(name: &str, zone: &str) -> bool {
     name.strip_suffix(zone).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }

@@ -3,33 +3,39 @@
 use starling_base::problem::Problem;
 
 use super::{Acme, Name, waiting::Wait};
-use crate::admin::{PendingCertificate, PendingState};
 
+/// The remedy for a host without a certificate.
+pub const CERTIFY: &str = "add [acme] or [[certificates]], or upload one with `starling certificates set`";
 /// Problems listed individually in the status.
 const PROBLEMS_MAX: usize = 20;
 const WAITING: &str = "WaitingForDns";
 const REMEDY: &str =
     "for ACME, the host must resolve to the nodes, with port 80 or 443 open; `starling reload` tries again";
 
-impl Acme {
-    /// Lines for `problems` in the status.
-    pub fn problems(&self) -> Vec<String> {
-        Problem::lines(self.diagnosis())
-    }
+/// How far the order of a name's first certificate is.
+pub enum Pending {
+    Ordering,
+    /// DNS does not lead to the nodes until somebody adds these lines of a zone file.
+    WaitingForDns {
+        reason: String,
+        records: Vec<String>,
+    },
+    /// The last order has failed for another reason.
+    Failed(String),
+}
 
+impl Acme {
     /// The names for which HTTPS is refused until their first certificate is there.
-    pub(crate) fn pending(&self) -> Vec<PendingCertificate> {
-        let state = self.0.state.lock();
-        let pending = |(name, about): (&String, &Name)| {
-            let (state, cause, records) =
-                match about.problem.clone().map(|problem| (problem.why, problem.wait)) {
-                    None => (PendingState::Ordering, None, Vec::new()),
-                    Some((_, Some(wait))) => (PendingState::WaitingForDns, Some(wait.reason), wait.records),
-                    Some((why, None)) => (PendingState::Failed, Some(why), Vec::new()),
-                };
-            PendingCertificate::new(name.clone(), state, cause, records)
+    #[doc(hidden)]
+    pub fn pending(&self) -> Vec<(String, Pending)> {
+        let pending = |about: &Name| match about.problem.clone().map(|problem| (problem.why, problem.wait)) {
+            None => Pending::Ordering,
+            Some((_, Some(Wait { reason, records }))) => Pending::WaitingForDns { reason, records },
+            Some((why, None)) => Pending::Failed(why),
         };
-        state.names.iter().filter(|(name, _)| self.0.front.is_awaited(name)).map(pending).collect()
+        let state = self.0.state.lock();
+        let awaited = state.names.iter().filter(|(name, _)| self.0.front.is_awaited(name));
+        awaited.map(|(name, about)| (name.clone(), pending(about))).collect()
     }
 
     pub fn diagnosis(&self) -> Vec<Problem> {
@@ -61,7 +67,7 @@ impl Acme {
             Some(_) => missing("HTTPS is refused: no service names a host for which a certificate can be ordered".to_owned()),
             None => {
                 let text = "HTTPS is refused: there is no certificate; `starling certificates set` gives one to all nodes";
-                Problem::failure("CertificateMissing", text, crate::status::CERTIFY)
+                Problem::failure("CertificateMissing", text, CERTIFY)
                     .quoting("HTTPS is refused, because the node has no certificate")
             }
         });
@@ -94,9 +100,10 @@ impl Acme {
 }
 
 fn waiting(name: &str, Wait { reason, records }: &Wait) -> Problem {
-    let remedy = match records.is_empty() {
-        true => "add A or AAAA records with the addresses of the nodes".to_owned(),
-        false => format!("add `{}`", records.join("`, `")),
+    let remedy = if records.is_empty() {
+        "add A or AAAA records with the addresses of the nodes".to_owned()
+    } else {
+        format!("add `{}`", records.join("`, `"))
     };
     Problem::warning(WAITING, format!("{name} is waiting for DNS: {reason}"), remedy).without_alert()
 }

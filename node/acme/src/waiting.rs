@@ -6,16 +6,13 @@ use std::{net::IpAddr, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use starling_anycast::dns::ZoneSettings;
+use starling_proto::AddressClass;
 
 use super::{
     Acme, Challenge,
     answers::{base_of, challenge_name},
     dns::resolver::{Resolver, is_within, plain},
-};
-use crate::{
-    admin::DnsTargets,
-    anycast::dns::ZoneSettings,
-    routing::{is_global, is_private},
 };
 
 /// A round of lookups follows the last after this time, and that for each of its hosts.
@@ -26,7 +23,7 @@ const RECORDS_MAX: usize = 16;
 
 /// What DNS records can point at.
 #[derive(Default)]
-pub(crate) struct Targets {
+pub struct Targets {
     /// Visitors reach the nodes at these.
     pub addresses: Vec<IpAddr>,
     /// The nodes announce these by BGP.
@@ -56,17 +53,14 @@ impl Lookup {
     pub async fn of(host: &str, resolver: &Resolver<'_>, targets: &Targets) -> Self {
         let name = challenge_name(host);
         let (addresses, alias) = tokio::join!(resolver.addresses(host), resolver.alias(&name));
-        let own = || {
-            targets.zones.iter().flat_map(|zone| &zone.nameservers).filter_map(|server| plain(&server.name))
-        };
-        let servers = match targets.zones.is_empty() {
-            true => Vec::new(),
-            false => resolver.servers(alias.as_ref().unwrap_or(&name)).await,
-        };
+        let owner = alias.as_ref().unwrap_or(&name);
+        let servers = if targets.zones.is_empty() { Vec::new() } else { resolver.servers(owner).await };
+        let own = targets.zones.iter().flat_map(|zone| &zone.nameservers);
+        let is_delegated = own.filter_map(|server| plain(&server.name)).any(|name| servers.contains(&name));
         Self {
             leads_here: addresses.iter().any(|address| targets.has(address)),
             addresses,
-            is_delegated: own().any(|server| servers.contains(&server)),
+            is_delegated,
             has_alias: alias.is_some(),
         }
     }
@@ -86,7 +80,8 @@ impl Lookup {
         targets: &Targets,
     ) -> Option<Wait> {
         // Behind NAT the nodes do not know the address that leads to them.
-        let is_foreign = |found| targets.addresses.iter().any(|own| is_private(found) || !is_private(own));
+        let is_nearby = |address: &IpAddr| AddressClass::of(*address).is_nearby();
+        let is_foreign = |found| targets.addresses.iter().any(|own| is_nearby(found) || !is_nearby(own));
         let (reason, mut records) = match (challenge, self.addresses.first()) {
             (Challenge::Dns01, _) if self.is_delegated => return None,
             (Challenge::Dns01, _) => (
@@ -105,28 +100,32 @@ impl Lookup {
     }
 }
 
-impl DnsTargets for Targets {
-    fn has(&self, address: &IpAddr) -> bool {
+impl Targets {
+    /// Whether visitors reach a node at this address.
+    pub fn has(&self, address: &IpAddr) -> bool {
         self.addresses.contains(address) || self.prefixes.iter().any(|prefix| prefix.contains(address))
     }
 
-    fn for_host(&self, host: &str) -> Vec<String> {
+    /// The records that lead a host to the nodes, as lines of a zone file.
+    pub fn for_host(&self, host: &str) -> Vec<String> {
+        if let Some(records) = self.delegation(host) {
+            return records;
+        }
         // A name of two labels is an apex, which cannot have a CNAME.
-        let steered = self
-            .zones
-            .iter()
-            .find_map(|zone| steered_name(zone, host))
-            .filter(|_| host.split('.').count() > 2);
-        let records = self.delegation(host).or_else(|| Some(vec![format!("{host}. CNAME {}.", steered?)]));
+        if host.split('.').count() > 2
+            && let Some(steered) = self.zones.iter().find_map(|zone| steered_name(zone, host))
+        {
+            return vec![format!("{host}. CNAME {steered}.")];
+        }
+        let is_global = |address: &IpAddr| AddressClass::of(*address).is_global();
         let has_global = self.addresses.iter().any(is_global);
         let addresses = self.addresses.iter().filter(|address| is_global(address) || !has_global);
-        records.unwrap_or_else(|| addresses.map(|address| address_record(host, address)).collect())
+        addresses.map(|address| address_record(host, address)).collect()
     }
-}
 
-impl Targets {
     fn for_challenge(&self, host: &str) -> Option<Vec<String>> {
-        let (name, apex) = (challenge_name(host), plain(&self.zones.first()?.name)?);
+        let name = challenge_name(host);
+        let apex = plain(&self.zones.first()?.name)?;
         Some(self.delegation(base_of(host)).unwrap_or_else(|| vec![format!("{name}. CNAME {name}.{apex}.")]))
     }
 
@@ -160,11 +159,13 @@ fn address_record(name: &str, address: &IpAddr) -> String {
 
 impl Acme {
     /// Sets the source of the records to add. Only the first call counts.
-    pub(crate) fn point_at(&self, targets: impl Fn() -> Targets + Send + Sync + 'static) {
+    #[doc(hidden)]
+    pub fn point_at(&self, targets: impl Fn() -> Targets + Send + Sync + 'static) {
         self.0.targets.get_or_init(|| Box::new(targets));
     }
 
-    pub(crate) fn targets(&self) -> Targets {
+    #[doc(hidden)]
+    pub fn targets(&self) -> Targets {
         self.0.targets.get().map(|targets| targets()).unwrap_or_default()
     }
 
@@ -172,12 +173,8 @@ impl Acme {
         loop {
             let hosts: Vec<String> = {
                 let state = self.0.state.lock();
-                state
-                    .names
-                    .iter()
-                    .filter(|(_, about)| about.dns_steps.is_some())
-                    .map(|(name, _)| name.clone())
-                    .collect()
+                let watched = state.names.iter().filter(|(_, about)| about.dns_steps.is_some());
+                watched.map(|(name, _)| name.clone()).collect()
             };
             let pause = ROUND_PAUSE + HOST_PAUSE * hosts.len() as u32;
             stream::iter(hosts).for_each_concurrent(LOOKUPS_MAX, |host| self.look_again(host)).await;
@@ -187,7 +184,7 @@ impl Acme {
 
     async fn look_again(&self, host: String) {
         let Some(issuer) = self.issuer() else { return };
-        let resolver = Resolver::of(&issuer.dns, &host).await;
+        let resolver = Resolver::of(issuer.dns(), &host).await;
         let steps = Lookup::of(&host, &resolver, &self.targets()).await.steps();
         if let Some(about) = self.0.state.lock().names.get_mut(&host)
             && let Some(known) = about.dns_steps.as_mut().filter(|known| steps & !**known != 0)
@@ -202,7 +199,7 @@ impl Acme {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::anycast::dns::NameserverSettings;
+    use starling_anycast::dns::NameserverSettings;
 
     #[test]
     fn a_host_waits_only_if_dns_explains_the_failure() {

@@ -1,22 +1,27 @@
 //! The settings in effect, which may change while the node runs. An order ends with those that it began with.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
 use instant_acme::Account;
+use starling_base::pem::PemError;
 use tokio::sync::Mutex;
 
 use super::{Acme, Challenge, DnsSettings, Settings, authority::AcmeClient, demand::AllowList, plan};
-use crate::pem::PemError;
 
 pub(super) struct Issuer {
     pub client: Arc<AcmeClient>,
-    pub dns: DnsSettings,
+    /// The program that changes TXT records at other name servers.
+    pub hook: Option<PathBuf>,
     pub allow_list: Option<AllowList>,
     /// The cached account. The lock is held while it is created.
     pub account: Mutex<Option<Account>>,
 }
 
 impl Issuer {
+    pub fn dns(&self) -> &DnsSettings {
+        &self.client.settings.dns
+    }
+
     /// The challenges that can prove this name, in the order in which they are tried.
     pub fn challenges(&self, name: &str) -> &[Challenge] {
         if plan::is_wildcard(name) { &[Challenge::Dns01] } else { &self.client.settings.challenges }
@@ -25,23 +30,23 @@ impl Issuer {
 
 impl Acme {
     /// Turns ordering on or off, or changes it, and retries what has failed. After an error nothing has changed.
-    pub(crate) fn configure(
-        &self,
-        mut settings: Option<Settings>,
-        dns: &DnsSettings,
-    ) -> Result<(), PemError> {
-        if let Some(Settings { challenges, .. }) = &mut settings
-            && dns.can_publish()
+    #[doc(hidden)]
+    pub fn configure(&self, mut settings: Option<Settings>, hook: Option<PathBuf>) -> Result<(), PemError> {
+        // Whoever gives the node a way to publish TXT records wants it used.
+        if let Some(Settings { challenges, dns, .. }) = &mut settings
+            && (hook.is_some() || !dns.zones.is_empty())
             && !challenges.contains(&Challenge::Dns01)
         {
             challenges.push(Challenge::Dns01);
         }
-        let former = self.issuer();
-        if former.as_ref().map(|former| (&former.client.settings, &former.dns))
-            == settings.as_ref().zip(Some(dns))
-        {
+        let is_unchanged = match (self.issuer(), &settings) {
+            (Some(former), Some(new)) => former.client.settings == *new && former.hook == hook,
+            (former, new) => former.is_none() && new.is_none(),
+        };
+        if is_unchanged {
             return Ok(());
         }
+
         let client = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
         {
             let mut state = self.0.state.lock();
@@ -52,12 +57,7 @@ impl Acme {
             state.ask_problem = None;
         }
         self.0.issuer.send_replace(client.map(|client| {
-            Arc::new(Issuer {
-                allow_list: AllowList::of(&client),
-                client,
-                dns: dns.clone(),
-                account: Mutex::default(),
-            })
+            Arc::new(Issuer { allow_list: AllowList::of(&client), client, hook, account: Mutex::default() })
         }));
         self.retry_here();
         Ok(())

@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use starling_base::{pem, text};
 use starling_proto::settings::Section;
 
-use super::plan;
-use crate::{pem, text};
+use super::{DnsSettings, plan};
 
 starling_proto::settings! {
     /// With this section, the node orders and renews [certificates](certificates.md) for the hosts of all services.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Settings {
+        dns: DnsSettings = flatten(),
         /// The certificate authority may write to this address. By setting it you accept the authority's terms of
         /// service.
         email: String = text().rule("this is an address such as \"ops@example.org\"", |text| is_email(text)).required(),

@@ -1,7 +1,8 @@
 //! Metrics of the certificates that the node orders.
 
+use starling_base::metrics::{By, Collector, Scrape, counters, expose};
+
 use super::Acme;
-use crate::metrics::{By, Collector, Scrape, counters, expose};
 
 counters! {
     pub(super) struct Counters {}
@@ -17,7 +18,8 @@ impl Collector for Acme {
         if self.issuer().is_none() {
             return;
         }
-        let (now, state) = (self.0.clock.wall_ms(), self.0.state.lock());
+        let now = self.0.clock.wall_ms();
+        let state = self.0.state.lock();
         let leaves = state.names.keys().filter_map(|name| state.records.get(name)?.leaf.as_ref());
         let valid = leaves.filter(|(_, validity)| validity.contains(&now)).count();
         let waiting = state.names.values().filter_map(|about| about.problem.as_ref()?.wait.as_ref()).count();

@@ -22,7 +22,8 @@ pub(super) async fn run(program: &Path, change: Change, proof: &Proof) -> Result
     command.arg(action).arg(format!("{}.", proof.name)).arg(&proof.value);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| failed(&error.to_string()))?;
-    let (mut stderr, mut quoted) = (child.stderr.take().expect("it is piped"), Vec::with_capacity(4_096));
+    let mut stderr = child.stderr.take().expect("it is piped");
+    let mut quoted = Vec::with_capacity(4_096);
     let read = async {
         while stderr.read_buf(&mut quoted).await.is_ok_and(|count| count > 0) {
             quoted.drain(..quoted.len().saturating_sub(QUOTED_BYTES_MAX));

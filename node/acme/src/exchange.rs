@@ -13,6 +13,7 @@ use futures_util::{
 };
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
+use starling_base::secret::ClusterSecret;
 use starling_proto::{NodeId, UnixMs};
 
 use super::{
@@ -20,7 +21,6 @@ use super::{
     answers::Answer,
     records::{self, Record},
 };
-use crate::secret::ClusterSecret;
 
 /// The error for a node that cannot unseal our messages.
 pub const OTHER_SECRET: &str = "it has another mesh.secret_file";
@@ -124,11 +124,8 @@ impl Acme {
 
     /// Makes all nodes expect a certificate for this name, and one of them order it.
     pub(super) async fn relay_demand(&self, exchange: &Exchange, name: &str) {
-        self.send_to_all(
-            exchange,
-            &SyncMessage { demanded: vec![name.to_owned()], ..SyncMessage::default() },
-        )
-        .await;
+        let message = SyncMessage { demanded: vec![name.to_owned()], ..SyncMessage::default() };
+        self.send_to_all(exchange, &message).await;
     }
 
     /// Sends a record to all nodes. Returns those that missed it, with reasons; anti-entropy repairs them.
@@ -191,7 +188,10 @@ impl Acme {
                 let known_ms = about.problem.as_ref().map_or(0, |known| known.at_ms);
                 match message.problems.remove(&name) {
                     Some(problem) if problem.at_ms <= known_ms => {}
-                    Some(problem) => (about.rests_until, about.problem) = (until, Some(problem)),
+                    Some(problem) => {
+                        about.rests_until = until;
+                        about.problem = Some(problem);
+                    }
                     None => about.rests_until = about.rests_until.max(until),
                 }
             }
@@ -206,16 +206,17 @@ impl Acme {
             self.keep_answer(answer, message.alias.clone());
         }
         for (name, text) in message.records {
-            match Record::parse(&text).filter(|_| records::is_name(&name)) {
-                Some(record) => is_new |= self.take_in(&name, record).await,
-                None => tracing::warn!(name, "a node gave a record that is none"),
+            match Record::parse(&text) {
+                Some(record) if records::is_name(&name) => is_new |= self.take_in(&name, record).await,
+                _ => tracing::warn!(name, "a node gave a record that is none"),
             }
         }
         is_new
     }
 
     fn failures_message(&self) -> SyncMessage {
-        let (state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
+        let state = self.0.state.lock();
+        let now = self.0.clock.wall_ms();
         let mut message = SyncMessage::default();
         for (name, about) in state.names.iter().filter(|(_, about)| about.rests_until > now) {
             message.rests.insert(name.clone(), about.rests_until);
@@ -230,20 +231,22 @@ impl Acme {
     }
 
     fn later_than(&self, has: &BTreeMap<String, UnixMs>) -> BTreeMap<String, String> {
-        let (state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
+        let state = self.0.state.lock();
+        let now = self.0.clock.wall_ms();
         let is_later = |(name, kept): &(&String, &StoredRecord)| {
             has.get(*name).is_none_or(|at_ms| *at_ms < kept.record.at_ms) && !kept.is_forgotten(now)
         };
+        let mut later = BTreeMap::new();
         let mut bytes = 0;
-        let later =
-            state.records.iter().filter(is_later).map(|(name, kept)| (name.clone(), kept.record.to_string()));
+        for (name, kept) in state.records.iter().filter(is_later) {
+            let text = kept.record.to_string();
+            bytes += text.len();
+            if bytes > RECORDS_BYTES_MAX && !later.is_empty() {
+                break;
+            }
+            later.insert(name.clone(), text);
+        }
         later
-            .take_while(|(_, text)| {
-                let has_room = bytes == 0 || bytes + text.len() <= RECORDS_BYTES_MAX;
-                bytes += text.len();
-                has_room
-            })
-            .collect()
     }
 }
 

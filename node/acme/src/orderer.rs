@@ -9,20 +9,20 @@ use std::{
 
 use futures_util::future::join3;
 use instant_acme::{Account, CertificateIdentifier, Error};
-use starling_proto::UnixMs;
+use starling_front::Certificates;
+use starling_proto::{HostPattern, UnixMs};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Acme, Challenge, Exchange, Name, Problem, Settings, State,
+    Acme, Challenge, Exchange, Name, Problem, State,
     attempt::Attempt,
     authority::{AcmeClient, Failure, FailureKind},
-    dns::{DnsSettings, Publisher},
+    dns::Publisher,
     issuer::Issuer,
     plan,
     records::{ACCOUNT, StoredRecord},
 };
-use crate::{front::Certificates, pem::PemError};
 
 /// Concurrent orders.
 const ORDERS_MAX: usize = 8;
@@ -54,10 +54,10 @@ pub struct Orderer {
 }
 
 impl Orderer {
-    /// Creates an orderer for the configured CA, if any.
-    pub fn new(acme: Acme, settings: Option<Settings>) -> Result<Self, PemError> {
-        acme.configure(settings, &DnsSettings::default())?;
-        Ok(Self { acme, exchange: None })
+    /// Creates an orderer that follows the settings of `acme`.
+    #[doc(hidden)]
+    pub fn of(acme: Acme) -> Self {
+        Self { acme, exchange: None }
     }
 
     /// Enables replication, and ordering in turn with other nodes.
@@ -80,11 +80,12 @@ impl Orderer {
     /// Updates the set of names that need certificates.
     fn update_names(&self, wires: &Channels) {
         let hosts = Arc::clone(&wires.hosts.borrow());
-        let (issuer, has_demands) = (self.acme.issuer(), self.acme.orders_on_demand());
+        let issuer = self.acme.issuer();
+        let has_demands = self.acme.orders_on_demand();
         let challenges = issuer.as_ref().map_or(&[][..], |issuer| &issuer.client.settings.challenges);
         let has_wildcards = challenges.contains(&Challenge::Dns01);
         let is_covered = |host: &str| {
-            let wildcard = plan::wildcard_over(host).filter(|name| hosts.contains(name));
+            let wildcard = HostPattern::wildcard_over(host).filter(|name| hosts.contains(name));
             // Each host keeps its own certificate until the wildcard is issued, and needs it if that cannot be renewed.
             (has_wildcards || issuer.is_none())
                 && wildcard.is_some_and(|wildcard| self.acme.has_valid(&wildcard))
@@ -110,7 +111,8 @@ impl Orderer {
 
     async fn follow(&self, mut wires: Channels) {
         let mut orders = JoinSet::new();
-        let (began, mut compared) = (Instant::now(), None::<Instant>);
+        let began = Instant::now();
+        let mut compared: Option<Instant> = None;
         loop {
             wires.hosts.mark_unchanged();
             self.update_names(&wires);
@@ -152,7 +154,7 @@ impl Orderer {
 
     /// Fetches a name's renewal window if unknown, and orders a certificate if due.
     async fn attend(self, issuer: Arc<Issuer>, name: String, is_on_demand: bool) {
-        let publisher = Publisher::new(&issuer.dns, self.acme.0.clock, &name).await;
+        let publisher = Publisher::new(issuer.dns(), issuer.hook.as_deref(), self.acme.0.clock, &name).await;
         let attempt = Attempt {
             acme: &self.acme,
             exchange: self.exchange.as_ref(),
@@ -197,7 +199,8 @@ impl Orderer {
             }
         }
         let account = account?;
-        if let Some(allow_list) = issuer.allow_list.as_ref().filter(|_| is_on_demand)
+        if is_on_demand
+            && let Some(allow_list) = &issuer.allow_list
             && !allow_list.allows(name).await.map_err(|why| Failure { why, kind: FailureKind::Other })?
         {
             return Err(Failure {
@@ -206,7 +209,10 @@ impl Orderer {
             });
         }
         let issued = attempt.order(&account, known.as_ref()).await?;
-        let former_ms = self.acme.record(name).filter(|_| known.is_some()).map_or(0, |former| former.at_ms);
+        let former_ms = match self.acme.record(name) {
+            Some(former) if known.is_some() => former.at_ms,
+            _ => 0,
+        };
         self.keep(name, &issuer.client, issued.key + &issued.chain).await;
         self.acme.0.counters.issued.increment();
         tracing::info!(name, "a certificate is there");
@@ -301,9 +307,11 @@ impl Acme {
         let ready = names.iter_mut().filter(|(_, about)| !about.is_busy && about.rests_until <= now);
         let begun = ready.filter_map(|(name, about)| {
             let kept = self.current(records, name);
-            about.is_busy = match about.due_at(name, kept).saturating_add(after) <= now {
-                true => budget.take(about.failures > 0 && kept.is_none(), now),
-                false => kept.is_some() && about.asks_window_at <= now,
+            about.is_busy = if about.due_at(name, kept).saturating_add(after) <= now {
+                budget.take(about.failures > 0 && kept.is_none(), now)
+            } else {
+                // Asking for the renewal window costs no order.
+                kept.is_some() && about.asks_window_at <= now
             };
             about.is_busy.then(|| name.clone())
         });
@@ -323,7 +331,8 @@ impl Acme {
     fn is_due(&self, name: &str) -> bool {
         let state = self.0.state.lock();
         let kept = self.current(&state.records, name);
-        let (after, now) = (state.orders_after_ms.unwrap_or_default(), self.0.clock.wall_ms());
+        let after = state.orders_after_ms.unwrap_or_default();
+        let now = self.0.clock.wall_ms();
         state.names.get(name).is_some_and(|about| about.due_at(name, kept).saturating_add(after) <= now)
     }
 
@@ -343,10 +352,11 @@ impl Acme {
         about.is_busy = false;
         let Some(Failure { why, kind }) = failure else { return };
         let is_limited = matches!(kind, FailureKind::Limited(_));
-        // A CA limits failed validations, which does not change what the name waits for.
         let (why, wait) = match about.explain() {
             Some(explained) if kind.is_of_challenge() => explained,
-            explained => (why, explained.filter(|_| is_limited).and_then(|(_, wait)| wait)),
+            // A CA limits failed validations, which does not change what the name waits for.
+            Some((_, wait)) if is_limited => (why, wait),
+            _ => (why, None),
         };
         let challenges = self.issuer().map_or(0, |issuer| issuer.challenges(name).len());
         if is_limited {

@@ -10,6 +10,7 @@ mod update;
 
 use std::{
     net::SocketAddr,
+    path::Path,
     sync::{
         OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,12 +19,12 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use starling_base::clock::Clock;
 use tokio::time::{Instant, sleep};
 
 use self::resolver::{Resolver, has_text};
-pub(crate) use self::settings::DnsSettings;
+pub use self::settings::{DnsSettings, hook_program};
 use super::answers::{base_of, challenge_name};
-use crate::clock::Clock;
 
 /// After this time the CA validates, even if a name server still lacks the record.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,6 +45,7 @@ enum Change {
 /// Publishes the proof of one order.
 pub(super) struct Publisher<'a> {
     settings: &'a DnsSettings,
+    hook: Option<&'a Path>,
     clock: Clock,
     host: &'a str,
     pub resolver: Resolver<'a>,
@@ -54,28 +56,25 @@ pub(super) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    pub async fn new(settings: &'a DnsSettings, clock: Clock, host: &'a str) -> Self {
+    pub async fn new(settings: &'a DnsSettings, hook: Option<&'a Path>, clock: Clock, host: &'a str) -> Self {
         let resolver = Resolver::of(settings, host).await;
-        Self { settings, clock, host, resolver, is_used: false.into(), added: OnceLock::new() }
+        Self { settings, hook, clock, host, resolver, is_used: false.into(), added: OnceLock::new() }
     }
 
     /// Returns when the CA can find the value, or at once if the settings have no way to its zone. `alias` is where the
     /// host's `_acme-challenge` leads.
     pub async fn add(&self, alias: Option<String>, value: String) -> Result<(), String> {
         // A CNAME that only a wildcard makes gives way to the new record.
+        let wildcard = format!("*.{}", base_of(self.host));
         let name = match alias {
-            Some(alias)
-                if self.resolver.alias(&format!("*.{}", base_of(self.host))).await.as_ref()
-                    != Some(&alias) =>
-            {
-                alias
-            }
+            Some(alias) if self.resolver.alias(&wildcard).await.as_ref() != Some(&alias) => alias,
             _ => challenge_name(self.host),
         };
-        if self.settings.zone_of(&name).is_none() && self.settings.hook.is_none() {
+        if self.settings.zone_of(&name).is_none() && self.hook.is_none() {
             return Ok(());
         }
-        let (servers, proof) = (self.resolver.server_addresses(&name).await, Proof { name, value });
+        let servers = self.resolver.server_addresses(&name).await;
+        let proof = Proof { name, value };
         if proof.is_at(&servers).await == Some(true) {
             return Ok(());
         }
@@ -110,7 +109,7 @@ impl<'a> Publisher<'a> {
     }
 
     async fn change(&self, change: Change, proof: &Proof) -> Result<(), String> {
-        match (self.settings.zone_of(&proof.name), &self.settings.hook) {
+        match (self.settings.zone_of(&proof.name), self.hook) {
             (Some(zone), _) => zone.update(change, proof, self.clock.wall_ms() / 1_000).await,
             (None, Some(program)) => hook::run(program, change, proof).await,
             (None, None) => Ok(()),
@@ -121,10 +120,7 @@ impl<'a> Publisher<'a> {
 impl Proof {
     /// Whether all servers that answer have it. It is `None` if none answers.
     async fn is_at(&self, servers: &[SocketAddr]) -> Option<bool> {
-        join_all(servers.iter().map(|server| has_text(*server, &self.name, &self.value)))
-            .await
-            .into_iter()
-            .flatten()
-            .min()
+        let replies = join_all(servers.iter().map(|server| has_text(*server, &self.name, &self.value))).await;
+        replies.into_iter().flatten().reduce(|all, one| all && one)
     }
 }

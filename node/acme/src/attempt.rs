@@ -41,11 +41,8 @@ impl Attempt<'_> {
         let invalid = self.acme.0.state.lock().names.get(self.name).map_or(0, |about| about.invalid);
         let challenges = self.issuer.challenges(self.name);
         let challenge = challenges[invalid % challenges.len()];
-        let issued = self
-            .issuer
-            .client
-            .order(account, self.name, former, challenge, |answer| self.publish(answer))
-            .await;
+        let publish = |answer| self.publish(answer);
+        let issued = self.issuer.client.order(account, self.name, former, challenge, publish).await;
         if let Err(failure) = &issued
             && failure.kind.is_of_challenge()
         {
@@ -55,10 +52,8 @@ impl Attempt<'_> {
     }
 
     async fn publish(&self, answer: Answer) -> Result<(), String> {
-        let alias = match answer.is_in_dns {
-            true => self.publisher.resolver.alias(&challenge_name(self.name)).await,
-            false => None,
-        };
+        let resolver = &self.publisher.resolver;
+        let alias = if answer.is_in_dns { resolver.alias(&challenge_name(self.name)).await } else { None };
         self.acme.keep_answer(answer.clone(), alias.clone());
         if let Some(exchange) = self.exchange {
             self.acme.publish(exchange, answer.clone(), alias.clone()).await;
@@ -67,15 +62,18 @@ impl Attempt<'_> {
     }
 
     async fn note_cause(&self, challenge: Challenge, failure: &Failure) {
-        let (targets, is_elsewhere) = (self.acme.targets(), self.publisher.is_used());
+        let targets = self.acme.targets();
+        let is_elsewhere = self.publisher.is_used();
         let lookup = Lookup::of(self.name, &self.publisher.resolver, &targets).await;
         let wait = lookup.wait(self.name, challenge, failure.kind == FailureKind::Unresolved, &targets);
+        // Nobody has to add a record that the node publishes itself.
+        let wait = if is_elsewhere { None } else { wait };
         let has_no_way = challenge == Challenge::Dns01 && !is_elsewhere && targets.zones.is_empty();
         let why = if has_no_way { format!("{} ({NO_WAY})", failure.why) } else { failure.why.clone() };
         if let Some(about) = self.acme.0.state.lock().names.get_mut(self.name) {
             *about.dns_steps.get_or_insert(0) |= lookup.steps();
             about.causes.retain(|cause| cause.challenge != challenge);
-            about.causes.push(Cause { challenge, why, wait: wait.filter(|_| !is_elsewhere), has_no_way });
+            about.causes.push(Cause { challenge, why, wait, has_no_way });
             about.causes.sort_by_key(|cause| {
                 self.issuer.challenges(self.name).iter().position(|one| *one == cause.challenge)
             });
@@ -89,6 +87,7 @@ impl Name {
         let why =
             self.causes.iter().map(|cause| cause.why.clone()).reduce(|all, why| format!("{all}; {why}"))?;
         let waits = self.causes.iter().all(|cause| cause.wait.is_some() || cause.has_no_way);
-        Some((why, self.causes.iter().find_map(|cause| cause.wait.clone()).filter(|_| waits)))
+        let wait = if waits { self.causes.iter().find_map(|cause| cause.wait.clone()) } else { None };
+        Some((why, wait))
     }
 }

@@ -57,9 +57,10 @@ impl Uploads {
         }
         let mut installed = 0;
         for (name, text) in saved {
-            let record = records::Record::parse(&text).filter(|_| records::is_name(&name));
-            let record =
-                record.ok_or_else(|| UploadError::Unusable(format!("{name:?} is not a certificate")))?;
+            let record = match records::Record::parse(&text) {
+                Some(record) if records::is_name(&name) => record,
+                _ => return Err(UploadError::Unusable(format!("{name:?} is not a certificate"))),
+            };
             if self.acme.take_in(&name, record).await {
                 installed += 1;
                 if let Some(exchange) = &self.exchange {

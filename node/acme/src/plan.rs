@@ -2,12 +2,10 @@
 
 use std::{net::IpAddr, ops::Range, time::Duration};
 
-use starling_proto::UnixMs;
+use starling_proto::{Backoff, UnixMs};
 
-/// The initial backoff. It doubles with each failure.
-const FIRST_PAUSE_MS: u64 = 60_000;
-/// The longest pause. Authorities forget failures within an hour or so; a certificate of six days must not be missed.
-const PAUSE_MAX_MS: u64 = 6 * 3_600_000;
+/// The pauses after failures. Authorities forget those within an hour or so, and a certificate of six days must not be missed.
+const RETRY: Backoff = Backoff::from_millis(60_000, 6 * 3_600_000);
 /// The minimum backoff after a rate-limit error.
 const LIMITED_PAUSE_MS: u64 = 3_600_000;
 /// The delay before the next region orders a due certificate in place of the previous one.
@@ -70,11 +68,6 @@ pub fn is_wildcard(host: &str) -> bool {
     host.strip_prefix("*.").is_some_and(is_orderable)
 }
 
-/// Returns the wildcard that covers this host.
-pub fn wildcard_over(host: &str) -> Option<String> {
-    host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
-}
-
 /// Returns the renewal time: within the CA's window (RFC 9773 section 4.2), or else shortly after two thirds of the
 /// lifetime. `point` is jitter from 0 to 1.
 pub fn renew_at(valid: &Range<UnixMs>, window: Option<&Range<UnixMs>>, point: f64) -> UnixMs {
@@ -95,7 +88,7 @@ pub fn renew_at(valid: &Range<UnixMs>, window: Option<&Range<UnixMs>>, point: f6
 
 /// Returns the backoff after consecutive failures, with ±20 % jitter from `point`.
 pub fn pause(failures: u32, is_limited: bool, point: f64) -> Duration {
-    let doubled = FIRST_PAUSE_MS.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(PAUSE_MAX_MS);
+    let doubled = RETRY.after_ms(failures.saturating_sub(1));
     let least = if is_limited { doubled.max(LIMITED_PAUSE_MS) } else { doubled };
     Duration::from_millis((least as f64 * (0.8 + 0.4 * point)) as u64)
 }

@@ -57,7 +57,8 @@ impl UpdatedZone {
         let data = RData::TXT(TXT::new(vec![proof.value.clone()]));
         let mut record = Record::from_rdata(absolute(&proof.name)?, TTL_S, data);
         if change == Change::Remove {
-            (record.dns_class, record.ttl) = (DNSClass::NONE, 0);
+            record.dns_class = DNSClass::NONE;
+            record.ttl = 0;
         }
         let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Update);
         message.add_query(Query::query(absolute(&self.zone)?, RecordType::SOA)).add_authority(record);
