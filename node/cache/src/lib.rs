@@ -1,1 +1,46 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod ask;
+mod background;
+mod blocks;
+mod changes;
+pub mod coding;
+mod collapse;
+mod delivery;
+mod exchange;
+mod fill;
+mod futility;
+mod gate;
+mod got;
+mod hit;
+pub mod lookup;
+mod mesh;
+mod metrics;
+mod peers;
+mod query;
+mod reply;
+mod selection;
+mod sharing;
+mod siblings;
+mod source;
+mod state;
+mod trust;
+mod upstream;
+pub mod writes;
+
+pub use self::{
+    ask::{Ask, Bypass, ForPeer, ForVisitor, Requester, Sent, Want, request_for_peers},
+    background::Background,
+    delivery::{Delivery, TEMPLATE, is_template},
+    exchange::Exchange,
+    gate::{Departure, Gate, Open, Permission},
+    got::{Got, Selection},
+    hit::{Declined, Hit},
+    mesh::{Mesh, MeshParts, MeshSettings},
+    metrics::UpstreamCounters,
+    peers::{Accepted, PeerAnswer, PeerBody, Peers},
+    reply::{Reply, ReplyBody, content_length},
+    source::{Errand, Source, SourceRequest},
+    state::{Cache, CacheParts},
+};

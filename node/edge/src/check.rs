@@ -12,14 +12,14 @@ use std::{
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use starling_base::handler::Request;
+use starling_outcomes::cache_result::{CacheResult, Outcome};
 use starling_proto::{Authority, FieldList, cache::key::split_query, field_list::is_value};
-
-use crate::{
-    Edge, Outcome, Service, Shared, StagedChange,
-    cache_result::CacheResult,
+use starling_service::{
     rules::Decision,
+    service::Service,
+    staging::StagedChange,
     synthetic::{BUCKET, Synthetic},
-    types::Request,
 };
 
 /// In a request it holds the signature. In the response it holds the reason, and after a space the rule that answered.
@@ -62,19 +62,6 @@ impl Depth {
     }
 }
 
-#[doc(hidden)]
-impl Edge {
-    pub fn check_key(&self) -> CheckKey {
-        self.0.checks.key(self.0.clock.up_ms())
-    }
-
-    pub fn redirects_under(&self, change: &Arc<StagedChange>) -> Redirects {
-        let all = self.0.checks.redirects.lock();
-        let own = all.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(change));
-        own.map(|(_, redirects)| redirects.clone()).unwrap_or_default()
-    }
-}
-
 impl State {
     pub fn new() -> Self {
         Self { secret: rand::random(), redirects: Mutex::default() }
@@ -98,19 +85,27 @@ impl State {
         }
     }
 
-    fn key(&self, up_ms: u64) -> CheckKey {
+    pub fn redirects_under(&self, change: &Arc<StagedChange>) -> Redirects {
+        let all = self.redirects.lock();
+        let own = all.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(change));
+        own.map(|(_, redirects)| redirects.clone()).unwrap_or_default()
+    }
+
+    pub fn key(&self, up_ms: u64) -> CheckKey {
         blake3::keyed_hash(&self.secret, &(up_ms / KEY_PERIOD_MS).to_le_bytes()).into()
     }
 }
 
 /// Removes the signature. Without a valid one, the request is a visitor's.
 #[cold]
-pub(crate) fn verify(shared: &Shared, request: &mut Request) -> Option<Depth> {
+pub(crate) fn verify(state: &State, request: &mut Request, now: u64) -> Option<Depth> {
     let signature = blake3::Hash::from_hex(request.fields.get(FIELD)?).ok();
     request.fields.remove(FIELD);
-    let signature = signature.filter(|_| request.method == Method::GET && request.body_bytes == Some(0))?;
-    let now = shared.clock.up_ms();
-    let keys = [now, now.saturating_sub(KEY_PERIOD_MS)].map(|time| shared.checks.key(time));
+    if request.method != Method::GET || request.body_bytes != Some(0) {
+        return None;
+    }
+    let signature = signature?;
+    let keys = [now, now.saturating_sub(KEY_PERIOD_MS)].map(|time| state.key(time));
     let depth = [Depth::Node, Depth::Origin, Depth::Unstaged].into_iter().find(|depth| {
         keys.iter().any(|key| depth.sign(key, &request.authority, &request.target) == signature)
     })?;

@@ -1,31 +1,34 @@
 //! What this node would do with a request, and what it holds for it. Nothing is fetched or counted.
 
-pub mod cookies;
-
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::access_log::timestamp;
+use starling_base::{
+    access_log::timestamp,
+    handler::{Request, Scheme},
+};
+use starling_cache::Exchange;
+use starling_outcomes::{advice::Advice, cause::Cause, fetch_history::FetchEnd};
 use starling_proto::{
     FieldList, UnixMs,
     cache::{
-        Decision, NoStoreReason,
         encoding::Coding,
-        reuse::{self, Reuse},
+        key::PrimaryKey,
+        reuse::{self, Decision, Reuse},
         storing::LifetimeSource,
     },
     purge::{Purged, Selector, Subject, Versions},
 };
-use starling_service::{Action, Caller, Routed};
-use starling_store::{InspectError, StoredCopy, Survey};
-
-use crate::{
-    Advice, Edge, Scheme, Shared,
-    fetch_history::FetchEnd,
-    pipeline::{Exchange, select, trial::Trial},
-    types::Request,
+use starling_service::{
+    Action, Caller, Context, Routed, RoutedRequest, key, route,
+    rules::{self, Explanation},
+    service::Service,
+    sharing::Sharing,
 };
+use starling_store::{InspectError, Store, StoredCopy, Survey};
+
+use crate::{edge::Edge, exit::cookies::Blamed, finding::Finding, trial::Trial};
 
 /// The values of other headers in `Vary` may be a visitor's secrets.
 const SHOWN_HEADERS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "origin", "user-agent"];
@@ -44,17 +47,6 @@ pub struct Inspection {
     pub last_fetch: Option<(Finding, u64)>,
     /// The purge of the copies, or of the last fetch, in words.
     pub purge: Option<String>,
-}
-
-/// A result in plain words.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "CacheFinding")]
-pub struct Finding {
-    /// A word for programs, such as `cached`, `purged` or `set-cookie`.
-    pub reason: String,
-    pub summary: String,
-    /// What changes the result.
-    pub remedy: Option<String>,
 }
 
 /// A stored response at one node.
@@ -84,54 +76,69 @@ pub struct CachedCopy {
 }
 
 impl Edge {
+    /// Like [`Self::explain`], but it checks passwords and asks authenticating servers.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn try_request(&self, request: Request) -> Option<Explanation> {
+        Some(Trial::run(&self.0, request, Caller::Trial).await?.explanation)
+    }
+
+    /// The key that a request has once it is admitted.
+    #[doc(hidden)]
+    pub fn key_of(&self, request: Request) -> Option<PrimaryKey> {
+        self.0.node.key_of(&self.0.current.load(), request, Caller::Admitted)
+    }
+
+    /// The cookies that keep a request from a hit, if its miss has this reason.
+    #[doc(hidden)]
+    pub fn costly_cookies(&self, request: Request, reason: &str) -> BTreeSet<String> {
+        let current = self.0.current.load();
+        let services = self.current_services();
+        let Some(service) = services.for_authority(&request.authority) else { return BTreeSet::new() };
+        let mut request = RoutedRequest::clean(request, &current);
+        let mut decision = rules::Decision::default();
+        route(service, &Context::new(&current, Caller::Admitted), &mut request, &mut decision);
+        Blamed::of(reason, service, &decision)
+            .map(|blamed| blamed.names(service, &request))
+            .unwrap_or_default()
+    }
+
     /// The result is `None` if no service has the request's host.
     #[starling_base::boxed]
     pub async fn inspect(&self, request: Request) -> Result<Option<Inspection>, InspectError> {
-        let shared = &self.0;
-        let Some(mut trial) = Trial::run(shared, request.clone(), Caller::Trial).await else {
+        let cache = &self.0.node.cache;
+        let Some(mut trial) = Trial::run(&self.0, request.clone(), Caller::Trial).await else {
             return Ok(None);
         };
         let obstacle = trial.obstacle();
         // This finds the object of a URL that needs a signature.
         if matches!(trial.routed.action, Action::Answer(_)) {
-            trial = Trial::run(shared, request, Caller::Admitted).await.unwrap_or(trial);
+            trial = Trial::run(&self.0, request, Caller::Admitted).await.unwrap_or(trial);
         }
         let Trial { request, routed: Routed { service, mut key, .. }, .. } = trial;
-        let mut stored = shared.store.inspect(key.key).await?;
-        if let Some(former) = starling_service::key::former(&service, &request).filter(|_| stored.is_empty())
+        let mut stored = cache.store.inspect(key.key).await?;
+        if stored.is_empty()
+            && let Some(former) = key::former(&service, &request)
         {
-            stored = shared.store.inspect(former.key).await?;
-            stored.retain(|copy| {
-                starling_service::key::is_valid_under_former(&copy.head, shared.clock.now_ms())
-            });
+            stored = cache.store.inspect(former.key).await?;
+            stored.retain(|copy| key::is_valid_under_former(&copy.head, cache.clock.now_ms()));
             key = if stored.is_empty() { key } else { former };
         }
         stored.retain(|copy| copy.key_text == key.text);
         stored.sort_by_key(|copy| std::cmp::Reverse(copy.head.response_ms));
 
-        let (exchange, now) = (Exchange::new(shared, &service, &request, &key), shared.clock.now_ms());
+        let exchange = Exchange { cache, service: &service, request: &request, key: &key };
+        let now = cache.clock.now_ms();
         let sources = stored.iter().filter(|copy| copy.coding == Coding::Identity).take(COPIES_MAX);
         let copies = sources.map(|copy| describe(exchange, copy, &stored, now)).collect();
-        let last_fetch = shared.fetches.last(&key.key);
+        let last_fetch = cache.fetches.last(&key.key);
         let untagged = Subject { service: &service.name, url: &key.url, tags: &[] };
         let purge = match (stored.iter().find(|copy| selects(exchange, copy)), &last_fetch) {
-            (Some(copy), _) => describe_purge(shared, copy.subject(), &copy.stamp).await,
-            (None, Some((_, FetchEnd::Stored(stamp)))) => describe_purge(shared, untagged, stamp).await,
+            (Some(copy), _) => describe_purge(&cache.store, copy.subject(), &copy.stamp).await,
+            (None, Some((_, FetchEnd::Stored(stamp)))) => describe_purge(&cache.store, untagged, stamp).await,
             (None, _) => None,
         };
-        let finding = |end| match (end, request.notes.renderer_name()) {
-            (FetchEnd::NotStored(status, NoStoreReason::Private), Some(function)) => Finding::new(
-                "private",
-                format!(
-                    "The {status} of the function {function} was not stored. The function does not call it public, \
-                     or has made it from private or guarded content."
-                ),
-                Some(
-                    "If it is the same for all visitors, let the function set `Cache-Control: public, s-maxage=600`.",
-                ),
-            ),
-            (end, _) => describe_fetch(&end, purge.is_some()),
-        };
+        let finding = |end| describe_fetch(&end, exchange, purge.is_some());
         let last_fetch = last_fetch.map(|(at_ms, end)| (finding(end), now.saturating_sub(at_ms)));
         let (service, key) = (service.name.to_string(), key.key.to_string());
         Ok(Some(Inspection { service, key, obstacle, copies, last_fetch, purge }))
@@ -156,13 +163,7 @@ impl Edge {
             })
         });
         let keys = requests.filter_map(|request| Some(self.key_of(request)?.key)).collect();
-        self.0.store.survey(service, selectors, keys).await
-    }
-}
-
-impl Finding {
-    pub fn new(reason: &str, summary: impl Into<String>, remedy: Option<&str>) -> Self {
-        Self { reason: reason.to_owned(), summary: summary.into(), remedy: remedy.map(str::to_owned) }
+        self.0.node.cache.store.survey(service, selectors, keys).await
     }
 }
 
@@ -172,13 +173,14 @@ fn selects(exchange: Exchange<'_>, copy: &StoredCopy) -> bool {
 }
 
 fn describe(exchange: Exchange<'_>, copy: &StoredCopy, all: &[StoredCopy], now: UnixMs) -> CachedCopy {
-    let (Exchange { shared, service, request, .. }, head) = (exchange, &copy.head);
+    let Exchange { cache, service, .. } = exchange;
+    let head = &copy.head;
     let decision = reuse::decide(&Reuse {
         method: &http::Method::GET,
-        request_headers: &select::directives(service, request),
+        request_headers: &exchange.directives(),
         stored: head,
-        trust: shared.trust(service),
-        purged: shared
+        trust: cache.trust(service),
+        purged: cache
             .store
             .purged_subject(copy.subject(), &copy.stamp)
             .max(exchange.invalidated(|| &copy.stamp, head.request_ms)),
@@ -204,7 +206,7 @@ fn describe(exchange: Exchange<'_>, copy: &StoredCopy, all: &[StoredCopy], now: 
         other.coding != Coding::Identity && selecting.all(|field| other.head.vary.contains(field))
     };
     CachedCopy {
-        node: shared.node.clone(),
+        node: cache.name.clone(),
         state: state.to_owned(),
         selected: selects(exchange, copy),
         in_memory: copy.in_memory,
@@ -236,11 +238,11 @@ fn lifetime_from(source: LifetimeSource) -> &'static str {
     }
 }
 
-async fn describe_purge(shared: &Arc<Shared>, subject: Subject<'_>, stamp: &Versions) -> Option<String> {
-    if !matches!(shared.store.purged_subject(subject, stamp), Purged::Soft | Purged::Hard) {
+async fn describe_purge(store: &Store, subject: Subject<'_>, stamp: &Versions) -> Option<String> {
+    if !matches!(store.purged_subject(subject, stamp), Purged::Soft | Purged::Hard) {
         return None;
     }
-    Some(match shared.store.last_purge(subject, stamp).await {
+    Some(match store.last_purge(subject, stamp).await {
         Some((entry, selector)) => {
             let (at, id) = (timestamp(entry.at_ms), entry.id());
             format!("The purge {id} of {} covered it at {at}.", describe_selector(&selector))
@@ -270,7 +272,7 @@ pub fn describe_selector(selector: &Selector) -> String {
 }
 
 /// What the end of a fetch means if no copy is left.
-fn describe_fetch(end: &FetchEnd, is_purged: bool) -> Finding {
+fn describe_fetch(end: &FetchEnd, exchange: Exchange<'_>, is_purged: bool) -> Finding {
     match end {
         FetchEnd::Stored(_) if is_purged => Finding::new(
             "purged",
@@ -283,15 +285,36 @@ fn describe_fetch(end: &FetchEnd, is_purged: bool) -> Finding {
              its body broke off.",
             Some("If the cache is full, raise `store.disk_bytes_max` or `store.memory_bytes_max`."),
         ),
-        FetchEnd::NotStored(status, reason) => {
-            let Advice { meaning, remedy } = Advice::of(*reason);
-            let summary = format!("The origin's {status} was not stored. {meaning}");
-            Finding::new(reason.as_str(), summary, Some(remedy))
+        FetchEnd::NotStored(status, cause) => {
+            let response = match exchange.request.notes.renderer_name() {
+                Some(function) => format!("The {status} of the function {function}"),
+                None => format!("The origin's {status}"),
+            };
+            let Advice { meaning, remedy } = Advice::of_cause(*cause);
+            let mut summary = format!("{response} was not stored. {meaning}");
+            summary.extend(name_rules(exchange.service, *cause));
+            Finding::new(cause.reason().as_str(), summary, Some(remedy))
         }
         FetchEnd::Failed(detail) => Finding::new(
             "origin-failed",
             format!("The fetch from the origin failed ({detail})."),
             Some("`starling status` shows the problem of each origin. Check the service's `origins`."),
         ),
+    }
+}
+
+/// A sentence with the names of the rules that can have this effect, if rules cause it.
+fn name_rules(service: &Service, cause: Cause) -> Option<String> {
+    let causes_it = |rule: &rules::Rule| match cause {
+        Cause::Rule => !rule.store,
+        Cause::UnsharedStatus | Cause::OtherVersion => rule.shared >= Some(Sharing::Everybody),
+        _ => false,
+    };
+    let causing = service.rules.iter().filter(|(_, compiled)| causes_it(&compiled.rule));
+    let names: Vec<_> = causing.map(|(position, _)| format!("`{}`", service.rules.name(position))).collect();
+    match &names[..] {
+        [] => None,
+        [name] => Some(format!(" That rule is {name}.")),
+        _ => Some(format!(" That rule is one of {}.", names.join(", "))),
     }
 }

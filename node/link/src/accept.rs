@@ -175,7 +175,7 @@ impl Inner {
         self.control.is_some()
             && match request {
                 Frame::Call(call) => self.control_of(call).is_none(),
-                other => matches!(other, Frame::Fetch(_)) && !self.is_behind.load(Relaxed),
+                other => matches!(other, Frame::Fetch(..)) && !self.is_behind.load(Relaxed),
             }
     }
 
@@ -327,7 +327,9 @@ impl Inner {
         }
         peer.counters.answered.add(1);
         match request {
-            Frame::Fetch(fetch) => self.answer_fetch(framed, peer, *fetch, admitted.is_near).await?,
+            Frame::Fetch(fetch, facts) => {
+                self.answer_fetch(framed, peer, *fetch, facts, admitted.is_near).await?
+            }
             Frame::Call(call) => self.answer_call(framed, peer, call).await?,
             Frame::Greet(hello) => {
                 let checked = self.auth.check(&hello, peer.id, *address);

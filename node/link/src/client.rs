@@ -33,11 +33,13 @@ use super::{
 
 /// TCP backs off after repeated losses. While its peer answers pings, a connection gets this many silence timeouts.
 const SILENCES_MAX: usize = 4;
+/// The first protocol that has [`wire::FullFetch`].
+const FACTS_PROTOCOL: u8 = 9;
 
 /// A request that the peer has acknowledged.
 pub struct PendingResponse {
     request: InFlight,
-    head: Option<Box<wire::Answer>>,
+    head: Option<Box<wire::FullAnswer>>,
 }
 
 pub struct Answered {
@@ -51,10 +53,17 @@ pub struct Body(InFlight);
 impl PendingResponse {
     /// Waits for the head while the peer sends keep-alives.
     pub async fn answer(self) -> Result<Answered, AskError> {
+        let (head, body) = self.full_answer().await?;
+        Ok(Answered { head: wire::former::write_answer(head), body })
+    }
+
+    /// Waits for the head of a cache's response while the peer sends keep-alives.
+    #[doc(hidden)]
+    pub async fn full_answer(self) -> Result<(wire::FullAnswer, Body), AskError> {
         let Self { mut request, mut head } = self;
         loop {
             if let Some(head) = head {
-                return Ok(Answered { head: *head, body: Body(request) });
+                return Ok((*head, Body(request)));
             }
             head = match request.next().await? {
                 Frame::Working => None,
@@ -173,6 +182,8 @@ struct OutboundRequest<'a> {
     control: Option<&'a ControlPlane>,
     peer: &'a Arc<PeerEntry>,
     request: Bytes,
+    /// What `request` encodes, if a peer of an earlier release needs it in another form.
+    full: Option<&'a wire::FullFetch>,
     within: Duration,
     /// Whether the time to the first frame measures the path, and not the work of the peer.
     measures_rtt: bool,
@@ -185,10 +196,12 @@ impl Inner {
         self: &Arc<Self>,
         to: Peer,
         fetch: &wire::Fetch,
+        full: Option<&wire::FullFetch>,
     ) -> Result<PendingResponse, AskError> {
         let peer = self.peers.of(to.id);
         let place = self.place(&peer, &peer.asking)?;
-        let request = make(Kind::Fetch, fetch).map_err(|kind| kind.of(to.id))?;
+        let request = full.map_or_else(|| make(Kind::Fetch, fetch), |full| make(Kind::FullFetch, full));
+        let request = request.map_err(|kind| kind.of(to.id))?;
         let far_tcp = self.tcp_address(to);
         if far_tcp.is_some() {
             *peer.fetched.lock() = Some(std::time::Instant::now());
@@ -201,6 +214,7 @@ impl Inner {
             control: None,
             peer: &peer,
             request,
+            full,
             within: self.settings.ack_timeout,
             measures_rtt: true,
             protocol: 1,
@@ -257,6 +271,7 @@ impl Inner {
             control,
             peer: &peer,
             request,
+            full: None,
             within,
             measures_rtt,
             protocol: needed,
@@ -333,7 +348,7 @@ impl Inner {
 
     /// Sends a request and waits for the first frame. If a reused connection breaks before that, it retries once on a
     /// new one. So does a fetch from another PoP whose TCP connection is silent, or is not admitted.
-    async fn put(self: &Arc<Self>, outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
+    async fn put(self: &Arc<Self>, mut outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
         let peer = outbound.peer;
         let (mut may_be_stale, mut may_fall_back) = (true, true);
         loop {
@@ -342,6 +357,14 @@ impl Inner {
             // The peer may have been rolled back since the last connection.
             if (1..outbound.protocol).contains(&peer.protocol.load(Relaxed)) {
                 return Err(AskErrorKind::Refused(wire::Refusal::NotServed).of(peer.id));
+            }
+            // Only a connection shows for certain which release the peer runs now.
+            if peer.protocol.load(Relaxed) < FACTS_PROTOCOL
+                && let Some(full) = outbound.full.take()
+            {
+                let former = wire::former::write_fetch(full.fetch.clone(), &full.facts).map_err(unsendable);
+                let request = former.and_then(|former| make(Kind::Fetch, &former));
+                outbound.request = request.map_err(|kind| kind.of(peer.id))?;
             }
             framed.belongs_to(peer);
             if !is_fresh {
@@ -471,7 +494,11 @@ impl Inner {
 }
 
 fn make<M: Message>(kind: Kind, request: &M) -> Result<Bytes, AskErrorKind> {
-    frame::frame(kind, request).map_err(|error| AskErrorKind::Protocol(format!("the request is {error}")))
+    frame::frame(kind, request).map_err(unsendable)
+}
+
+fn unsendable(error: wire::WireError) -> AskErrorKind {
+    AskErrorKind::Protocol(format!("the request is {error}"))
 }
 
 /// The first protocol of the link that has this call.

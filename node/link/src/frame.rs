@@ -5,9 +5,11 @@
 //! | `Hello` | both | [`wire::Hello`], no roster | the sender's identity; the first frame of a connection |
 //! | `Greet` | both | [`wire::Hello`] | the sender's identity and known members, as request and response |
 //! | `Fetch` | requester | [`wire::Fetch`] | a request |
+//! | `FullFetch` | requester | [`wire::FullFetch`] | a request with the facts of a cache, from `starling-link/9` on |
 //! | `Call` | requester | [`wire::Call`] | a small request |
 //! | `Working` | responder | – | an acknowledgement or keep-alive |
 //! | `Answer` | responder | [`wire::Answer`] | the head; `Data`, then `End` or `Fail`, follow |
+//! | `FullAnswer` | responder | [`wire::FullAnswer`] | the head of the response to a `FullFetch` |
 //! | `Data` | responder | bytes | a chunk of the body |
 //! | `End` | responder | – | the body is complete |
 //! | `Fail` | responder | – | the body is truncated |
@@ -59,10 +61,12 @@ pub(super) enum Kind {
     Fail = 9,
     Refusal = 10,
     Reply = 11,
+    FullFetch = 12,
+    FullAnswer = 13,
 }
 
 impl Kind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 13] = [
         Self::Hello,
         Self::Greet,
         Self::Fetch,
@@ -74,6 +78,8 @@ impl Kind {
         Self::Fail,
         Self::Refusal,
         Self::Reply,
+        Self::FullFetch,
+        Self::FullAnswer,
     ];
 
     fn of(byte: u8) -> Option<Self> {
@@ -86,6 +92,8 @@ impl Kind {
             Self::Fetch => wire::Fetch::BYTES_MAX,
             Self::Call => wire::Call::BYTES_MAX,
             Self::Answer => wire::Answer::BYTES_MAX,
+            Self::FullFetch => wire::FullFetch::BYTES_MAX,
+            Self::FullAnswer => wire::FullAnswer::BYTES_MAX,
             Self::Data => DATA_BYTES_MAX,
             Self::Refusal => wire::Refusal::BYTES_MAX,
             Self::Reply => wire::Reply::BYTES_MAX,
@@ -110,8 +118,8 @@ impl Expect {
         const HELLO_BYTES_MAX: usize = 32 << 10;
         match self {
             Self::Hello => kind == Kind::Hello && bytes <= HELLO_BYTES_MAX,
-            Self::Request => matches!(kind, Kind::Greet | Kind::Fetch | Kind::Call),
-            Self::Answer => !matches!(kind, Kind::Hello | Kind::Fetch | Kind::Call),
+            Self::Request => matches!(kind, Kind::Greet | Kind::Fetch | Kind::FullFetch | Kind::Call),
+            Self::Answer => !matches!(kind, Kind::Hello | Kind::Fetch | Kind::FullFetch | Kind::Call),
         }
     }
 }
@@ -120,10 +128,10 @@ impl Expect {
 pub(super) enum Frame {
     Hello(Box<wire::Hello>),
     Greet(Box<wire::Hello>),
-    Fetch(Box<wire::Fetch>),
+    Fetch(Box<wire::Fetch>, Option<wire::Facts>),
     Call(wire::Call),
     Working,
-    Answer(Box<wire::Answer>),
+    Answer(Box<wire::FullAnswer>),
     /// A piece of a `Data` frame, never empty; a long one comes in several.
     Data(Bytes),
     End,
@@ -428,10 +436,15 @@ fn decode(kind: Kind, payload: &[u8]) -> Result<Frame, WireError> {
     Ok(match kind {
         Kind::Hello => Frame::Hello(Box::new(wire::decode(payload)?)),
         Kind::Greet => Frame::Greet(Box::new(wire::decode(payload)?)),
-        Kind::Fetch => Frame::Fetch(Box::new(wire::decode(payload)?)),
+        Kind::Fetch => Frame::Fetch(Box::new(wire::decode(payload)?), None),
+        Kind::FullFetch => {
+            let full: wire::FullFetch = wire::decode(payload)?;
+            Frame::Fetch(Box::new(full.fetch), Some(full.facts))
+        }
         Kind::Call => Frame::Call(wire::decode(payload)?),
         Kind::Working => Frame::Working,
-        Kind::Answer => Frame::Answer(Box::new(wire::decode(payload)?)),
+        Kind::Answer => Frame::Answer(Box::new(wire::former::read_answer(wire::decode(payload)?))),
+        Kind::FullAnswer => Frame::Answer(Box::new(wire::decode(payload)?)),
         Kind::Data => Frame::Data(Bytes::copy_from_slice(payload)),
         Kind::End => Frame::End,
         Kind::Fail => Frame::Fail,

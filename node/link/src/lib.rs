@@ -237,7 +237,14 @@ impl Link {
     /// error. Dropping the future cancels the request.
     #[starling_base::boxed]
     pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<PendingResponse, AskError> {
-        self.0.ask(to, fetch).await
+        self.0.ask(to, fetch, None).await
+    }
+
+    /// Like [`Self::ask`], with the facts of a cache. A peer of an earlier release gets them in the form that it knows.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn ask_fully(&self, to: Peer, full: &wire::FullFetch) -> Result<PendingResponse, AskError> {
+        self.0.ask(to, &full.fetch, Some(full)).await
     }
 
     /// The time that a peer has to accept a connection and a request on it.

@@ -38,7 +38,7 @@ const QUEUE_MAX: usize = 2;
 const GATHERED_BYTES: usize = 128 << 10;
 
 enum ResponsePart {
-    Head(Box<wire::Answer>),
+    Head(Box<wire::FullAnswer>),
     Data { chunks: Vec<Bytes>, is_last: bool },
     Refusal(Refusal),
 }
@@ -46,11 +46,24 @@ enum ResponsePart {
 /// Sends the response. The peer gets keep-alives while this is held.
 pub struct Answering {
     sender: mpsc::Sender<ResponsePart>,
+    facts: Option<wire::Facts>,
 }
 
 impl Answering {
+    /// Takes the facts of the fetch that this answers. An earlier release has them [inside its request](wire::former).
+    #[doc(hidden)]
+    pub fn take_facts(&mut self) -> Option<wire::Facts> {
+        self.facts.take()
+    }
+
     /// Sends the head; the body follows.
     pub async fn answer(self, head: wire::Answer) -> Result<BodySender, Gone> {
+        self.answer_fully(wire::former::read_answer(head)).await
+    }
+
+    /// Sends the head of a cache's response; the body follows.
+    #[doc(hidden)]
+    pub async fn answer_fully(self, head: wire::FullAnswer) -> Result<BodySender, Gone> {
         self.sender.send(ResponsePart::Head(Box::new(head))).await.map_err(|_| Gone)?;
         Ok(BodySender { sender: self.sender })
     }
@@ -116,6 +129,8 @@ struct ResponseWriter<'a> {
     framed: &'a mut Framed,
     /// The longest wait for the requester to read.
     stall: Duration,
+    /// The requester has sent a `FullFetch`, and so can read a `FullAnswer`.
+    reads_facts: bool,
     is_headed: bool,
     slots: &'a Slots,
     slot: Option<Slot>,
@@ -126,7 +141,12 @@ impl ResponseWriter<'_> {
     async fn write(&mut self, part: Option<ResponsePart>) -> Result<bool, FrameError> {
         match part {
             Some(ResponsePart::Head(head)) => {
-                if let Err(error) = self.framed.put(Kind::Answer, &*head) {
+                let put = if self.reads_facts {
+                    self.framed.put(Kind::FullAnswer, &*head)
+                } else {
+                    self.framed.put(Kind::Answer, &wire::former::write_answer(*head))
+                };
+                if let Err(error) = put {
                     return self.refuse(&Refusal::Failed(format!("the head: {error}")));
                 }
                 self.is_headed = true;
@@ -167,11 +187,13 @@ impl Inner {
         framed: &mut Framed,
         peer: &PeerEntry,
         fetch: wire::Fetch,
+        facts: Option<wire::Facts>,
         is_near: bool,
     ) -> Result<(), FrameError> {
         let stall = self.limits.stall_timeout;
         let (sender, mut parts) = mpsc::channel(QUEUE_MAX);
-        let incoming = Incoming { from: peer.id, fetch, answering: Answering { sender } };
+        let reads_facts = facts.is_some();
+        let incoming = Incoming { from: peer.id, fetch, answering: Answering { sender, facts } };
         let slot = peer.answering.take().filter(|_| !self.is_behind.load(Relaxed));
         let refusal = match &slot {
             None => Some(Refusal::Busy),
@@ -181,7 +203,8 @@ impl Inner {
                 Err(mpsc::error::TrySendError::Closed(_)) => Some(Refusal::Draining),
             },
         };
-        let mut writer = ResponseWriter { framed, stall, is_headed: false, slots: &peer.answering, slot };
+        let mut writer =
+            ResponseWriter { framed, stall, reads_facts, is_headed: false, slots: &peer.answering, slot };
         if let Some(refusal) = refusal {
             self.totals.busy.add(1);
             writer.refuse(&refusal)?;

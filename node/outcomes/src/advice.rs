@@ -2,6 +2,8 @@
 
 use starling_proto::cache::NoStoreReason;
 
+use crate::cause::Cause;
+
 #[derive(Clone, Copy, Debug)]
 pub struct Advice {
     pub meaning: &'static str,
@@ -92,7 +94,53 @@ impl Advice {
         Self { meaning, remedy }
     }
 
-    /// The advice for a `detail` or `fwd` of `Cache-Status`, if there is any.
+    #[doc(hidden)]
+    pub fn of_cause(cause: Cause) -> Self {
+        let (meaning, remedy) = match cause {
+            Cause::Http(reason) => return Self::of(reason),
+            Cause::Rule => (
+                "A rule with `store = false` matches the response.",
+                "If it is the same for all visitors, narrow the `when` of that rule. `starling why URL` names the rule.",
+            ),
+            Cause::UnsharedStatus => (
+                "Under a rule with `shared = \"everybody\"` only a 2xx is shared, and under `shared = \"checked\"` only a \
+                 200. Another status may be the origin's refusal of one visitor.",
+                "To store this status, narrow the `when` of that rule, so that it leaves out the URL.",
+            ),
+            Cause::OtherVersion => (
+                "Under a rule with `shared = \"checked\"`, the origin sent another version than it had named for this visitor.",
+                "That is correct if the file has just changed. Otherwise have the origin send the same `ETag` to HEAD and GET.",
+            ),
+            Cause::UnkeyedRedirect => (
+                "The redirect has a query, and may repeat parameters of this visitor that the key omits.",
+                "Keep those parameters from the origin with `drop_query` in a rule, or add them to the `key`.",
+            ),
+            Cause::KeyCookie => (
+                "The response changes a cookie that is a part of the key, so it may belong to the new value.",
+                "Have the origin set that cookie in a redirect, and not with the page.",
+            ),
+            Cause::Signature => (
+                "`Authorization` holds a signature, which may cover any header, so the request went to the origin unchanged.",
+                "Request public files without a signature. No setting stores the response to a signed request.",
+            ),
+            Cause::NotPublic => (
+                "The function does not call its response public, or has made it from private or guarded content.",
+                "If it is the same for all visitors, let the function set `Cache-Control: public, s-maxage=600`.",
+            ),
+            Cause::NotDerived => (
+                "No image variant or delta was stored, because its original is not stored or cannot be used, or the node was busy.",
+                "`starling why` with the original's URL shows whether that is stored. `starling_derived_objects_total` counts \
+                 the other causes.",
+            ),
+            Cause::Upstream => (
+                "The owner or the shield passed the response on without storing it.",
+                "`starling why URL` shows the cause at the node that asked the origin.",
+            ),
+        };
+        Self { meaning, remedy }
+    }
+
+    /// The advice for a [`Cause`], or for a `detail` or `fwd` of `Cache-Status`, if there is any.
     pub fn of_label(label: &str) -> Option<Self> {
         let (meaning, remedy) = match label {
             "uri-miss" => (
@@ -150,7 +198,10 @@ impl Advice {
             "request" => {
                 ("The request has a body or asks for an upgrade.", "No setting caches such a request.")
             }
-            _ => return NO_STORE.into_iter().find(|reason| reason.as_str() == label).map(Self::of),
+            _ => {
+                let mut causes = NO_STORE.into_iter().map(Cause::Http).chain(Cause::OF_THE_NODE);
+                return causes.find(|cause| cause.as_str() == label).map(Self::of_cause);
+            }
         };
         Some(Self { meaning, remedy })
     }

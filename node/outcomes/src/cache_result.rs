@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use starling_proto::cache::status::HopStatus;
 
+use crate::cause::Cause;
+
 /// The `Cache-Status` members of upstream nodes, if any.
 pub type UpstreamCacheStatus = Option<Arc<str>>;
 
@@ -87,6 +89,8 @@ pub struct CacheResult {
     pub collapsed: bool,
     /// A finer, Starling-specific reason.
     pub detail: Option<&'static str>,
+    /// Why the response was not stored, which `detail` gives only roughly.
+    pub cause: Option<Cause>,
     /// The origin or node that responded.
     pub origin: Option<Arc<str>>,
     /// The `Cache-Status` members of upstream nodes.
@@ -105,6 +109,7 @@ impl CacheResult {
             stored: false,
             collapsed: false,
             detail: None,
+            cause: None,
             origin: None,
             upper: None,
             has_own_body: false,
@@ -126,7 +131,8 @@ impl CacheResult {
         let first = self.upper.as_deref().and_then(|members| members.split(',').next());
         let parameter = |name: &str| first?.split("; ").find_map(|parameter| parameter.strip_prefix(name));
         let upstream = || parameter("detail=").or_else(|| parameter("fwd="));
-        self.detail.or_else(upstream).or(self.fwd).unwrap_or("miss")
+        let own = self.cause.map(Cause::as_str).or(self.detail);
+        own.or_else(upstream).or(self.fwd).unwrap_or("miss")
     }
 
     /// A node's member of `Cache-Status` up to the TTL value, which must be its last parameter.

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use starling_base::per_core::Sharded;
-use starling_proto::{Key, UnixMs, cache::NoStoreReason, purge::Stamp};
+use starling_proto::{Key, UnixMs, purge::Stamp};
+
+use crate::cause::Cause;
 
 /// The history has between one and two generations of this many keys, divided among its shards.
 const GENERATION_KEYS: usize = 7_000;
@@ -13,7 +15,7 @@ const GENERATION_KEYS: usize = 7_000;
 pub enum FetchEnd {
     Stored(Stamp),
     /// The status, and why the response was not stored.
-    NotStored(u16, NoStoreReason),
+    NotStored(u16, Cause),
     /// The `detail` of the error.
     Failed(&'static str),
 }

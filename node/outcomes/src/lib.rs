@@ -3,6 +3,7 @@
 
 pub mod advice;
 pub mod cache_result;
+pub mod cause;
 #[doc(hidden)]
 pub mod cookies;
 pub mod demand;

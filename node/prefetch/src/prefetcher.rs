@@ -20,7 +20,7 @@ use starling_proto::{
     members::View,
     purge::Versions,
     ring::ShieldRings,
-    wire::{Answer, AnswerParts, Fetch, Refusal},
+    wire::{Answer, AnswerParts, Facts, FullFetch, Refusal},
 };
 use starling_store::{CachedHead, Object, Store};
 use tokio::{
@@ -128,15 +128,16 @@ impl Prefetcher {
     }
 
     /// Accepts an offer, and copies in a task of its own. The link refuses an offer that is dropped.
-    pub fn serve_peer(&self, Incoming { from, fetch, answering }: Incoming) {
+    pub fn serve_peer(&self, Incoming { from, fetch, mut answering }: Incoming) {
         let this = Arc::clone(&self.0);
         self.0.spawn(&self.0.copies, async move {
             if this.parts.settings.copy_bytes_per_s == 0 {
                 this.counters.declined.increment();
                 return answering.refuse(Refusal::NotServed).await;
             }
-            let offered =
-                Offer::of(fetch).and_then(|(offer, request)| Some((offer, this.parts.edge.wanted(request)?)));
+            let facts = answering.take_facts();
+            let offered = Offer::of(fetch)
+                .and_then(|(offer, request)| Some((offer, this.parts.edge.wanted_by_peer(request, facts)?)));
             let Some((offer, wanted)) = offered else { return answering.refuse(Refusal::NotServed).await };
             let (status, headers, (cache_status, source)) =
                 (StatusCode::ACCEPTED, HeaderMap::new(), Default::default());
@@ -173,7 +174,7 @@ impl Inner {
             ticks.tick().await;
             let (before, now) = (std::mem::take(&mut viral_since), clock.now_ms());
             for Popular { key, per_s, is_current, example } in
-                edge.demand().tick(settings.popular_per_s.min(settings.viral_per_s))
+                edge.popular().tick(settings.popular_per_s.min(settings.viral_per_s))
             {
                 let is_viral = mesh.is_some()
                     && settings.copy_bytes_per_s > 0
@@ -260,9 +261,9 @@ impl Inner {
             let (nodes, next) =
                 reach.next(&view, &shields, wanted.service.settings.shield_region.as_ref(), &wanted.key.key);
             let versions = Versions::clone(&self.parts.store.stamp());
-            let fetch = Arc::new(
-                Offer { reach: next, body_bytes, ttl_ms }.into_fetch(wanted.for_peers(object), versions),
-            );
+            let (request, facts) = wanted.for_peers(object);
+            let fetch = Offer { reach: next, body_bytes, ttl_ms }.into_fetch(request, versions);
+            let fetch = Arc::new(FullFetch::new(fetch, Facts::Object(Box::new(facts))));
             let others =
                 nodes.iter().filter(|node| **node != view.me).filter_map(|node| Peer::of(&view, *node));
             sent.extend(others.map(|peer| send(&mesh.link, peer, Arc::clone(&fetch)).boxed()));
@@ -309,6 +310,6 @@ impl Inner {
     }
 }
 
-async fn send(link: &Link, peer: Peer, fetch: Arc<Fetch>) -> Result<(), AskError> {
-    link.ask(peer, &fetch).await?.answer().await?.body.next().await.transpose().map(drop)
+async fn send(link: &Link, peer: Peer, fetch: Arc<FullFetch>) -> Result<(), AskError> {
+    link.ask_fully(peer, &fetch).await?.answer().await?.body.next().await.transpose().map(drop)
 }

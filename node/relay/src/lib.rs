@@ -5,6 +5,7 @@ mod detour;
 mod loss;
 mod message;
 mod relays;
+mod released;
 mod server;
 
 pub use self::relays::{Parts, Relays};

@@ -17,7 +17,8 @@ use starling_base::{
     metrics::{Collector, Scrape, counters, expose},
     tasks::Tasks,
 };
-use starling_edge::{Accepted, Edge, Peers, Service};
+use starling_cache::{Accepted, Peers};
+use starling_edge::{Edge, Service};
 use starling_link::{AskError, AskErrorKind, Carrier, Incoming, Link, Peer};
 use starling_origin::{
     BoxError, FetchError, FetchErrorKind, Pool, ResponseBody,
@@ -130,10 +131,15 @@ impl Collector for Relays {
 }
 
 impl Peers for Relays {
-    fn ask(&self, to: Peer, fetch: Fetch) -> BoxFuture<'static, Result<Accepted, AskError>> {
+    fn ask(
+        &self,
+        to: Peer,
+        fetch: Fetch,
+        facts: Option<wire::Facts>,
+    ) -> BoxFuture<'static, Result<Accepted, AskError>> {
         let (this, target) = (&self.0, Target::Shield(to.id));
         if to.carrier == Carrier::Tcp {
-            return Peers::ask(&this.parts.link, to, fetch);
+            return Peers::ask(&this.parts.link, to, fetch, facts);
         }
         let Some((detour, relay)) = this.relay_to(&target) else {
             let this = Arc::clone(this);
@@ -142,7 +148,7 @@ impl Peers for Relays {
                     this.doubt(target, None);
                 }
             };
-            return Peers::ask(&self.0.parts.link, to, fetch).inspect_err(doubt).boxed();
+            return Peers::ask(&self.0.parts.link, to, fetch, facts).inspect_err(doubt).boxed();
         };
         this.counters.to_shields.increment();
         let fetch = Envelope::wrap(target, false, fetch).expect("the id of a node is short");
@@ -152,7 +158,7 @@ impl Peers for Relays {
             }
         };
         let later = check.clone();
-        let asked = Peers::ask(&this.parts.link, relay, fetch).inspect_err(check);
+        let asked = Peers::ask(&this.parts.link, relay, fetch, facts).inspect_err(check);
         asked.map_ok(|accepted| accepted.inspect_err(later).boxed()).boxed()
     }
 
@@ -160,18 +166,9 @@ impl Peers for Relays {
         self.0.with_relays.load_full()
     }
 
-    fn ask_origin<'a>(
-        &'a self,
-        service: &'a Service,
-        request: starling_origin::Request,
-        is_cacheable: bool,
-    ) -> BoxFuture<'a, Result<starling_origin::Response, FetchError>> {
-        self.send_to_origin(service, request.into(), is_cacheable).map(|sent| sent.map(Into::into)).boxed()
-    }
-
     fn send_to_origin<'a>(
         &'a self,
-        service: &'a Service,
+        service: &'a Arc<Service>,
         request: Box<Request>,
         is_cacheable: bool,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
@@ -297,7 +294,7 @@ impl Inner {
             plain_fetch(HttpRequest::of(head), pool.connect_timeout.saturating_add(pool.head_timeout));
         let fetch = Envelope::wrap(detour.target.clone(), false, fetch)?;
         self.counters.to_origins.increment();
-        let answer = match async { Peers::ask(&self.parts.link, relay, fetch).await?.await }.await {
+        let answer = match async { Peers::ask(&self.parts.link, relay, fetch, None).await?.await }.await {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::debug!(%error, service = &*service.name, "a relay did not get a response");
@@ -309,7 +306,7 @@ impl Inner {
                 return None;
             }
         };
-        let head = answer.head.into_parts().ok()?;
+        let head = answer.head.answer.into_parts().ok()?;
         let (origin, frames) =
             (Arc::<str>::from(head.source), answer.body.map_ok(Frame::data).map_err(BoxError::from));
         let body = ResponseBody::relayed(StreamBody::new(frames).boxed_unsync(), Arc::clone(&origin));

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Empty};
-use starling_edge::{Edge, Peers};
+use starling_cache::Peers;
+use starling_edge::Edge;
 use starling_link::{AskError, AskErrorKind, Incoming, Peer};
 use starling_origin::{FetchErrorKind, Pool, Request, Response};
 use starling_proto::{
     NodeId,
-    wire::{Answer, AnswerParts, Fetch, Refusal, RequestParts},
+    wire::{Answer, AnswerParts, Facts, Fetch, FullAnswer, Refusal, RequestParts},
 };
 use tokio::time::timeout;
 
@@ -28,15 +29,16 @@ impl Inner {
     /// Dropping the sender of a body fails it at the requester.
     pub async fn serve(&self, edge: &Edge, Incoming { fetch, mut answering, .. }: Incoming) {
         let limit = Duration::from_millis(fetch.deadline_ms.into());
+        let facts = answering.take_facts();
         let passed = tokio::select! {
-            passed = timeout(limit, self.pass_on(edge, fetch)) => passed.unwrap_or(Err(Refusal::Busy)),
+            passed = timeout(limit, self.pass_on(edge, fetch, facts)) => passed.unwrap_or(Err(Refusal::Busy)),
             () = answering.cancelled() => return,
         };
         let (head, mut body) = match passed {
             Ok(response) => response,
             Err(refusal) => return answering.refuse(refusal).await,
         };
-        let Ok(mut sender) = answering.answer(head).await else { return };
+        let Ok(mut sender) = answering.answer_fully(head).await else { return };
         loop {
             let chunk = tokio::select! {
                 chunk = body.next() => chunk,
@@ -54,7 +56,12 @@ impl Inner {
     }
 
     /// The relay's own failures are [`Refusal::Busy`], because the edge takes `Failed` for a failure of the origin.
-    async fn pass_on(&self, edge: &Edge, mut fetch: Fetch) -> Result<(Answer, Body), Refusal> {
+    async fn pass_on(
+        &self,
+        edge: &Edge,
+        mut fetch: Fetch,
+        facts: Option<Facts>,
+    ) -> Result<(FullAnswer, Body), Refusal> {
         let Envelope { target, method } = Envelope::take(&mut fetch).ok_or(Refusal::NotServed)?;
         let pool = pool_of(edge, &target);
         let Some(method) = method else {
@@ -69,14 +76,19 @@ impl Inner {
         fetch.request.method = method;
         self.counters.served.increment();
         match target {
-            Target::Shield(shield) => self.ask_shield(shield, fetch).await,
+            Target::Shield(shield) => self.ask_shield(shield, fetch, facts).await,
             Target::Origins { .. } => ask_origin(&pool.ok_or(Refusal::NotServed)?, fetch).await,
         }
     }
 
-    async fn ask_shield(&self, shield: NodeId, fetch: Fetch) -> Result<(Answer, Body), Refusal> {
+    async fn ask_shield(
+        &self,
+        shield: NodeId,
+        fetch: Fetch,
+        facts: Option<Facts>,
+    ) -> Result<(FullAnswer, Body), Refusal> {
         let peer = Peer::of(&self.view(), shield).ok_or(Refusal::Busy)?;
-        match async { Peers::ask(&self.parts.link, peer, fetch).await?.await }.await {
+        match async { Peers::ask(&self.parts.link, peer, fetch, facts).await?.await }.await {
             Ok(answer) => Ok((answer.head, answer.body.map(Result::ok).boxed())),
             Err(AskError { kind: AskErrorKind::Refused(refusal), .. }) => Err(refusal),
             Err(_) => Err(Refusal::Busy),
@@ -87,7 +99,7 @@ impl Inner {
 /// `None` also if the target fits pools with different settings, such as credentials, since it does not say which is meant.
 fn pool_of(edge: &Edge, target: &Target) -> Option<Pool> {
     let Target::Origins { service, .. } = target else { return None };
-    let services = edge.services();
+    let services = edge.current_services();
     let service = services.by_name(service)?;
     let all = service.unstaged.iter().chain([service]).flat_map(|service| service.with_routes());
     let mut fitting = all.filter(|route| route.pool.is_remote() && Target::origins_of(route) == *target);
@@ -95,7 +107,7 @@ fn pool_of(edge: &Edge, target: &Target) -> Option<Pool> {
     fitting.all(|other| other.settings.pool == first.settings.pool).then(|| first.pool.clone())
 }
 
-async fn ask_origin(pool: &Pool, fetch: Fetch) -> Result<(Answer, Body), Refusal> {
+async fn ask_origin(pool: &Pool, fetch: Fetch) -> Result<(FullAnswer, Body), Refusal> {
     let RequestParts { method, authority, path_and_query, headers, client, .. } =
         fetch.request.into_parts().map_err(|error| Refusal::Failed(error.to_string()))?;
     let request = Request {
@@ -119,7 +131,7 @@ async fn ask_origin(pool: &Pool, fetch: Fetch) -> Result<(Answer, Body), Refusal
     Ok((head(status, headers, &origin), body.boxed()))
 }
 
-fn head(status: StatusCode, headers: HeaderMap, source: &str) -> Answer {
+fn head(status: StatusCode, headers: HeaderMap, source: &str) -> FullAnswer {
     let (range, cache_status, source) = ((0, u64::MAX), String::new(), source.to_owned());
-    Answer::of(AnswerParts { status, headers, stored: None, range, cache_status, source })
+    FullAnswer::plain(Answer::of(AnswerParts { status, headers, stored: None, range, cache_status, source }))
 }

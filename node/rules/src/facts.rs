@@ -477,11 +477,8 @@ pub fn retain_cookies(fields: &mut FieldList, is_wanted: impl Fn(&[u8]) -> bool)
     if cookies(fields).all(|(name, _)| is_wanted(name)) {
         return;
     }
-    let all = fields.all("cookie").flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii);
-    let line = all
-        .filter(|cookie| !cookie.is_empty() && is_wanted(pair(cookie).0))
-        .collect::<Vec<_>>()
-        .join(&b"; "[..]);
+    let all = fields.all("cookie").flat_map(starling_proto::cache::cookies::all_in);
+    let line = all.filter(|cookie| is_wanted(pair(cookie).0)).collect::<Vec<_>>().join(&b"; "[..]);
     fields.remove("cookie");
     if !line.is_empty() {
         fields.add("cookie", line);

@@ -12,6 +12,7 @@ pub mod content {
 }
 mod devices;
 pub mod error_page;
+pub mod forward;
 pub mod key;
 pub mod level;
 mod origin_request;

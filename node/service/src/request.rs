@@ -1,6 +1,4 @@
 //! A cleaned request, and what routing has noted about it.
-//!
-//! Inside a node the notes are values. They become fields only on the link to a peer.
 
 use std::{
     borrow::Cow,
@@ -9,37 +7,19 @@ use std::{
 };
 
 use http::Method;
+use percent_encoding::percent_decode_str;
 use starling_proto::{
     FieldList,
     cache::{fields, key, purging, storing::SHARED_AUTHORIZATION},
-    wire::SERVICE_FIELD,
+    wire::{Routing, SERVICE_FIELD, former},
 };
 
-use crate::{
-    Service,
-    content::recipe::{RECIPE, Remarks},
-    rules::Protection,
-    types::Request,
-};
+use crate::{Service, content::recipe::Remarks, rules::Protection, types::Request};
 
 /// Tells the origin how deep a fragment lies in its page.
 pub const ESI_DEPTH: &str = "starling-esi-depth";
 /// Counts the functions that a request has passed on its way through the network.
 pub const FUNCTION_DEPTH: &str = "starling-function-depth";
-const TARGET: &str = "starling-target";
-const KEY: &str = "starling-key";
-const VALUE: &str = "starling-value";
-const REFRESH: &str = "starling-refresh";
-const FOR_FUNCTION: &str = "starling-function";
-/// Holds the notes that 0.3.0 lacks, each after a letter for its kind.
-const NOTE: &str = "starling-note";
-/// Ends the service's name if the request has [`NOTE`]. An earlier release knows no such service, and refuses the request.
-const HAS_NOTES: &[u8] = b"!";
-/// Ends it instead if a function is the source, which a node that ignored that note would replace by the origin.
-const HAS_RENDERER: &[u8] = b"!!";
-/// A peer is asked for this path followed by the original's. An earlier release forwards a client's copy of [`RECIPE`], and
-/// would otherwise store a variant as its original.
-const DERIVED_PATH: &str = "/cdn-cgi/derived";
 
 #[derive(Clone, Debug)]
 pub struct RoutedRequest {
@@ -121,72 +101,65 @@ impl RoutedRequest {
         self.notes.target.iter().map(url).chain(self.notes.urls.iter().map(Cow::from))
     }
 
-    pub fn target_for_peers(&self) -> String {
-        [if self.notes.recipe.is_some() { DERIVED_PATH } else { "" }, &self.head.target].concat()
-    }
-
-    /// Its fields, with the notes and the name of its derived service.
-    pub fn fields_for_peers(&self, service: &Service) -> FieldList {
-        let (mut fields, notes) = (self.fields.clone(), &self.notes);
-        notes.target.iter().for_each(|target| fields.add(TARGET, target));
-        notes.recipe.iter().for_each(|recipe| fields.add(RECIPE, &**recipe));
-        notes.bare_parts.iter().for_each(|part| fields.add(KEY, part));
-        notes.values.iter().for_each(|value| fields.add(VALUE, value));
-        for (name, is_set) in [(REFRESH, notes.is_refresh), (FOR_FUNCTION, notes.is_for_function)] {
-            if is_set {
-                fields.add(name, "1");
-            }
+    /// What a peer needs to route it as this node has.
+    pub fn routing(&self, service: &Service) -> Routing {
+        let notes = &self.notes;
+        Routing {
+            service: Some(service.name_for_peers.to_string()),
+            target: notes.target.clone(),
+            fetched: notes.fetched.clone(),
+            bare_parts: notes.bare_parts.clone(),
+            named_parts: notes.named_parts.clone(),
+            values: notes.values.clone(),
+            urls: notes.urls.clone(),
+            recipe: notes.recipe.as_deref().map(str::to_owned),
+            renderer: notes.renderer.as_deref().map(str::to_owned),
+            is_refresh: notes.is_refresh,
+            is_for_function: notes.is_for_function,
         }
-        let mut note = |kind: &[u8], text: &[u8]| fields.push(NOTE.as_bytes(), &[kind, text]);
-        notes.fetched.iter().for_each(|target| note(b"t", target.as_bytes()));
-        notes.named_parts.iter().for_each(|part| note(b"k", part));
-        notes.urls.iter().for_each(|url| note(b"u", url.as_bytes()));
-        notes.renderer.iter().for_each(|renderer| note(b"f", renderer.as_bytes()));
-        let mark = match notes.renderer {
-            Some(_) => HAS_RENDERER,
-            None if fields.has(NOTE) => HAS_NOTES,
-            None => b"",
-        };
-        fields.set(SERVICE_FIELD, [service.name_for_peers.as_bytes(), mark].concat());
-        fields
     }
 
-    /// Undoes the two functions above. It also returns the name of the service, which the first releases do not send.
-    pub(crate) fn from_peer(mut head: Request) -> (Self, Option<Vec<u8>>) {
-        let fields = &head.fields;
-        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        let marked = fields
-            .get(SERVICE_FIELD)
-            .and_then(|name| name.strip_suffix(HAS_RENDERER).or(name.strip_suffix(HAS_NOTES)));
-        let noted = |kind: &'static [u8]| {
-            fields.all(NOTE).filter_map(move |note| marked.and(note.strip_prefix(kind)))
-        };
-        let is_derived = head.target.strip_prefix(DERIVED_PATH).is_some_and(|path| path.starts_with('/'));
+    /// A peer's request with its [`routing`](Self::routing).
+    pub(crate) fn from_peer(mut head: Request, routing: Routing) -> Self {
         let notes = Notes {
-            target: fields.get(TARGET).map(text),
+            target: routing.target,
+            fetched: routing.fetched,
+            bare_parts: routing.bare_parts,
+            named_parts: routing.named_parts,
+            values: routing.values,
+            urls: routing.urls,
+            recipe: routing.recipe.map(Arc::from),
             remarks: None,
-            fetched: noted(b"t").next().map(text),
-            bare_parts: fields.all(KEY).map(Vec::from).collect(),
-            named_parts: noted(b"k").map(Vec::from).collect(),
-            values: fields.all(VALUE).map(Vec::from).collect(),
-            urls: noted(b"u").map(text).collect(),
-            recipe: fields.get(RECIPE).filter(|_| is_derived).map(|recipe| text(recipe).into()),
-            is_refresh: fields.has(REFRESH),
-            is_for_function: fields.has(FOR_FUNCTION),
-            renderer: noted(b"f").next().map(|renderer| text(renderer).into()),
+            is_refresh: routing.is_refresh,
+            is_for_function: routing.is_for_function,
+            renderer: routing.renderer.map(Arc::from),
         };
-        let name = marked.or(fields.get(SERVICE_FIELD)).map(Vec::from);
-        if notes.recipe.is_some() {
-            head.target.drain(..DERIVED_PATH.len());
-        }
         head.fields.remove(SERVICE_FIELD);
         remove_notes(&mut head.fields);
         fields::remove_hop_by_hop(&mut head.fields);
-        (Self { head, notes }, name)
+        Self { head, notes }
     }
 }
 
 impl Notes {
+    /// Whether the response is made from another object.
+    #[inline]
+    pub fn is_derived(&self) -> bool {
+        self.recipe.is_some()
+    }
+
+    /// Whether a node makes the response in place of an origin, maybe from several other responses.
+    #[inline]
+    pub fn is_rendered(&self) -> bool {
+        self.renderer.is_some()
+    }
+
+    /// Whether the recipient may store the response itself, and so gets the fields that are meant for this cache.
+    #[inline]
+    pub fn shows_tags(&self) -> bool {
+        self.is_for_function
+    }
+
     pub fn renderer_name(&self) -> Option<&str> {
         self.renderer.as_ref()?.split(' ').next()
     }
@@ -216,18 +189,19 @@ fn clean_fully(head: &mut Request, protection: &Protection) {
 }
 
 pub(crate) fn remove_notes(fields: &mut FieldList) {
-    let notes = [
-        TARGET,
-        KEY,
-        VALUE,
-        NOTE,
-        RECIPE,
-        REFRESH,
-        FOR_FUNCTION,
-        SHARED_AUTHORIZATION,
-        starling_origin::redirects::KEEP,
-    ];
-    fields.retain(|name| !notes.iter().any(|note| note.as_bytes() == name));
+    let notes =
+        former::ROUTING_FIELDS.iter().chain(&[SHARED_AUTHORIZATION, starling_origin::redirects::KEEP]);
+    fields.retain(|name| !notes.clone().any(|note| note.as_bytes() == name));
+}
+
+/// The parameters of a target as they are written.
+pub fn parameters(target: &str) -> impl Iterator<Item = &str> {
+    key::split_query(target).1.unwrap_or_default().split('&').filter(|parameter| !parameter.is_empty())
+}
+
+/// The decoded name of one of the [`parameters`].
+pub fn name_of(parameter: &str) -> Cow<'_, [u8]> {
+    percent_decode_str(parameter.split('=').next().unwrap_or_default()).into()
 }
 
 #[inline]
@@ -261,63 +235,13 @@ impl DerefMut for RoutedRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Scheme, ServiceSettings, Services};
-
-    fn request(target: &str, fields: &[(&str, &str)]) -> Request {
-        Request::get(
-            Scheme::Http,
-            "a.test".to_owned(),
-            target.to_owned(),
-            fields.iter().copied().collect(),
-            ([127, 0, 0, 1], 1).into(),
-        )
-    }
-
-    const LINK: [(&str, &str); 10] = [
-        ("starling-target", "/b?c&d"),
-        ("starling-derive", "image width=8"),
-        ("starling-key", "de"),
-        ("starling-value", "1"),
-        ("starling-refresh", "1"),
-        ("starling-function", "1"),
-        ("starling-note", "t/b?c"),
-        ("starling-note", "ktarget=/b"),
-        ("starling-note", "ua.test/e"),
-        ("starling-service", "site!"),
-    ];
-
-    #[tokio::test]
-    async fn notes_keep_their_bytes_on_the_link() {
-        let origins = vec![starling_origin::OriginSettings::at("http://127.0.0.1:1").unwrap()];
-        let services = Services::build(vec![ServiceSettings::catch_all(
-            "site",
-            starling_origin::PoolSettings { origins, ..Default::default() },
-        )])
-        .unwrap();
-        let (read, name) = RoutedRequest::from_peer(request("/cdn-cgi/derived/a", &LINK));
-        assert_eq!((&*read.target, read.fields.len(), name.as_deref()), ("/a", 0, Some(&b"site"[..])));
-        assert_eq!(
-            (read.notes.fetched.as_deref(), &read.notes.urls[..]),
-            (Some("/b?c"), &["a.test/e".to_owned()][..])
-        );
-        assert_eq!(read.target_for_peers(), "/cdn-cgi/derived/a");
-        assert!(
-            read.fields_for_peers(services.by_name("site").unwrap())
-                .iter()
-                .eq(request("/", &LINK).fields.iter())
-        );
-
-        let page = request("/", &[("starling-note", "fmain 0a1b"), ("starling-service", "site!!")]);
-        let (read, name) = RoutedRequest::from_peer(page.clone());
-        assert_eq!((read.notes.renderer_name(), name.as_deref()), (Some("main"), Some(&b"site"[..])));
-        assert!(read.fields_for_peers(services.by_name("site").unwrap()).iter().eq(page.fields.iter()));
-    }
+    use crate::Scheme;
 
     #[test]
-    fn a_client_cannot_send_notes_even_through_an_earlier_release() {
-        assert!(RoutedRequest::clean(request("/", &LINK[..9]), &Protection::default()).fields.is_empty());
-        let (read, _) =
-            RoutedRequest::from_peer(request("/", &[LINK[6], LINK[7], ("starling-service", "site")]));
-        assert!(read.notes.fetched.is_none() && read.notes.named_parts.is_empty() && read.fields.is_empty());
+    fn a_client_cannot_send_notes() {
+        let fields = former::ROUTING_FIELDS.into_iter().map(|name| (name, "1")).collect();
+        let peer = ([127, 0, 0, 1], 1).into();
+        let request = Request::get(Scheme::Http, "a.test".to_owned(), "/".to_owned(), fields, peer);
+        assert!(RoutedRequest::clean(request, &Protection::default()).fields.is_empty());
     }
 }

@@ -213,9 +213,14 @@ pub fn route_for_peer<'a>(
     services: &'a Services,
     protection: &Protection,
     head: Request,
+    mut routing: starling_proto::wire::Routing,
 ) -> Option<(RoutedRequest, Routed<'a>)> {
+    if !routing.is_valid() {
+        return None;
+    }
     let service = services.for_authority(&head.authority)?;
-    let (mut request, named) = RoutedRequest::from_peer(head);
+    let named = routing.service.take().map(String::into_bytes);
+    let mut request = RoutedRequest::from_peer(head, routing);
     let is_staged = named.as_ref().is_some_and(|name| name.starts_with(service.name_for_peers.as_bytes()));
     let service = service.unstaged.as_ref().filter(|_| !is_staged).unwrap_or(service);
     recipe::can_make(&service.settings, &request).then_some(())?;

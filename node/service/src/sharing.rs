@@ -8,6 +8,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use http::{Method, StatusCode, header};
 use starling_origin::redirects::FOLLOWED;
+use starling_outcomes::cause::Cause;
 use starling_proto::{
     FieldList,
     cache::{key::PrimaryKey, range::ContentRange},
@@ -143,16 +144,26 @@ impl Service {
         Some(key::of(self, request))
     }
 
-    /// Whether a response may be a refusal of its visitor, or is another than the one that the origin has admitted it to. A 304
-    /// brings no body, and a derived object is judged by its original.
     pub fn forbids_sharing(&self, request: &RoutedRequest, status: u16, headers: &FieldList) -> bool {
+        self.cause_against_sharing(request, status, headers).is_some()
+    }
+
+    /// A response is not shared if it may be a refusal of its visitor, or is another than the one that the origin has admitted it
+    /// to. A 304 brings no body, and a derived object is judged by its original.
+    pub fn cause_against_sharing(
+        &self,
+        request: &RoutedRequest,
+        status: u16,
+        headers: &FieldList,
+    ) -> Option<Cause> {
         match (self.fetching.sharing, status) {
-            (None, _) | (_, 304) | (Some(Sharing::Everybody), 200..300) => false,
+            (None, _) | (_, 304) | (Some(Sharing::Everybody), 200..300) => None,
             (Some(Sharing::Checked), 200 | 206) => {
-                request.notes.recipe.is_none()
-                    && !Version::checked_for(request).admits(&Version::of(headers), self.is_immutable)
+                let is_admitted = request.notes.is_derived()
+                    || Version::checked_for(request).admits(&Version::of(headers), self.is_immutable);
+                if is_admitted { None } else { Some(Cause::OtherVersion) }
             }
-            _ => true,
+            _ => Some(Cause::UnsharedStatus),
         }
     }
 }

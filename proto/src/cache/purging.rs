@@ -180,9 +180,7 @@ fn banned(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Stri
 /// The hosts in a pattern. One of another service is refused, because nothing of it would be purged.
 fn hosts_of_service(pattern: &str, served: &[String]) -> Result<Vec<String>, String> {
     let hosts = patterns::hosts(&pattern.to_ascii_lowercase()).ok_or("`X-Host` is not a list of hosts")?;
-    let is_served = |host: &str| {
-        served.iter().any(|ours| ours.strip_prefix('*').map_or(ours == host, |suffix| host.ends_with(suffix)))
-    };
+    let is_served = |host: &str| served.iter().any(|ours| crate::HostPattern(ours).matches(host));
     match hosts.iter().find(|host| !is_served(Authority::split(host).host())) {
         Some(other) => Err(format!("{other:?} in `X-Host` is not a host of the service in `Host`")),
         None => Ok(hosts),

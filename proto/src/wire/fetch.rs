@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{FIELDS_MAX, bounded, codec::message};
 use crate::{purge::Versions, ring::Hop};
 
-/// The field in which a request between nodes names the service that the requester chose. A peer that would choose another
-/// one refuses. Earlier releases do not send it, and forward it like any other field.
+/// The field that holds [`Routing::service`](super::Routing::service) before `starling-link/9`.
 pub const SERVICE_FIELD: &str = "starling-service";
 
 /// A fetch of an object from a peer.

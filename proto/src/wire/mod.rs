@@ -5,6 +5,8 @@
 //! | `codec` | [`encode`] and [`decode`]: version byte, bincode, limits |
 //! | `greeting` | [`Hello`]: the first thing on every connection |
 //! | `fetch` | [`Fetch`], its [`Answer`] or [`Refusal`] |
+//! | `facts` | [`FullFetch`] and [`FullAnswer`]: the same with what caches tell each other |
+//! | [`former`] | those facts for earlier releases |
 //! | `head` | the heads of requests and answers to and from the types of `http` |
 //! | `call` | small RPCs: [`Call`], [`Reply`] |
 //! | `lookup` | [`FullLookups`] in the cache of an owner, and what is [`Found`] |
@@ -25,7 +27,9 @@
 mod bounded;
 mod call;
 mod codec;
+mod facts;
 mod fetch;
+pub mod former;
 mod gossip;
 mod greeting;
 mod head;
@@ -37,6 +41,7 @@ mod tests;
 
 pub use call::{Call, Committed, Comparison, Lease, NotCommitted, Proposal, Reach, Receipt, Reply};
 pub use codec::{Message, VERSION, WireError, decode, encode};
+pub use facts::{Asked, Facts, FullAnswer, FullFetch, ObjectFacts, Purpose, Routing, Sent};
 pub use fetch::{Answer, Fetch, HttpRequest, Provenance, Refusal, SERVICE_FIELD};
 pub use gossip::Gossip;
 pub use greeting::{Hello, ROSTER_MAX};

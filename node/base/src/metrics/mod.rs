@@ -68,7 +68,8 @@ macro_rules! counters {
         }
 
         impl $type {
-            fn expose(&self, out: &mut $crate::metrics::Scrape) {
+            #[doc(hidden)]
+            $vis fn expose(&self, out: &mut $crate::metrics::Scrape) {
                 $crate::metrics::expose! { out; $(
                     $(#[doc = $help])+
                     $kind $name = [$((&[$($((stringify!($label), $value)),+)?][..], &self.$field)),+];

@@ -6,30 +6,36 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use http::{Method, StatusCode, header};
-use starling_base::memory::{Use, budget};
+use starling_base::{
+    handler::BodyError,
+    memory::{Use, budget},
+};
+use starling_cache::{
+    Delivery, Reply, ReplyBody, TEMPLATE,
+    coding::{Stream, decoded, leased},
+};
 use starling_markup::{
     esi::has_markup,
     html::{Options, Rewriter},
 };
 use starling_origin::{FetchError, FetchErrorKind, parsed::Request};
+use starling_outcomes::savings::Feature;
 use starling_proto::{
     Authority, FieldList,
     cache::{directives::Directives, encoding, fields, precondition},
 };
-use starling_service::content::replace::{Replacer, is_text};
-
-use super::{
-    Collected, Feature, HtmlSettings, Stream, collect, decoded, esi, leased, remove_fields_of_bytes,
-};
-use crate::{
-    Service,
-    pipeline::Delivery,
-    respond::body_stream,
+use starling_service::{
+    content::{
+        replace::{Replacer, is_text},
+        settings::HtmlSettings,
+    },
+    service::Service,
     synthetic::Synthetic,
-    types::BodyError,
-    upstream::{Reply, ReplyBody},
 };
 
+use super::bodies::{Collected, collect, remove_fields_of_bytes};
+
+const TEMPLATE_BYTES_MAX: usize = 4 << 20;
 /// A page that may be a template is held back until it is whole, but no longer than this.
 const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// With `esi = true`, these types are searched for markup. Others may hold what visitors wrote, unescaped.
@@ -104,7 +110,7 @@ impl PageRequest {
 
     /// Completes the head, and returns what is to be done to the body.
     pub fn finish<'a>(&self, service: &'a Service, reply: &mut Reply) -> Option<Work<'a>> {
-        reply.headers.remove(esi::MARK);
+        reply.headers.remove(TEMPLATE);
         if reply.status == StatusCode::NOT_MODIFIED && self.has_weakened_etag {
             precondition::weaken_etag(&mut reply.headers);
         }
@@ -132,7 +138,7 @@ impl PageRequest {
         if !self.is_head {
             reply.verify_digest();
             let mut body =
-                decoded(coding.as_deref(), body_stream(reply.body, None)).expect("the coding is known");
+                decoded(coding.as_deref(), reply.body.into_stream(None)).expect("the coding is known");
             if let Some(replacer) = work.replacer {
                 body = replaced(body, replacer);
             }
@@ -219,10 +225,8 @@ async fn is_plain_beginning(reply: &mut Reply) -> bool {
     if !is_first || announces_esi(&reply.headers) || reply.headers.has(header::CONTENT_ENCODING) {
         return false;
     }
-    let body =
-        body_stream(std::mem::replace(&mut reply.body, ReplyBody::made(stream::empty().boxed())), None);
-    let read =
-        tokio::time::timeout(TEMPLATE_TIMEOUT, collect(body, |bytes| bytes <= esi::TEMPLATE_BYTES_MAX));
+    let body = std::mem::replace(&mut reply.body, ReplyBody::made(stream::empty().boxed())).into_stream(None);
+    let read = tokio::time::timeout(TEMPLATE_TIMEOUT, collect(body, |bytes| bytes <= TEMPLATE_BYTES_MAX));
     let Ok(Ok(Collected::Whole(part))) = read.await else { return false };
     reply.body = ReplyBody::made(part.clone().into_stream());
     !has_markup(&part.join())
@@ -272,7 +276,7 @@ fn rewritten(body: Stream, options: Options) -> Stream {
 async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Result<Stream, Box<Synthetic>>, BodyError> {
     let (mut page, mut lease) = (Vec::new(), budget().lease(Use::Bodies));
     let read = async {
-        while lease.grow_to(page.capacity() as u64) && page.len() <= esi::TEMPLATE_BYTES_MAX {
+        while lease.grow_to(page.capacity() as u64) && page.len() <= TEMPLATE_BYTES_MAX {
             let Some(chunk) = body.try_next().await? else { return Ok(true) };
             page.extend_from_slice(&chunk);
         }
@@ -287,13 +291,13 @@ async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Result<Stream,
     }
     if has_markup(&page) {
         if !is_whole {
-            let (mebibytes, seconds) = (esi::TEMPLATE_BYTES_MAX >> 20, TEMPLATE_TIMEOUT.as_secs());
+            let (mebibytes, seconds) = (TEMPLATE_BYTES_MAX >> 20, TEMPLATE_TIMEOUT.as_secs());
             let text = format!(
                 "a page with ESI markup must have at most {mebibytes} MiB, and arrive within {seconds} s"
             );
             return Ok(Err(Synthetic::new(StatusCode::BAD_GATEWAY, "esi-limit", text).into()));
         }
-        head.set(esi::MARK, blake3::hash(&page).to_hex().as_str());
+        head.set(TEMPLATE, blake3::hash(&page).to_hex().as_str());
     }
     if is_whole {
         head.set_number("content-length", page.len() as u64);

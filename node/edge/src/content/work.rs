@@ -7,13 +7,14 @@ use std::{pin::pin, time::Duration};
 
 use parking_lot::Mutex;
 use starling_base::{
+    handler::BodyError,
     memory::{Lease, Use, budget},
     pool::Class,
 };
+use starling_cache::coding::Stream;
 use tokio::time::{Instant, timeout};
 
-use super::{Collected, Stream, collect};
-use crate::types::BodyError;
+use super::bodies::{Collected, collect};
 
 /// A visitor is better served by the original than by a longer wait.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -23,7 +24,7 @@ const SLOW: Duration = Duration::from_secs(1);
 const AHEAD_BYTES: u64 = 64 << 20;
 
 /// Waits until an original of this length may be read. `None` if that takes too long.
-pub(super) async fn admit(bytes: u64) -> Option<Lease> {
+pub(crate) async fn admit(bytes: u64) -> Option<Lease> {
     let mut lease = budget().lease(Use::Originals);
     lease
         .wait_for(bytes, ahead_bytes().max(bytes + ahead_bytes() / 2), Instant::now() + WAIT_MAX)
@@ -32,7 +33,7 @@ pub(super) async fn admit(bytes: u64) -> Option<Lease> {
 }
 
 /// Reads an original for as long as the lease can grow with it. Also returns how many bytes it has read.
-pub(super) async fn read(
+pub(crate) async fn read(
     body: Stream,
     lease: &mut Lease,
     bytes_max: u64,
@@ -56,7 +57,7 @@ pub(super) async fn read(
 }
 
 /// Runs a short job that copies so many bytes of an original. `None` if it got no thread in time, or panicked.
-pub(super) async fn look<T: Send + 'static>(
+pub(crate) async fn look<T: Send + 'static>(
     bytes: usize,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
@@ -66,13 +67,15 @@ pub(super) async fn look<T: Send + 'static>(
 }
 
 /// Runs a long job that allocates so many bytes. `None` if it got no thread or no memory in time, or panicked.
-pub(super) async fn make<T: Send + 'static>(
+pub(crate) async fn make<T: Send + 'static>(
     bytes: u64,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     let (deadline, mut lease) = (Instant::now() + WAIT_MAX, budget().lease(Use::Codecs));
     let turn = Class::Codecs.turn(deadline).await.ok()?;
-    lease.wait_for(bytes, u64::MAX, deadline).await.then_some(())?;
+    if !lease.wait_for(bytes, u64::MAX, deadline).await {
+        return None;
+    }
     turn.run(move || (job(), lease).0).await
 }
 

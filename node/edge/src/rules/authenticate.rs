@@ -4,22 +4,22 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use http::{HeaderValue, Method, StatusCode, header};
-use starling_base::pool::Class;
-use starling_origin::Pool;
+use starling_base::{handler::Request, pool::Class};
+use starling_origin::{
+    Pool,
+    forwarding::{is_untrusted, reads_as},
+};
 use starling_proto::{FieldList, cache::fields};
 use starling_rules::password;
+use starling_service::{
+    forward::{CONDITIONS, Forward, Marks},
+    rules::{BasicAuth, ForwardAuth, Kind},
+    service::Service,
+    synthetic::Synthetic,
+};
 use tokio::time::Instant;
 
-use super::{
-    BasicAuth, ForwardAuth, Kind,
-    checks::{Checked, Step},
-};
-use crate::{
-    Service, Shared,
-    forward::{self, Forward},
-    synthetic::Synthetic,
-    types::Request,
-};
+use super::step::{Checked, Step};
 
 /// A password waits this long for its hash.
 const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ const ORDINARY_FIELDS: &str = "accept accept- cache-control cdn-loop connection 
 
 /// Whether this check is an authentication, and the request has nothing that it could have found wrong. Many clients ask without a
 /// password first, and send it after the 401.
-pub(super) fn lacks_credentials(check: &Kind, request: &Request) -> bool {
+pub(crate) fn lacks_credentials(check: &Kind, request: &Request) -> bool {
     let is_ordinary = |name: &[u8]| {
         let is = |known: &str| {
             name == known.as_bytes() || (known.ends_with('-') && name.starts_with(known.as_bytes()))
@@ -51,7 +51,7 @@ pub(super) fn lacks_credentials(check: &Kind, request: &Request) -> bool {
     }
 }
 
-pub(super) fn by_password(service: &Arc<Service>, position: u32, request: &Request) -> Step {
+pub(crate) fn by_password(service: &Arc<Service>, position: u32, request: &Request) -> Step {
     let compiled = service.rules.get(position);
     let (Some(auth), Some(known)) = (&compiled.rule.basic_auth, &compiled.credentials) else {
         return Step::Passed;
@@ -82,18 +82,25 @@ pub(super) fn by_password(service: &Arc<Service>, position: u32, request: &Reque
     }))
 }
 
-pub(super) async fn by_server(
-    shared: Arc<Shared>,
+pub(crate) fn by_server(
+    marks: &Marks,
     service: Arc<Service>,
     position: u32,
-    request: Box<Request>,
-) -> Checked {
+    request: Request,
+) -> impl Future<Output = Checked> + use<> {
+    let auth = service.rules.get(position).rule.forward_auth.as_ref();
+    let subrequest = auth.map(|auth| subrequest(marks, auth, request));
+    await_server(service, position, subrequest)
+}
+
+async fn await_server(service: Arc<Service>, position: u32, subrequest: Option<Forward>) -> Checked {
     let compiled = service.rules.get(position);
-    let (Some(auth), Some(pool)) = (&compiled.rule.forward_auth, &compiled.authenticator) else {
+    let (Some(auth), Some(pool), Some(subrequest)) =
+        (&compiled.rule.forward_auth, &compiled.authenticator, subrequest)
+    else {
         return Ok(FieldList::default());
     };
-    let asked =
-        tokio::time::timeout(auth.timeout, ask(auth, pool, subrequest(&shared, auth, *request))).await;
+    let asked = tokio::time::timeout(auth.timeout, ask(auth, pool, subrequest)).await;
     asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned())).unwrap_or_else(|why| {
         tracing::debug!(
             why,
@@ -106,17 +113,17 @@ pub(super) async fn by_server(
 }
 
 /// It describes the client's request in the fields that Traefik and nginx's users have established.
-fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward {
+fn subrequest(marks: &Marks, auth: &ForwardAuth, request: Request) -> Forward {
     let Request { mut fields, method, scheme, authority, target, peer, .. } = request;
 
     fields.retain(|name| {
         let name: Vec<u8> = name.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte }).collect();
-        !forward::is_untrusted(&name)
+        !is_untrusted(&name)
             && !name.starts_with(b"x-forwarded-")
             && !name.starts_with(b"x-original-")
             && !matches!(&name[..], b"content-length" | b"expect")
-            && !forward::CONDITIONS.iter().any(|known| known.as_bytes() == name)
-            && !auth.copy_headers.iter().any(|copied| forward::reads_as(&name, copied.as_str()))
+            && !CONDITIONS.iter().any(|known| known.as_bytes() == name)
+            && !auth.copy_headers.iter().any(|copied| reads_as(&name, copied.as_str()))
     });
 
     for (name, value) in [
@@ -131,7 +138,7 @@ fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward 
     ] {
         fields.add(name, value);
     }
-    forward::mark(shared, request.version, &mut fields);
+    marks.add_to(request.version, &mut fields);
     Forward {
         method: Method::GET,
         path_and_query: auth.url.path_and_query().map_or("/", |target| target.as_str()).to_owned(),

@@ -2,26 +2,31 @@
 //!
 //! Most checks end at once. One that must wait returns a future, and the later ones run after it.
 
+use std::{net::IpAddr, sync::Arc};
+
 use futures_util::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, StatusCode, header};
-use starling_base::clock::unix_ms;
+use starling_base::{clock::unix_ms, handler::Request};
 use starling_proto::FieldList;
 use starling_rules::{
-    bandwidth::Download,
     challenge::{Shown, Token},
     language::Value,
     rate::network_of,
 };
-use std::sync::Arc;
+use starling_service::{
+    rules::{Challenge, Check, Decision, KeyPart, Kind, Limit, Protection, Rule},
+    service::Service,
+    synthetic::Synthetic,
+};
 
 use super::{
-    Challenge, Check, Decision, KeyPart, Kind, Limit, authenticate,
-    limiter::{Action, Admission},
+    authenticate,
+    step::{Checked, Step},
 };
-use crate::{Service, Shared, synthetic::Synthetic, types::Request};
-
-/// The result of a check: the fields and cookies of an authenticating server, or the refusal.
-pub type Checked = Result<FieldList, Box<Synthetic>>;
+use crate::{
+    limits::limiter::{Action, Admission, Limiter, RATE_LIMIT},
+    node::Node,
+};
 
 pub enum Progress {
     Passed,
@@ -30,17 +35,10 @@ pub enum Progress {
     Waits(usize, BoxFuture<'static, Checked>),
 }
 
-pub(super) enum Step {
-    Passed,
-    /// The request has passed, and keeps this place until its response ends.
-    Holds(Box<Download>),
-    Refused(Box<Synthetic>),
-    Waits(BoxFuture<'static, Checked>),
-}
-
 /// The checks of one request, either those on arrival or those of a miss.
 pub struct Checks<'a> {
-    pub shared: &'a Arc<Shared>,
+    pub node: &'a Node,
+    pub protection: &'a Arc<Protection>,
     pub service: &'a Arc<Service>,
     pub decision: &'a mut Decision,
     pub is_miss: bool,
@@ -105,49 +103,60 @@ impl Checks<'_> {
     }
 
     fn step(&self, check: &Check, request: &Request) -> Step {
-        let (shared, compiled) = (self.shared, self.service.rules.get(check.position));
+        let node = self.node;
+        let compiled = self.service.rules.get(check.position);
         match (&check.kind, &compiled.rule.limit) {
-            (Kind::Limit(key), Some(limit)) => {
-                let action = if limit.statuses.is_empty() { Action::Take } else { Action::Check };
-                let (address, is_trial) = (request.peer.ip(), compiled.rule.log_only);
-                match shared.limiter.admit(shared, limit, *key, action) {
-                    Admission::Now(Ok(())) => Step::Passed,
-                    Admission::Now(Err(wait_ms)) => {
-                        Step::Refused(limited(shared, limit, (address, is_trial), wait_ms))
-                    }
-                    Admission::Later(admitted) => {
-                        let (shared, rule) = (Arc::clone(shared), Arc::clone(&compiled.rule));
-                        Step::Waits(Box::pin(admitted.map(move |admitted| match (admitted, &rule.limit) {
-                            (Ok(Err(wait_ms)), Some(limit)) => {
-                                Err(limited(&shared, limit, (address, is_trial), wait_ms))
-                            }
-                            // The sender ends only with the node.
-                            _ => Ok(FieldList::default()),
-                        })))
-                    }
-                }
-            }
+            (Kind::Limit(key), Some(limit)) => self.count(&compiled.rule, limit, *key, request.peer.ip()),
             (Kind::Limit(_), None) => Step::Passed,
             (Kind::Bandwidth(key), _) => {
                 let allowance =
                     compiled.rule.bandwidth.as_ref().map(|limit| limit.allowance()).unwrap_or_default();
-                shared.pacer.admit(*key, allowance).map_or_else(Step::Refused, Step::Holds)
+                node.pacer.admit(*key, allowance).map_or_else(Step::Refused, Step::Holds)
             }
             (Kind::Password, _) => authenticate::by_password(self.service, check.position, request),
             (Kind::Forward(request), _) => {
-                let (shared, service, request) =
-                    (Arc::clone(shared), Arc::clone(self.service), request.clone());
-                Step::Waits(authenticate::by_server(shared, service, check.position, request).boxed())
+                let service = Arc::clone(self.service);
+                let asked = authenticate::by_server(
+                    &node.cache.marks,
+                    service,
+                    check.position,
+                    Request::clone(request),
+                );
+                Step::Waits(asked.boxed())
             }
             (Kind::Challenge(shown), _) => {
                 if compiled.rule.challenge == Some(Challenge::Pressure)
-                    && !shared.is_under_pressure(self.service)
+                    && !node.overload.is_under_pressure(self.service)
                 {
                     return Step::Passed;
                 }
                 Step::Refused(Box::new(self.challenge(request, *shown)))
             }
         }
+    }
+
+    /// Counts the request against a limit, which may have to ask the owner of its key.
+    #[inline]
+    fn count(&self, rule: &Arc<Rule>, limit: &Limit, key: u64, address: IpAddr) -> Step {
+        let Node { limiter, cache, .. } = self.node;
+        let action = if limit.statuses.is_empty() { Action::Take } else { Action::Check };
+        let admitted = match limiter.admit(cache, limit, key, action) {
+            Admission::Now(Ok(())) => return Step::Passed,
+            Admission::Now(Err(wait_ms)) => {
+                return Step::Refused(limited(limiter, self.protection, rule, limit, address, wait_ms));
+            }
+            Admission::Later(admitted) => admitted,
+        };
+        let limiter = Arc::clone(limiter);
+        let protection = Arc::clone(self.protection);
+        let rule = Arc::clone(rule);
+        Step::Waits(Box::pin(admitted.map(move |admitted| match (admitted, &rule.limit) {
+            (Ok(Err(wait_ms)), Some(limit)) => {
+                Err(limited(&limiter, &protection, &rule, limit, address, wait_ms))
+            }
+            // The sender ends only with the node.
+            _ => Ok(FieldList::default()),
+        })))
     }
 
     fn challenge(&self, request: &Request, shown: Shown) -> Synthetic {
@@ -159,7 +168,7 @@ impl Checks<'_> {
         let now_s = unix_ms() / 1_000;
         let token = match &self.decision.token {
             Some(token) => Token::clone(token),
-            None => self.shared.protection.load().passes.issue(request, now_s),
+            None => self.protection.passes.issue(request, now_s),
         };
         answer.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
         if let Some(cookie) = token.cookie().and_then(|cookie| HeaderValue::from_str(&cookie).ok()) {
@@ -172,17 +181,18 @@ impl Checks<'_> {
 /// The reason of a challenge in `Cache-Status`.
 pub const CHALLENGE: &str = "challenge";
 
-pub const RATE_LIMIT: &str = "rate-limit";
-
 /// Makes the refusal, and puts the client on the limit's list.
 fn limited(
-    shared: &Shared,
+    limiter: &Limiter,
+    protection: &Protection,
+    rule: &Rule,
     limit: &Limit,
-    (address, is_trial): (std::net::IpAddr, bool),
+    address: IpAddr,
     wait_ms: u64,
 ) -> Box<Synthetic> {
-    if let (Some(list), false) = (&limit.list, is_trial)
-        && !shared.protection.load().environment.lists.contains(list, &Value::Address(address))
+    if let Some(list) = &limit.list
+        && !rule.log_only
+        && !protection.environment.lists.contains(list, &Value::Address(address))
     {
         let prefix = limit
             .by
@@ -191,7 +201,7 @@ fn limited(
         let (v4, v6) = prefix.unwrap_or((32, 64));
         let network = network_of(address, v4, v6);
         let entry = format!("{network}/{}", if network.is_ipv4() { v4 } else { v6 });
-        shared.limiter.ban(list, entry, unix_ms() + wait_ms);
+        limiter.ban(list, entry, unix_ms() + wait_ms);
     }
     Box::new(
         Synthetic::new(limit.status, RATE_LIMIT, "too many requests; try again later")

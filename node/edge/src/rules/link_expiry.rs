@@ -8,8 +8,7 @@ use starling_proto::{
     FieldList, UnixMs,
     cache::fields::{age_seconds, date, delta_seconds, format_date, list},
 };
-
-use super::has_directive;
+use starling_service::rules::has_directive;
 
 /// The fields in which some cache looks for a lifetime.
 const CONTROLS: [&str; 3] = ["cache-control", "cdn-cache-control", "surrogate-control"];

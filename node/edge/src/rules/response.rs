@@ -1,23 +1,30 @@
 //! The part of a request's rules in its response.
 
-use std::sync::Arc;
-
 use http::{StatusCode, header::VIA};
+use starling_cache::Delivery;
+use starling_outcomes::cache_result::Outcome;
 use starling_proto::FieldList;
 use starling_rules::facts::Facts;
-
-use super::{
-    Decision, Kind,
-    checks::{CHALLENGE, RATE_LIMIT},
-    field_value,
-    limiter::Action,
-    readings::{Paths, Scene},
+use starling_service::{
+    RoutedRequest,
+    rules::{
+        Decision, Kind, Protection, field_value,
+        readings::{Paths, Scene},
+    },
+    service::Service,
+    settings::HeaderEdit,
 };
-use crate::{HeaderEdit, Outcome, RoutedRequest, Service, Shared, pipeline::Delivery};
+
+use super::checks::CHALLENGE;
+use crate::{
+    limits::limiter::{Action, RATE_LIMIT},
+    node::Node,
+};
 
 #[derive(Clone, Copy)]
 pub struct ResponseRules<'a> {
-    pub shared: &'a Arc<Shared>,
+    pub node: &'a Node,
+    pub protection: &'a Protection,
     pub service: &'a Service,
     pub request: &'a RoutedRequest,
 }
@@ -26,7 +33,7 @@ impl ResponseRules<'_> {
     /// Applies the rules that read the response, and drops those whose condition fails.
     #[inline]
     pub fn review(self, decision: &mut Decision, delivery: &mut Delivery) {
-        let Self { shared, service, .. } = self;
+        let Self { node, service, .. } = self;
         // These responses say nothing about an attempt. Counting them would ban people who have done nothing wrong.
         let is_counted = match delivery.result.detail {
             Some(RATE_LIMIT | CHALLENGE) => false,
@@ -40,7 +47,7 @@ impl ResponseRules<'_> {
                 && !(limit.is_of_misses && matches!(delivery.result.outcome, Outcome::Hit | Outcome::Stale))
                 && is_counted
             {
-                shared.limiter.admit(shared, limit, *key, Action::Add(1));
+                node.limiter.admit(&node.cache, limit, *key, Action::Add(1));
             }
         }
         if !decision.on_response.iter().any(|position| service.rules.get(*position).is_of_response) {
@@ -121,7 +128,7 @@ impl ResponseRules<'_> {
         delivery: &Delivery,
         read: impl FnOnce(&Facts<'_>) -> T,
     ) -> T {
-        let (protection, paths) = (self.shared.protection.load(), Paths::of(target));
+        let paths = Paths::of(target);
         // A peer may have a response that this node must not store for a request with credentials.
         let result = &delivery.result;
         let is_peers_hit = result.outcome == Outcome::Uncacheable && result.is_upstream_hit();
@@ -129,7 +136,7 @@ impl ResponseRules<'_> {
             has_pass,
             response: Some((delivery.status.as_u16(), &delivery.fields)),
             cache_status: if is_peers_hit { Outcome::Hit } else { result.outcome_in_mesh() }.as_str(),
-            ..paths.facts(self.request, &Scene::new(self.service, &protection, None))
+            ..paths.facts(self.request, &Scene::new(self.service, self.protection, None))
         })
     }
 }

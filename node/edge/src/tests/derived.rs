@@ -16,10 +16,8 @@ use super::{
     fixture::{Fetched, Setup, TestMesh, ask, content, fetch, soon},
     origin::Page,
 };
-use crate::{
-    ServiceSettings,
-    content::{ImageSettings, dictionaries::VersionedPath, variants::Counters},
-};
+use crate::{ServiceSettings, content::variants::Counters};
+use starling_service::content::{dictionaries::VersionedPath, settings::ImageSettings};
 
 const NODES: usize = 4;
 const VARIANT: &str = "/cdn-cgi/image/width=8/a.png";
@@ -57,7 +55,7 @@ fn size(fetched: &Fetched) -> (u32, u32) {
 }
 
 fn total(mesh: &TestMesh, counter: fn(&Counters) -> u64) -> u64 {
-    mesh.edges.iter().map(|edge| counter(&edge.0.derived.counters)).sum()
+    mesh.edges.iter().map(|edge| counter(&edge.0.node.derived.counters)).sum()
 }
 
 fn made(mesh: &TestMesh) -> u64 {

@@ -15,9 +15,16 @@ use futures_util::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use http_body_util::{BodyExt, Empty};
 use parking_lot::Mutex;
-use starling_base::access_log;
+use starling_base::{
+    access_log::{self, AccessLog},
+    clock::Clock,
+    handler::{ClientHead, ClientRequest, ClientResponse, ConnectionOptions, Handler, Scheme},
+    trust::Trust,
+};
+use starling_cache::{Accepted, MeshParts, MeshSettings, PeerAnswer, Peers, UpstreamCounters};
 use starling_link::{AskError, AskErrorKind, Carrier, Peer};
 use starling_origin::{OriginSettings, PoolSettings};
+use starling_outcomes::upstream_kind::UpstreamKind;
 use starling_proto::{
     Key, NodeId,
     cache::key,
@@ -25,17 +32,14 @@ use starling_proto::{
     purge::{Catalog, Change, Entry, Mode, Purge, Region, Selector, Shield, Shields},
     ring::{Hop, Ring, ShieldRings},
     ticket::{Claim, Ticket},
-    wire::{Fetch, FullLookups, HttpRequest, Refusal, Reply},
+    wire::{Facts, Fetch, FullLookups, HttpRequest, Refusal, Reply, former},
 };
-use starling_store::Settings;
+use starling_service::{service::Services, settings::ServiceSettings};
+use starling_store::{Settings, Store};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::{super::*, origin::Origin};
-use crate::{
-    metrics::UpstreamCounters,
-    types::{ClientHead, ConnectionOptions, Scheme},
-    upstream::UpstreamKind,
-};
+use super::origin::Origin;
+use crate::{Edge, EdgeParts, peer, released::PeerReply};
 
 /// Slices are small, so that a few kilobytes are a large body.
 pub const SLICE: usize = 4 << 10;
@@ -52,7 +56,7 @@ pub enum Fault {
     DiesAfter(usize),
     /// The first lookup of each batch waits for a permit.
     SlowDisk(Arc<Semaphore>),
-    /// The node takes lookups only as calls.
+    /// The node takes lookups only as calls, and facts only inside its requests.
     EarlierRelease,
 }
 
@@ -94,7 +98,12 @@ impl Net {
 struct TestPeers(Arc<Net>, usize);
 
 impl Peers for TestPeers {
-    fn ask(&self, to: Peer, fetch: Fetch) -> BoxFuture<'static, Result<Accepted, AskError>> {
+    fn ask(
+        &self,
+        to: Peer,
+        fetch: Fetch,
+        facts: Option<Facts>,
+    ) -> BoxFuture<'static, Result<Accepted, AskError>> {
         let (net, from, carrier, to) = (Arc::clone(&self.0), self.1, to.carrier, number(to.id));
         async move {
             let failed = move |kind| AskError { peer: Some(id(to)), kind };
@@ -116,9 +125,20 @@ impl Peers for TestPeers {
                 let served = match (&fault, lookups) {
                     (Some(Fault::EarlierRelease), Some(_)) => Err(Refusal::NotServed),
                     (Some(Fault::SlowDisk(latch)), Some(lookups)) => {
-                        Ok(super::lookups::with_slow_disk(&edge, lookups, latch))
+                        let Some(Facts::Lookups(routings)) = &facts else {
+                            panic!("a batch has its routings")
+                        };
+                        Ok(super::lookups::with_slow_disk(
+                            &edge,
+                            former::write_lookups(lookups, routings),
+                            latch,
+                        ))
                     }
-                    _ => edge.serve_peer(id(from), fetch).await,
+                    (Some(Fault::EarlierRelease), None) if let Some(facts) = &facts => {
+                        let fetch = former::write_fetch(fetch, facts).expect("it is short");
+                        peer::fetch::serve(&edge.0, id(from), fetch, None).await
+                    }
+                    _ => peer::fetch::serve(&edge.0, id(from), fetch, facts).await,
                 };
                 if matches!(fault, Some(Fault::DiesBeforeHead)) {
                     return Err(failed(AskErrorKind::Broken));
@@ -262,7 +282,7 @@ impl TestMesh {
             let (rings, shielded) = watch::channel(Arc::new(rings(world.places[me].0, &shields)));
             let trust = Trust::alone();
             let peers = Arc::new(TestPeers(Arc::clone(&world.net), me));
-            let edge = Edge::new(EdgeParts {
+            let edge = Edge::build(EdgeParts {
                 buckets: None,
                 node: world.name(me),
                 store: store.clone(),
@@ -337,7 +357,7 @@ impl TestMesh {
     }
 
     pub fn upstream(&self, node: usize) -> &UpstreamCounters {
-        &self.edges[node].0.mesh.as_ref().expect("the node is in a mesh").counters
+        &self.edges[node].0.node.cache.mesh.as_ref().expect("the node is in a mesh").counters
     }
 
     /// Has a node see a ring of these nodes only.

@@ -7,14 +7,15 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::join_all};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
+use starling_cache::{Ask, Departure, ForVisitor, Gate, Got, Requester, Want};
+use starling_outcomes::{cache_result::Path, upstream_kind::UpstreamKind};
 use starling_proto::{
-    cache::reuse::FetchReason,
     purge::Selector,
-    wire::{FullLookups, Reply},
+    wire::{FullLookups, Reply, Routing},
 };
-use starling_service::route::route_for_peer;
-use tokio::sync::Semaphore;
+use starling_service::{route::route_for_peer, synthetic::Synthetic};
+use tokio::sync::{Semaphore, mpsc};
 
 use super::{
     fast_path::{get, pages},
@@ -22,9 +23,9 @@ use super::{
     origin::Page,
 };
 use crate::{
-    Edge, PeerReply, lookup,
-    request::RequestContext,
-    upstream::{Requester, UpstreamKind},
+    Edge,
+    exit::context::Exit,
+    peer::{lookups, work::PeerResponse},
 };
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -42,17 +43,34 @@ async fn at_owner(world: &TestMesh, name: &str, page: Page) -> String {
     path
 }
 
+/// Lets no request go on to a fetch.
+struct Closed;
+
+impl Gate for Closed {
+    fn is_closed(&self, _: Departure) -> bool {
+        true
+    }
+
+    async fn admit(&mut self, _: &Ask, _: Departure) -> Result<(), Box<Synthetic>> {
+        Err(Box::new(Synthetic::new(StatusCode::FORBIDDEN, "closed", "")))
+    }
+}
+
 /// Asks the owner as a request at node 1 does, but does not go on to a fetch.
 async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> Option<(HeaderMap, Bytes)> {
-    let (shared, request) = (&world.edges[1].0, get(path, fields));
-    let (requester, services) = (Requester::client(1, None), world.edges[1].services());
-    let (request, routed) =
-        route_for_peer(&services, &shared.protection.load(), request).expect("a service answers");
-    shared.mesh.as_ref().expect("a mesh").count_request(&routed.key.key, shared.clock.now_ms());
-    let ctx = RequestContext::new(Arc::clone(shared), routed, request, requester);
-    let found = soon(lookup::from_owner(&ctx, FetchReason::UriMiss)).await?;
-    let mut entry = shared.request_log.open(&ctx.request, &ctx.requester, std::time::Instant::now());
-    let mut response = ctx.exchange().exit(&ctx.requester).send(found, &mut Default::default(), &mut entry);
+    let node = &world.edges[1].0.node;
+    let (services, protection) = (world.edges[1].current_services(), world.edges[1].protection());
+    let (request, routed) = route_for_peer(&services, &protection, get(path, fields), Routing::default())
+        .expect("a service answers");
+    node.cache.mesh.as_ref().expect("a mesh").count_request(&routed.key.key, node.cache.clock.now_ms());
+    let want =
+        Want::Response(ForVisitor { interim: mpsc::channel(1).0, has_shortcuts: true, may_store: true });
+    let mut ask = Ask::new(routed, request, Requester::client(1, None), want);
+    let Got::Found(found) = soon(node.cache.get(&mut ask, &mut Closed)).await else { return None };
+    assert_eq!(found.result.path, Path::Owner);
+
+    let mut entry = node.request_log.open(&ask.request, &ask.requester, std::time::Instant::now());
+    let mut response = Exit::of(node, &protection, &ask).send(found, &mut Default::default(), &mut entry);
     Some((response.fields.to_map(), response.body.take_full().expect("the body is whole")))
 }
 
@@ -61,10 +79,10 @@ async fn look_up(world: &TestMesh, path: &str) -> Option<(HeaderMap, Bytes)> {
 }
 
 /// The response of an owner whose first result waits for a permit.
-pub fn with_slow_disk(owner: &Edge, lookups: FullLookups, latch: &Arc<Semaphore>) -> PeerReply {
+pub fn with_slow_disk(owner: &Edge, lookups: FullLookups, latch: &Arc<Semaphore>) -> PeerResponse {
     let Reply::Found(all) = owner.look_up_fully(lookups) else { panic!("the owner refuses") };
     let mut latch = Some(Arc::clone(latch));
-    lookup::owner::respond(all.into_iter().map(move |found| match latch.take() {
+    lookups::respond(all.into_iter().map(move |found| match latch.take() {
         Some(latch) => latch.acquire_owned().map(|_| found).boxed(),
         None => std::future::ready(found).boxed(),
     }))
@@ -293,7 +311,7 @@ async fn futile_lookups_are_thinned_until_one_finds_unless_misses_are_restricted
         world.net.batches.lock().drain(..).count()
     };
     assert_eq!((sent_of("a", 32).await, sent_of("b", 32).await), (32, 2));
-    let misses = &world.edges[1].0.overload.misses;
+    let misses = &world.edges[1].0.node.overload.misses;
     misses.store(1 << 30, Relaxed);
     assert_eq!(sent_of("c", 16).await, 16);
     misses.store(0, Relaxed);

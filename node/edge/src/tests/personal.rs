@@ -64,7 +64,7 @@ async fn a_collapsed_request_gets_the_response_without_the_cookie() {
     let gated = Page { before_head: Some(latch.clone()), ..page("sid=alice") };
     world.origin.put("/page", gated);
     let opens = async {
-        while world.edges[0].0.fills.waiting() < 3 {
+        while world.edges[0].0.node.cache.waiting_requests() < 3 {
             tokio::task::yield_now().await;
         }
         latch.add_permits(1);
@@ -94,7 +94,7 @@ async fn a_crowd_costs_one_fetch_and_one_confirmation() {
         world.origin.put(path, Page { before_head: Some(latch.clone()), ..file });
         let opens = async {
             world.until_asked(path, 1).await;
-            while world.edges.iter().map(|edge| edge.0.fills.waiting()).sum::<usize>() < 9 {
+            while world.edges.iter().map(|edge| edge.0.node.cache.waiting_requests()).sum::<usize>() < 9 {
                 tokio::task::yield_now().await;
             }
             latch.add_permits(100);

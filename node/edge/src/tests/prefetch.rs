@@ -74,7 +74,7 @@ fn wanted(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> Option<Wante
     request
         .headers
         .extend(fields.iter().map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec().into())));
-    world.edges[0].wanted(request)
+    world.edges[0].wanted_by_peer(request, None)
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn a_prefetch_has_only_the_cookies_of_the_key_and_an_offer_has_no_address(
 
     let example = wanted(&world, "/a", &fields).unwrap();
     let offered =
-        example.for_peers(&example.stored(edge).expect("it has the same key")).into_parts().unwrap();
+        example.for_peers(&example.stored(edge).expect("it has the same key")).0.into_parts().unwrap();
     assert!(offered.client.ip().is_unspecified());
     assert_eq!(offered.headers["cookie"], "lang=de");
     assert!(!offered.headers.contains_key("x-real-ip") && !offered.headers.contains_key("starling-function"));

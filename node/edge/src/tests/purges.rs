@@ -300,7 +300,7 @@ async fn a_purge_by_its_method_names_its_entry() {
     world.replicate(OWNER, ALL).await;
     world.origin.put(&path, new());
     all_give_new(&world, &path).await;
-    world.edges[OWNER].0.purges.refuse_commits();
+    world.edges[OWNER].0.node.purges.refuse_commits();
     let got = world.ask(OWNER, purge, &path, &[]).await;
     let text = String::from_utf8_lossy(got.whole()).into_owned();
     assert_eq!(got.status, 503);

@@ -45,7 +45,7 @@ async fn where_reloads_are_obeyed_those_of_one_moment_are_one_request() {
     world.origin.put("/page", Page { before_head: Some(latch.clone()), ..new });
     let reload = |number: usize| world.ask(0, Method::GET, "/page", &RELOADS[number..][..1]);
     let opens = async {
-        while world.edges[0].0.fills.waiting() < 3 {
+        while world.edges[0].0.node.cache.waiting_requests() < 3 {
             tokio::task::yield_now().await;
         }
         latch.add_permits(3);

@@ -25,7 +25,7 @@ async fn a_body_under_way_ends_whole_after_its_service_is_gone() {
     let page = Page { within_body: Some((1_000, Arc::clone(&latch))), ..Page::new(content(50_000)) };
     world.origin.put("/page", page);
     let response = begin(world.edges[0].clone(), Method::GET, "/page".to_owned(), &[]).await;
-    world.edges[0].set_services(Services::default());
+    world.edges[0].replace_services(Services::default());
     assert_eq!(world.get(0, "/page").await.status, StatusCode::MISDIRECTED_REQUEST);
     latch.add_permits(1);
     assert_eq!(soon(read(response)).await.whole(), &content(50_000));
@@ -49,7 +49,7 @@ async fn a_question_under_way_is_answered_by_the_origin_it_was_asked_of() {
         }
     })
     .await;
-    world.edges[0].set_services(services_of(&other));
+    world.edges[0].replace_services(services_of(&other));
     assert_eq!(world.get(0, "/next").await.whole(), "other");
     latch.add_permits(1);
     assert_eq!(soon(asked.join_next()).await.expect("asked").expect("answered").whole(), "one");

@@ -11,7 +11,7 @@ use super::{
     fixture::{Fault, Setup, TestMesh, ask, content, order, soon},
     origin::Page,
 };
-use crate::upstream::UpstreamKind;
+use starling_outcomes::upstream_kind::UpstreamKind;
 
 const LON: [usize; 3] = [0, 1, 2];
 const FRA: [usize; 3] = [3, 4, 5];

@@ -3,10 +3,10 @@
 use http::{HeaderName, HeaderValue, Method};
 
 use super::{
-    super::HeaderEdit,
     fixture::{Setup, TestMesh},
     origin::Page,
 };
+use starling_service::settings::HeaderEdit;
 
 /// Regression: browsers and scripts send these unescaped, and each got a 400.
 #[tokio::test]

@@ -7,10 +7,10 @@ use starling_proto::wire::Refusal;
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
-    super::Freshness,
     fixture::{Setup, TestMesh, ask, fetch, refusal, soon},
     origin::Page,
 };
+use starling_service::settings::Freshness;
 
 const LONG: &str = "max-age=60, stale-if-error=600, stale-while-revalidate=600";
 
@@ -147,7 +147,7 @@ async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
         late.spawn(ask(world.edges[0].clone(), Method::GET, "/page".to_owned(), &[]));
     }
     let all_wait = async |count| {
-        while world.edges[0].0.fills.waiting() < count {
+        while world.edges[0].0.node.cache.waiting_requests() < count {
             tokio::task::yield_now().await;
         }
     };

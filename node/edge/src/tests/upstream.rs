@@ -10,7 +10,7 @@ use super::{
     fixture::{TestMesh, ask, content, fetch, name, refusal, soon},
     origin::Page,
 };
-use crate::upstream::UpstreamKind;
+use starling_outcomes::upstream_kind::UpstreamKind;
 
 #[tokio::test]
 async fn a_crowd_on_every_node_costs_the_origin_one_request() {

@@ -7,10 +7,10 @@ use http::{HeaderName, Method};
 use tokio::sync::Semaphore;
 
 use super::{
-    super::HeaderEdit,
     fixture::{Setup, TestMesh, soon},
     origin::Page,
 };
+use starling_service::settings::HeaderEdit;
 
 /// Regression: a page was fetched and stored once per browser family.
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn a_private_variant_does_not_end_the_collapsing_of_another() {
     world.origin.put("/a", Page { before_head: Some(latch.clone()), ..page });
     let crowd = join_all((0..9).map(|_| world.ask(0, Method::GET, "/a", &[("accept", "application/json")])));
     let opens = async {
-        while world.edges[0].0.fills.waiting() < 9 {
+        while world.edges[0].0.node.cache.waiting_requests() < 9 {
             tokio::task::yield_now().await;
         }
         latch.add_permits(9);

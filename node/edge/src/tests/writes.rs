@@ -39,7 +39,7 @@ fn version(number: usize) -> Page {
 
 /// Returns when all nodes have the notice and the writer's node has decided on the log, however slow the machine is.
 async fn write(world: &TestMesh, node: usize, path: &str) {
-    let counters = &world.edges[node].0.writes.counters;
+    let counters = &world.edges[node].0.node.cache.writes.counters;
     let decided = || counters.stored.get() + counters.unstored.get();
     let before = decided();
     assert_eq!(world.ask(node, Method::PUT, path, &[]).await.status, 200);
@@ -86,7 +86,7 @@ async fn a_url_is_logged_only_if_a_node_has_it_or_does_not_reply() {
     world.origin.put("/form", Page::new("form").with("cache-control", "no-store"));
     world.get(0, "/form").await;
     write(&world, 0, "/form").await;
-    assert_eq!(world.edges[0].0.writes.counters.stored.get(), 0);
+    assert_eq!(world.edges[0].0.node.cache.writes.counters.stored.get(), 0);
 
     world.net.fail(2, Fault::Gone);
     write(&world, 0, "/form").await;
@@ -107,7 +107,7 @@ async fn a_fetch_that_a_write_overtakes_serves_no_later_request_and_is_not_store
     world.origin.put(&path, version(1));
     write(&world, 0, &path).await;
     let release = async {
-        until(|| world.edges[3].0.fills.waiting() == 2).await;
+        until(|| world.edges[3].0.node.cache.waiting_requests() == 2).await;
         latch.add_permits(1);
     };
     let (later, ()) = tokio::join!(world.get(3, &path), release);
@@ -183,7 +183,7 @@ async fn the_slower_of_two_fetches_does_not_replace_the_newer_response() {
     slow.spawn(ask(world.edges[0].clone(), Method::GET, "/page".to_owned(), &[]));
     soon(world.until_asked("/page", 2)).await;
 
-    let clock = world.edges[0].0.clock;
+    let clock = world.edges[0].0.node.cache.clock;
     let asked_ms = clock.now_ms();
     until(|| clock.now_ms() > asked_ms).await;
     world.origin.put("/page", version(2));

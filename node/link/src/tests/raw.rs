@@ -85,7 +85,7 @@ impl Acted {
         framed.put(Kind::Hello, &hello(self.identity.ticket.clone(), 0)).expect("short");
         framed.flush(SOON).await.expect("sent");
         let request = soon(framed.next(Expect::Request)).await.expect("a frame");
-        assert!(matches!(request, Some(Frame::Fetch(_) | Frame::Call(_))));
+        assert!(matches!(request, Some(Frame::Fetch(..) | Frame::Call(_))));
         framed
     }
 }

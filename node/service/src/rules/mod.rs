@@ -49,7 +49,6 @@ pub use self::{
     set::{RuleSet, Rules},
     settings::{Rule, Source},
 };
-pub use crate::released::PRESETS;
 use crate::{
     request::{ESI_DEPTH, remove_notes},
     route::Trigger,

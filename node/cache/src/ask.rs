@@ -1,0 +1,189 @@
+//! The question that [`Cache::get`](crate::Cache::get) answers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method};
+use starling_base::{
+    handler::{Interim, Request, Scheme},
+    tracer::SpanContext,
+};
+use starling_proto::{
+    FieldList, NodeId,
+    cache::key::PrimaryKey,
+    purge::{Stamp, Versions},
+    ring::Hop,
+    wire::{self, HttpRequest, Purpose, RequestParts},
+};
+use starling_service::{
+    Routed, RoutedRequest,
+    forward::{CONDITIONS, Forward},
+    service::Service,
+};
+use tokio::sync::mpsc;
+
+/// Why a request bypasses the cache, as an RFC 9211 `fwd` token.
+pub type Bypass = Option<&'static str>;
+
+pub struct Ask {
+    pub service: Arc<Service>,
+    /// The cache replaces it by the key of an earlier release, if the object is stored there.
+    pub key: Arc<PrimaryKey>,
+    pub request: Arc<RoutedRequest>,
+    pub bypass: Bypass,
+    pub requester: Requester,
+    pub want: Want,
+}
+
+pub enum Want {
+    /// A response as a client gets it.
+    Response(ForVisitor),
+    /// A response as it is stored, for the cache of another node.
+    Object(ForPeer),
+    /// The whole response as it is stored, to make another one from it. What is made from a stale one would be stale too, so this
+    /// request waits for a revalidation.
+    Original,
+    /// No response: the cache refreshes, copies or compresses an object.
+    Nothing,
+}
+
+pub struct ForVisitor {
+    /// Where the origin's 1xx responses go.
+    pub interim: mpsc::Sender<Interim>,
+    /// Whether a hit on this node's disk or at the owner may skip the state machine.
+    pub has_shortcuts: bool,
+    /// Whether the response to a POST may be stored for later GETs.
+    pub may_store: bool,
+}
+
+pub struct ForPeer {
+    pub purpose: Purpose,
+    /// The offset at which the peer wants the body to end, if the rest can be fetched by range.
+    pub until: Option<u64>,
+    /// What the peer's client has asked for.
+    pub sent: Option<Arc<Sent>>,
+    /// Nothing is fetched or waited for, because this node may be waiting for the peer at the same time.
+    pub is_stored_only: bool,
+}
+
+/// The client or peer on whose behalf a fetch is made.
+#[derive(Clone, Debug)]
+pub struct Requester {
+    /// The request's hop at this node.
+    pub hop: Hop,
+    /// `None` for a client.
+    pub node: Option<NodeId>,
+    /// The log versions applied by the requesting peer or its own requester; `None` for a client.
+    pub versions: Option<Arc<Versions>>,
+    /// Names the client's request in the logs of all nodes it passes.
+    pub request_id: u64,
+    /// The request's span at this node, if it is traced.
+    pub span: Option<SpanContext>,
+    /// An operator fills the cache, and no visitor waits.
+    pub is_prefill: bool,
+}
+
+/// The method and conditions of a client's request, which a fetch for the cache replaces by its own.
+pub struct Sent {
+    pub(crate) is_head: bool,
+    pub(crate) conditions: HeaderMap,
+}
+
+impl Ask {
+    #[inline]
+    pub fn new(routed: Routed<'_>, request: RoutedRequest, requester: Requester, want: Want) -> Self {
+        Self {
+            service: routed.service.into_owned(),
+            key: Arc::new(routed.key),
+            request: Arc::new(request),
+            bypass: routed.action.bypass(),
+            requester,
+            want,
+        }
+    }
+
+    pub(crate) fn interim(&self) -> Option<mpsc::Sender<Interim>> {
+        if let Want::Response(visitor) = &self.want { Some(visitor.interim.clone()) } else { None }
+    }
+
+    pub(crate) fn for_peer(&self) -> Option<&ForPeer> {
+        if let Want::Object(peer) = &self.want { Some(peer) } else { None }
+    }
+
+    pub(crate) fn purpose(&self) -> Purpose {
+        self.for_peer().map_or(Purpose::Pass, |peer| peer.purpose)
+    }
+
+    pub(crate) fn until(&self) -> Option<u64> {
+        self.for_peer()?.until
+    }
+
+    pub(crate) fn is_stored_only(&self) -> bool {
+        self.for_peer().is_some_and(|peer| peer.is_stored_only)
+    }
+}
+
+impl Requester {
+    /// A client of this node.
+    #[inline]
+    pub fn client(request_id: u64, span: Option<SpanContext>) -> Self {
+        Self { hop: Hop::Client, node: None, versions: None, request_id, span, is_prefill: false }
+    }
+
+    /// Merges the requesting peer's versions into the stamp. The peer applied those purges before it sent the request.
+    pub fn stamped(&self, own: Stamp) -> Stamp {
+        let Some(theirs) = &self.versions else { return own };
+        let mut both = Versions::clone(&own);
+        for (region, theirs) in theirs.iter() {
+            let ahead =
+                own.get(region).is_none_or(|own| own.epoch == theirs.epoch && own.index < theirs.index);
+            if ahead {
+                both.set(region.clone(), theirs);
+            }
+        }
+        if both == *own { own } else { Arc::new(both) }
+    }
+}
+
+impl Sent {
+    pub(crate) fn of(forward: &Forward) -> Self {
+        let lines =
+            CONDITIONS.iter().flat_map(|name| forward.headers.all(name).map(move |value| (name, value)));
+        Self { is_head: forward.method == Method::HEAD, conditions: FieldList::from_iter(lines).to_map() }
+    }
+
+    pub(crate) fn for_peers(&self) -> wire::Sent {
+        let lines = self.conditions.iter();
+        let lines = lines.map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
+        wire::Sent { is_head: self.is_head, conditions: lines.collect() }
+    }
+}
+
+impl From<wire::Sent> for Sent {
+    /// The lines go to the origin, so all but valid conditions are dropped.
+    fn from(sent: wire::Sent) -> Self {
+        let mut conditions = HeaderMap::new();
+        for (name, value) in sent.conditions {
+            if let Some(name) = CONDITIONS.into_iter().find(|known| *known == name)
+                && let Ok(value) = HeaderValue::from_maybe_shared(value)
+            {
+                conditions.append(name, value);
+            }
+        }
+        Self { is_head: sent.is_head, conditions }
+    }
+}
+
+/// A client's request with this method and these fields, as a peer gets it.
+pub fn request_for_peers(request: &Request, method: Method, fields: FieldList) -> HttpRequest {
+    let head = HttpRequest::of(RequestParts {
+        method,
+        is_https: request.scheme == Scheme::Https,
+        authority: request.authority.clone(),
+        path_and_query: request.target.clone(),
+        version: request.version,
+        headers: HeaderMap::new(),
+        client: request.peer,
+    });
+    HttpRequest { headers: wire::to_pairs(fields), ..head }
+}

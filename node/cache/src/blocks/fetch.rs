@@ -1,0 +1,349 @@
+//! Fetches missing blocks of a stored object.
+//!
+//! The request has no `If-Range`: a weak validator cannot stand there, and a changed file would come whole. The response's
+//! own validators decide instead.
+
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use futures_util::{FutureExt, future::Shared};
+use http::{StatusCode, header};
+use starling_origin::FetchError;
+use starling_proto::{
+    FieldList,
+    cache::{
+        NoStoreReason, StoredHead, credentials,
+        range::ContentRange,
+        storing::{self, Fetched},
+        vary, version,
+    },
+    wire::{Asked, Purpose},
+};
+use starling_service::{RoutedRequest, forward::Forward, service::Service};
+use starling_store::{BodyWriter, Object};
+use tokio::{sync::oneshot, time::Instant};
+
+use super::{
+    joining::{SMALL_BYTES_MAX, are_kept},
+    pace::Pace,
+    pump::Pump,
+};
+use crate::{
+    ask::{Ask, Requester},
+    collapse::UpstreamStatus,
+    gate::Permission,
+    reply::{Reply, content_length},
+    sharing::check_sharing,
+    state::Cache,
+    upstream::{Target, Upstream, UpstreamRequest},
+};
+
+/// Each server of an origin may have its own validator for a file. A fetch is repeated this often to find the right one.
+const REPEATS_MAX: u32 = 12;
+
+/// Why missing bytes were not fetched.
+#[derive(Debug, thiserror::Error)]
+pub enum RefillError {
+    #[error("the request was refused: {0}")]
+    Refused(&'static str),
+    #[error(transparent)]
+    Upstream(#[from] FetchError),
+    #[error("the origin has another version now")]
+    Changed,
+    #[error("the origin sent {0} instead of the missing range")]
+    NoRange(StatusCode),
+}
+
+impl RefillError {
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Upstream(error) => !error.is_timeout(),
+            Self::NoRange(status) => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
+            Self::Refused(_) | Self::Changed => false,
+        }
+    }
+}
+
+/// A fetch of blocks. It goes on if this is dropped.
+pub struct Started {
+    pub end: u64,
+    pub answer: oneshot::Receiver<Result<UpstreamStatus, RefillError>>,
+}
+
+/// What one reader needs to fetch missing bytes. Each of its running fetches holds a reference.
+pub struct Refill {
+    pub(super) cache: Arc<Cache>,
+    pub(super) service: Arc<Service>,
+    pub(super) requester: Requester,
+    /// The reader is a peer's fetch of blocks.
+    pub(super) is_for_blocks: bool,
+    /// A fetch has failed or got no range, so the next one waits until its bytes are needed.
+    pub(super) has_failed: AtomicBool,
+    request: Arc<RoutedRequest>,
+    is_bypassed: bool,
+    /// A hit has not passed its gate, and may yet turn out to have a gap.
+    permission: Option<Shared<Permission>>,
+}
+
+impl Refill {
+    pub fn new(cache: &Arc<Cache>, ask: &Ask, permission: Option<Permission>) -> Arc<Self> {
+        Arc::new(Self {
+            cache: Arc::clone(cache),
+            service: Arc::clone(&ask.service),
+            requester: ask.requester.clone(),
+            is_for_blocks: ask.purpose() == Purpose::Blocks,
+            has_failed: AtomicBool::new(false),
+            request: Arc::clone(&ask.request),
+            is_bypassed: ask.bypass.is_some(),
+            permission: permission.map(FutureExt::shared),
+        })
+    }
+
+    /// Each reader has its own, since the references to it count that reader's fetches.
+    pub fn for_another_reader(&self) -> Arc<Self> {
+        Arc::new(Self {
+            cache: Arc::clone(&self.cache),
+            service: Arc::clone(&self.service),
+            requester: self.requester.clone(),
+            has_failed: AtomicBool::new(false),
+            request: Arc::clone(&self.request),
+            permission: self.permission.clone(),
+            ..*self
+        })
+    }
+
+    pub(super) fn pace(&self, range: &Range<u64>) -> Pace {
+        Pace::new(self.is_for_blocks || range.end - range.start <= SMALL_BYTES_MAX, Instant::now())
+    }
+
+    /// Starts the first fetch for a reader of `range`, whose byte at `at` is missing. Of a distant gap it takes only a block.
+    pub fn start_first(
+        self: &Arc<Self>,
+        object: &Arc<Object>,
+        range: &Range<u64>,
+        at: u64,
+    ) -> Option<Started> {
+        let gap = object.body.first_gap(at..at + 1)?;
+        let pace = self.pace(range);
+        let span = if at - range.start < pace.window() { pace.span() } else { 0 };
+        self.start(object, self.blocks(gap, span, range.end), 0)
+    }
+
+    /// The blocks in the first `span` bytes of a gap, and at least one, for a reader that stops at `end`.
+    pub(super) fn blocks(&self, gap: Range<u64>, span: u64, end: u64) -> Range<u64> {
+        let block = self.cache.store.slice_bytes();
+        let until = (gap.start + span.max(block)) / block * block;
+        gap.start..until.min(end.min(gap.end).next_multiple_of(block)).min(gap.end)
+    }
+
+    /// Claims and fetches `range`, up to the end of its shard. Returns `None` if another fill has its first byte.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        object: &Arc<Object>,
+        range: Range<u64>,
+        failures: u32,
+    ) -> Option<Started> {
+        let wanted = Target { key: object.key, url: &object.url, at: range.start };
+        let mut upstream = Upstream::new(&self.cache, &self.service, &self.requester, wanted);
+        // The previous candidate accepts requests but delivers nothing.
+        match failures {
+            0..=2 => {}
+            3 | 4 => upstream.escalate(),
+            _ => upstream.go_to_origin(),
+        }
+        let writer =
+            object.body.writer(range.start..range.end.min(upstream.shard_end()), upstream.fed_by())?;
+        let end = writer.range().end;
+        let (sender, answer) = oneshot::channel();
+        let refill = Arc::clone(self);
+        let object = Arc::clone(object);
+        self.cache.background.spawn(async move {
+            // Nobody waits for a fetch ahead of its reader.
+            match Box::pin(refill.begin(upstream, object, writer, failures > 0)).await {
+                Ok((status, pump)) => {
+                    let _ = sender.send(Ok(status));
+                    pump.run().await;
+                }
+                Err(error) => drop(sender.send(Err(error))),
+            }
+        });
+        Some(Started { end, answer })
+    }
+
+    async fn begin(
+        &self,
+        mut upstream: Upstream,
+        object: Arc<Object>,
+        mut writer: BodyWriter,
+        is_needed: bool,
+    ) -> Result<(UpstreamStatus, Pump), RefillError> {
+        let claim = writer.range();
+        let request_id = self.requester.request_id;
+        let asked_ms = self.cache.clock.now_ms();
+        let (mut reply, rest) = match self.ask(&mut upstream, &object, &claim, is_needed).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::debug!(%error, url = %object.url, request_id, "missing blocks were not fetched");
+                self.has_failed.store(true, Relaxed);
+                if matches!(error, RefillError::Changed) {
+                    // Peers may have the beginning of the old version, with which every download would break.
+                    self.cache.changes.note(&object.url, object.head.response_ms.max(asked_ms - 1));
+                    self.cache.store.remove(&object).await;
+                }
+                writer.abort("refill-failed");
+                return Err(error);
+            }
+        };
+        self.has_failed.fetch_or(reply.status == StatusCode::OK, Relaxed);
+        reply.verify_digest();
+        let is_kept = are_kept(&object, &upstream, &reply);
+        writer.drive(claim.end, rest.end, is_kept);
+        writer.set_admission(upstream.admission(&reply), true);
+        let status = UpstreamStatus::of(&reply, is_kept && !object.body.is_transient());
+        let cache = Arc::clone(&self.cache);
+        let service = Arc::clone(&self.service);
+        Ok((status, Pump { cache, service, object, writer, body: reply.body, rest, request_id }))
+    }
+
+    /// Returns a response of the object's version that has the first byte of `range`, and the bytes that it has.
+    /// If it `is_needed`, a download breaks off without it.
+    async fn ask(
+        &self,
+        upstream: &mut Upstream,
+        object: &Object,
+        range: &Range<u64>,
+        is_needed: bool,
+    ) -> Result<(Reply, Range<u64>), RefillError> {
+        if let Some(permission) = &self.permission {
+            permission.clone().await.map_err(RefillError::Refused)?;
+        }
+        let forward = &mut self.forward(object);
+        let mut repeats = 0;
+        set_range(forward, range);
+        loop {
+            let request =
+                UpstreamRequest { request: &self.request, forward, purpose: Purpose::Blocks, interim: None };
+            let reply = upstream.ask(&request).await?;
+            let checked = self.check(object, forward, &reply).and_then(|bytes| {
+                if bytes.contains(&range.start) { Ok(bytes) } else { Err(RefillError::NoRange(reply.status)) }
+            });
+            match checked {
+                // The peer's copy may predate a purge that this object was fetched after.
+                Ok(bytes) if !reply.is_of_peer() || self.cache.may_join(object, &reply.stamp) => {
+                    return Ok((reply, bytes));
+                }
+                Err(RefillError::Changed)
+                    if !reply.is_of_peer()
+                        && repeats < REPEATS_MAX
+                        && reply.total() == object.body.total() =>
+                {
+                    repeats += 1;
+                    if self.service.settings.pool.origins.len() < 2 {
+                        if !is_needed {
+                            return Err(RefillError::Changed);
+                        }
+                        // It may be a balancer, but more likely the file has changed.
+                        set_range(forward, &self.blocks(range.clone(), 0, range.end));
+                    }
+                }
+                Err(error) if !reply.is_of_peer() => return Err(error),
+                _ => upstream.skip(),
+            }
+        }
+    }
+
+    /// The visitor's request, or the anonymous one if the visitor's bytes could not join a shared object.
+    fn forward(&self, object: &Object) -> Forward {
+        let head = &object.head;
+        let policy = &self.service.settings.policy;
+        let forward = Forward::storable(&self.cache.marks, &self.service, &self.request, self.is_bypassed);
+        if credentials::is_unconfirmed(head, policy) {
+            return forward;
+        }
+        let names = forward.credentials(&self.service, &self.request);
+        let may_be_personal = !names.is_empty()
+            && head.strong_etag().is_none()
+            && !head.rules.no_cache
+            && credentials::needs_confirmation(head, &names, policy);
+        let is_unshareable = || {
+            self.admit(object, &forward, &head.headers.iter().collect())
+                .is_err_and(NoStoreReason::is_of_request)
+        };
+        if may_be_personal || is_unshareable() {
+            let mut anonymous = forward.anonymous(&self.service, &self.request, head);
+            anonymous.headers.remove(header::CACHE_CONTROL);
+            if vary::matches(head, &anonymous.headers) {
+                return anonymous;
+            }
+        }
+        forward
+    }
+
+    /// The head that the object would have if this request had brought it with these fields.
+    fn admit(
+        &self,
+        object: &Object,
+        forward: &Forward,
+        headers: &FieldList,
+    ) -> Result<StoredHead, NoStoreReason> {
+        let fetched = Fetched {
+            method: &forward.method,
+            request_headers: &forward.headers,
+            path: &forward.path_and_query,
+            request_ms: object.head.request_ms,
+            response_ms: object.head.response_ms,
+            status: StatusCode::OK,
+            headers,
+            initial_age_ms: None,
+        };
+        storing::admit_with(
+            &fetched,
+            &self.service.settings.policy,
+            &forward.credentials(&self.service, &self.request),
+        )
+    }
+
+    /// Which bytes of the object the reply has.
+    fn check(&self, object: &Object, forward: &Forward, reply: &Reply) -> Result<Range<u64>, RefillError> {
+        let content = match reply.status {
+            StatusCode::PARTIAL_CONTENT => {
+                reply.headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse)
+            }
+            StatusCode::OK => content_length(&reply.headers)
+                .map(|total| ContentRange { range: 0..total, total: Some(total) }),
+            StatusCode::RANGE_NOT_SATISFIABLE => return Err(RefillError::Changed),
+            _ => None,
+        };
+        let ContentRange { range, total } = content.ok_or(RefillError::NoRange(reply.status))?;
+        if !self.cache.is_same_version(&self.service, object, &reply.headers, total) {
+            return Err(RefillError::Changed);
+        }
+        // Only a strong tag proves that the bytes were not made for this visitor.
+        let is_proven = object.head.strong_etag().is_some() && version::is_same(&object.head, &reply.headers);
+        let is_shareable = || {
+            !reply.is_private()
+                && (reply.asked != Asked::ForOne || object.head.rules.no_cache)
+                && self.admit(object, forward, &reply.headers).is_ok_and(|head| {
+                    head.vary.iter().all(|field| object.head.vary.contains(field))
+                        && check_sharing(&self.cache, &self.service, &self.request, &head, reply).is_ok()
+                })
+        };
+        // An unconfirmed copy is read only by visitors for whom the origin has validated it.
+        let is_visitors = credentials::is_unconfirmed(&object.head, &self.service.settings.policy);
+        if is_proven || is_visitors || is_shareable() {
+            Ok(range)
+        } else {
+            Err(RefillError::NoRange(reply.status))
+        }
+    }
+}
+
+fn set_range(forward: &mut Forward, range: &Range<u64>) {
+    let field = format!("bytes={}-{}", range.start, range.end - 1);
+    forward.headers.set(header::RANGE, field);
+}

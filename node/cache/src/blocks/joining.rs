@@ -1,0 +1,67 @@
+//! Which bodies can be put together from ranges.
+
+use http::header;
+use starling_proto::{
+    cache::{StoredHead, encoding::Coding, packed::Lines, version},
+    purge::Purged,
+};
+use starling_service::service::Service;
+use starling_store::Object;
+
+use crate::{reply::Reply, state::Cache, upstream::Upstream};
+
+/// A body or range of up to this length takes one fetch, whatever its readers do.
+pub const SMALL_BYTES_MAX: u64 = 4 << 20;
+/// Sums of offsets cannot overflow below this.
+const TOTAL_BYTES_MAX: u64 = 1 << 60;
+
+/// Whether ranges of further responses may be joined to this one.
+pub fn can_join(service: &Service, head: &StoredHead, total: Option<u64>) -> bool {
+    total.is_some_and(|total| {
+        head.status == 200
+            && total <= TOTAL_BYTES_MAX
+            && (version::is_identified(head, total) || (service.is_immutable && version::has_ranges(head)))
+    })
+}
+
+/// Whether a fill may stop early, because the origin has also offered ranges.
+pub fn can_cut(service: &Service, head: &StoredHead, total: Option<u64>) -> bool {
+    version::has_ranges(head) && can_join(service, head, total)
+}
+
+pub fn is_resumable(service: &Service, object: &Object) -> bool {
+    object.coding == Coding::Identity && can_join(service, &object.head, object.body.total())
+}
+
+/// Whether the object is fetched in blocks as a rule, and not only to repair it.
+pub fn is_in_blocks(service: &Service, object: &Object) -> bool {
+    is_large(object.body.total()) && is_resumable(service, object)
+}
+
+pub fn is_large(total: Option<u64>) -> bool {
+    total.is_some_and(|total| total > SMALL_BYTES_MAX)
+}
+
+/// Whether the blocks of this reply enter the cache. Those of another node's shard only pass through, unless they are popular.
+pub fn are_kept(object: &Object, upstream: &Upstream, reply: &Reply) -> bool {
+    !is_large(object.body.total()) || (!object.body.is_transient() && upstream.keeps_copy(&object.key, reply))
+}
+
+impl Cache {
+    /// Whether a response with these fields is of the object's body. A purge withdraws the promise that it never changes.
+    pub(crate) fn is_same_version(
+        &self,
+        service: &Service,
+        object: &Object,
+        fields: &impl Lines,
+        total: Option<u64>,
+    ) -> bool {
+        let head = &object.head;
+        let coding = header::CONTENT_ENCODING;
+        let is_validated =
+            total.is_some_and(|total| version::is_identified(head, total)) && version::is_same(head, fields);
+        total == object.body.total()
+            && head.headers.lines(&coding).eq(fields.lines(&coding))
+            && (is_validated || (service.is_immutable && self.store.purged(object) == Purged::No))
+    }
+}

@@ -1,0 +1,127 @@
+//! Writes a response into a body as far as readers claim it.
+//!
+//! The first response stays open while it is useful: it has a grown congestion window, and outlasts a change of the
+//! file. It gives way to another fetch only once that has brought bytes.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use starling_service::service::Service;
+use starling_store::{BodyWriter, Object};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{Instant, sleep},
+};
+
+use crate::{reply::ReplyBody, state::Cache};
+
+/// A response takes one of the node's places for waiting fills once it has waited this long in all.
+const GRACE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// So short a rest is read even without readers, which keeps the connection.
+const REST_BYTES_MAX: u64 = 1 << 20;
+
+/// The body differs from its digest or its head, so the bytes that have arrived cannot be trusted either.
+pub const BAD_RESPONSE: &str = "bad-response";
+
+pub struct Pump {
+    pub cache: Arc<Cache>,
+    pub service: Arc<Service>,
+    pub object: Arc<Object>,
+    pub writer: BodyWriter,
+    pub body: ReplyBody,
+    /// The bytes that `body` has yet to bring. They include the writer's range.
+    pub rest: Range<u64>,
+    pub request_id: u64,
+}
+
+#[derive(Default)]
+struct Waiting {
+    total: Duration,
+    place: Option<OwnedSemaphorePermit>,
+}
+
+impl Pump {
+    pub async fn run(mut self) {
+        let failure = self.copy().await.err();
+        drop(self.body);
+        if let Some(why) = failure {
+            tracing::debug!(why, url = %self.object.url, request_id = self.request_id, "a fill ended early");
+        }
+        if failure == Some(BAD_RESPONSE) {
+            self.writer.mark_corrupt();
+            self.cache.store.remove(&self.object).await;
+        }
+        self.writer.stop(failure).await;
+    }
+
+    async fn copy(&mut self) -> Result<(), &'static str> {
+        let mut chunk = Bytes::new();
+        let mut waiting = Waiting::default();
+        let block_bytes = self.cache.store.slice_bytes();
+        while let Some(room) = self.writer.room() {
+            // A reader leaves as soon as it has its bytes, but peers ask for whole blocks. So a block that has begun is
+            // completed, or its last bytes would cost the origin a request of their own.
+            let block_rest_bytes = block_bytes - self.writer.position() % block_bytes;
+            let may_leave =
+                block_rest_bytes == block_bytes && self.rest.end - self.rest.start > REST_BYTES_MAX;
+            if room == 0 {
+                if !self.wait_for_claim(&mut waiting).await {
+                    return Ok(());
+                }
+            } else if chunk.is_empty() {
+                chunk = tokio::select! {
+                    biased;
+                    () = self.writer.deserted(), if may_leave => return Ok(()),
+                    next = self.body.next() => next.ok_or(BAD_RESPONSE)?.map_err(|error| error.why)?,
+                };
+                let unwanted = (self.writer.position() - self.rest.start).min(chunk.len() as u64);
+                self.rest.start += chunk.len() as u64;
+                if self.rest.start > self.rest.end {
+                    return Err(BAD_RESPONSE);
+                }
+                chunk = chunk.slice(unwanted as usize..);
+            } else if may_leave && self.writer.deserted().now_or_never().is_some() {
+                return Ok(());
+            } else {
+                let claimed = chunk.split_to(room.min(block_rest_bytes).min(chunk.len() as u64) as usize);
+                self.writer.push(claimed).await.map_err(|_| "store-failed")?;
+            }
+        }
+        // Only a response that is read to its end frees its connection.
+        while self.rest.is_empty()
+            && let Some(more) = self.body.next().await
+        {
+            if !more.map_err(|error| error.why)?.is_empty() {
+                return Err(BAD_RESPONSE);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the response is still worth its connection.
+    async fn wait_for_claim(&self, waiting: &mut Waiting) -> bool {
+        let since = Instant::now();
+        let before = waiting.total;
+        loop {
+            let is_claimed = tokio::select! {
+                biased;
+                () = self.writer.claimed() => true,
+                () = self.writer.deserted() => return false,
+                () = sleep(GRACE) => false,
+            };
+            waiting.total = before + since.elapsed();
+            if waiting.total >= GRACE {
+                let take = || Arc::clone(&self.cache.waiting_fills).try_acquire_owned().ok();
+                waiting.place = waiting.place.take().or_else(take);
+                if waiting.place.is_none() || self.service.pool.is_saturated() {
+                    return false;
+                }
+            }
+            if is_claimed || !self.writer.is_followed() || since.elapsed() >= PAUSE_MAX {
+                return is_claimed;
+            }
+        }
+    }
+}

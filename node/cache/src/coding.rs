@@ -1,0 +1,199 @@
+//! Content codings of bodies that stream.
+
+use async_compression::{
+    Level,
+    tokio::{
+        bufread::{BrotliDecoder, GzipDecoder, ZstdDecoder},
+        write::{BrotliEncoder, GzipEncoder, ZstdEncoder},
+    },
+};
+use bytes::Bytes;
+use futures_util::{
+    FutureExt, TryStreamExt,
+    stream::{self, BoxStream, StreamExt},
+};
+use starling_base::{
+    handler::{BodyError, ClientBody},
+    memory::{Lease, Use, budget},
+};
+use starling_proto::cache::{
+    encoding::{self, Coding, CompressionRules},
+    packed::Lines,
+};
+use starling_service::{service::Service, settings::CompressionSettings};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio_util::io::{ReaderStream, StreamReader};
+
+use crate::delivery::is_template;
+
+/// Codings offered, best first where the client likes them equally.
+pub const OFFERED: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
+
+pub type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
+
+pub fn chunks(mut body: ClientBody) -> Stream {
+    if let Some(whole) = body.take_full() {
+        return stream::iter((!whole.is_empty()).then_some(Ok(whole))).boxed();
+    }
+    stream::unfold(body, |mut body| async move { Some((body.next().await?, body)) }).fuse().boxed()
+}
+
+/// Whether edge compression makes this response vary by `Accept-Encoding`.
+pub fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: Option<u64>) -> bool {
+    let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
+    enabled
+        && encoding::compressible(status, headers, bytes, &CompressionRules { bytes_min, bytes_max, types })
+        && !is_template(headers)
+}
+
+/// Undoes the `Content-Encoding` of a body. `None` if the node cannot.
+pub fn decoded(coding: Option<&[u8]>, body: Stream) -> Option<Stream> {
+    fn chunks(reader: impl AsyncRead + Send + 'static) -> Stream {
+        let failed = |error| BodyError(format!("decoding failed: {error}").into());
+        ReaderStream::with_capacity(reader, 32 << 10).map_err(failed).boxed()
+    }
+    let reader = |body: Stream| StreamReader::new(body.map_err(std::io::Error::other));
+    Some(match &coding.unwrap_or_default().trim_ascii().to_ascii_lowercase()[..] {
+        b"" | b"identity" => body,
+        b"gzip" | b"x-gzip" => {
+            let mut decoder = GzipDecoder::new(reader(body));
+            decoder.multiple_members(true);
+            chunks(decoder)
+        }
+        b"br" => chunks(BrotliDecoder::new(reader(body))),
+        b"zstd" => {
+            let mut decoder = ZstdDecoder::new(reader(body));
+            decoder.multiple_members(true);
+            chunks(decoder)
+        }
+        _ => return None,
+    })
+}
+
+/// Holds a lease for as long as the body exists.
+pub fn leased(body: Stream, lease: Lease) -> Stream {
+    body.inspect(move |_| {
+        let _held = &lease;
+    })
+    .boxed()
+}
+
+/// Encodes a stream. Flushes whenever the source is pending, so that encoding does not delay a slow body.
+pub fn encoded(source: Stream, coding: Coding) -> Stream {
+    let encoded = match coding {
+        Coding::Identity => return source,
+        Coding::Gzip => encode_with(source, GzipEncoder::with_quality(Vec::new(), Level::Precise(6))),
+        Coding::Brotli => encode_with(source, BrotliEncoder::with_quality(Vec::new(), Level::Precise(5))),
+        Coding::Zstd => encode_with(source, ZstdEncoder::with_quality(Vec::new(), Level::Precise(3))),
+    };
+    leased(encoded, budget().charge(Use::Bodies, encoder_bytes(coding)))
+}
+
+/// About what an encoder holds for a long body.
+fn encoder_bytes(coding: Coding) -> u64 {
+    match coding {
+        Coding::Identity => 0,
+        Coding::Gzip => 512 << 10,
+        Coding::Brotli => 12 << 20,
+        Coding::Zstd => 4 << 20,
+    }
+}
+
+/// Compression is optional, so it leaves room for other bodies. The large encoders give way first.
+pub(crate) fn has_room_for(coding: Coding) -> bool {
+    let budget = budget();
+    let quarters = if coding == Coding::Gzip { 3 } else { 2 };
+    let fits = coding == Coding::Identity
+        || budget.used_bytes(Use::Bodies) + encoder_bytes(coding)
+            <= budget.allowed_bytes(Use::Bodies) / 4 * quarters;
+    if !fits {
+        budget.note_refusal(Use::Bodies);
+    }
+    fits
+}
+
+/// An encoder into memory.
+trait Encoder: AsyncWrite + Unpin + Send + 'static {
+    fn output(&mut self) -> &mut Vec<u8>;
+}
+
+impl Encoder for GzipEncoder<Vec<u8>> {
+    fn output(&mut self) -> &mut Vec<u8> {
+        self.get_mut()
+    }
+}
+
+impl Encoder for BrotliEncoder<Vec<u8>> {
+    fn output(&mut self) -> &mut Vec<u8> {
+        self.get_mut()
+    }
+}
+
+impl Encoder for ZstdEncoder<Vec<u8>> {
+    fn output(&mut self) -> &mut Vec<u8> {
+        self.get_mut()
+    }
+}
+
+struct Encoding<E> {
+    /// Fused: safe to poll after its end.
+    source: Stream,
+    encoder: E,
+}
+
+fn encode_with<E: Encoder>(source: Stream, encoder: E) -> Stream {
+    let encoding = Encoding { source: source.fuse().boxed(), encoder };
+    stream::unfold(Some(encoding), |encoding| async move {
+        let mut encoding = encoding?;
+        match encoding.step().await {
+            Ok(Some(bytes)) => Some((Ok(bytes), Some(encoding))),
+            Ok(None) => encoding.end().await.map(|end| (end, None)),
+            Err(error) => Some((Err(error), None)),
+        }
+    })
+    .boxed()
+}
+
+impl<E: Encoder> Encoding<E> {
+    /// The next encoded bytes; `None` when the source has ended.
+    async fn step(&mut self) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            let Some(chunk) = self.source.next().await else { return Ok(None) };
+            self.write(&chunk?).await?;
+            while let Some(next) = self.source.next().now_or_never() {
+                let Some(chunk) = next else { return Ok(self.take()) };
+                self.write(&chunk?).await?;
+                if self.encoder.output().len() >= FLUSH_BYTES {
+                    return Ok(self.take());
+                }
+            }
+            self.encoder.flush().await.map_err(failed)?;
+            if let Some(bytes) = self.take() {
+                return Ok(Some(bytes));
+            }
+        }
+    }
+
+    async fn write(&mut self, chunk: &[u8]) -> Result<(), BodyError> {
+        self.encoder.write_all(chunk).await.map_err(failed)
+    }
+
+    async fn end(&mut self) -> Option<Result<Bytes, BodyError>> {
+        match self.encoder.shutdown().await {
+            Ok(()) => self.take().map(Ok),
+            Err(error) => Some(Err(failed(error))),
+        }
+    }
+
+    fn take(&mut self) -> Option<Bytes> {
+        let bytes = std::mem::take(self.encoder.output());
+        (!bytes.is_empty()).then(|| Bytes::from(bytes))
+    }
+}
+
+/// This much encoded output is sent without waiting for more.
+const FLUSH_BYTES: usize = 32 << 10;
+
+fn failed(error: std::io::Error) -> BodyError {
+    BodyError(format!("encoding failed: {error}").into())
+}

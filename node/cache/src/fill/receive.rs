@@ -1,0 +1,152 @@
+//! What becomes of a fill's response: it is stored, renews the copy, gives way to the stale copy, or is for one request only.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use starling_origin::FetchError;
+use starling_outcomes::fetch_history::FetchEnd;
+use starling_proto::{
+    cache::{
+        personal,
+        reuse::{self, OriginFailure},
+        validate,
+    },
+    purge::Purged,
+};
+use starling_service::synthetic::Synthetic;
+use starling_store::Object;
+
+use super::{
+    state::{Fill, FillResult},
+    withdrawal,
+};
+use crate::{
+    blocks::joining,
+    collapse::{FetchOutcome, InFlightFetch, Unstored, UpstreamStatus},
+    reply::Reply,
+    upstream::Upstream,
+};
+
+impl Fill {
+    /// Takes a response that is no validation of the `stored` copy.
+    pub(super) async fn receive(
+        &self,
+        mut reply: Reply,
+        stored: Option<&Arc<Object>>,
+        upstream: &Upstream,
+        inflight: &InFlightFetch,
+    ) -> FillResult {
+        if reply.status.is_server_error()
+            && let Some(object) = stored
+            && let Ok(reason) =
+                reuse::serve_stale_on(OriginFailure::Status(reply.status), &self.reuse(object))
+        {
+            return FillResult::of(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
+        }
+
+        let admitted = self.admit(&mut reply);
+        if !reply.is_of_peer() {
+            self.store_origin_verdict(&reply, admitted.as_ref().err(), stored);
+            match admitted.as_ref().map_err(|unstored| unstored.cause) {
+                Ok(_) => self.note(FetchEnd::Stored(Arc::clone(&reply.stamp))),
+                Err(Some(cause)) => self.note(FetchEnd::NotStored(reply.status.as_u16(), cause)),
+                Err(None) => {}
+            }
+        }
+        let admitted = match admitted {
+            Ok(admitted) => admitted,
+            Err(unstored) => {
+                if let Some(old) = stored {
+                    Box::pin(self.retire(old, &reply, unstored)).await;
+                }
+                return FillResult::Unstored(Box::new(reply), unstored);
+            }
+        };
+
+        let fields = personal::fields_of(&admitted.head, &reply.headers);
+        let is_unconfirmed_of_origin = admitted.head.rules.no_cache && !reply.is_of_cache();
+        reply.verify_digest();
+        let outcome = Box::pin(self.store(admitted, reply, upstream, inflight)).await;
+        if is_unconfirmed_of_origin && let Some(object) = outcome.object() {
+            self.note_unconfirmed(object, stored.is_none());
+        }
+        FillResult::Shared(outcome, fields)
+    }
+
+    /// Removes or restricts the copy, after its revalidation has brought a response that is not stored.
+    async fn retire(&self, old: &Arc<Object>, reply: &Reply, unstored: Unstored) {
+        let is_expired = !old.head.is_fresh(self.cache.clock.now_ms());
+        if is_expired && !unstored.is_of_request() && replaces(reply.status) {
+            self.cache.store.remove(old).await;
+        } else if withdrawal::is_refusal(reply.status) {
+            self.forbid_stale(old, reply.fed_by).await;
+        }
+    }
+
+    /// Falls back to the stale object if that is allowed.
+    pub(super) fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
+        if !error.is_clients_fault() {
+            self.note(FetchEnd::Failed(Synthetic::of_failure(&error).result.detail.unwrap_or_default()));
+        }
+        let failure = if error.is_timeout() { OriginFailure::TimedOut } else { OriginFailure::Disconnected };
+        if !error.is_clients_fault()
+            && let Some(object) = stored
+            && let Ok(reason) = reuse::serve_stale_on(failure, &self.reuse(object))
+        {
+            tracing::debug!(%error, url = %self.key.url, request_id = self.upstream.request_id(), "a stale response is served: {}", reason.as_str());
+            return FetchOutcome::Stale(Arc::clone(object), reason, None);
+        }
+        FetchOutcome::Failed(Arc::new(error))
+    }
+
+    /// Renews `old` by a 304 (RFC 9111 section 4.3.4). `None` if the body has to be fetched after all.
+    pub(super) async fn validated(
+        &self,
+        old: &Arc<Object>,
+        reply: &Reply,
+        inflight: &InFlightFetch,
+    ) -> Option<FetchOutcome> {
+        // The old body must not adopt a stamp that covers purges this node has not applied, since they might match it.
+        // After this check, the next one sees all of them.
+        if !self.cache.has_applied(&reply.stamp) {
+            return None;
+        }
+        // A hard purge leaves nothing to validate, even if it arrived during the fetch.
+        let is_purged = self.exchange().purged(old) == Purged::Hard;
+        if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
+            return None;
+        }
+        match self.freshened(old, reply) {
+            // A later `Date` does not show that the file was final when it was fetched.
+            Ok(head)
+                if joining::is_large(old.body.total())
+                    && !joining::is_resumable(&self.service, old)
+                    && joining::can_join(&self.service, &head, old.body.total()) =>
+            {
+                None
+            }
+            Ok(head) => {
+                let object = self.cache.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;
+                if self.forget_if_outdated(&object, reply, inflight).await {
+                    return None;
+                }
+                self.note(FetchEnd::Stored(Arc::clone(&reply.stamp)));
+                Some(self.completed(object, reply, UpstreamStatus::of_validation(reply)))
+            }
+            // A reason specific to this request does not affect the validated response.
+            Err(cause) if cause.reason().is_of_request() => {
+                Some(FetchOutcome::Object(Arc::clone(old), UpstreamStatus::of_validation(reply)))
+            }
+            Err(_) => {
+                self.cache.store.remove(old).await;
+                None
+            }
+        }
+    }
+}
+
+/// Whether an unstored response invalidates the stored one. An error does so only if it says that the resource is gone.
+fn replaces(status: StatusCode) -> bool {
+    !(status.is_client_error() || status.is_server_error())
+        || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
+}

@@ -1,0 +1,283 @@
+//! The task of a fill, and its attempts until a response is usable.
+
+use std::{borrow::Cow, sync::Arc};
+
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use starling_origin::{BadResponse, FetchError, FetchErrorKind};
+use starling_outcomes::cause::Cause;
+use starling_proto::{
+    cache::{
+        NoStoreReason,
+        key::PrimaryKey,
+        personal,
+        range::{self, ByteRange, RangeRequest},
+        validate, vary,
+    },
+    purge::Purged,
+    wire::{Asked, Purpose},
+};
+use starling_service::forward::Forward;
+use starling_store::Object;
+use tokio::sync::oneshot;
+
+use super::{
+    confirmation::Confirmation,
+    state::{Fill, FillResult, LeaderOnly},
+};
+use crate::{
+    blocks::joining,
+    collapse::{FetchOutcome, InFlightFetch, Part, Unstored},
+    reply::Reply,
+    state::Cache,
+    upstream::{Upstream, UpstreamRequest},
+};
+
+/// One request of a fill.
+struct Attempt<'a> {
+    forward: Cow<'a, Forward>,
+    /// The copy that a 304 would renew.
+    validated: Option<&'a Arc<Object>>,
+    /// Its range ends with the shard, before that of the client does.
+    is_cut: bool,
+}
+
+/// How an attempt has ended.
+enum Answered {
+    Reply(Reply),
+    /// The fill has its result without a reply of its own.
+    Ended(FillResult),
+    /// The next candidate is to be asked.
+    Outdated,
+}
+
+/// Releases the followers even if the fetch's task is lost.
+struct FetchGuard {
+    cache: Arc<Cache>,
+    key: Arc<PrimaryKey>,
+    inflight: Arc<InFlightFetch>,
+    completed: bool,
+}
+
+impl FetchGuard {
+    fn of(fill: &Fill, inflight: &Arc<InFlightFetch>) -> Self {
+        let cache = Arc::clone(&fill.cache);
+        Self { cache, key: Arc::clone(&fill.key), inflight: Arc::clone(inflight), completed: false }
+    }
+
+    fn complete(&mut self, outcome: FetchOutcome) {
+        self.completed = true;
+        self.cache.fills.complete(self.key.key, &self.inflight, outcome);
+    }
+}
+
+impl Drop for FetchGuard {
+    fn drop(&mut self) {
+        if !self.completed {
+            self.complete(FetchOutcome::Pending);
+        }
+    }
+}
+
+impl Fill {
+    /// Runs the fetch in its own task, which outlives the client. Unshareable parts go to `leader`.
+    pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
+        let cache = Arc::clone(&self.cache);
+        let mut guard = FetchGuard::of(&self, &inflight);
+        cache.background.spawn(cache.turns.after_hits(Box::pin(async move {
+            match self.run(&inflight).await {
+                FillResult::Shared(outcome, fields) => {
+                    let _ = leader.send(LeaderOnly::Fields(fields));
+                    guard.complete(outcome);
+                }
+                FillResult::Unstored(reply, reason) => {
+                    self.remember(&reply, reason);
+                    guard.complete(FetchOutcome::Unshareable(reason));
+                    // If the leader is gone, the reply is dropped, which cancels the transfer.
+                    let _ = leader.send(LeaderOnly::Reply(reply, reason));
+                }
+            }
+        })));
+    }
+
+    /// Runs the fill for one request, without collapsing.
+    pub async fn alone(&self) -> FillResult {
+        let inflight = self.cache.fills.alone(self.key.key);
+        let guard = FetchGuard::of(self, &inflight);
+        let filled = self.run(&inflight).await;
+        drop(guard);
+        if let FillResult::Unstored(reply, reason) = &filled {
+            self.remember(reply, *reason);
+        }
+        filled
+    }
+
+    /// Suspends collapsing for this variant if the reason also applies to other requests.
+    fn remember(&self, reply: &Reply, reason: Unstored) {
+        let is_of_all = self.part == Part::Whole
+            || (reply.status.is_success()
+                && matches!(
+                    reason.cause.map(Cause::reason),
+                    Some(NoStoreReason::NoStore | NoStoreReason::Private)
+                ));
+        // A derived object is withheld while a pool is full, and must still be made by one node afterwards.
+        if is_of_all && !reason.is_of_request() && !self.request.notes.is_derived() {
+            let request = &self.forward.headers;
+            let vary = vary::selecting(&reply.headers, request).unwrap_or_default();
+            self.cache.fills.remember_unshareable(self.key.key, vary, request, self.cache.clock.now_ms());
+        }
+    }
+
+    /// A multipart response is not stored. If it shows that the file could be, it only stands in for a fetch of its blocks.
+    async fn run(&self, inflight: &InFlightFetch) -> FillResult {
+        let first = self.fetch(inflight).await;
+        if let FillResult::Unstored(reply, Unstored { cause: None, may_store_next: true }) = &first
+            && reply.is_multipart()
+            && !reply.is_of_peer()
+            && let stored @ FillResult::Shared(FetchOutcome::Object(..), _) =
+                Box::pin(self.fetch(inflight)).await
+        {
+            return stored;
+        }
+        first
+    }
+
+    /// Fetches until a response is usable.
+    async fn fetch(&self, inflight: &InFlightFetch) -> FillResult {
+        let mut stored = self.stored.as_ref();
+        let mut upstream = self.upstream.clone();
+        loop {
+            stored = stored.filter(|object| self.exchange().purged(object) != Purged::Hard);
+            let attempt = self.attempt(stored, &upstream);
+            let reply = match self.ask(&attempt.forward, stored, &mut upstream, inflight).await {
+                Answered::Reply(reply) => reply,
+                Answered::Ended(result) => return result,
+                Answered::Outdated => {
+                    upstream.skip();
+                    continue;
+                }
+            };
+
+            // A 304 to the client's own conditions says nothing about the copy.
+            let is_as_sent = reply.asked == Asked::AsSent;
+            if reply.status != StatusCode::NOT_MODIFIED || is_as_sent {
+                match self.receive(reply, stored, &upstream, inflight).await {
+                    // A truncated range does not satisfy the client's request.
+                    FillResult::Unstored(reply, _) if (attempt.is_cut && !is_as_sent) || reply.is_cut() => {
+                        upstream.go_whole();
+                    }
+                    filled => return filled,
+                }
+            } else if let Some(old) = attempt.validated {
+                if let Some(outcome) = Box::pin(self.validated(old, &reply, inflight)).await {
+                    let fields =
+                        outcome.object().map(|object| personal::fields_of(&object.head, &reply.headers));
+                    return FillResult::Shared(outcome, fields.unwrap_or_default());
+                }
+                // The 304 is for another representation, or forbids storing. The next attempt is unconditional.
+                stored = None;
+            } else if reply.is_of_peer() {
+                upstream.skip();
+            } else {
+                let kind = FetchErrorKind::BadResponse(BadResponse::NotModified);
+                let error = FetchError { kind, origin: reply.source, source: None };
+                return FillResult::of(FetchOutcome::Failed(Arc::new(error)));
+            }
+        }
+    }
+
+    /// The request for the part to fetch, with the validators of the copy if a 304 could renew that.
+    fn attempt<'a>(&'a self, stored: Option<&'a Arc<Object>>, upstream: &Upstream) -> Attempt<'a> {
+        let mut attempt = Attempt { forward: Cow::Borrowed(&*self.forward), validated: None, is_cut: false };
+        if let Some(object) = stored
+            && (object.body.is_intact() || joining::is_resumable(&self.service, object))
+            && self.may_validate(object)
+            && validate::set_validators(&object.head, &mut attempt.forward.to_mut().headers)
+        {
+            attempt.validated = Some(object);
+        }
+        if let Part::Range(range) = &self.part {
+            let cut = range_cut(range, upstream.shard_end());
+            attempt.is_cut = cut.is_some();
+            attempt.forward.to_mut().headers.set(header::RANGE, cut.as_ref().unwrap_or(range));
+        }
+        attempt
+    }
+
+    /// Asks the peers in order. When it is the origin's turn, a stranger's request may confirm the copy first.
+    async fn ask(
+        &self,
+        forward: &Forward,
+        stored: Option<&Arc<Object>>,
+        upstream: &mut Upstream,
+        inflight: &InFlightFetch,
+    ) -> Answered {
+        let interim = self.interim.clone();
+        let request = UpstreamRequest { request: &self.request, forward, purpose: Purpose::Object, interim };
+        let sent_ms = self.cache.clock.now_ms();
+        let mut refusal = None;
+        let fetched = match upstream.ask_peers(&request).await {
+            Some(fetched) => fetched,
+            None => {
+                if let Some(old) = stored {
+                    match Box::pin(self.confirm(upstream, forward, old, inflight)).await {
+                        Confirmation::Ended(result) => return Answered::Ended(result),
+                        Confirmation::NotDue => {}
+                        Confirmation::Refused(found) => refusal = Some(found),
+                    }
+                }
+                self.ask_origin(upstream, request, stored).await
+            }
+        };
+        let reply = match fetched {
+            Ok(reply) => reply,
+            Err(error) => return Answered::Ended(FillResult::of(self.failed(error, stored))),
+        };
+
+        if let Some(old) = stored {
+            // A peer may still have the version that this node's copy has replaced.
+            if reply.status != StatusCode::NOT_MODIFIED
+                && reply.is_older_than(old, sent_ms, self.cache.clock.now_ms())
+            {
+                return Answered::Outdated;
+            }
+            match &refusal {
+                Some(refusal) => self.note_refusal(refusal, old, &reply),
+                None => self.note_peers_refusal(old, &reply),
+            }
+        }
+        Answered::Reply(reply)
+    }
+}
+
+/// Truncates a `Range` that crosses `end`; `None` if it needs no change.
+fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
+    let mut headers = HeaderMap::new();
+    headers.insert(header::RANGE, range.clone());
+    let (first, last) = match range::asked(&headers) {
+        RangeRequest::One(ByteRange::FromTo(first, last)) => (first, last),
+        RangeRequest::One(ByteRange::From(first)) => (first, u64::MAX),
+        _ => return None,
+    };
+    if end == u64::MAX || first >= end || last < end {
+        return None;
+    }
+    HeaderValue::from_str(&format!("bytes={first}-{}", end - 1)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_cut_where_its_shard_ends() {
+        let cut = |range: &'static str| {
+            let cut = range_cut(&HeaderValue::from_static(range), 100)?;
+            Some(cut.to_str().expect("ASCII").to_owned())
+        };
+        assert_eq!(cut("bytes=90-110").as_deref(), Some("bytes=90-99"));
+        assert_eq!(cut("bytes=90-").as_deref(), Some("bytes=90-99"));
+        assert_eq!(cut("bytes=90-99"), None);
+        assert_eq!(cut("bytes=100-110"), None);
+        assert_eq!(cut("bytes=-20"), None);
+    }
+}

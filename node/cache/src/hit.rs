@@ -1,0 +1,199 @@
+//! Hits from memory, which need no task, no future and no copy of the request.
+//!
+//! A hit is a fresh, whole object whose requested bytes are in memory. Variants, preconditions and ranges are selected
+//! as in the state machine.
+//!
+//! These take the state machine: stale or arriving objects, several ranges, more than 1 MiB that does not leave as a
+//! file, and a coding that is not stored yet.
+
+use std::{ops::Range, sync::Arc};
+
+use futures_util::stream::{self, StreamExt};
+use http::Method;
+use starling_base::handler::ClientBody;
+use starling_outcomes::cache_result::{CacheResult, Outcome};
+use starling_proto::{
+    UnixMs,
+    cache::{
+        Decision, StoredHead,
+        encoding::Coding,
+        packed::lines_of,
+        reuse::{self, Reuse, Trust},
+    },
+    purge::{Purged, Subject},
+};
+use starling_store::{Body, CachedHead, Object, Packed, Variants};
+
+use crate::{
+    delivery::{Delivery, client_fields},
+    exchange::Exchange,
+    selection::{Chosen, Content, Form, Stored},
+    siblings,
+};
+
+/// A longer part is read slice by slice, so that a slow client holds little memory.
+const PART_BYTES_MAX: u64 = 1 << 20;
+
+/// A response from memory, and what an owner tells its peer about it.
+pub struct Hit<'a> {
+    pub response: Delivery,
+    /// `None` for a packed object.
+    pub variant: Option<&'a Object>,
+    pub age_ms: u64,
+    pub ttl_ms: i64,
+    pub request_ms: UnixMs,
+}
+
+/// Why a request is no hit.
+#[derive(PartialEq, Eq)]
+pub enum Declined {
+    /// It would be one if the body were stored in the client's coding.
+    Uncompressed,
+    Other,
+}
+
+impl Exchange<'_> {
+    /// Serves and counts a hit from memory, if the request is one.
+    #[inline]
+    pub fn try_hit(&self) -> Option<Delivery> {
+        self.serve(|| self.cache.store.held(&self.key.key))
+    }
+
+    /// Serves and counts a hit from what `find` returns, if it is one.
+    #[inline]
+    pub(crate) fn serve(&self, find: impl FnOnce() -> Option<CachedHead>) -> Option<Delivery> {
+        // Trust is read before the purges, so that a purge completed before trust was granted is seen.
+        let trust = self.cache.trust(self.service);
+        let result = self.cache.hit();
+        let held = find()?;
+        let hit = self.hit(&held, trust, self.cache.clock.now_ms()).ok()?;
+        self.cache.store.count_hit_of(&self.key.key, &held);
+        Some(Delivery { result, ..hit.response })
+    }
+
+    #[inline]
+    pub fn hit<'h>(&self, held: &'h CachedHead, trust: Trust, now: UnixMs) -> Result<Hit<'h>, Declined> {
+        match held {
+            CachedHead::Packed(packed) => self.of_packed(packed, trust, now),
+            CachedHead::Ready(variants) => self.of_variants(variants, trust, now),
+        }
+    }
+
+    fn of_packed(&self, packed: &Arc<Packed>, trust: Trust, now: UnixMs) -> Result<Hit<'static>, Declined> {
+        let head = packed.head();
+        let fields = client_fields(lines_of(head.fields), self.request);
+        // A compressed sibling is served only beside its source.
+        let is_selected = head.coding == Coding::Identity
+            && head.key_text == self.key.text.as_bytes()
+            && self.selects(head.vary.iter().copied())
+            && self.coding_to_undo(&fields).is_none();
+        let mut purged = self.invalidated(|| packed.stamp_and_tags().0, head.times.request_ms);
+        if self.request.notes.is_rendered() {
+            let tags = packed.stamp_and_tags().1;
+            let subject = Subject { service: &self.service.name, url: &self.key.url, tags: &tags };
+            purged = purged.max(self.cache.writes.parts_written(subject, head.times.request_ms));
+        }
+        if !is_selected || !self.may_serve(&head.times, purged, trust, now) {
+            return Err(Declined::Other);
+        }
+
+        let body = packed.body();
+        let total = body.len() as u64;
+        let mut response = Delivery::stored(&head.times, fields, CacheResult::new(Outcome::Hit), now);
+        let stored = Stored { head: &head.times, total: Some(total), body: None };
+        match self.select(&mut response, stored, Form::Client, now, |_| self.without_sibling())?.content {
+            Content::None => {}
+            Content::Part(part) if part.end - part.start == total => response.body = ClientBody::full(body),
+            Content::Part(part) => {
+                response.body = ClientBody::full(body.slice(part.start as usize..part.end as usize));
+            }
+            Content::Parts(_) => return Err(Declined::Other),
+        }
+        Ok(Hit::new(response, &head.times, None, now))
+    }
+
+    fn of_variants<'v>(
+        &self,
+        variants: &'v Variants,
+        trust: Trust,
+        now: UnixMs,
+    ) -> Result<Hit<'v>, Declined> {
+        let store = &self.cache.store;
+        let is_servable = |object: &&Arc<Object>| {
+            let purged = store.purged(object).max(self.object_invalidated(object));
+            self.may_serve(&object.head, purged, trust, now)
+                && object.body.is_whole()
+                && self.coding_to_undo(&object.head.headers).is_none()
+        };
+        let stored = self.choose(variants).filter(is_servable).ok_or(Declined::Other)?;
+        let mut response = Delivery::stored(
+            &stored.head,
+            client_fields(stored.head.headers.iter(), self.request),
+            CacheResult::new(Outcome::Hit),
+            now,
+        );
+        let find_sibling = |coding| match siblings::among(variants, stored, coding) {
+            Some(sibling) if sibling.body.is_whole() => Ok(Some(&**sibling)),
+            Some(_) => Err(Declined::Other),
+            None => self.without_sibling(),
+        };
+        let Chosen { sibling, content } =
+            self.select(&mut response, Stored::of(stored), Form::Client, now, find_sibling)?;
+
+        let body = &sibling.unwrap_or(stored).body;
+        match content {
+            Content::None => {}
+            Content::Part(part) => {
+                let file = if self.request.takes_file { store.part_as_file(body, &part) } else { None };
+                response.body = match file {
+                    Some(file) => ClientBody::file_part(file, part),
+                    None => from_memory(body, part).ok_or(Declined::Other)?,
+                };
+            }
+            Content::Parts(_) => return Err(Declined::Other),
+        }
+        Ok(Hit::new(response, &stored.head, Some(stored), now))
+    }
+
+    /// A HEAD does without the copy in its coding, since nobody would read that.
+    fn without_sibling<'o>(&self) -> Result<Option<&'o Object>, Declined> {
+        if self.request.method == Method::HEAD { Ok(None) } else { Err(Declined::Uncompressed) }
+    }
+
+    fn may_serve(&self, stored: &StoredHead, purged: Purged, trust: Trust, now: UnixMs) -> bool {
+        let method = &self.request.method;
+        let policy = &self.service.settings.policy;
+        let request_headers = &self.directives();
+        reuse::decide(&Reuse { method, request_headers, stored, purged, trust, policy, now })
+            == Decision::Serve
+    }
+}
+
+impl<'a> Hit<'a> {
+    fn new(response: Delivery, head: &StoredHead, variant: Option<&'a Object>, now: UnixMs) -> Self {
+        Self {
+            response,
+            variant,
+            age_ms: head.age_ms(now),
+            ttl_ms: head.ttl_ms(now),
+            request_ms: head.request_ms,
+        }
+    }
+}
+
+/// A short part of a body of known length, if all of the part is in memory.
+pub fn from_memory(body: &Body, part: Range<u64>) -> Option<ClientBody> {
+    let bytes = part.end - part.start;
+    if let Some(whole) = body.inline() {
+        return Some(ClientBody::full(whole.slice(part.start as usize..part.end as usize)));
+    }
+    if bytes > PART_BYTES_MAX {
+        return None;
+    }
+    let mut pieces = body.pieces_in_memory(part.clone())?;
+    body.count_read(part);
+    Some(match pieces.len() {
+        0 | 1 => ClientBody::full(pieces.pop().unwrap_or_default()),
+        _ => ClientBody::stream(stream::iter(pieces).map(Ok).boxed(), Some(bytes)),
+    })
+}

@@ -1,0 +1,138 @@
+//! The cache's interface to the link. Tests replace it with in-process edges.
+//!
+//! A peer responds or acknowledges within 1 ms, or 5 ms inside a PoP, and sends keep-alives while it has no data. A
+//! late acknowledgement causes a hedge. A broken body resumes from another node by range if its strong validator
+//! matches.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{
+    future::{BoxFuture, FutureExt, ready},
+    stream::{self, BoxStream, StreamExt},
+};
+use starling_link::{AskError, AskErrorKind, Link, Peer};
+use starling_origin::{FetchError, parsed};
+use starling_proto::{NodeId, members::View, wire};
+use starling_service::service::Service;
+
+/// Asks peers for objects.
+pub trait Peers: Send + Sync + 'static {
+    /// Resolves when the peer accepts the request. Dropping the future cancels the request. Only fetches of objects and of
+    /// lookups have facts.
+    fn ask(
+        &self,
+        to: Peer,
+        fetch: wire::Fetch,
+        facts: Option<wire::Facts>,
+    ) -> BoxFuture<'static, Result<Accepted, AskError>>;
+
+    /// Sends lookups to their owner. It resolves within the time that a peer has to accept a request.
+    fn look_up_fully(
+        &self,
+        _to: Peer,
+        _lookups: wire::FullLookups,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
+    }
+
+    /// Sends the counts of rate limits to their owner.
+    fn count(
+        &self,
+        _to: Peer,
+        _counts: Bytes,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
+    }
+
+    /// The view in which shields count as alive if a relay reaches them; `None` if none needs a relay.
+    fn with_relays(&self) -> Option<Arc<View>> {
+        None
+    }
+
+    /// Asks the origins of a service, by whichever path works. Only a cacheable request may take two paths at once.
+    fn send_to_origin<'a>(
+        &'a self,
+        service: &'a Arc<Service>,
+        request: Box<parsed::Request>,
+        _is_cacheable: bool,
+    ) -> BoxFuture<'a, Result<parsed::Response, FetchError>> {
+        service.pool.send(request)
+    }
+
+    /// The peer's usual time to accept a request; `None` before the first one.
+    fn usual_ack(&self, peer: NodeId) -> Option<Duration>;
+}
+
+/// An accepted request. Resolves when the response head arrives.
+pub type Accepted = BoxFuture<'static, Result<PeerAnswer, AskError>>;
+
+/// A truncated body ends with an error.
+pub type PeerBody = BoxStream<'static, Result<Bytes, AskError>>;
+
+pub struct PeerAnswer {
+    pub head: wire::FullAnswer,
+    pub body: PeerBody,
+}
+
+impl Peers for Link {
+    fn ask(
+        &self,
+        to: Peer,
+        fetch: wire::Fetch,
+        facts: Option<wire::Facts>,
+    ) -> BoxFuture<'static, Result<Accepted, AskError>> {
+        let link = self.clone();
+        async move {
+            let asked = match facts {
+                Some(facts) => link.ask_fully(to, &wire::FullFetch::new(fetch, facts)).await?,
+                None => link.ask(to, &fetch).await?,
+            };
+            let answer =
+                async move {
+                    let (head, body) = asked.full_answer().await?;
+                    let body = stream::unfold(body, |mut body| async move {
+                        body.next().await.map(|chunk| (chunk, body))
+                    });
+                    Ok(PeerAnswer { head, body: body.boxed() })
+                };
+            Ok(answer.boxed())
+        }
+        .boxed()
+    }
+
+    fn look_up_fully(
+        &self,
+        to: Peer,
+        lookups: wire::FullLookups,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.call(to, wire::Call::FullLookups(lookups), self.accept_timeout()).boxed()
+    }
+
+    fn count(
+        &self,
+        to: Peer,
+        counts: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.call(to, wire::Call::Counts(counts), timeout).boxed()
+    }
+
+    fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
+        Self::usual_ack(self, peer)
+    }
+}
+
+/// A short label for a peer error.
+pub fn error_label(error: &AskErrorKind) -> &'static str {
+    match error {
+        AskErrorKind::Connect => "peer-connect",
+        AskErrorKind::NotAdmitted(_) => "peer-not-admitted",
+        AskErrorKind::Silent => "peer-silent",
+        AskErrorKind::Broken => "peer-broken",
+        AskErrorKind::Refused(_) => "peer-refused",
+        AskErrorKind::Protocol(_) => "peer-protocol",
+        AskErrorKind::Full => "peer-full",
+    }
+}

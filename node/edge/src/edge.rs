@@ -1,0 +1,261 @@
+//! The handle of the edge, and how it is built.
+
+use std::{
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use arc_swap::ArcSwap;
+use starling_base::{
+    access_log::AccessLog,
+    clock::Clock,
+    handler::{Begun, ClientRequest, ClientResponse, Handler, Request},
+    tracer::Tracer,
+    trust::Trust,
+};
+use starling_bucket::Buckets;
+use starling_cache::{Cache, CacheParts, MeshParts};
+use starling_cluster::purges::Purges;
+use starling_firewall::Firewall;
+use starling_link as link;
+use starling_outcomes::{
+    cookies::SetCookies,
+    sampling::{Sample, Samples},
+    service_counters::ServiceCounters,
+};
+use starling_proto::{Key, wire};
+use starling_rum::Monitor;
+use starling_service::{Caller, service::Services, staging::StagedChange};
+use starling_steering::Steering;
+use starling_store::Store;
+use tokio::sync::Semaphore;
+
+use crate::{
+    check::{self, CheckKey, Redirects},
+    limits::overload::Overload,
+    log::{counters::Counters, recorder::Recorder, requests::RequestLog},
+    node::{AwaitsCertificate, ChallengeAnswers, Node, PurgeGuard, PurgeObserver},
+    peer::{fetch, lookups},
+    pipeline::Pipeline,
+    visit::receive,
+};
+
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The edge of this node; a cheap handle.
+#[derive(Clone)]
+pub struct Edge(pub(crate) Arc<Pipeline>);
+
+pub struct EdgeParts {
+    /// This node's name in `Cache-Status` and `Via`.
+    pub node: String,
+    pub store: Store,
+    /// The initial services.
+    pub services: Services,
+    pub clock: Clock,
+    pub access_log: AccessLog,
+    pub tracer: Tracer,
+    /// Authorises the `PURGE` method.
+    pub purge_guard: PurgeGuard,
+    pub purges: Purges,
+    pub awaits_certificate: AwaitsCertificate,
+    pub trust: Trust,
+    /// `None` on a standalone node.
+    pub mesh: Option<MeshParts>,
+    /// Pushed content.
+    pub buckets: Option<Buckets>,
+}
+
+impl Edge {
+    #[doc(hidden)]
+    pub fn build(parts: EdgeParts) -> Self {
+        let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
+        let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
+        let node = |source: Weak<Pipeline>| Node {
+            cache: Cache::new(CacheParts {
+                name: parts.node,
+                store: parts.store,
+                clock: parts.clock,
+                trust: parts.trust,
+                purges: parts.purges.clone(),
+                mesh: parts.mesh,
+                source,
+            }),
+            services: ArcSwap::from_pointee(parts.services),
+            buckets: parts.buckets,
+            limiter: Arc::default(),
+            pacer: Default::default(),
+            overload: Arc::new(Overload::new(parts.clock)),
+            firewall: Firewall::default(),
+            checks: check::State::new(),
+            derived: Default::default(),
+            esi: Default::default(),
+            monitor: Arc::default(),
+            steering: Steering::default(),
+            request_log: RequestLog::new(Arc::clone(&recorder)),
+            recorder,
+            purges: parts.purges,
+            purge_guard: parts.purge_guard,
+            purge_observer: OnceLock::new(),
+            awaits_certificate: parts.awaits_certificate,
+            challenge_answers: OnceLock::new(),
+        };
+        Self(Arc::new_cyclic(|pipeline| Pipeline {
+            node: node(Weak::clone(pipeline)),
+            current: ArcSwap::default(),
+            demand: Default::default(),
+            peer_places: Arc::new(Semaphore::new(peer_requests_max)),
+            is_leaving: AtomicBool::new(false),
+        }))
+    }
+
+    pub fn firewall(&self) -> &Firewall {
+        &self.0.node.firewall
+    }
+
+    pub fn monitor(&self) -> &Arc<Monitor> {
+        &self.0.node.monitor
+    }
+
+    pub fn steering(&self) -> &Steering {
+        &self.0.node.steering
+    }
+
+    #[doc(hidden)]
+    pub fn check_key(&self) -> CheckKey {
+        self.0.node.checks.key(self.0.node.cache.clock.up_ms())
+    }
+
+    #[doc(hidden)]
+    pub fn redirects_under(&self, change: &Arc<StagedChange>) -> Redirects {
+        self.0.node.checks.redirects_under(change)
+    }
+
+    pub fn counters(&self) -> &Counters {
+        self.0.node.request_log.counters()
+    }
+
+    /// The URLs and errors that were sampled since the last call.
+    pub fn take_samples(&self) -> Samples {
+        self.0.node.request_log.sampler().take()
+    }
+
+    /// The places that were sampled since the last call: the country, a space and the AS number.
+    pub fn take_places(&self) -> Vec<Sample> {
+        self.0.node.request_log.sampler().take_places()
+    }
+
+    /// The misses that were sampled since the last call, with the reason in place of the URL.
+    pub fn take_miss_reasons(&self) -> Vec<Sample> {
+        self.0.node.request_log.sampler().take_miss_reasons()
+    }
+
+    /// The cookies that were sampled since the last call, with the name in place of the URL.
+    #[doc(hidden)]
+    pub fn take_costly_cookies(&self) -> Vec<Sample> {
+        self.0.node.request_log.sampler().take_costly_cookies()
+    }
+
+    /// The cookies that origins have set since the last call.
+    #[doc(hidden)]
+    pub fn take_set_cookies(&self) -> SetCookies {
+        self.0.node.request_log.sampler().set_cookies.take()
+    }
+
+    /// The counters of requests that belong to no service.
+    pub fn counters_without_service(&self) -> &Arc<ServiceCounters> {
+        self.0.node.request_log.without_service()
+    }
+
+    #[doc(hidden)]
+    pub fn current_services(&self) -> Arc<Services> {
+        self.0.node.services.load_full()
+    }
+
+    /// Replaces the services. In-flight requests keep the service they started with.
+    #[doc(hidden)]
+    pub fn replace_services(&self, services: Services) {
+        self.0.node.services.store(Arc::new(services));
+        self.0.demand.forget_examples();
+    }
+
+    /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.
+    pub fn answer_challenges(&self, answers: ChallengeAnswers) {
+        self.0.node.challenge_answers.get_or_init(|| answers);
+    }
+
+    /// Reports each purge by the `PURGE` method from now on. Only the first call counts.
+    pub fn observe_purges(&self, observer: PurgeObserver) {
+        self.0.node.purge_observer.get_or_init(|| observer);
+    }
+
+    /// Answers a request of the operator. Rules shape it like a client's, but none refuses it.
+    #[starling_base::boxed]
+    pub async fn prefill(&self, request: ClientRequest) -> ClientResponse {
+        self.handle_as(request, Caller::Operator).await
+    }
+
+    async fn handle_as(
+        &self,
+        ClientRequest { head, body, arrived }: ClientRequest,
+        caller: Caller,
+    ) -> ClientResponse {
+        match receive::begin(&self.0, Request::from(&head), arrived, false, caller) {
+            Begun::Answered(response) => response.into(),
+            Begun::Waits(resume) => resume(body, head.interim).await.into(),
+        }
+    }
+
+    /// Answers a fetch from the link in a task of its own.
+    pub fn spawn_peer_fetch(&self, incoming: link::Incoming) {
+        match &self.0.node.buckets {
+            Some(buckets) if Buckets::handles(&incoming) => buckets.serve_peer(incoming),
+            _ => self.0.node.cache.background.spawn(fetch::answer(Arc::clone(&self.0), incoming)),
+        }
+    }
+
+    /// Answers a peer's lookups, as far as that needs no waiting.
+    pub fn look_up_fully(&self, lookups: wire::FullLookups) -> wire::Reply {
+        lookups::answer_call(&self.0, lookups)
+    }
+
+    /// Refuses new peer requests. Accepted ones still complete.
+    pub fn refuse_peers(&self) {
+        self.0.is_leaving.store(true, Relaxed);
+    }
+
+    /// Up to `count` of the keys most requested by this node's clients, hottest first.
+    pub fn hottest(&self, count: usize) -> Vec<Key> {
+        let now = self.0.node.cache.clock.now_ms();
+        self.0.node.cache.mesh.as_ref().map(|mesh| mesh.hottest(count, now)).unwrap_or_default()
+    }
+
+    /// Commits the writes that wait for their service's budget. Call it while the node can still reach a log.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn flush_writes(&self) {
+        if tokio::time::timeout(FLUSH_TIMEOUT, self.0.node.cache.writes.flush()).await.is_err() {
+            tracing::warn!("the purges for the latest writes were abandoned at shutdown");
+        }
+    }
+
+    /// Waits up to `limit` for running fills, then cancels the rest. Call it after the last request.
+    pub async fn drain(&self, limit: Duration) {
+        self.refuse_peers();
+        self.0.node.cache.background.drain(limit).await;
+    }
+}
+
+impl Handler for Edge {
+    /// Takes no shortcut, so tests can compare [`begin`](Self::begin) with it.
+    async fn handle(&self, request: ClientRequest) -> ClientResponse {
+        self.handle_as(request, Caller::Client).await
+    }
+
+    fn begin(&self, request: Request) -> Begun {
+        receive::begin(&self.0, request, Instant::now(), true, Caller::Client)
+    }
+}

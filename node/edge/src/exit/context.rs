@@ -1,0 +1,25 @@
+//! What the steps of the exit read.
+
+use starling_cache::{Ask, Requester};
+use starling_proto::cache::key::PrimaryKey;
+use starling_service::{RoutedRequest, rules::Protection, service::Service};
+
+use crate::node::Node;
+
+/// What is known of a request when its response leaves.
+pub struct Exit<'a> {
+    pub node: &'a Node,
+    pub protection: &'a Protection,
+    pub service: Option<&'a Service>,
+    pub request: &'a RoutedRequest,
+    pub requester: &'a Requester,
+    pub key: Option<&'a PrimaryKey>,
+}
+
+impl<'a> Exit<'a> {
+    #[inline]
+    pub fn of(node: &'a Node, protection: &'a Protection, ask: &'a Ask) -> Self {
+        let Ask { service, request, requester, key, .. } = ask;
+        Self { node, protection, service: Some(service), request, requester, key: Some(key) }
+    }
+}

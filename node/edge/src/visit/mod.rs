@@ -1,0 +1,15 @@
+//! The request of a client, a page or a function, from its head to its response.
+//!
+//! ```text
+//! route ──► checks ──► memory ┊─► gate, cache ──► ESI ─┐
+//!    │                   │    ┊─► function ────────────┤
+//!    ▼                   ▼    ┊                        ▼
+//!    └───────────────────┴────┊──────────────────────► exit
+//!          without waiting    ┊   in the connection's or the stream's task
+//! ```
+
+mod access;
+mod gate;
+mod purge;
+pub mod receive;
+mod waiting;

@@ -1,0 +1,15 @@
+//! The request as the origin sees it.
+//!
+//! The client's end-to-end fields are forwarded. Fields that an origin could attribute to a trusted proxy are replaced
+//! with this node's values for client address, scheme and host. Fields that could select a resource other than the
+//! keyed one are removed.
+
+mod marks;
+mod request;
+mod stranger;
+
+pub use self::{
+    marks::{Marks, allow_second_pass},
+    request::{CONDITIONS, Forward, is_per_client, may_repeat_unkeyed, storable_fields, unsigned_referer},
+    stranger::STRANGER,
+};
