@@ -115,7 +115,7 @@ impl Collector {
 
     fn read(&mut self, at_ms: UnixMs) {
         self.read_ms = self.read_ms.max(at_ms);
-        let services = self.edge.services();
+        let services = self.edge.current_services();
         if self.services.as_ptr() != Arc::as_ptr(&services) {
             // A deleted service is read once more.
             self.read_counters();

@@ -106,7 +106,7 @@ impl Analytics {
     }
 
     pub fn cookie_source(&self, service: &str, name: &str, set_by_origin: Option<bool>) -> CookieSource {
-        let services = self.0.edge.services();
+        let services = self.0.edge.current_services();
         let further = services.by_name(service).map(|service| &service.settings.policy.harmless_cookies[..]);
         match set_by_origin {
             Some(true) => CookieSource::Origin,

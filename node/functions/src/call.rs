@@ -7,11 +7,12 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http::StatusCode;
 use parking_lot::Mutex;
 use starling_edge::{
-    function::{Call, FUNCTION_DEPTH, Function, Refusal},
+    function::{Call, Function, Refusal},
     types::{Request, RequestBody, Response, Scheme},
 };
 use starling_proto::{cache::fields::delta_seconds, purge::Stamp};
 use starling_rules::geo::{ASN, COUNTRY};
+use starling_service::request::FUNCTION_DEPTH;
 use starling_worker::{
     self as wire, Body, BodyMessage, CONSOLE_BYTES_MAX, Failure, Fields, Id, Target, ToWorker,
 };

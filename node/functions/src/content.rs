@@ -4,10 +4,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, Empty, StreamBody};
-use starling_edge::{
-    content::{self, decoded},
-    types::{BodyError, ClientBody, RequestBody},
-};
+use starling_cache::coding::{self, decoded};
+use starling_edge::types::{BodyError, ClientBody, RequestBody};
 use starling_proto::{
     FieldList,
     cache::encoding,
@@ -68,7 +66,7 @@ impl Content {
         }
     }
 
-    pub fn into_chunks(self) -> content::Stream {
+    pub fn into_chunks(self) -> coding::Stream {
         let chunks = stream::unfold(self.body, |mut body| async move { Some((body.next().await?, body)) });
         decoded(self.coding.as_deref(), chunks.fuse().boxed()).expect("only known codings are taken")
     }

@@ -129,7 +129,7 @@ impl Functions {
         let (host, (service, name)) = (&self.0.host, key.split_once('/').unwrap_or_default());
         if edit.deployment().is_some() {
             ensure(is_name(name), "name", NAME_RULE)?;
-            if self.0.edge.services().by_name(service).is_none() {
+            if self.0.edge.current_services().by_name(service).is_none() {
                 return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
             }
         }

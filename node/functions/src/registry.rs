@@ -200,7 +200,7 @@ impl Functions {
             tracing::warn!(calls = self.0.host.calls.len(), "the shutdown cancelled running functions");
         }
         // The edge and the functions refer to each other.
-        self.0.edge.set_functions(function::Functions::new());
+        self.0.edge.replace_functions(function::Functions::new());
     }
 
     /// Whether requests see all functions that the catalog has.
@@ -366,7 +366,7 @@ impl Functions {
                 selected.entry(program.parts.service.clone()).or_default().push((when, program));
             }
             selected.values_mut().for_each(|functions| functions.sort_by_key(|(when, _)| when.is_none()));
-            self.0.edge.set_functions(selected);
+            self.0.edge.replace_functions(selected);
         }
         self.0.follower.settle(Arc::clone(catalog));
     }

@@ -5,11 +5,9 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http::{Method, StatusCode};
 use starling_base::clock::unix_ms;
 use starling_bucket::BucketError;
-use starling_edge::{
-    function::FUNCTION_DEPTH,
-    types::{Request, Response, Scheme},
-};
+use starling_edge::types::{Request, Response, Scheme};
 use starling_proto::{Authority, FieldList, UrlParts, cache::fields};
+use starling_service::request::FUNCTION_DEPTH;
 use starling_worker::{Caching, Fields, Stream, Target};
 
 use crate::{

@@ -39,7 +39,7 @@ impl Api {
     pub async fn purge(&self, mut request: PurgeRequest) -> Answer<PurgeReceipt> {
         audit::note(Some(&request.service), describe_purge(&request.selectors, request.mode));
         if let Some(edge) = &self.state.edge
-            && let Some(service) = edge.services().by_name(&request.service)
+            && let Some(service) = edge.current_services().by_name(&request.service)
         {
             service.complete_purge(&mut request.selectors);
         }

@@ -38,7 +38,8 @@ pub(super) async fn check(api: &Api, permit: &Permit, name: &str, definition: &s
         return Err(refusal("return a service to the nodes' files".to_owned()));
     }
     let new = api.state.editor.parse(name, definition).map_err(ApiError::invalid)?;
-    let (old, served) = (api.state.editor.current(name).unwrap_or_default(), api.state.edge()?.services());
+    let (old, served) =
+        (api.state.editor.current(name).unwrap_or_default(), api.state.edge()?.current_services());
     let others: Vec<&ServiceSettings> =
         served.iter().filter(|other| *other.name != *name).map(|other| &*other.settings).collect();
     let deadline = tokio::time::Instant::now() + LOOKUP_TIMEOUT;

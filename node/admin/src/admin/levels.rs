@@ -1,9 +1,20 @@
 //! Refuses a change that a node of an earlier release would not enforce.
 
-use starling_link::rpc::ask_each;
-use starling_proto::{NodeId, members::View, purge::Catalog, roster::Roster};
+use std::time::Duration;
+
+use starling_base::channels::seen;
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+    purge::Catalog,
+    roster::Roster,
+};
+use tokio::time::timeout;
 
 use super::{AdminState, Answer, ApiError};
+
+/// How long a change waits for the roster to tell the release of a live node.
+const ENROLMENT_WAIT: Duration = Duration::from_secs(5);
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
@@ -24,12 +35,12 @@ pub(super) async fn demand_current_release(state: &AdminState, ability: &str) ->
 }
 
 pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
-    let Some(edge) = &state.edge else { return Ok(()) };
+    // A node that has just joined is about to write its record. After the wait it counts as lacking the level.
     let view = (state.view)();
-    // A node that has just joined is not in the roster yet.
-    let ask = |id| async move { (edge.rules_level(id).await < level).then_some(id) };
-    let lacking = ask_each(below_level(level, &view, &state.records.catalog()), ask).await;
-    let names: Vec<_> = lacking.iter().flatten().map(|id| view.name_of(id)).collect();
+    let mut catalog = state.records.watch();
+    let _ = timeout(ENROLMENT_WAIT, seen(&mut catalog, |catalog| !awaits_record(&view, catalog))).await;
+    let lacking = below_level(level, &view, &state.records.catalog());
+    let names: Vec<_> = lacking.iter().map(|id| view.name_of(id)).collect();
     if names.is_empty() {
         return Ok(());
     }
@@ -38,6 +49,14 @@ pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -
         names.join(", ")
     );
     Err(ApiError::conflict("earlier-release", message))
+}
+
+/// Whether another live node lacks a record in the roster.
+fn awaits_record(view: &View, catalog: &Catalog) -> bool {
+    let roster = Roster::of(catalog);
+    view.expected().any(|(id, member)| {
+        *id != view.me && member.status == Status::Alive && !roster.nodes.contains_key(id)
+    })
 }
 
 /// The other members of which the roster does not say that they enforce rules.

@@ -101,7 +101,7 @@ pub(super) fn function(
 
 /// The same for the deletion of a list.
 pub(super) fn list_deletion(state: &AdminState, name: &str) -> Answer<Vec<String>> {
-    let is_read = state.edge()?.services().needs().0.contains(name);
+    let is_read = state.edge()?.current_services().needs().0.contains(name);
     Ok(Vec::from_iter(
         is_read.then(|| format!("rules still read the list {name}, which has lost its entries")),
     ))
@@ -120,7 +120,7 @@ impl<'a> Review<'a> {
     fn new(state: &'a AdminState, replaced: &[String], changed: Vec<Arc<ServiceSettings>>) -> Option<Self> {
         let (edge, catalog) = (state.edge.as_ref()?, state.records.catalog());
         let (services, protection) =
-            (edge.services().update(replaced, changed).0, Protection::clone(&edge.protection()));
+            (edge.current_services().update(replaced, changed).0, Protection::clone(&edge.protection()));
         let rules = services.rule_sets().flat_map(|(_, set)| set.matches());
         let filled = rules.filter_map(|(rule, _)| rule.limit.as_ref()?.list.clone());
         let lists = filled.chain(protection.environment.lists.0.keys().cloned()).collect();
@@ -131,7 +131,7 @@ impl<'a> Review<'a> {
     fn service(&mut self, service: &ServiceSettings) -> Answer<()> {
         let subject =
             if service.name == ALL { "rules".to_owned() } else { format!("service {}", service.name) };
-        let served = self.state.edge()?.services();
+        let served = self.state.edge()?.current_services();
         let present =
             served.rule_sets().filter(|(name, _)| *name == service.name).flat_map(|(_, set)| set.matches());
         let read: Vec<Fact> =

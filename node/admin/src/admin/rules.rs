@@ -51,7 +51,7 @@ impl NodeCall for MatchesCall {
     type Reply = Vec<(String, String, u64)>;
 
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
-        let services = state.edge()?.services();
+        let services = state.edge()?.current_services();
         let matched = services.rules().filter(|rule| rule.matches > 0).take(MATCHED_MAX);
         Ok(matched.map(|rule| (rule.service, rule.name, rule.matches)).collect())
     }
@@ -85,7 +85,7 @@ pub(super) async fn list(
                 && selection.service.as_ref().is_none_or(|wanted| wanted == service)
         }
     };
-    let mut rules: Vec<_> = state.edge()?.services().rules().filter(is_wanted).collect();
+    let mut rules: Vec<_> = state.edge()?.current_services().rules().filter(is_wanted).collect();
     rules.sort_by(|one, other| one.service.cmp(&other.service));
     for rule in &mut rules {
         rule.matches = matches.remove(&(rule.service.clone(), rule.name.clone())).unwrap_or(0);

@@ -97,7 +97,7 @@ impl NodeCall for SettleWaf {
 }
 
 pub(super) async fn show(api: Api, permit: Permit) -> Answer<Json<WafReport>> {
-    let (firewall, all) = (api.state.edge()?.firewall(), api.state.edge()?.services());
+    let (firewall, all) = (api.state.edge()?.firewall(), api.state.edge()?.current_services());
     let (mut sets, failures) = (Vec::new(), firewall.failures());
     let describe = |name: &str, set: Option<Arc<Set>>| WafSet {
         name: name.to_owned(),
@@ -160,7 +160,7 @@ pub(super) async fn delete_set(api: Api, Path(name): Path<String>) -> Answer<Jso
     if !has(&api.state, SETS, &name) {
         return Err(ApiError::not_found(format!("there is no set {name:?}")));
     }
-    let services = api.state.edge()?.services();
+    let services = api.state.edge()?.current_services();
     if let Some((service, _)) = services.firewalls().find(|(_, settings)| settings.rules == name) {
         return Err(ApiError::conflict("in-use", format!("the service {service} uses this set")));
     }
@@ -173,7 +173,7 @@ pub(super) async fn exclude(
     Path(service): Path<String>,
     JsonBody(NewExclusions { exclusions }): JsonBody<NewExclusions>,
 ) -> Answer<Json<WafChange>> {
-    let (firewall, services) = (api.state.edge()?.firewall(), api.state.edge()?.services());
+    let (firewall, services) = (api.state.edge()?.firewall(), api.state.edge()?.current_services());
     let settings = services.by_name(&service).and_then(|service| service.settings.waf.clone());
     let settings =
         settings.ok_or_else(|| ApiError::not_found(format!("no service {service:?} has a firewall")))?;

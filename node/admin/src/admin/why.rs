@@ -97,7 +97,7 @@ fn varies_by_cookie(copy: &CachedCopy) -> bool {
 async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<WhyReport> {
     let request = trial.build()?;
     let url = format!("{}://{}{}", request.scheme.as_str(), request.authority, request.target);
-    let services = api.state.edge()?.services();
+    let services = api.state.edge()?.current_services();
     let service = services.for_authority(&request.authority).map(|service| service.name.to_string());
     // A limited token does not learn which other hosts have a service.
     if !service.as_ref().map_or(permit.services.is_none(), |service| permit.covers(service)) {

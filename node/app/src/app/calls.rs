@@ -115,7 +115,8 @@ impl Calls {
     async fn answer(&self, from: NodeId, call: Call) -> Reply {
         let Replication { group, replicator, acks, .. } = &self.replication;
         match call {
-            Call::Lookups(lookups) => self.edge.look_up(&lookups),
+            // The sender fetches instead.
+            Call::Lookups(_) => Reply::Refused(Refusal::NotServed),
             Call::FullLookups(lookups) => self.edge.look_up_fully(lookups),
             Call::Ping | Call::Leases | Call::Counts(_) | Call::RoundTrips(_) | Call::Detour { .. } => {
                 self.answer_now(&call)

@@ -179,7 +179,7 @@ impl Core {
             settings: settings.edge.clone(),
         });
         let managed = Arc::clone(&config.front.managed);
-        let edge = Edge::new(EdgeParts {
+        let edge = Edge::build(EdgeParts {
             node: node.name.clone(),
             store: store.clone(),
             services,
@@ -213,7 +213,7 @@ impl Core {
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
         edge.observe_purges(audit.observe_purges(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
-        let sets = edge.services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
+        let sets = edge.current_services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
         edge.firewall().require(sets, records.watch()).await;
         edge.firewall().catch_up(&records).await;
         tasks.keep_until("WAF sets", &stop, edge.firewall().clone().follow(records.clone()));

@@ -38,7 +38,7 @@ pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: 
             let (mut ticks, mut known, mut steered) = (ticks(DECIDE_EVERY), Weak::new(), Vec::new());
             loop {
                 ticks.tick().await;
-                let services = edge.services();
+                let services = edge.current_services();
                 if known.as_ptr() != Arc::as_ptr(&services) {
                     // All nodes steer alike, so a definition that is staged here does not count.
                     let all = services.iter().map(|service| service.unstaged.as_ref().unwrap_or(service));

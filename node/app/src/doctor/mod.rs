@@ -86,7 +86,7 @@ impl Examiner {
             findings.extend(congestion::of_paths(self.needs.tcp_congestion.as_deref(), link, &view));
             findings
         };
-        let services = self.reporter.edge.services();
+        let services = self.reporter.edge.current_services();
         let (of_machine, of_ports, of_origins) =
             tokio::join!(timeout(CHECK_TIMEOUT, of_machine), of_ports, origins::findings(&services, service));
         let (mut findings, addresses, machine) = of_machine.ok().and_then(Result::ok).unwrap_or_else(|| {
@@ -141,7 +141,7 @@ impl Examiner {
 
     /// The rewrites and functions that lead around a guard.
     fn of_guards(&self, wanted: Option<&str>) -> Vec<Finding> {
-        let (services, protection) = (self.reporter.edge.services(), self.reporter.edge.protection());
+        let (services, protection) = (self.reporter.edge.current_services(), self.reporter.edge.protection());
         let mut findings = Vec::new();
         for service in services.iter().filter(|service| wanted.is_none_or(|name| name == &*service.name)) {
             findings.extend(service.settings.warnings(&[]).iter().map(|note| of_note(note)));

@@ -117,7 +117,7 @@ impl NodeStats {
     }
 
     fn origins_ok(&self) -> bool {
-        most_have_origins(self.edge.services().iter().map(|service| service.pool.health()))
+        most_have_origins(self.edge.current_services().iter().map(|service| service.pool.health()))
     }
 }
 

@@ -212,7 +212,7 @@ impl Reporter {
         };
         let mut all: Vec<_> = self
             .edge
-            .services()
+            .current_services()
             .iter()
             .flat_map(|service| service.with_routes())
             .flat_map(of_service)

@@ -32,7 +32,7 @@ pub fn observer(node: &Arc<Reporter>, purges: Purges) -> Observe {
             purged: purges.latest(),
             problems: problems.take(PROBLEMS_MAX).map(|problem| alert(problem, &node.labels.node)).collect(),
             applied: (*node.store.stamp()).clone(),
-            ..of_services(&node.edge.services(), watched)
+            ..of_services(&node.edge.current_services(), watched)
         }
     })
 }

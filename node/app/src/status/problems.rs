@@ -26,7 +26,7 @@ impl Reporter {
         problems.extend(starling_admin::admin::RecordsReport::diagnosis(&self.records.catalog()));
         problems.extend(self.edge.firewall().kept_sets());
         let refused = self.front_counters.clients_of_refused_connects();
-        problems.extend(purge_senders::diagnosis(&self.edge.services(), &refused));
+        problems.extend(purge_senders::diagnosis(&self.edge.current_services(), &refused));
         problems.extend(self.buckets.diagnosis());
         problems.extend(self.checker.diagnosis());
         problems.extend(self.settings.diagnosis());
@@ -69,7 +69,7 @@ impl Reporter {
             Problem::failure("GroupFailed", text, remedy).terse().about("node", &self.labels.node)
         }));
         problems.extend(shared_name(&view));
-        if self.edge.services().has_written_rules() || !self.functions.is_empty() {
+        if self.edge.current_services().has_written_rules() || !self.functions.is_empty() {
             let lacking = without_rules(&view, &self.store.catalog().borrow().clone());
             for id in lacking.iter().filter(|id| view.members[*id].status.is_in_ring()) {
                 let text = format!("{} is not known to enforce rules", view.name_of(id));
@@ -135,7 +135,7 @@ impl Reporter {
             self.zones.all().is_empty() && !starling_admin::admin::mesh_serves_dns(&self.records.catalog())
         });
         let mut problems = self.edge.steering().diagnosis(|name| *lacks_dns || self.zones.cannot_steer(name));
-        problems.extend(self.edge.firewall().diagnosis(self.edge.services().firewalls()));
+        problems.extend(self.edge.firewall().diagnosis(self.edge.current_services().firewalls()));
         let shared = services.shared.iter().flat_map(|shared| &shared.problem);
         problems.extend(shared.map(|text| invalid(format!("the rules for all services: {text}"))));
         for service in services.iter() {

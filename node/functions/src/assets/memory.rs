@@ -7,7 +7,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use quick_cache::{Weighter, sync::Cache};
 use starling_base::memory::budget;
 use starling_bucket::{BlockId, Bucket, BucketError, ByteStream, Content};
-use starling_edge::{content::Stream, function::encoded, types::BodyError};
+use starling_cache::coding::{Stream, encoded};
+use starling_edge::types::BodyError;
 use starling_proto::cache::encoding::Coding;
 
 use super::site::Site;

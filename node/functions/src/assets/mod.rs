@@ -10,8 +10,9 @@ use std::{path::Path, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use starling_bucket::{BlockId, Bucket, BucketError, File, SiteResponse, is_asset};
+use starling_cache::coding::{OFFERED, is_compressible};
 use starling_edge::{
-    function::{Call, OFFERED, is_compressible},
+    function::Call,
     types::{ClientBody, Request, Response},
 };
 use starling_proto::{

@@ -140,7 +140,7 @@ impl Lists {
 
     /// The number of entries of each list, with the lists that only rules or feeds name.
     pub fn sizes(&self) -> BTreeMap<String, usize> {
-        let names = self.0.edge.services().needs().0.into_iter().chain(self.feeds().into_keys());
+        let names = self.0.edge.current_services().needs().0.into_iter().chain(self.feeds().into_keys());
         let mut sizes: BTreeMap<_, _> = names.map(|name| (name, 0)).collect();
         for ((name, _), (set, _)) in &self.0.built.lock().0 {
             *sizes.entry(name.clone()).or_default() += set.len;
@@ -188,7 +188,7 @@ impl Lists {
     /// Lines for `problems` in the status.
     pub fn problems(&self) -> Vec<String> {
         let mut problems: Vec<_> = self.0.problems.lock().values().cloned().collect();
-        let (needed, reads_place) = self.0.edge.services().needs();
+        let (needed, reads_place) = self.0.edge.current_services().needs();
         let protection = self.0.edge.protection();
         if needed.contains(CRAWLERS) && !protection.environment.lists.0.contains_key(CRAWLERS) {
             problems.push(format!("no crawler counts as verified, because the list {CRAWLERS} is empty: see `starling lists follow`"));

@@ -158,7 +158,7 @@ impl Reconciler {
     #[starling_base::boxed]
     pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
         let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
-        for service in edge.services().iter() {
+        for service in edge.current_services().iter() {
             checks.follow(&service.name, Some(service));
         }
         loop {
@@ -169,7 +169,7 @@ impl Reconciler {
             }
             let registry = Arc::clone(&self.registry);
             let catalog = self.catalog.clone();
-            let services = edge.services();
+            let services = edge.current_services();
             let views = ServiceViews::clone(&self.views.borrow());
             // The update reads certificate files.
             match spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
@@ -179,7 +179,7 @@ impl Reconciler {
                     }
                     let sets = services.firewalls().map(|(_, waf)| waf.rules.clone()).collect();
                     edge.firewall().require(sets, self.catalog.clone()).await;
-                    edge.set_services(services);
+                    edge.replace_services(services);
                     self.views.send_replace(Arc::new(views));
                     self.follower.settle(catalog);
                 }

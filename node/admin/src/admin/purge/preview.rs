@@ -62,7 +62,7 @@ pub(crate) async fn preview(
 ) -> Answer<Json<PurgePreview>> {
     let (soft, views) = (body.soft, api.state.service_views());
     let mut request = checked(body, &views, &permit)?;
-    let service = api.state.edge()?.services().by_name(&request.service).cloned();
+    let service = api.state.edge()?.current_services().by_name(&request.service).cloned();
     service.iter().for_each(|service| service.complete_purge(&mut request.selectors));
     let survey = SurveyCall { service: request.service.clone(), selectors: request.selectors };
     let ((surveys, missing), load) =

@@ -136,7 +136,7 @@ impl AdminState {
         let Some(edge) = &self.edge else {
             return HashMap::new();
         };
-        let (services, catalog) = (edge.services(), self.records.catalog());
+        let (services, catalog) = (edge.current_services(), self.records.catalog());
         let changes = catalog.records(STAGED).filter_map(|record| services.by_name(&record.key)?.staged());
         let counted = changes.map(|change| {
             let (server_errors, client_errors) = (change.server_errors.get(), change.client_errors.get());

@@ -71,7 +71,7 @@ pub(crate) async fn suggest(
         return Err(ApiError::field("clients", "a suggestion needs at least one client"));
     }
     let (observed, missing) = gather(&api.state, &permit, query.service, EVENTS_MAX).await?;
-    let (added, services) = (api.state.edge()?.firewall().exclusions(), api.state.edge()?.services());
+    let (added, services) = (api.state.edge()?.firewall().exclusions(), api.state.edge()?.current_services());
     let present = move |name: &str| {
         let settings = services.by_name(name).and_then(|service| service.settings.waf.as_ref());
         let own = settings.into_iter().flat_map(|settings| &settings.exclusions);
@@ -93,7 +93,7 @@ impl NodeCall for WafEvents {
     type Reply = Observed;
 
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
-        let services = state.edge()?.services();
+        let services = state.edge()?.current_services();
         let is_wanted = |name: &str| {
             self.services.as_ref().is_none_or(|wanted| wanted.contains(name))
                 && services.by_name(name).is_some_and(|service| service.settings.waf.is_some())
@@ -110,7 +110,7 @@ async fn gather(
 ) -> Answer<(Observed, Vec<Missing>)> {
     if let Some(name) = &service {
         permit.demand(name)?;
-        if !state.edge()?.services().firewalls().any(|(known, _)| known == name) {
+        if !state.edge()?.current_services().firewalls().any(|(known, _)| known == name) {
             return Err(ApiError::not_found(format!("no service {name:?} has a firewall")));
         }
     }

@@ -111,7 +111,8 @@ impl Settings {
     }
 
     fn warnings(&self, section: &str, config: &Config) -> Vec<String> {
-        let (services, view, catalog) = (self.0.edge.services(), (self.0.view)(), self.0.records.catalog());
+        let (services, view, catalog) =
+            (self.0.edge.current_services(), (self.0.view)(), self.0.records.catalog());
         let exists = |name: &PopName| {
             let mut claims = view.members.values().map(|member| &member.profile.ticket.claim);
             claims
@@ -175,7 +176,7 @@ impl Applier for Settings {
         let (edge, is_in_file) = (&self.0.edge, self.0.public.borrow().sections.contains_key(section));
         let warning = match section {
             _ if is_in_file => None,
-            "geo" if edge.services().needs().1 => {
+            "geo" if edge.current_services().needs().1 => {
                 return Err("rules read the client's country or network, and need a GeoIP file".to_owned());
             }
             "dns" if edge.steering().has_dns_names() => Some("no DNS server is left for `steering.names`"),

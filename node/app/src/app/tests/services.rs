@@ -105,7 +105,7 @@ async fn a_service_that_exceeds_the_catalog_fails_the_check_and_is_not_proposed(
 }
 
 fn edge(store: &starling_store::Store, services: Services) -> Edge {
-    Edge::new(starling_edge::EdgeParts {
+    Edge::build(starling_edge::EdgeParts {
         buckets: None,
         node: "n".to_owned(),
         store: store.clone(),
@@ -141,18 +141,18 @@ async fn a_service_is_served_by_the_time_its_change_returns() {
     let (views, tracker, stop) = (live.views(), TaskTracker::new(), CancellationToken::new());
     tracker.spawn(live.run(edge.clone(), tracker.clone(), stop.clone()));
 
-    let file = Arc::clone(edge.services().by_name("file").unwrap());
+    let file = Arc::clone(edge.current_services().by_name("file").unwrap());
     setter.set("shop".to_owned(), Some(SHOP.to_owned())).await.unwrap();
-    assert!(edge.services().for_authority("shop.org").is_some());
+    assert!(edge.current_services().for_authority("shop.org").is_some());
     assert_eq!(views.borrow().len(), 2);
-    assert!(Arc::ptr_eq(&file, edge.services().by_name("file").unwrap()));
-    let shop = Arc::clone(edge.services().by_name("shop").unwrap());
+    assert!(Arc::ptr_eq(&file, edge.current_services().by_name("file").unwrap()));
+    let shop = Arc::clone(edge.current_services().by_name("shop").unwrap());
     setter.set("shop".to_owned(), Some(format!("{SHOP}debug = true\n"))).await.unwrap();
-    let now = Arc::clone(edge.services().by_name("shop").unwrap());
+    let now = Arc::clone(edge.current_services().by_name("shop").unwrap());
     assert!(now.settings.debug && now.pool.is(&shop.pool));
     setter.set("shop".to_owned(), None).await.unwrap();
     setter.set("file".to_owned(), None).await.unwrap();
-    assert!(edge.services().iter().next().is_none() && views.borrow().is_empty());
+    assert!(edge.current_services().iter().next().is_none() && views.borrow().is_empty());
     stop.cancel();
     tracker.close();
     tracker.wait().await;
