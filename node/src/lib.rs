@@ -1,6 +1,5 @@
 #![doc = include_str!("../README.md")]
-#![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod cli;
+mod released;
 
-pub use starling_app::*;
+pub use self::released::*;

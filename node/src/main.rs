@@ -5,5 +5,5 @@ use std::process::ExitCode;
 use starling_allocator as _;
 
 fn main() -> ExitCode {
-    starling::cli::main()
+    starling_cli::main()
 }

@@ -5,6 +5,8 @@
 
 #![allow(dead_code, deprecated, unused_imports)]
 
+mod list;
+
 /// A struct literal with these fields.
 macro_rules! literal {
     ($name:ident: $($field:ident)*) => {

@@ -1,0 +1,126 @@
+//! `starling apply`: makes the services of the mesh match the files of a directory.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::Args;
+use serde_json::json;
+use starling_app::config;
+use starling_base::{output::complain, text};
+
+use super::{
+    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
+    client::{Client, ClientError},
+    services::{as_toml, stored},
+    show, staged,
+};
+
+/// The time that all changes may take together.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  starling apply services/ --dry-run\n  starling apply services/ --prune\n  starling apply services/ --stage lon --for 10m --wait\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: it is not known which changes are committed."
+)]
+pub struct ApplyOptions {
+    /// The directory; each NAME.toml or NAME.json below it defines the service NAME, or those of its `[[services]]`
+    pub dir: PathBuf,
+    /// Show the differences, and change nothing
+    #[arg(long, conflicts_with = "wait")]
+    pub dry_run: bool,
+    /// Remove the services that were set at run time and have no file
+    #[arg(long)]
+    pub prune: bool,
+    #[command(flatten)]
+    pub staging: StageOptions,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+pub(super) async fn run(options: ApplyOptions) -> Result<u8, ClientError> {
+    let ApplyOptions { dir, dry_run, prune, staging, client } = options;
+    let services = match read(&dir) {
+        Ok(services) => services,
+        Err(problems) => {
+            complain(format_args!("{}\nstarling: nothing was changed", problems.join("\n")));
+            return Ok(FAILED);
+        }
+    };
+    let body = json!({ "services": services, "prune": prune, "dry_run": dry_run, "stage": staging.body() });
+    let node = Client::new(&client)?;
+    let answer = match node.post("/v1/apply", &body, APPLY_TIMEOUT).await {
+        Err(error) if error.is_outcome_unknown() && !dry_run => {
+            complain(format_args!(
+                "starling: it is not known which changes are committed ({error}); a retry does no harm"
+            ));
+            return Ok(TIMED_OUT);
+        }
+        answer => answer?,
+    };
+    show::print(&answer, client.json, show::applied);
+    if !staging.wait {
+        return Ok(DONE);
+    }
+    // An earlier run may have staged some of them.
+    let all = node.get("/v1/staged", NETWORK_TIMEOUT).await?;
+    let is_new = |name: &str| {
+        answer["changes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|change| change["name"] == name && change["action"] == "stage")
+    };
+    let awaited = all["staged"].as_array().into_iter().flatten().filter_map(|change| {
+        let name = change["name"].as_str().filter(|name| services.contains_key(*name))?;
+        (is_new(name) || change["state"] == "running" || change["state"] == "waiting").then_some(name)
+    });
+    staged::wait(&Vec::from_iter(awaited), &client).await
+}
+
+/// Returns the definitions by name, or a line for each problem.
+fn read(dir: &Path) -> Result<BTreeMap<String, String>, Vec<String>> {
+    let (mut services, mut paths, mut problems) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let is_visible = |entry: &walkdir::DirEntry| {
+        entry.depth() == 0 || !entry.file_name().as_encoded_bytes().starts_with(b".")
+    };
+    for entry in
+        walkdir::WalkDir::new(dir).follow_links(true).sort_by_file_name().into_iter().filter_entry(is_visible)
+    {
+        let path = match entry {
+            Ok(entry) if entry.file_type().is_dir() => continue,
+            Ok(entry) => entry.into_path(),
+            Err(error) => {
+                problems.push(error.to_string());
+                continue;
+            }
+        };
+        if path.extension().is_none_or(|extension| extension != "toml" && extension != "json") {
+            continue;
+        }
+        let text = text::read(&path).map_err(|error| error.to_string()).and_then(as_toml);
+        let mut names = text.as_deref().map(config::service_names).unwrap_or_default();
+        if names.is_empty() {
+            names.push(path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
+        }
+        for name in names {
+            if let Some(other) = paths.insert(name.clone(), path.clone()) {
+                problems.push(format!(
+                    "{}: {} defines the service {name} already",
+                    path.display(),
+                    other.display()
+                ));
+            }
+            match &text {
+                Ok(text) => drop(services.insert(name.clone(), stored(&name, text.clone()))),
+                Err(why) => problems.push(format!("{}: {why}", path.display())),
+            }
+        }
+    }
+    if paths.is_empty() && problems.is_empty() {
+        problems.push(format!("{}: it has no .toml or .json file", dir.display()));
+    }
+    if problems.is_empty() { Ok(services) } else { Err(problems) }
+}

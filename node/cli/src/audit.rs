@@ -1,0 +1,90 @@
+//! `starling audit`: who purged or changed what.
+
+use std::{sync::LazyLock, time::Duration};
+
+use clap::Args;
+use nix::unistd::{User, getuid};
+use starling_admin::audit::{AuditFilter, AuditKind, Author};
+use starling_base::{access_log::timestamp, clock::unix_ms, output::complain};
+use starling_proto::settings::units::parse_duration;
+
+use super::{
+    ClientOptions, DONE, NETWORK_TIMEOUT,
+    client::{Client, ClientError, escape},
+    show,
+};
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  starling audit\n  starling audit --kind change --service shop\n  starling audit --author deploy --last 24h -n 5000 --json"
+)]
+pub struct AuditOptions {
+    /// Only entries about this service
+    #[arg(long)]
+    pub service: Option<String>,
+    /// Only entries of this token, user, node or address
+    #[arg(long, value_name = "NAME")]
+    pub author: Option<String>,
+    /// Only entries of this kind
+    #[arg(long, value_parser = AuditKind::ALL.map(AuditKind::as_str))]
+    pub kind: Option<String>,
+    /// Only entries of this last time, such as 30m or 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub last: Option<Duration>,
+    /// Show the newest COUNT entries
+    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: u32,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+pub(super) async fn run(options: AuditOptions) -> Result<u8, ClientError> {
+    let AuditOptions { service, author, kind, last, limit, client } = options;
+    let since = last.map(|last| timestamp(unix_ms().saturating_sub(last.as_millis() as u64)));
+    let filters = [("service", service), ("author", author), ("kind", kind), ("since", since)];
+    let query: String = filters
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("&{name}={}", escape(&value?))))
+        .collect();
+    let (node, mut entries, mut missing) =
+        (Client::new(&client)?, Vec::<serde_json::Value>::new(), Vec::new());
+    while entries.len() < limit as usize {
+        let wanted = AuditFilter::LIMIT_MAX.min(limit as usize - entries.len());
+        let before =
+            entries.last().and_then(|entry| entry["id"].as_str()).map(|id| format!("&before={}", escape(id)));
+        let page = node
+            .get(&format!("/v1/audit?limit={wanted}{query}{}", before.unwrap_or_default()), NETWORK_TIMEOUT)
+            .await?;
+        missing.extend(
+            page["missing"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|name| Some(name.as_str()?.to_owned())),
+        );
+        let found = page["entries"].as_array().map_or(&[][..], Vec::as_slice);
+        entries.extend_from_slice(found);
+        if found.len() < wanted {
+            break;
+        }
+    }
+    missing.sort();
+    missing.dedup();
+    show::print(&serde_json::json!({ "entries": entries, "missing": missing }), client.json, show::audit);
+    if !missing.is_empty() {
+        complain(format_args!(
+            "starling: note: {} did not answer; their entries show only if other nodes have copies",
+            missing.join(", ")
+        ));
+    }
+    Ok(DONE)
+}
+
+/// The user that commands report to the node: the one who ran `sudo`, or else the owner of this process.
+pub(super) fn local_user() -> Option<&'static str> {
+    static USER: LazyLock<Option<String>> = LazyLock::new(|| {
+        let own = || Some(User::from_uid(getuid()).ok()??.name);
+        std::env::var("SUDO_USER").ok().or_else(own).filter(|user| Author::is_user(user))
+    });
+    USER.as_deref()
+}

@@ -1,0 +1,57 @@
+//! `starling blackhole`.
+
+use std::{net::IpAddr, time::Duration};
+
+use clap::Args;
+use serde_json::json;
+use starling_admin::admin::BlackholeStatus;
+use starling_proto::settings::units::parse_duration;
+
+use super::{
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, client::Body, show,
+    why::unless_earlier_release,
+};
+
+/// The node asks all others, commits, and asks them again.
+const TIMEOUT: Duration = NETWORK_TIMEOUT.saturating_mul(4);
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  starling blackhole add 192.0.2.7 --for 30m\n  starling blackhole remove 192.0.2.7\n  starling blackhole\n\nExit codes: 0 done, 1 refused, or a node announces the prefix without the blackhole, 2 usage."
+)]
+pub struct BlackholeOptions {
+    /// An address in one of `anycast.prefixes`; without it, the blackholes are listed
+    pub address: Option<IpAddr>,
+    /// How long it lasts [default: 1h]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, requires = "address")]
+    pub duration: Option<Duration>,
+    /// Announce it only from this PoP
+    #[arg(long, value_name = "POP", requires = "address")]
+    pub pop: Option<String>,
+    /// End the blackhole now
+    #[arg(long, requires = "address", conflicts_with_all = ["duration", "pop"])]
+    pub end: bool,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+pub(super) async fn run(options: BlackholeOptions) -> Result<u8, ClientError> {
+    let (client, json) = (Client::new(&options.client)?, options.client.json);
+    let answer = match options.address.map(|address| format!("/v1/blackholes/{address}")) {
+        None => client.get("/v1/blackholes", TIMEOUT).await.map_err(unless_earlier_release)?,
+        Some(path) if options.end => client.delete(&path, TIMEOUT).await?,
+        Some(path) => {
+            let body = json!({ "duration_ms": options.duration.map(|time| time.as_millis() as u64), "pop": options.pop });
+            let body = Body { kind: "application/json", bytes: body.to_string().into() };
+            let answer = client.put(&path, body, TIMEOUT).await.map_err(unless_earlier_release)?;
+            show::print(&answer, json, |one| show::blackholes(&json!({ "blackholes": [one] })));
+            return Ok(if client.parse::<BlackholeStatus>(answer)?.lacking.is_empty() {
+                DONE
+            } else {
+                FAILED
+            });
+        }
+    };
+    show::print(&answer, json, show::blackholes);
+    Ok(DONE)
+}

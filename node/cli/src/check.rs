@@ -1,0 +1,110 @@
+//! `starling config check`.
+
+use std::path::Path;
+
+use clap::{Args, FromArgMatches};
+use starling_app::{
+    config::{self, Config, Form, Sources},
+    doctor::{self, Needs},
+};
+use starling_base::{
+    output::{complain, print_line},
+    text,
+};
+use starling_service::{
+    rules::{Protection, Simulator},
+    service::Services,
+};
+
+use super::{DONE, FAILED, NodeOptions, services::as_toml, show};
+
+const TRIED_SERVICES_MAX: usize = 256;
+
+/// Reads a file as `starling node --config` would on this machine, but also takes a part of one.
+pub(super) fn check(file: &Path) -> u8 {
+    let (sources, is_input) = (sources_of(file, &[]), file.as_os_str() == "-");
+    let name = if is_input { "standard input".to_owned() } else { file.display().to_string() };
+    let text = text::read_or_input(file).map_err(|error| format!("the file cannot be read: {error}"));
+    let text = match text.and_then(as_toml) {
+        Ok(text) => text,
+        Err(why) => {
+            complain(format_args!("{name}: {why}\n{name}: 1 problem"));
+            return FAILED;
+        }
+    };
+    // Variables, or the mesh that the machine has joined, may make a whole of it.
+    let (loaded, form) = match (config::parse(&name, &text, &sources), Form::of(&text)) {
+        (Err(_), Form::PartOfService) => (config::parse_part(&name, &text, &sources), Form::PartOfService),
+        (Err(error), Form::Sections) => {
+            // A text with [node] is more likely a whole file, which lacks its services too.
+            let problems = |of_part| if text.contains("[node]") { error } else { of_part };
+            (config::parse_part(&name, &text, &sources).map_err(problems), Form::Sections)
+        }
+        (loaded, Form::Service) => (loaded, Form::Service),
+        (loaded, _) => (loaded, Form::File),
+    };
+    match loaded {
+        Ok(mut config) => {
+            let mut findings = Needs::of(&config).sizes(None);
+            findings.retain(|_| form == Form::File || form == Form::Sections);
+            findings
+                .extend(doctor::unreadable_files(&config, (!is_input && form == Form::File).then_some(file)));
+            let summary = match form {
+                Form::File => show::config(&config),
+                Form::Service => {
+                    let refused = config::parse_service(&config.services[0].name, &text, u64::MAX).err();
+                    config
+                        .notes
+                        .extend(refused.map(|why| format!("`starling services set` would refuse it: {why}")));
+                    show::configured_services(&config)
+                }
+                _ => "it is a part of a configuration, and has nothing to serve by itself".to_owned(),
+            };
+            config.notes.extend(config.missing_places());
+            let loops = redirect_loops(&mut config);
+            let of_machine =
+                findings.iter().map(|finding| format!("{}: {}", finding.problem, finding.remedy));
+            for note in config.notes.iter().cloned().chain(loops).chain(of_machine) {
+                complain(format_args!("{name}: note: {note}"));
+            }
+            print_line(format_args!("{name}: ok\n{}", summary.trim_start()));
+            DONE
+        }
+        Err(error) => {
+            let count = error.problems.len();
+            complain(format_args!("{error}\n{name}: {count} problem{}", if count == 1 { "" } else { "s" }));
+            FAILED
+        }
+    }
+}
+
+/// Takes the services out of the configuration.
+fn redirect_loops(config: &mut Config) -> Vec<String> {
+    let mut services = config.take_services();
+    services.truncate(TRIED_SERVICES_MAX);
+    let simulator = Simulator::new(Services::build(services).unwrap_or_default(), Protection::default());
+    simulator
+        .services()
+        .iter()
+        .filter_map(|service| Some(simulator.redirect_loop(service)?.to_string()))
+        .collect()
+}
+
+/// The sources of a node that starts with this file, and with these variables beside those of this process.
+pub(super) fn sources_of(file: &Path, variables: &[(&str, &str)]) -> Sources {
+    let node =
+        NodeOptions::augment_args(clap::Command::new("starling config check").args_override_self(true));
+    // Some flags have variables of their own, which the parser would take only from the process.
+    let flags =
+        variables.iter().filter(|(name, _)| *name != "STARLING_CONFIG").filter_map(|(name, value)| {
+            let flag =
+                node.get_arguments().find(|flag| flag.get_env().is_some_and(|variable| variable == *name))?;
+            Some(format!("--{}={value}", flag.get_long()?).into())
+        });
+    let mut arguments: Vec<std::ffi::OsString> = vec!["".into(), "--config".into(), file.into()];
+    arguments.extend(flags);
+    let options = NodeOptions::from_arg_matches(&node.get_matches_from(arguments));
+    let mut sources = options.unwrap_or_else(|error| error.exit()).sources();
+    sources.environment.extend(variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+    sources
+}

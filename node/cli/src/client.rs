@@ -1,0 +1,337 @@
+//! The HTTP/1.1 client for a node's admin API.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http::{Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{Client as HttpClient, connect::HttpConnector},
+    rt::TokioExecutor,
+};
+use rustls::{ClientConfig, crypto::aws_lc_rs};
+use serde_json::Value;
+use starling_admin::admin::ErrorBody;
+use starling_base::{output::complain, pem, text};
+use starling_proto::Authority;
+
+use super::{ClientOptions, FAILED, TIMED_OUT, login::Login};
+
+/// The default address of the admin API.
+const ADMIN: &str = "http://127.0.0.1:9000";
+
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+tokio::task_local! {
+    /// The value of `--if-match`, for which the released option structs have no field.
+    pub(super) static IF_MATCH: String;
+}
+
+pub(super) struct Client {
+    pub base: String,
+    token: Option<String>,
+    http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
+}
+
+pub(super) struct Body {
+    pub kind: &'static str,
+    pub bytes: Bytes,
+}
+
+/// The failure of a command.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ClientError {
+    #[error("--admin {0:?} is not a URL such as http://127.0.0.1:9000")]
+    Url(String),
+    #[error("{0}")]
+    Argument(String),
+    #[error("--ca-file {path}: {why}")]
+    Authority { path: String, why: String },
+    #[error("{}", unreachable(base, reason))]
+    Unreachable { base: String, reason: String, is_refused: bool },
+    #[error(
+        "the node at {base} received the request, but the connection was lost before it answered: {reason}"
+    )]
+    Lost { base: String, reason: String },
+    #[error("the node at {base} did not answer within {timeout:?}")]
+    TimedOut { base: String, timeout: Duration },
+    #[error("{message}{}", field.as_ref().map(|f| format!(" (in {f})")).unwrap_or_default())]
+    Refused { status: StatusCode, code: String, message: String, field: Option<String> },
+    #[error("{base} is not a Starling node: it answers {status}")]
+    NoNode { base: String, status: StatusCode },
+    #[error("{base} sent an unexpected response: {reason}")]
+    Malformed { base: String, reason: String },
+    #[error("{path} cannot be read: {source}")]
+    File { path: String, source: std::io::Error },
+    #[error("{path}: {why}")]
+    Backup { path: String, why: String },
+    #[error(transparent)]
+    Push(#[from] starling_bucket::BucketError),
+    #[error("the runtime cannot start: {0}")]
+    Runtime(std::io::Error),
+}
+
+impl ClientError {
+    /// Whether the node may have carried out the request, or may still do so.
+    pub fn is_outcome_unknown(&self) -> bool {
+        match self {
+            Self::Lost { .. } | Self::TimedOut { .. } | Self::Malformed { .. } => true,
+            Self::Refused { status, code, .. } => *status == StatusCode::GATEWAY_TIMEOUT || code == "unknown",
+            Self::Url(_)
+            | Self::Argument(_)
+            | Self::Authority { .. }
+            | Self::Unreachable { .. }
+            | Self::NoNode { .. }
+            | Self::File { .. }
+            | Self::Backup { .. }
+            | Self::Push(_)
+            | Self::Runtime(_) => false,
+        }
+    }
+
+    /// Whether the node is up but busy or not ready, so that a retry may help.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Lost { .. } | Self::TimedOut { .. } => true,
+            Self::Refused { status, .. } => {
+                matches!(*status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)
+            }
+            _ => false,
+        }
+    }
+
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::TimedOut { .. } => TIMED_OUT,
+            Self::Refused { status, .. } if *status == StatusCode::GATEWAY_TIMEOUT => TIMED_OUT,
+            Self::Url(_) | Self::Authority { .. } => 2,
+            _ => FAILED,
+        }
+    }
+}
+
+impl Client {
+    /// The session of `starling login` goes only to its own address, and no other token goes there unasked.
+    pub fn new(options: &ClientOptions) -> Result<Self, ClientError> {
+        let is_meant = |login: &Login| {
+            options.admin.as_ref().is_none_or(|admin| admin.trim_end_matches('/') == login.admin)
+        };
+        let login = if options.token.is_none() { Login::stored()?.filter(is_meant) } else { None };
+        let Some(Login { admin, token, ca_file }) = login else { return Self::without_login(options) };
+        let ca_file = options.ca_file.clone().or(ca_file);
+        Self::without_login(&ClientOptions {
+            admin: Some(admin),
+            token: Some(token),
+            ca_file,
+            json: options.json,
+        })
+    }
+
+    /// For a command that changes the node that answers. The address of a session may lead to any node.
+    pub fn of_one_node(options: &ClientOptions) -> Result<Self, ClientError> {
+        Self::new(&ClientOptions {
+            admin: Some(options.admin.as_deref().unwrap_or(ADMIN).to_owned()),
+            token: options.token.clone(),
+            ca_file: options.ca_file.clone(),
+            json: options.json,
+        })
+    }
+
+    pub fn without_login(options: &ClientOptions) -> Result<Self, ClientError> {
+        let admin = options.admin.as_deref().unwrap_or(ADMIN);
+        let given = admin.trim_end_matches('/');
+        let base = if given.contains("://") { given.to_owned() } else { format!("http://{given}") };
+        let uri: Uri = base.parse().map_err(|_| ClientError::Url(admin.to_owned()))?;
+        match uri.scheme_str() {
+            Some("http" | "https") if uri.authority().is_some() => {}
+            _ => return Err(ClientError::Url(admin.to_owned())),
+        }
+        let is_near = |host: &str| {
+            host == "localhost" || Authority::split(host).ip().is_some_and(|ip| ip.is_loopback())
+        };
+        if options.token.is_some() && base != given && !uri.host().is_some_and(is_near) {
+            complain(format_args!(
+                "starling: note: the token goes to {base} in the clear; --admin https://... encrypts it, and \
+                 http://... says that this is meant"
+            ));
+        }
+        let tls = tls(options.ca_file.as_deref())?;
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        let http = HttpClient::builder(TokioExecutor::new()).build(connector);
+        Ok(Self { base, token: options.token.clone(), http })
+    }
+
+    pub async fn get(&self, path: &str, timeout: Duration) -> Result<Value, ClientError> {
+        self.ask(Method::GET, path, None, timeout).await
+    }
+
+    pub async fn get_bytes(&self, path: &str, timeout: Duration) -> Result<Bytes, ClientError> {
+        self.within(timeout, async { self.read(self.send(Method::GET, path, None).await?).await }).await
+    }
+
+    pub async fn is_ready(&self) -> Result<bool, ClientError> {
+        match self.get_bytes("/readyz", super::NETWORK_TIMEOUT).await {
+            Err(ClientError::NoNode { status: StatusCode::SERVICE_UNAVAILABLE, .. }) => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
+    /// Sends a request to another server, with the same trust in certificates.
+    pub fn send_without_token(&self, request: Request<()>) -> hyper_util::client::legacy::ResponseFuture {
+        self.http.request(request.map(|()| Default::default()))
+    }
+
+    pub async fn post(&self, path: &str, body: &Value, timeout: Duration) -> Result<Value, ClientError> {
+        let body = Body { kind: "application/json", bytes: body.to_string().into() };
+        self.ask(Method::POST, path, Some(body), timeout).await
+    }
+
+    pub async fn put(&self, path: &str, body: Body, timeout: Duration) -> Result<Value, ClientError> {
+        self.ask(Method::PUT, path, Some(body), timeout).await
+    }
+
+    pub async fn delete(&self, path: &str, timeout: Duration) -> Result<Value, ClientError> {
+        self.ask(Method::DELETE, path, None, timeout).await
+    }
+
+    /// Opens an endless response. `timeout` applies to its head.
+    pub async fn stream(&self, path: &str, timeout: Duration) -> Result<Incoming, ClientError> {
+        self.within(timeout, self.send(Method::GET, path, None)).await
+    }
+
+    pub async fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Body>,
+        timeout: Duration,
+    ) -> Result<Value, ClientError> {
+        let bytes =
+            self.within(timeout, async { self.read(self.send(method, path, body).await?).await }).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.malformed(error))
+    }
+
+    async fn within<T>(
+        &self,
+        timeout: Duration,
+        exchange: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let timed_out = |_| ClientError::TimedOut { base: self.base.clone(), timeout };
+        tokio::time::timeout(timeout, exchange).await.map_err(timed_out)?
+    }
+
+    async fn read(&self, body: Incoming) -> Result<Bytes, ClientError> {
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        Ok(body.map_err(|error| self.malformed(error))?.to_bytes())
+    }
+
+    pub fn parse<T: serde::de::DeserializeOwned>(&self, answer: Value) -> Result<T, ClientError> {
+        serde_json::from_value(answer).map_err(|error| self.malformed(error))
+    }
+
+    pub fn malformed(&self, reason: impl ToString) -> ClientError {
+        ClientError::Malformed { base: self.base.clone(), reason: reason.to_string() }
+    }
+
+    /// The body of a successful response.
+    async fn send(&self, method: Method, path: &str, body: Option<Body>) -> Result<Incoming, ClientError> {
+        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
+        if let Some(token) = &self.token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        if let Some(user) = super::audit::local_user() {
+            request = request.header(starling_admin::audit::USER_FIELD, user);
+        }
+        if let Ok(etag) = IF_MATCH.try_with(|etag| format!("\"{}\"", etag.trim_matches('"'))) {
+            request = request.header(header::IF_MATCH, etag);
+        }
+        if let Some(body) = &body {
+            request = request.header(header::CONTENT_TYPE, body.kind);
+        }
+        let bytes = body.map(|body| body.bytes).unwrap_or_default();
+        let request = request.body(Full::new(bytes)).map_err(|error| self.malformed(error))?;
+        let response = self.http.request(request).await.map_err(|error| {
+            let reason = reason(&error);
+            let base = self.base.clone();
+            if error.is_connect() {
+                ClientError::Unreachable { base, reason, is_refused: is_refused(&error) }
+            } else {
+                ClientError::Lost { base, reason }
+            }
+        })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response.into_body());
+        }
+        let bytes = self.read(response.into_body()).await?;
+        match serde_json::from_slice::<ErrorBody>(&bytes) {
+            Ok(ErrorBody { error }) => {
+                let (code, mut message, field) = (error.code, error.message, error.field);
+                if status == StatusCode::UNAUTHORIZED && code != "invitation" {
+                    message = format!(
+                        "{message} (give one by --token or STARLING_TOKEN, or run `starling login` with a new link)"
+                    );
+                }
+                Err(ClientError::Refused { status, code, message, field })
+            }
+            // Another server refused the request. A proxy's 5xx, by contrast, leaves the outcome open.
+            Err(_) if status.is_client_error() => {
+                Err(ClientError::NoNode { base: self.base.clone(), status })
+            }
+            Err(_) => Err(self.malformed(format!("status {status}"))),
+        }
+    }
+}
+
+/// Percent-encodes a path segment or a query value.
+pub(super) fn escape(text: &str) -> String {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// Reads a file, or standard input for `-`.
+pub(super) fn read_file(path: &Path) -> Result<String, ClientError> {
+    text::read_or_input(path).map_err(|source| ClientError::File { path: path.display().to_string(), source })
+}
+
+/// Trusts the system's root certificates and those in this file.
+pub(super) fn tls(authorities: Option<&Path>) -> Result<ClientConfig, ClientError> {
+    let roots = pem::roots(authorities).map_err(|error| {
+        let path = authorities.map_or_else(String::new, |path| path.display().to_string());
+        ClientError::Authority { path, why: error.to_string() }
+    })?;
+    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider has suites for TLS 1.2 and 1.3");
+    Ok(config.with_root_certificates(roots).with_no_client_auth())
+}
+
+fn unreachable(base: &str, reason: &str) -> String {
+    match trust_hint(reason) {
+        Some(hint) => format!("the certificate of {base} is not trusted: {reason} ({hint})"),
+        None => format!("no node answers at {base}: {reason} (is it running, and is --admin right?)"),
+    }
+}
+
+/// The remedy for a failure to connect, if its reason is the server's certificate.
+pub(super) fn trust_hint(reason: &str) -> Option<&'static str> {
+    match reason.strip_prefix("invalid peer certificate: ")? {
+        "UnknownIssuer" | "BadSignature" => Some("give the certificate of its authority by --ca-file"),
+        _ => Some("it must be valid now, and for the host of the URL"),
+    }
+}
+
+/// The innermost cause: the outer ones say that a connection failed.
+pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes.last().map_or_else(String::new, ToString::to_string)
+}
+
+/// Whether the connection was refused, which shows that no process listens on the port.
+fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| error.source())
+        .filter_map(|error| error.downcast_ref::<std::io::Error>())
+        .any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+}

@@ -1,0 +1,175 @@
+//! The code of a project, by way of the esbuild that Wrangler brings.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::stderr,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+use regex::Regex;
+use serde::Deserialize;
+
+use super::wrangler::Config;
+use crate::{client::read_file, functions::Scratch};
+
+const BUNDLE: &str = "bundle.js";
+/// As Wrangler bundles.
+const OPTIONS: &str = "--bundle --format=esm --target=es2024 --conditions=workerd,worker,browser --log-level=error \
+    --external:node:* --external:cloudflare:* --loader:.js=jsx --loader:.txt=text --loader:.html=text --loader:.sql=text \
+    --define:process.env.NODE_ENV=\"production\" --define:globalThis.process.env.NODE_ENV=\"production\"";
+/// With `nodejs_compat` these need no `node:`.
+const NODE_MODULES: &str = "assert async_hooks buffer child_process cluster console constants crypto dgram diagnostics_channel dns \
+    domain events fs http http2 https inspector module net os path perf_hooks process punycode querystring readline repl stream \
+    string_decoder timers tls tty url util v8 vm worker_threads zlib";
+/// Bundled CommonJS code calls it for the modules of Node.
+const REQUIRE: &str = "const require = (name) => { const found = globalThis.process.getBuiltinModule(name); \
+    if (found) return found; throw new Error(`Cannot find module '${name}'`); };";
+
+#[derive(Default)]
+pub struct Code {
+    pub entry: String,
+    /// Names and sources. Each comes after those that it imports statically.
+    pub modules: Vec<(String, String)>,
+    /// The files that they were made from.
+    pub inputs: BTreeSet<PathBuf>,
+}
+
+/// What esbuild has read, by paths from the project's directory.
+#[derive(Deserialize)]
+struct Graph {
+    inputs: BTreeMap<String, Input>,
+}
+
+#[derive(Deserialize)]
+struct Input {
+    imports: Vec<Import>,
+    format: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Import {
+    path: String,
+    kind: String,
+    /// As the source spells it.
+    #[serde(default)]
+    original: String,
+    #[serde(default)]
+    external: bool,
+}
+
+/// Runs `build.command`.
+pub fn build(config: &Config) -> Result<()> {
+    let Some(line) = &config.build.command else { return Ok(()) };
+    run(
+        Command::new("sh").args(["-c", line]).current_dir(config.root.join(&config.build.cwd)),
+        "`build.command`",
+    )
+}
+
+pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
+    let entry = main.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let Some(esbuild) = find_esbuild(&config.root) else {
+        let (source, relative) = (read_file(main)?, Regex::new(r#"\b(from|import)[\s(]*["']\.\.?/"#)?);
+        ensure!(
+            is_javascript(&entry) && config.define.is_empty() && !relative.is_match(&source),
+            "{entry} must be bundled, and the project has no esbuild: run `npm install --save-dev esbuild`"
+        );
+        return Ok(Code { modules: vec![(entry.clone(), source)], entry, inputs: [main.to_owned()].into() });
+    };
+    let scratch = Scratch::create()?;
+    let (output, report) = (scratch.0.join(BUNDLE), scratch.0.join("graph.json"));
+    let files = [format!("--outfile={}", output.display()), format!("--metafile={}", report.display())];
+    run(
+        Command::new(esbuild).arg(main).args(options(config)).args(files).current_dir(&config.root),
+        "esbuild",
+    )?;
+    let graph: Graph = serde_json::from_str(&read_file(&report)?)?;
+    let locate = |input: &str| config.root.join(input).canonicalize().ok();
+    let inputs = graph.inputs.keys().filter_map(|input| locate(input)).collect();
+    // Bundling changes the text of functions, which frameworks put into pages.
+    let unchanged = |input: &str| {
+        let file = locate(input)?;
+        Some((file.strip_prefix(main.parent()?).ok()?.to_str()?.to_owned(), read_file(&file).ok()?))
+    };
+    if config.no_bundle
+        && let Some(modules) = graph.order().and_then(|order| order.into_iter().map(unchanged).collect())
+    {
+        return Ok(Code { entry, modules, inputs });
+    }
+    Ok(Code { entry: BUNDLE.to_owned(), modules: vec![(BUNDLE.to_owned(), read_file(&output)?)], inputs })
+}
+
+impl Graph {
+    /// The order in which a worker can load the inputs as they are, if there is one.
+    fn order(&self) -> Option<Vec<&str>> {
+        let (mut order, mut left) = (Vec::new(), BTreeSet::from_iter(self.inputs.keys().map(String::as_str)));
+        while !left.is_empty() {
+            let is_met = |Import { path, kind, original, external }: &Import| {
+                let is_path = original.starts_with('.') && is_javascript(original);
+                *external || (is_path && (kind == "dynamic-import" || !left.contains(&**path)))
+            };
+            let next = *left.iter().find(|name| {
+                let input = &self.inputs[**name];
+                is_javascript(name)
+                    && input.format.as_deref() != Some("cjs")
+                    && input.imports.iter().all(is_met)
+            })?;
+            left.remove(next);
+            order.push(next);
+        }
+        Some(order)
+    }
+}
+
+fn options(config: &Config) -> Vec<String> {
+    let mut all = Vec::from_iter(OPTIONS.split(' ').map(str::to_owned));
+    all.push(format!("--banner:js={REQUIRE}"));
+    all.push(format!("--minify={}", config.minify));
+    all.push(format!("--keep-names={}", config.keep_names.unwrap_or(!config.no_bundle)));
+    if ["nodejs_compat", "nodejs_compat_v2"]
+        .iter()
+        .any(|flag| config.has_flag(flag, "no_nodejs_compat", "2026-08-04"))
+    {
+        all.extend(NODE_MODULES.split(' ').map(|name| format!("--external:{name}")));
+    }
+    all.extend(config.define.iter().map(|(name, value)| format!("--define:{name}={value}")));
+    all.extend(config.alias.iter().map(|(name, path)| format!("--alias:{name}={path}")));
+    all.extend(config.tsconfig.iter().map(|file| format!("--tsconfig={}", config.dir.join(file).display())));
+    all.extend(config.jsx_factory.iter().map(|name| format!("--jsx-factory={name}")));
+    all.extend(config.jsx_fragment.iter().map(|name| format!("--jsx-fragment={name}")));
+    let texts = config.rules.iter().filter(|rule| rule.kind == "Text").flat_map(|rule| &rule.globs);
+    all.extend(
+        texts.filter_map(|glob| glob.rsplit_once("*.")).map(|(_, ending)| format!("--loader:.{ending}=text")),
+    );
+    all
+}
+
+/// Looks as Node would, from Wrangler and then from the project, and last on the `PATH`.
+fn find_esbuild(root: &Path) -> Option<PathBuf> {
+    let find = |from: &Path, name: &str| {
+        from.ancestors().find_map(|dir| dir.join("node_modules").join(name).canonicalize().ok())
+    };
+    let mut starts = find(root, "wrangler").into_iter().chain([root.to_owned()]);
+    starts
+        .find_map(|from| find(&from, "esbuild/bin/esbuild").or_else(|| find(&from, ".bin/esbuild")))
+        .or_else(|| {
+            std::env::split_paths(&std::env::var_os("PATH")?)
+                .find_map(|dir| dir.join("esbuild").canonicalize().ok())
+        })
+}
+
+fn run(command: &mut Command, name: &str) -> Result<()> {
+    let status = command
+        .env_remove("STARLING_TOKEN")
+        .stdout(stderr())
+        .status()
+        .with_context(|| format!("{name} cannot start"))?;
+    ensure!(status.success(), "{name} has failed ({status})");
+    Ok(())
+}
+
+fn is_javascript(name: &str) -> bool {
+    name.ends_with(".js") || name.ends_with(".mjs")
+}

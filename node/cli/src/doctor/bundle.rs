@@ -1,0 +1,50 @@
+//! The support archive. It takes only what is listed here, and never a file of the machine.
+
+use std::{
+    fs::OpenOptions,
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+
+use serde_json::json;
+use starling_admin::admin::Diagnosis;
+use starling_app::config::{self, Sources, without_url_details};
+use starling_base::clock::unix_now;
+use starling_firewall::tar;
+
+use crate::{NETWORK_TIMEOUT, client::Client, show};
+
+/// These responses hold names, addresses and numbers. The metrics also have the URLs of origins, which are cut.
+const RESPONSES: [(&str, &str); 3] =
+    [("peers.json", "/v1/peers"), ("regions.json", "/v1/regions"), ("metrics.txt", "/metrics")];
+
+pub(super) async fn write(
+    file: &Path,
+    diagnosis: &Diagnosis,
+    client: &Client,
+    sources: Option<&Sources>,
+) -> io::Result<()> {
+    let mut diagnosis = diagnosis.clone();
+    diagnosis.findings.iter_mut().for_each(|finding| finding.detail = None);
+    let mut files = vec![
+        ("version.txt", format!("starling {}\n", starling_app::VERSION)),
+        ("doctor.txt", show::diagnosis(&diagnosis)),
+        ("doctor.json", format!("{:#}\n", json!(diagnosis))),
+    ];
+    if diagnosis.nodes.is_empty() {
+        let lines = |sources| config::load_outline(sources).lines().map(|line| line + "\n").collect();
+        files.extend(sources.map(|sources| ("settings.txt", lines(sources))));
+    } else {
+        for (name, path) in RESPONSES {
+            let text = match client.get_bytes(path, NETWORK_TIMEOUT).await {
+                Ok(bytes) => without_url_details(&String::from_utf8_lossy(&bytes)),
+                Err(_) => format!("the node did not answer {path}\n"),
+            };
+            files.push((name, text));
+        }
+    }
+    let named = |(name, text): (&str, String)| (format!("starling-doctor/{name}"), text.into_bytes());
+    let archive = tar::pack(&Vec::from_iter(files.into_iter().map(named)), unix_now().as_secs())?;
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?.write_all(&archive)
+}

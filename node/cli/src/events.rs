@@ -1,0 +1,158 @@
+//! Sends the process's log to standard error, as `[log]` configures it.
+//!
+//! Filters and log lines name a module by its path in the `starling` library, such as `starling::region::member`,
+//! whichever crate holds it.
+
+use std::io::{self, IsTerminal, Write};
+
+use starling_app::config::{LogFormat, LogSettings};
+use tracing_subscriber::{fmt::MakeWriter, util::SubscriberInitExt};
+
+/// The library exports the modules of these crates. Any other crate `starling_NAME` is itself `starling::NAME`, except that
+/// `starling_cache` shares the path `starling::edge` with `starling_edge`.
+const CRATES_OF_MODULES: [&str; 6] = ["admin", "app", "base", "cluster", "rocksdb", "state"];
+
+/// Installs the log subscriber. Only the first call in a process has an effect.
+pub fn log_to_stderr(log: &LogSettings) {
+    // openraft logs every step, and an error for each message to a dead node. `region` and `gossip` log what operators
+    // need, and a filter such as `info,openraft=warn` shows the rest. rustls warns of what any client can send.
+    let filter = tracing_subscriber::EnvFilter::new(format!(
+        "openraft=off,rustls=error,{}",
+        filter_for_crates(&log.level)
+    ));
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
+    let has_colours = io::stderr().is_terminal() && !is_dumb && !is_set("NO_COLOR");
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_ansi(has_colours)
+        .with_writer(Stderr::default());
+    // An existing subscriber stays.
+    let _ = match log.format {
+        LogFormat::Text => subscriber.finish().try_init(),
+        LogFormat::Json => subscriber.json().flatten_event(true).finish().try_init(),
+    };
+}
+
+/// Repeats each directive about `starling::PATH` for the crates that may hold that path.
+fn filter_for_crates(filter: &str) -> String {
+    let mut directives = vec![filter.to_owned()];
+    for path in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("starling::")) {
+        directives.extend(CRATES_OF_MODULES.map(|name| format!("starling_{name}::{path}")));
+        if !CRATES_OF_MODULES.iter().any(|name| path.starts_with(name)) {
+            directives.push(format!("starling_{path}"));
+        }
+        directives.extend(path.strip_prefix("edge").map(|rest| format!("starling_cache{rest}")));
+    }
+    directives.join(",")
+}
+
+/// The library's path of a module in one of the node's other crates.
+fn library_path(target: &str) -> Option<String> {
+    let path = target.strip_prefix("starling_")?;
+    if let Some(module) = path.strip_prefix("cache") {
+        return Some(format!("starling::edge{module}"));
+    }
+    let module = path.split_once("::").filter(|(name, _)| CRATES_OF_MODULES.contains(name));
+    Some(format!("starling::{}", module.map_or(path, |(_, module)| module)))
+}
+
+/// Writes one event, which the subscriber hands over whole, under the library's path of its target.
+#[derive(Default)]
+struct Stderr {
+    target: String,
+}
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self::default()
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
+        Self { target: event.target().to_owned() }
+    }
+}
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Some(path) = library_path(&self.target) else {
+            return io::stderr().write_all(line).map(|()| line.len());
+        };
+        io::stderr().write_all(renamed(&String::from_utf8_lossy(line), &self.target, &path).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+/// A text line has the target before the message, and a JSON line has it in a member after the message.
+fn renamed(line: &str, target: &str, path: &str) -> String {
+    let before = if line.starts_with('{') { "\"target\":\"" } else { "" };
+    line.replacen(&format!("{before}{target}"), &format!("{before}{path}"), 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATHS: [(&str, &str); 12] = [
+        ("starling_app::app::reload", "starling::app::reload"),
+        ("starling_acme", "starling::acme"),
+        ("starling_analytics::query", "starling::analytics::query"),
+        ("starling_cluster::region::member", "starling::region::member"),
+        ("starling_admin::admin::purge", "starling::admin::purge"),
+        ("starling_state::services", "starling::services"),
+        ("starling_edge::visit", "starling::edge::visit"),
+        ("starling_cache", "starling::edge"),
+        ("starling_cache::fill", "starling::edge::fill"),
+        ("starling_cli", "starling::cli"),
+        ("starling_front::h1::connection", "starling::front::h1::connection"),
+        ("starling_store", "starling::store"),
+    ];
+
+    #[test]
+    fn a_filter_selects_the_same_modules_as_in_a_single_crate() {
+        let filters = [
+            "app",
+            "acme",
+            "analytics",
+            "region",
+            "admin",
+            "services",
+            "edge",
+            "edge::fill",
+            "edge::visit",
+            "cli",
+            "front",
+            "front::h1",
+            "front::h2",
+            "store",
+        ];
+        for prefix in filters.map(|path| format!("starling::{path}")) {
+            let filter: tracing_subscriber::filter::Targets =
+                filter_for_crates(&format!("{prefix}=debug,info")).parse().expect("it is a filter");
+            for (target, path) in PATHS {
+                let is_enabled = filter.would_enable(target, &tracing::Level::DEBUG);
+                assert_eq!(is_enabled, path.starts_with(&prefix), "{prefix} and {target}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_log_line_names_the_path_in_the_library_and_keeps_its_message() {
+        for (target, path) in PATHS {
+            assert_eq!(library_path(target).as_deref(), Some(path));
+        }
+        assert_eq!(library_path("starling::app"), None);
+        let rename = |line| renamed(line, "starling_store", "starling::store");
+        assert_eq!(rename("WARN starling_store: starling_store_x"), "WARN starling::store: starling_store_x");
+        assert_eq!(
+            rename(r#"{"message":"starling_store","target":"starling_store"}"#),
+            r#"{"message":"starling_store","target":"starling::store"}"#
+        );
+    }
+}

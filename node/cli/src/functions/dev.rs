@@ -1,0 +1,233 @@
+//! `starling functions dev`: a node of its own with one function, which follows its files.
+
+use std::{
+    fs::{self, DirBuilder},
+    hash::{DefaultHasher, Hash, Hasher},
+    io,
+    net::{SocketAddr, TcpListener},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
+
+use clap::Args;
+use serde_json::{Value, json};
+use starling_base::output::{complain, print_line};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::{Child, ChildStdout, Command},
+    signal::unix::{SignalKind, signal},
+    time::sleep,
+};
+use walkdir::{DirEntry, WalkDir};
+
+use super::{CHANGE_TIMEOUT, Settings, deployment};
+use crate::{
+    ClientOptions, DONE, FAILED,
+    client::{Client, ClientError},
+    deploy::{Built, is_project},
+    logs,
+    push::scan::read_optional,
+};
+
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+#[derive(Args, Debug)]
+pub struct DevOptions {
+    /// A project's directory or Wrangler file, a script, or a WebAssembly component for wasi:http
+    #[arg(default_value = ".")]
+    pub file: PathBuf,
+    /// Use this environment of the Wrangler file
+    #[arg(long, value_name = "NAME", env = "CLOUDFLARE_ENV")]
+    pub env: Option<String>,
+    /// Serve it at this address
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8787")]
+    pub listen: SocketAddr,
+    /// The origin behind fetch(request) [default: none, which answers 404]
+    #[arg(long, value_name = "URL")]
+    pub origin: Option<String>,
+    #[command(flatten)]
+    pub settings: Settings,
+}
+
+/// A temporary directory that only this user can read.
+pub struct Scratch(pub PathBuf);
+
+impl Scratch {
+    pub fn create() -> io::Result<Self> {
+        let dir = std::env::temp_dir().join(format!("starling-{:016x}", rand::random::<u64>()));
+        DirBuilder::new().mode(0o700).create(&dir).map(|()| Self(dir))
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // It lies among the temporary files.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+pub(super) async fn run(options: DevOptions) -> Result<u8, ClientError> {
+    let settings = options.settings.to_json()?;
+    if options.build()?.is_none() {
+        deployment(Value::Null, Some(&options.file))?;
+    }
+    let listen = |kind| signal(kind).map_err(ClientError::Runtime);
+    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let scratch = Scratch::create().map_err(ClientError::Runtime)?;
+    let (mut node, admin) = start(&options, &scratch.0).map_err(ClientError::Runtime)?;
+    let admin = format!("http://{admin}");
+    let client = connect(&admin)?;
+    let code = tokio::select! {
+        () = follow(&client, &options, &settings, &admin) => FAILED,
+        // The node has said why it ended.
+        () = print_requests(node.stdout.take()) => FAILED,
+        _ = interrupt.recv() => DONE,
+        _ = terminate.recv() => DONE,
+    };
+    node.kill().await.map(|()| code).map_err(ClientError::Runtime)
+}
+
+fn start(options: &DevOptions, dir: &Path) -> io::Result<(Child, SocketAddr)> {
+    let admin = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let mut config = json!({
+        "node": { "name": "dev", "data": dir.join("data"), "http": [options.listen], "admin": [admin] },
+        "log": { "level": "error", "access": "full" },
+        "store": { "disk_bytes_max": "256MiB", "memory_bytes_max": "64MiB" },
+        // The services that a developer tries it with run on this machine.
+        "functions": { "allow_networks": ["127.0.0.0/8", "::1/128"] },
+    });
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["node", "--config"]).arg(dir.join("node.toml"));
+    match &options.origin {
+        Some(origin) => drop(command.args(["--origin", origin])),
+        None => config["services"] = json!([{ "name": "default", "hosts": ["*"], "bucket": {} }]),
+    }
+    fs::write(dir.join("node.toml"), toml::to_string(&config).map_err(io::Error::other)?)?;
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"STARLING_"))
+    {
+        command.env_remove(name);
+    }
+    Ok((
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).kill_on_drop(true).spawn()?,
+        admin,
+    ))
+}
+
+async fn follow(client: &Client, options: &DevOptions, settings: &Value, admin: &str) {
+    while !client.is_ready().await.unwrap_or(false) {
+        sleep(CHECK_EVERY).await;
+    }
+    print_line(format_args!("serving on http://{}, with the dashboard at {admin}", options.listen));
+    let mut known = None;
+    loop {
+        // An editor may remove the file for a moment.
+        if options.file.exists() && known != Some(fingerprint(options.watched())) {
+            let built = options.build();
+            // What the build has written is no change.
+            known = Some(fingerprint(options.watched()));
+            let load = async {
+                match built? {
+                    Some(built) => {
+                        built
+                            .deploy(
+                                connect(admin)?,
+                                ("default", "dev"),
+                                with_secrets(settings, options.watched())?,
+                            )
+                            .await
+                    }
+                    None => {
+                        client
+                            .put(
+                                "/v1/functions/default/dev",
+                                deployment(settings.clone(), Some(&options.file))?,
+                                CHANGE_TIMEOUT,
+                            )
+                            .await
+                    }
+                }
+            };
+            match load.await {
+                Ok(_) => print_line(format_args!("loaded {}", options.file.display())),
+                Err(error) => complain(format_args!("starling: {error}")),
+            }
+        }
+        sleep(CHECK_EVERY).await;
+    }
+}
+
+impl DevOptions {
+    fn build(&self) -> Result<Option<Built>, ClientError> {
+        is_project(&self.file).then(|| Built::new(&self.file, self.env.as_deref())).transpose()
+    }
+
+    /// The script, or the directory of the project.
+    fn watched(&self) -> PathBuf {
+        if is_project(&self.file) && !self.file.is_dir() {
+            self.file.with_file_name(".")
+        } else {
+            self.file.clone()
+        }
+    }
+}
+
+fn connect(admin: &str) -> Result<Client, ClientError> {
+    Client::without_login(&ClientOptions {
+        admin: Some(admin.to_owned()),
+        token: None,
+        ca_file: None,
+        json: false,
+    })
+}
+
+/// Changes when a file at or below a path does. A log may hold the output of this command.
+fn fingerprint(path: PathBuf) -> u64 {
+    let is_source = |entry: &DirEntry| {
+        !["node_modules", ".git", ".log", ".out"]
+            .iter()
+            .any(|end| entry.file_name().as_encoded_bytes().ends_with(end.as_bytes()))
+    };
+    let mut hasher = DefaultHasher::new();
+    for entry in WalkDir::new(path).into_iter().filter_entry(is_source).flatten() {
+        let file = fs::metadata(entry.path()).ok().filter(fs::Metadata::is_file);
+        file.map(|file| (entry.path(), file.modified().ok(), file.len())).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+/// Adds the lines `NAME=VALUE` of a project's `.dev.vars`.
+fn with_secrets(settings: &Value, dir: PathBuf) -> Result<Value, ClientError> {
+    let (mut settings, text) = (settings.clone(), read_optional(&dir.join(".dev.vars"))?);
+    for (number, line) in
+        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    {
+        let secret =
+            line.split_once('=').and_then(|(name, value)| Some((name.trim(), unquoted(value.trim())?)));
+        let (name, value) = secret.ok_or_else(|| {
+            ClientError::Argument(format!(".dev.vars, line {number}: write NAME=VALUE on one line"))
+        })?;
+        if settings["secrets"].get(name).is_none() {
+            settings["secrets"][name] = value.into();
+        }
+    }
+    Ok(settings)
+}
+
+fn unquoted(value: &str) -> Option<String> {
+    Some(match value.split_at_checked(1) {
+        Some(("\"", rest)) => rest.rsplit_once('"')?.0.replace("\\n", "\n"),
+        Some(("'", rest)) => rest.rsplit_once('\'')?.0.to_owned(),
+        _ => value.split('#').next()?.trim_end().to_owned(),
+    })
+}
+
+async fn print_requests(output: Option<ChildStdout>) {
+    let Some(mut lines) = output.map(|output| BufReader::new(output).lines()) else { return };
+    while let Ok(Some(line)) = lines.next_line().await {
+        if let Ok(request) = serde_json::from_str(&line) {
+            print_line(logs::human(&request));
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The commands by subject, as `starling --help` lists them.
+
+use clap::Command;
+
+const GROUPS: [(&str, &str); 8] = [
+    ("Site", "services apply rules lists waf certificates sign"),
+    ("Content", "purge receipts warm push deploy functions"),
+    ("Diagnostic", "status doctor why requests logs stats top rum ring ready"),
+    ("Access", "dashboard team login logout tokens audit"),
+    ("Mesh", "node cluster join peers regions settings config reload records backup restore"),
+    ("Network", "dns routes drain undrain blackhole steering"),
+    ("Migration", "import compare plan"),
+    ("Other", "version completions"),
+];
+
+const CONVENTION: &str = "A noun alone, or with `list`, lists its things. `show`, `set` and `delete` work on one of them,\n\
+                          and `add` and `remove` on entries. `starling help COMMAND` has the details.";
+
+pub(super) fn with_grouped_help(program: Command) -> Command {
+    let sections = GROUPS.map(|(subject, names)| {
+        let commands = names.split(' ').filter_map(|name| program.find_subcommand(name));
+        let mut group = Command::new(subject)
+            .subcommands(commands.enumerate().map(|(place, command)| command.clone().display_order(place)))
+            .disable_help_subcommand(true)
+            .help_template("{name} commands:\n{subcommands}");
+        group.render_help().ansi().to_string()
+    });
+    program.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}\n{CONVENTION}\n\nOptions:\n{{options}}{{after-help}}",
+        sections.join("\n")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        let program = crate::entry::command();
+        let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands: Vec<_> = shown.map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands);
+    }
+}

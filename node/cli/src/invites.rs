@@ -1,0 +1,101 @@
+//! `starling cluster invite` and `starling cluster invites`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use starling_admin::admin::NewInvite;
+use starling_base::output::complain;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    ClientOptions, DONE, Expiry, NETWORK_TIMEOUT,
+    client::{Client, ClientError, escape},
+    get_and_print, show,
+};
+
+/// A mesh that has just started needs a moment to elect its leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  starling cluster invite\n  starling cluster invite --uses 2 --expires 10m\n  starling cluster invite --reusable --cache --expires 90d --address seed.example.org:7000"
+)]
+pub struct InviteOptions {
+    /// The number of machines that the token admits [default: 1]
+    #[arg(long, value_name = "N")]
+    pub uses: Option<usize>,
+    /// Admit any number of machines, as autoscaling needs
+    #[arg(long, conflicts_with = "uses")]
+    pub reusable: bool,
+    /// The token's lifetime, such as 10m, or `never`
+    #[arg(long, value_name = "TIME", default_value = "1h")]
+    pub expires: Expiry,
+    /// Machines connect to this address [default: that of a node with the cluster key] [repeatable]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub address: Vec<String>,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Args, Default)]
+pub(super) struct Admits {
+    /// Admit every machine as a pure cache, which has no vote and no promised copy, and may go away at any time
+    #[arg(long)]
+    cache: bool,
+}
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct InvitesOptions {
+    #[command(subcommand)]
+    pub command: Option<InvitesCommand>,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum InvitesCommand {
+    /// Revoke an invite; machines that have joined stay
+    Revoke {
+        /// The invite's id
+        id: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+pub(super) async fn invite(options: InviteOptions, admits: Admits) -> Result<u8, ClientError> {
+    let InviteOptions { uses, reusable, expires, address, client } = options;
+    let mut body =
+        json!(NewInvite { uses, reusable, lifetime_ms: Some(expires.from(0)), addresses: address });
+    // An earlier release refuses the member.
+    if admits.cache {
+        body["cache"] = true.into();
+    }
+    let (api, deadline) = (Client::new(&client)?, Instant::now() + LEADER_TIMEOUT);
+    let answer = loop {
+        match api.post("/v1/invites", &body, 2 * NETWORK_TIMEOUT).await {
+            Err(ClientError::Refused { code, .. }) if code == "no-quorum" && Instant::now() < deadline => {
+                sleep(Duration::from_millis(250)).await;
+            }
+            answer => break answer?,
+        }
+    };
+    // The token stands alone, so that a script can capture it.
+    show::print(&answer, client.json, |answer| answer["token"].as_str().unwrap_or_default().to_owned());
+    if !client.json {
+        complain(show::invite(&answer));
+    }
+    Ok(DONE)
+}
+
+pub(super) async fn run(options: InvitesOptions) -> Result<u8, ClientError> {
+    let Some(InvitesCommand::Revoke { id, client }) = options.command else {
+        return get_and_print(&options.client, "/v1/invites", show::invites).await;
+    };
+    let answer =
+        Client::new(&client)?.delete(&format!("/v1/invites/{}", escape(&id)), 2 * NETWORK_TIMEOUT).await?;
+    show::print(&answer, client.json, |_| format!("the invite {id} is revoked"));
+    Ok(DONE)
+}

@@ -1,0 +1,143 @@
+//! `starling lists`: shows the lists that rules read, and changes them on all nodes.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use starling_base::output::complain;
+use starling_proto::settings::units::parse_duration;
+use starling_rules::list;
+
+use super::{
+    ClientOptions, DONE, FAILED, TIMED_OUT,
+    client::{Body, Client, ClientError, escape, read_file},
+    get_and_print, show,
+};
+
+/// The node may take a minute to fetch and commit a long list.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(80);
+
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  starling lists\n  starling lists add blocked 192.0.2.0/24 --for 1h\n  starling lists add blocked --file networks.txt\n  starling lists follow drop https://www.spamhaus.org/drop/drop_v4.json --every 12h\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
+)]
+pub struct ListsOptions {
+    #[command(subcommand)]
+    pub command: Option<ListsCommand>,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ListsCommand {
+    /// Show the entries of a list
+    Show(Named),
+    /// Add entries on all nodes; the list is created if needed
+    Add {
+        #[command(flatten)]
+        entries: Entries,
+        /// Let them expire after this time
+        #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+        duration: Option<Duration>,
+    },
+    /// Remove entries that a command or a limit has added
+    Remove(Entries),
+    /// Fill a list from URLs, now and at an interval
+    Follow {
+        #[command(flatten)]
+        list: Named,
+        /// Each has a list in lines or in JSON
+        #[arg(value_name = "URL", required = true)]
+        urls: Vec<String>,
+        /// The interval
+        #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
+        every: Duration,
+    },
+    /// Delete the entries and URLs that a list got at run time
+    Delete(Named),
+}
+
+#[derive(Args, Debug)]
+pub struct Named {
+    /// The list, which rules call $NAME
+    pub name: String,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Args, Debug)]
+pub struct Entries {
+    #[command(flatten)]
+    pub list: Named,
+    /// Addresses, networks, AS numbers, countries or hosts
+    #[arg(value_name = "ENTRY", required_unless_present = "file")]
+    pub entries: Vec<String>,
+    /// Read entries from this file (lines, CSV, JSON, or a server's `deny` rules), or from standard input for -
+    #[arg(long)]
+    pub file: Option<PathBuf>,
+}
+
+pub(super) async fn run(options: ListsOptions) -> Result<u8, ClientError> {
+    let Some(command) = options.command else {
+        return get_and_print(&options.client, "/v1/lists", show::lists).await;
+    };
+    let (answer, list) = match command {
+        ListsCommand::Show(list) => {
+            return get_and_print(&list.client, &list.path(), show::list_entries).await;
+        }
+        ListsCommand::Add { entries, duration } => return edit(entries, "add", duration).await,
+        ListsCommand::Remove(entries) => return edit(entries, "remove", None).await,
+        ListsCommand::Follow { list, urls, every } => {
+            let body = json!({ "urls": urls, "refresh_ms": every.as_millis() as u64 }).to_string();
+            let body = Body { kind: "application/json", bytes: body.into() };
+            (Client::new(&list.client)?.put(&(list.path() + "/feed"), body, CHANGE_TIMEOUT).await?, list)
+        }
+        ListsCommand::Delete(list) => {
+            (Client::new(&list.client)?.delete(&list.path(), CHANGE_TIMEOUT).await?, list)
+        }
+    };
+    Ok(changed(&answer, &list))
+}
+
+async fn edit(
+    Entries { list, mut entries, file }: Entries,
+    verb: &str,
+    duration: Option<Duration>,
+) -> Result<u8, ClientError> {
+    if let Some(file) = file {
+        match list::read(&read_file(&file)?) {
+            Ok(listed) => {
+                listed
+                    .note()
+                    .inspect(|note| complain(format_args!("starling: note: {}: {note}", file.display())));
+                entries.extend(listed.entries);
+            }
+            Err(why) => {
+                complain(format_args!("starling: {}: {why}", file.display()));
+                return Ok(FAILED);
+            }
+        }
+    }
+    let body =
+        json!({ verb: entries, "expires_in_ms": duration.map(|duration| duration.as_millis() as u64) });
+    Ok(changed(&Client::new(&list.client)?.post(&list.path(), &body, CHANGE_TIMEOUT).await?, &list))
+}
+
+fn changed(answer: &serde_json::Value, list: &Named) -> u8 {
+    show::print(answer, list.client.json, show::list_change);
+    if answer["complete"] == true {
+        return DONE;
+    }
+    complain(format_args!(
+        "starling: the change is committed, but these nodes have not confirmed it: {}",
+        answer["missing"]
+    ));
+    TIMED_OUT
+}
+
+impl Named {
+    fn path(&self) -> String {
+        format!("/v1/lists/{}", escape(self.name.trim_start_matches('$')))
+    }
+}

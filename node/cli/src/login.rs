@@ -1,0 +1,120 @@
+//! `starling login` and `starling logout`, and the file that keeps the session for the other commands.
+
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+};
+
+use clap::Parser;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use starling_base::{identity::replace_secret, output::print_line};
+
+use super::{
+    ClientOptions, DONE, NETWORK_TIMEOUT,
+    client::{Client, ClientError, read_file},
+    show,
+};
+
+/// Accept an invitation, so that the other commands go to its mesh in your name
+#[derive(Debug, Parser)]
+#[command(
+    name = "login",
+    after_help = "Examples:\n  starling login 'https://cdn.example.org/#/join?code=stl_ann~1_3fa9'\n  starling login\n\nExit codes: 0 done, 1 failed, 2 usage."
+)]
+pub(super) struct LoginOptions {
+    /// The link, or - to read it from standard input; without one, show who is signed in
+    link: Option<String>,
+    #[command(flatten)]
+    client: ClientOptions,
+}
+
+/// End the session of `starling login` on all nodes
+#[derive(Debug, Parser)]
+#[command(
+    name = "logout",
+    after_help = "Examples:\n  starling logout\n\nExit codes: 0 done, 1 failed, 2 usage."
+)]
+pub(super) struct LogoutOptions {}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Login {
+    pub admin: String,
+    pub token: String,
+    pub ca_file: Option<PathBuf>,
+}
+
+impl Login {
+    /// A damaged file is an error, since the command would otherwise go to another mesh.
+    pub fn stored() -> Result<Option<Self>, ClientError> {
+        let Some(file) = file().ok().filter(|file| file.exists()) else { return Ok(None) };
+        serde_json::from_str(&read_file(&file)?).map_err(|error| failed(&file, &error.into()))
+    }
+}
+
+pub(super) async fn login(LoginOptions { link, mut client }: LoginOptions) -> Result<u8, ClientError> {
+    let Some(link) = link else { return super::get_and_print(&client, "/v1/session", show::caller).await };
+    let link = if link == "-" { read_file(Path::new("-"))? } else { link };
+    let Some((base, code)) = link.trim().split_once("#/join?code=") else {
+        let message =
+            "this is no invitation: get a link from `starling team invite`, or from Team in the dashboard";
+        return Err(ClientError::Argument(message.to_owned()));
+    };
+    // The link works once, so a directory that cannot be written must fail first.
+    let file = file()?;
+    let save = |login: Option<Login>| {
+        let write = || {
+            file.parent().map_or(Ok(()), fs::create_dir_all)?;
+            replace_secret(&file, &serde_json::to_string(&login)?)
+        };
+        write().map_err(|error| failed(&file, &error))
+    };
+    save(Login::stored().ok().flatten())?;
+    // A token of another mesh must not go to the link's host.
+    (client.admin, client.token) = (Some(base.to_owned()), None);
+    let code = percent_encoding::percent_decode_str(code).decode_utf8_lossy();
+    let node = Client::without_login(&client)?;
+    let mut answer =
+        node.post("/v1/session", &serde_json::json!({ "code": code }), 2 * NETWORK_TIMEOUT).await?;
+    let token = node.parse(answer.get_mut("token").map(serde_json::Value::take).unwrap_or_default())?;
+    let login =
+        Login { admin: node.base, token, ca_file: client.ca_file.and_then(|file| file.canonicalize().ok()) };
+    save(Some(login))?;
+    show::print(&answer, client.json, show::caller);
+    Ok(DONE)
+}
+
+pub(super) async fn logout() -> Result<u8, ClientError> {
+    let Some(Login { admin, token, ca_file }) = Login::stored()? else {
+        print_line("nobody is signed in");
+        return Ok(DONE);
+    };
+    let file = file()?;
+    fs::remove_file(&file).map_err(|error| failed(&file, &error))?;
+    let client = Client::without_login(&ClientOptions {
+        admin: Some(admin),
+        token: Some(token),
+        ca_file,
+        json: false,
+    })?;
+    match client.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
+        Ok(_) | Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
+            print_line("signed out");
+            Ok(DONE)
+        }
+        Err(error) => {
+            Err(ClientError::Argument(format!("the session is forgotten here, but not revoked: {error}")))
+        }
+    }
+}
+
+fn file() -> Result<PathBuf, ClientError> {
+    let directory = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let config = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
+    let unset = || ClientError::Argument("set HOME or XDG_CONFIG_HOME, where the session is kept".to_owned());
+    Ok(config.ok_or_else(unset)?.join("starling/login.json"))
+}
+
+fn failed(file: &Path, error: &io::Error) -> ClientError {
+    ClientError::Argument(format!("the session's file {} cannot be used: {error}", file.display()))
+}

@@ -1,0 +1,331 @@
+//! `starling services`: lists services, and changes them on all nodes.
+
+use std::{
+    io::{IsTerminal, stdin},
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use starling_base::output::complain;
+
+use super::{
+    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
+    client::{Body, Client, ClientError, escape, read_file},
+    get_and_print, show, staged,
+};
+
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  starling services\n  starling services show shop\n  starling services set shop shop.toml\n  starling services set shop shop.toml --stage lon --for 10m\n  starling services history shop\n  starling services diff shop 3 5\n  starling services rollback shop\n  starling services delete shop\n\nExit codes: 0 done, 1 failed: nothing was changed, 2 usage, 3 timed out: it is not known whether the change is committed."
+)]
+pub struct ServicesOptions {
+    #[command(subcommand)]
+    pub command: Option<ServicesCommand>,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ServicesCommand {
+    /// Show one service, with its definition
+    Show {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Create or change a service on all nodes, and check it by real requests
+    Set {
+        /// The name
+        name: String,
+        /// The service's keys as TOML or JSON, or a file with it among its `[[services]]`; `-` is standard input
+        file: PathBuf,
+        #[command(flatten)]
+        staging: StageOptions,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// List the versions of a service, with their authors and times
+    History {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Compare two versions; by default, show the staged change or else the last one
+    Diff {
+        /// The name
+        name: String,
+        /// The old version; 0 is the node's file
+        from: Option<String>,
+        /// The new version, or `staged` [default: the staged change, or else the current version]
+        to: Option<String>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Make an earlier definition the next version on all nodes
+    Rollback {
+        /// The name
+        name: String,
+        /// The version to return to [default: the previous one]
+        #[arg(id = "number", value_name = "VERSION")]
+        version: Option<u64>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Show the changes that are staged on one PoP, or were within a week
+    Staged {
+        /// Only the change of this service
+        name: Option<String>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Bring a staged change to all PoPs now
+    Promote {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// End a staged change, so that its PoP serves the current version again
+    Abort {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Delete a service on all nodes; purge it first if its name will be reused
+    Delete {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Undo all run-time changes of a service, so that each node serves what its file says
+    Reset {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
+    let Some(command) = options.command else {
+        return get_and_print(&options.client, "/v1/services", show::services).await;
+    };
+    match command {
+        ServicesCommand::Show { name, client } => {
+            get_and_print(&client, &path_of(&name), show::service).await
+        }
+        ServicesCommand::History { name, client } => {
+            get_and_print(&client, &(path_of(&name) + "/history"), show::history).await
+        }
+        ServicesCommand::Diff { name, from, to, client } => {
+            let given = [("from", from), ("to", to)].into_iter();
+            let query: Vec<_> =
+                given.filter_map(|(key, value)| Some(format!("{key}={}", escape(&value?)))).collect();
+            get_and_print(&client, &format!("{}/diff?{}", path_of(&name), query.join("&")), show::diff).await
+        }
+        ServicesCommand::Rollback { name, version, client } => {
+            let (path, body) = (path_of(&name) + "/rollback", json!({ "version": version }));
+            match Client::new(&client)?.post(&path, &body, 2 * NETWORK_TIMEOUT).await {
+                // A retry would return to the version that the first try left.
+                Err(error) if error.is_outcome_unknown() && version.is_none() => {
+                    complain(format_args!(
+                        "starling: it is not known whether the rollback is committed ({error}); see `starling services history` before a retry"
+                    ));
+                    Ok(TIMED_OUT)
+                }
+                answer => changed(&name, answer, &client).inspect(|_| {
+                    let service = if name == starling_service::rules::ALL { "NAME" } else { &name };
+                    complain(format_args!(
+                        "starling: objects that were stored under the former definition stay, with their lifetimes; \
+                         `starling purge --all --service {service}` removes them"
+                    ));
+                }),
+            }
+        }
+        ServicesCommand::Staged { name: None, client } => {
+            get_and_print(&client, "/v1/staged", show::staged_list).await
+        }
+        ServicesCommand::Staged { name: Some(name), client } => {
+            get_and_print(&client, &(path_of(&name) + "/staged"), show::staged).await
+        }
+        ServicesCommand::Promote { name, client } => {
+            post_staged(&name, "/promote", &json!({}), &client).await
+        }
+        ServicesCommand::Abort { name, client } => post_staged(&name, "/abort", &json!({}), &client).await,
+        ServicesCommand::Set { name, file, staging, client } => {
+            let definition = stored(&name, read_toml(&file)?);
+            if let Some(mut body) = staging.body() {
+                body["definition"] = definition.into();
+                let code = post_staged(&name, "", &body, &client).await?;
+                return if staging.wait && code == DONE {
+                    staged::wait(&[&name], &client).await
+                } else {
+                    Ok(code)
+                };
+            }
+            let answer =
+                Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * NETWORK_TIMEOUT).await;
+            match answer {
+                Ok(change) => super::verdict::print(&name, change, &client).await,
+                failure => changed(&name, failure, &client),
+            }
+        }
+        ServicesCommand::Reset { name, client } => {
+            let answer = Client::new(&client)?
+                .post(&(path_of(&name) + "/reset"), &json!({}), 2 * NETWORK_TIMEOUT)
+                .await;
+            changed(&name, answer, &client)
+        }
+        ServicesCommand::Delete { name, client } => {
+            if !may_delete(&name, &client).await? {
+                return Ok(FAILED);
+            }
+            let answer = Client::new(&client)?.delete(&path_of(&name), 2 * NETWORK_TIMEOUT).await;
+            changed(&name, answer, &client)
+        }
+    }
+}
+
+/// Asks before it deletes a service of the file, if a person is there to answer.
+async fn may_delete(name: &str, client: &ClientOptions) -> Result<bool, ClientError> {
+    if !stdin().is_terminal()
+        || Client::new(client)?.get(&path_of(name), NETWORK_TIMEOUT).await?["source"] != "file"
+    {
+        return Ok(true);
+    }
+    complain(format_args!(
+        "{name} is defined in the node's file. Delete it on all nodes until `starling services reset`? [y/N]"
+    ));
+    let mut answer = String::new();
+    Ok(stdin().read_line(&mut answer).is_ok() && answer.trim().starts_with(['y', 'Y']))
+}
+
+async fn post_staged(
+    name: &str,
+    action: &str,
+    body: &Value,
+    client: &ClientOptions,
+) -> Result<u8, ClientError> {
+    let answer = Client::new(client)?
+        .post(&format!("{}/staged{action}", path_of(name)), body, 3 * NETWORK_TIMEOUT)
+        .await;
+    print_change(name, answer, client, ("staged", show::staged))
+}
+
+/// Prints the result of a change. An unknown outcome exits with 3, because the change may be committed.
+pub(super) fn changed(
+    name: &str,
+    answer: Result<Value, ClientError>,
+    client: &ClientOptions,
+) -> Result<u8, ClientError> {
+    print_change(name, answer, client, ("show", show::service_set))
+}
+
+fn print_change(
+    name: &str,
+    answer: Result<Value, ClientError>,
+    client: &ClientOptions,
+    (command, human): (&str, fn(&Value) -> String),
+) -> Result<u8, ClientError> {
+    match answer {
+        Err(error) if error.is_outcome_unknown() => {
+            complain(format_args!(
+                "starling: timed out: it is not known whether the change of {name:?} was or will be committed ({error}); \
+                 `starling services {command}` shows the current state, and a retry does no harm"
+            ));
+            Ok(TIMED_OUT)
+        }
+        answer => {
+            show::print(&answer?, client.json, human);
+            Ok(DONE)
+        }
+    }
+}
+
+pub(super) fn path_of(name: &str) -> String {
+    format!("/v1/services/{}", escape(name))
+}
+
+/// Reads configuration in TOML or JSON.
+pub(super) fn read_toml(file: &Path) -> Result<String, ClientError> {
+    as_toml(read_file(file)?).map_err(|why| ClientError::File {
+        path: file.display().to_string(),
+        source: std::io::Error::other(why),
+    })
+}
+
+/// The form that nodes of earlier releases read too. The node judges a text that seems invalid, since it may be newer.
+pub(super) fn stored(name: &str, text: String) -> String {
+    let Ok(definition) = starling_app::config::definition(name, &text) else { return text };
+    definition
+        .left_out
+        .iter()
+        .for_each(|warning| complain(format_args!("starling: warning: service {name}: {warning}")));
+    definition.text
+}
+
+pub(super) fn body_of(definition: String) -> Body {
+    Body { kind: "application/toml", bytes: definition.into() }
+}
+
+/// No TOML document begins with a brace, and every JSON object does.
+pub(super) fn as_toml(definition: String) -> Result<String, String> {
+    if !definition.trim_start().starts_with('{') {
+        return Ok(definition);
+    }
+    let object: serde_json::Map<String, Value> =
+        serde_json::from_str(&definition).map_err(|error| format!("not JSON: {error}"))?;
+    toml::to_string(&object).map_err(|error| format!("it cannot be converted to TOML: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::{Cli, Command};
+
+    fn parse(line: &str) -> Result<ServicesOptions, clap::Error> {
+        match Cli::try_parse_from(line.split(' '))?.command {
+            Command::Services(options) => Ok(options),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn services_are_listed_when_no_subcommand_is_given() {
+        let list = parse("starling services --admin http://127.0.0.1:1 --json").unwrap();
+        assert!(list.command.is_none() && list.client.json);
+        assert_eq!(list.client.admin.as_deref(), Some("http://127.0.0.1:1"));
+        let set = parse("starling services set shop - --admin http://127.0.0.1:1").unwrap().command;
+        let Some(ServicesCommand::Set { name, file, client, .. }) = set else { panic!("{set:?}") };
+        assert_eq!(
+            (name.as_str(), file.to_str(), client.admin.as_deref()),
+            ("shop", Some("-"), Some("http://127.0.0.1:1"))
+        );
+        assert_eq!(parse("starling services set shop").unwrap_err().exit_code(), 2);
+        assert_eq!(parse("starling services remove shop").unwrap_err().exit_code(), 2);
+    }
+
+    #[test]
+    fn a_definition_is_sent_as_toml() {
+        assert_eq!(as_toml(" {\"hosts\": []}".to_owned()).unwrap(), "hosts = []\n");
+        assert_eq!(as_toml("# {\nhosts = []\n".to_owned()).unwrap(), "# {\nhosts = []\n");
+        assert_eq!(path_of("a/b"), "/v1/services/a%2Fb");
+    }
+
+    #[test]
+    fn a_service_may_be_taken_out_of_a_configuration_as_it_stands_there() {
+        let block = "[[services]] # the shop\nhosts = ['a']\norigins = ['http://b']\n[services.origin]\nsni = 'b'\n[[services.routes]]\npath = '/'";
+        let expected = "\nhosts = ['a']\norigins = ['http://b']\n[origin]\nsni = 'b'\n[[routes]]\npath = '/'";
+        assert_eq!(stored("shop", block.to_owned()), expected);
+        let two = "[[services]]\n[[services]]".to_owned();
+        assert_eq!(stored("shop", two.clone()), two, "which one is meant is not for us to say");
+    }
+}

@@ -1,0 +1,249 @@
+//! Formats a node's responses as text.
+
+mod analytics;
+mod audit;
+mod certificates;
+mod check;
+mod dns;
+mod doctor;
+mod functions;
+mod invites;
+mod mesh;
+mod plan;
+mod purge;
+mod push;
+mod records;
+mod requests;
+mod routes;
+mod rules;
+mod services;
+pub(super) mod settings;
+mod table;
+mod tokens;
+mod visitors;
+pub(super) mod waf;
+mod why;
+
+pub(super) use starling_base::text::size;
+use std::fmt::Write;
+
+use serde_json::Value;
+use starling_admin::admin::StatusReport;
+use starling_app::config::Config;
+use starling_base::output::print_line;
+use starling_store::DiskStatus;
+
+pub(super) use self::{
+    analytics::{stats, top},
+    audit::audit,
+    certificates::{certificate_set, certificates},
+    check::check,
+    dns::dns_choice,
+    doctor::diagnosis,
+    functions::{function, function_change, functions},
+    invites::{invite, invites},
+    mesh::{peers, recovery, regions, ring},
+    plan::plan,
+    purge::{preview, receipt, receipts},
+    push::{copies, released, releases, rolled_back},
+    records::records,
+    requests::requests,
+    routes::{blackholes, drain, routes},
+    rules::{explanation, list_change, list_entries, lists, replay, rules},
+    services::{applied, diff, history, service, service_set, services, staged, staged_list},
+    tokens::{caller, cell, team, token_change, tokens},
+    visitors::{rum, steering},
+    why::why,
+};
+
+/// Prints `answer` as JSON, or formats it with `human`.
+pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
+    for warning in
+        answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).filter(|_| !json)
+    {
+        starling_base::output::complain(format_args!("starling: warning: {warning}"));
+    }
+    if json { print_line(format_args!("{answer:#}")) } else { print_line(human(answer).trim_end()) }
+}
+
+/// A response of another release that cannot be parsed is printed as JSON.
+fn read<T: serde::de::DeserializeOwned>(answer: &Value, render: impl FnOnce(T) -> String) -> String {
+    serde_json::from_value(answer.clone()).map_or_else(|_| format!("{answer:#}"), render)
+}
+
+pub(super) fn reloaded(answer: &Value) -> String {
+    let notes = answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    std::iter::once("reloaded").chain(notes).collect::<Vec<_>>().join("\n")
+}
+
+fn volume(disk: DiskStatus) -> String {
+    let mut line = format!("{}: {}", disk.path, disk.state);
+    if disk.bytes_max > 0 {
+        let _ = write!(line, ", {} of {}", size(disk.bytes), size(disk.bytes_max));
+    }
+    let _ = write!(line, ", {} written in a day", size(disk.written_bytes_day));
+    for (kind, latency) in [("reads", disk.read_latency_us), ("writes", disk.write_latency_us)] {
+        line.extend(latency.map(|micros| format!(", {kind} {:.2} ms", micros as f64 / 1e3)));
+    }
+    line
+}
+
+fn budget(memory: &Value) -> Option<String> {
+    let leases = memory["leased_bytes"].as_object()?.iter();
+    let held = leases.filter_map(|(name, bytes)| Some((name, bytes.as_u64().filter(|bytes| *bytes > 0)?)));
+    let (sum, all) = (held.clone().map(|(_, bytes)| bytes).sum(), memory["budget_bytes"].as_u64()?);
+    let uses: Vec<_> = held.map(|(name, bytes)| format!("{name} {}", size(bytes))).collect();
+    Some(format!("budget  {} of {}: {}\n", size(sum), size(all), uses.join(", ")))
+}
+
+pub(super) fn status(answer: &Value) -> String {
+    read(answer, |s: StatusReport| {
+        let state = match (s.draining, s.ready) {
+            (true, _) => "draining",
+            (false, true) => "ready",
+            (false, false) => "starting",
+        };
+        let ratio = match s.cache.requests {
+            0 => "no requests yet".to_owned(),
+            all => format!(
+                "{:.1} % hits of {all} requests at this node since its start",
+                100.0 * s.cache.hits as f64 / all as f64
+            ),
+        };
+        let mut text = format!(
+            "{} ({}/{}) is {state}, {}{}, up {} s\n",
+            s.node,
+            s.region,
+            s.pop,
+            s.version,
+            s.commit.as_ref().map_or_else(String::new, |commit| format!(" ({commit})")),
+            s.uptime_ms / 1000
+        );
+        let _ =
+            writeln!(text, "cache   {ratio}, {} errors, {} sent", s.cache.errors, size(s.cache.sent_bytes));
+        let tier = |objects, bytes, max| format!("{objects} objects, {} of {}", size(bytes), size(max));
+        let _ = writeln!(
+            text,
+            "memory  {}",
+            tier(s.store.memory_objects, s.store.memory_bytes, s.store.memory_bytes_max)
+        );
+        let _ = writeln!(
+            text,
+            "disk    {}",
+            tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max)
+        );
+        for disk in answer["disks"].as_array().into_iter().flatten() {
+            let _ = writeln!(text, "volume  {}", read(disk, volume));
+        }
+        text.extend(budget(&answer["memory"]));
+        for (region, version) in &s.versions {
+            let _ = writeln!(
+                text,
+                "purges  the log of region {region} is applied up to {}",
+                mesh::entry(version)
+            );
+        }
+        if let Some(mesh) = &s.mesh {
+            let _ = writeln!(text, "mesh    {}", mesh::line(mesh));
+        }
+        for line in mesh::path_lines(answer) {
+            let _ = writeln!(text, "path    {line}");
+        }
+        if let Some(group) = &s.group {
+            for line in mesh::group(group) {
+                let _ = writeln!(text, "region  {line}");
+            }
+            let _ = writeln!(text, "trust   {}", mesh::trust(&s));
+        }
+        let diagnosis = answer["diagnosis"].as_array().map_or(&[][..], Vec::as_slice);
+        for problem in diagnosis {
+            let [what, remedy, code] =
+                ["text", "remedy", "code"].map(|key| problem[key].as_str().unwrap_or_default());
+            let summary = problem["summary"].as_str().unwrap_or(what);
+            let _ = writeln!(text, "problem {summary}: {remedy} [{code}]");
+            if summary != what {
+                let _ = writeln!(text, "        {}", starling_base::text::printable(what));
+            }
+        }
+        // An earlier release sends only these lines.
+        for problem in s.problems.iter().filter(|_| diagnosis.is_empty()) {
+            let _ = writeln!(text, "problem {problem}");
+        }
+        for origin in &s.origins {
+            let health =
+                if origin.healthy { "healthy" } else { origin.reason.as_deref().unwrap_or("unhealthy") };
+            let problem = origin.problem.as_ref().map_or_else(String::new, |problem| format!(" ({problem})"));
+            let _ = writeln!(
+                text,
+                "origin  {} {}: {health}, {} under way{problem}",
+                origin.service, origin.url, origin.in_flight
+            );
+        }
+        text
+    })
+}
+
+/// A summary of a configuration.
+pub(super) fn config(config: &Config) -> String {
+    let mut text = format!(
+        "node {} ({}/{}), data in {}",
+        config.node.name,
+        config.node.region,
+        config.node.pop,
+        config.node.data.display()
+    );
+    let list = |addresses: &[std::net::SocketAddr]| {
+        addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    };
+    for (what, addresses) in
+        [("http", &config.front.http), ("https", &config.front.https), ("admin", &config.admin.listen)]
+    {
+        if !addresses.is_empty() {
+            let _ = write!(text, "\n{what} {}", list(addresses));
+        }
+    }
+    if let Some(mesh) = &config.mesh {
+        let admission = if mesh.is_open() { "open, this machine only" } else { "by ticket" };
+        let _ = write!(text, "\nmesh {} ({admission})", mesh.link.listen);
+        if !mesh.gossip.peers.is_empty() {
+            let _ = write!(text, ", peers {}", mesh.gossip.peers.join(", "));
+        }
+        let group = &mesh.region;
+        let formed = match group.expect {
+            Some(1) => "by one node".to_owned(),
+            Some(nodes) => format!("by {nodes} nodes"),
+            None => "by the nodes that are present".to_owned(),
+        };
+        let _ = write!(
+            text,
+            "\nregion {} (formed {formed}), {} voters at most, fence {} ms",
+            config.node.region,
+            group.voters_max,
+            group.fence.as_millis()
+        );
+    }
+    text + &configured_services(config)
+}
+
+/// Each line begins with a line break.
+pub(super) fn configured_services(config: &Config) -> String {
+    let mut text = String::new();
+    for service in &config.services {
+        let urls = service.pool.origins.iter().map(|origin| origin.url.as_str());
+        let origins: Vec<&str> = service
+            .bucket
+            .iter()
+            .map(|_| "bucket")
+            .chain(urls)
+            .chain(service.only_answers().then_some("its rules"))
+            .collect();
+        let _ = write!(
+            text,
+            "\nservice {}: {} -> {}",
+            service.name,
+            service.hosts.join(", "),
+            origins.join(", ")
+        );
+    }
+    text
+}

@@ -1,0 +1,53 @@
+//! Formats certificates.
+
+use serde_json::Value;
+use starling_admin::admin::{
+    CertificateSet, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
+};
+use starling_base::text::printable;
+
+use super::read;
+
+pub(crate) fn certificates(answer: &Value) -> String {
+    // An earlier release lists no pending hosts.
+    let pending: Vec<PendingCertificate> =
+        serde_json::from_value(answer["pending"].clone()).unwrap_or_default();
+    read(&answer["certificates"], |certificates: Vec<CertificateStatus>| {
+        let lines: Vec<_> = certificates.iter().map(line).chain(pending.iter().map(pending_lines)).collect();
+        if lines.is_empty() { "the node has no certificates".to_owned() } else { lines.join("\n") }
+    })
+}
+
+/// The result of a change.
+pub(crate) fn certificate_set(answer: &Value) -> String {
+    read(answer, |set: CertificateSet| match set.missed.is_empty() {
+        true => format!("{}: all nodes know", set.name),
+        false => {
+            format!("{}: these nodes will catch up later:\n  {}", set.name, set.missed.join("\n  "))
+        }
+    })
+}
+
+fn pending_lines(PendingCertificate { host, state, cause, records, .. }: &PendingCertificate) -> String {
+    let cause = printable(cause.as_deref().unwrap_or_default());
+    match state {
+        PendingState::Ordering => format!("{host}: being ordered"),
+        PendingState::WaitingForDns if records.is_empty() => format!("{host}: waiting for DNS: {cause}"),
+        PendingState::WaitingForDns => {
+            format!("{host}: waiting for DNS: {cause}; add:\n  {}", records.join("\n  "))
+        }
+        _ => format!("{host}: not issued: {cause}"),
+    }
+}
+
+fn line(certificate: &CertificateStatus) -> String {
+    let source = match (certificate.source, &certificate.name) {
+        (CertificateSource::File, _) => "file".to_owned(),
+        (CertificateSource::Ordered, _) => "ordered".to_owned(),
+        (CertificateSource::Uploaded, name) => format!("uploaded as {}", name.as_deref().unwrap_or("?")),
+    };
+    let (hosts, day) =
+        (certificate.hosts.join(", "), certificate.ends_at.split('T').next().unwrap_or_default());
+    let problem = certificate.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+    format!("{hosts} ({source}): until {day}{problem}")
+}

@@ -1,0 +1,59 @@
+//! Formats the check of a service.
+
+use std::fmt::Write;
+
+use serde_json::Value;
+use starling_admin::admin::{CheckReport, CheckState, PendingState};
+use starling_base::text::printable;
+
+use super::{
+    doctor::{counted, nodes},
+    read,
+};
+
+pub(crate) fn check(answer: &Value) -> String {
+    read(answer, |report: CheckReport| {
+        let mut text = String::new();
+        let mut line = |label: &str, line: &str| {
+            let _ = writeln!(text, "{label:>7}  {}", printable(line));
+        };
+        for result in &report.results {
+            line(words(result.state).0, &result.summary());
+            result.detail.iter().for_each(|detail| line("", detail));
+            nodes(&result.nodes)
+                .iter()
+                .filter(|_| result.nodes.len() < report.nodes)
+                .for_each(|nodes| line("seen at", nodes));
+            result.remedy.iter().for_each(|remedy| line("remedy", remedy));
+        }
+        for pending in &report.pending {
+            let state = match pending.state {
+                PendingState::WaitingForDns => "is waiting for DNS",
+                PendingState::Failed => "has no certificate",
+                _ => "has its certificate on order",
+            };
+            line("waiting", &format!("{} {state}", pending.host));
+            pending.cause.iter().for_each(|cause| line("", cause));
+            pending.records.iter().for_each(|record| line("add", record));
+        }
+        for missing in &report.missing {
+            line("skipped", &format!("{}: {}", missing.node, missing.reason));
+        }
+        if report.skipped_hosts > 0 {
+            line("skipped", &counted(report.skipped_hosts, "more host"));
+        }
+        let (hosts, nodes) = (counted(report.hosts, "host"), counted(report.nodes, "node"));
+        format!("{text}the check of {hosts} at {nodes} {}", words(report.verdict).1)
+    })
+}
+
+/// The label of a result, and the end of the verdict.
+fn words(state: CheckState) -> (&'static str, &'static str) {
+    match state {
+        CheckState::Failed => ("FAILURE", "failed; the change is in effect"),
+        CheckState::Waiting => ("waiting", "is waiting"),
+        CheckState::Warning => ("warning", "passed with warnings"),
+        CheckState::Passed => ("ok", "passed"),
+        _ => ("skipped", "has no result"),
+    }
+}

@@ -1,0 +1,139 @@
+//! Formats routes and drains.
+
+use std::fmt::Write;
+
+use serde_json::Value;
+use starling_admin::admin::{
+    BlackholeStatus, Blackholes, DrainState, DrainStatus, RoutesReport, add_route_aliases,
+};
+use starling_proto::traffic::{Advert, Attributes, Fitness};
+
+use super::{
+    read,
+    table::{Column::Left, table},
+};
+
+pub(crate) fn routes(answer: &Value) -> String {
+    let mut answer = answer.clone();
+    add_route_aliases(&mut answer);
+    read(&answer, |report: RoutesReport| {
+        let mut text = String::new();
+        if report.adverts.is_empty() {
+            let _ = writeln!(text, "{} announces no prefixes: it has no `anycast.prefixes`", report.node);
+        }
+        for advert in &report.adverts {
+            let _ = writeln!(text, "{}", line(advert));
+        }
+        if !report.decider.is_empty() {
+            let ago = report.decided_ago_ms;
+            let _ = writeln!(text, "decided by {} for the PoP, {ago} ms ago", report.decider);
+        }
+        for note in &report.notes {
+            let _ = writeln!(text, "note    {note}");
+        }
+        if let Some(rpki) = &report.rpki {
+            for one in &rpki.prefixes {
+                let validity = one.validity.as_str().replace('_', " ");
+                let _ = writeln!(text, "rpki    {} {validity}: {}", one.prefix, one.reason);
+            }
+            let age = rpki.age_s.map(|age| format!(", confirmed {age} s ago")).unwrap_or_default();
+            let source = rpki.fault.as_ref().unwrap_or(&rpki.validator);
+            let _ = writeln!(text, "rtr     {source}{age}");
+        }
+        for router in answer["routers"].as_array().into_iter().flatten() {
+            let word = |key: &str| router[key].as_str().unwrap_or("-").to_owned();
+            let fault = router["fault"].as_str().map(|fault| format!(": {fault}")).unwrap_or_default();
+            let [advertised, withheld] =
+                ["advertised", "withheld"].map(|key| router[key].as_array().map_or(0, Vec::len));
+            let fault =
+                if withheld > 0 { format!(", {withheld} more exceed prefixes_max{fault}") } else { fault };
+            let _ = writeln!(
+                text,
+                "router  {} {}, advertised {advertised}{fault}",
+                word("router"),
+                word("phase")
+            );
+        }
+        for pop in &report.pops {
+            let (load, what) = pop.report.pressure.tightest();
+            let _ = writeln!(
+                text,
+                "pop     {} {}, {}, {} nodes, capacity {}, {} % ({what})",
+                pop.name,
+                health(pop.report.fitness),
+                if pop.report.is_announced { "announced" } else { "not announced" },
+                pop.report.nodes,
+                pop.report.capacity,
+                load / 10,
+            );
+        }
+        for pop in &report.weights.pops {
+            let _ = writeln!(text, "dns     {} weight {}: {}", pop.name, pop.weight, pop.reason);
+        }
+        text
+    })
+}
+
+pub(crate) fn blackholes(answer: &Value) -> String {
+    read(answer, |Blackholes { blackholes }| {
+        let names = |nodes: Vec<String>| if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
+        let row = |BlackholeStatus { address, pop, until, announced, lacking }| {
+            [
+                address.to_string(),
+                pop.unwrap_or_else(|| "all".to_owned()),
+                until,
+                names(announced),
+                names(lacking),
+            ]
+        };
+        let columns = [Left("ADDRESS"), Left("POP"), Left("UNTIL"), Left("ANNOUNCED BY"), Left("LACKING AT")];
+        match blackholes.into_iter().map(row).collect::<Vec<_>>() {
+            rows if rows.is_empty() => "there are no blackholes".to_owned(),
+            rows => table(columns, &rows),
+        }
+    })
+}
+
+fn health(fitness: Fitness) -> &'static str {
+    match fitness {
+        Fitness::Failed => "unhealthy",
+        Fitness::Degraded => "degraded",
+        Fitness::Draining => "draining",
+        Fitness::Healthy => "healthy",
+    }
+}
+
+fn line(advert: &Advert) -> String {
+    let Some(Attributes { prepends, local_preference, med, communities, large_communities, .. }) =
+        &advert.attributes
+    else {
+        return format!("{}  {}", advert.prefix, advert.reason);
+    };
+    let mut text = format!("{}  med {med} prepends {prepends} pref {local_preference}", advert.prefix);
+    for community in communities {
+        let _ = write!(text, " {community}");
+    }
+    for community in large_communities {
+        let _ = write!(text, " {community}");
+    }
+    let _ = write!(text, "\n    {}", advert.reason);
+    text
+}
+
+pub(crate) fn drain(answer: &Value, is_pop: bool) -> String {
+    read(answer, |status: DrainStatus| {
+        let what = if is_pop { "the PoP" } else { "the node" };
+        let mut text = match status.state {
+            DrainState::Off => format!("{what} is ready for clients"),
+            DrainState::Staged => {
+                format!("{what} is not drained yet: it begins by itself when the neighbours have room")
+            }
+            DrainState::Draining => format!("{what} is draining"),
+            DrainState::Drained => format!("{what} is drained"),
+        };
+        for note in &status.notes {
+            let _ = write!(text, "\n    {note}");
+        }
+        text
+    })
+}

@@ -1,0 +1,114 @@
+//! `starling team` and `starling dashboard`: let people in.
+
+use std::time::Duration;
+
+use clap::{Parser, Subcommand};
+use serde_json::json;
+use starling_base::output::complain;
+use starling_proto::settings::units::parse_duration;
+
+use super::{
+    ClientOptions, DONE, NETWORK_TIMEOUT,
+    client::{Body, Client, ClientError, escape},
+    get_and_print, show, tokens,
+};
+
+/// Invite people to the dashboard and the API, list their sessions, and revoke them
+#[derive(Debug, Parser)]
+#[command(
+    name = "team",
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  starling team invite ann --role edit --service shop\n  starling team\n  starling team revoke ann\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
+)]
+pub(super) struct TeamOptions {
+    #[command(subcommand)]
+    command: Option<TeamCommand>,
+    #[command(flatten)]
+    client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+enum TeamCommand {
+    /// List the sessions and invitations
+    List(ClientOptions),
+    /// Print a link that signs a person in, once
+    Invite {
+        /// The person's name or email address, for the audit log
+        name: String,
+        /// Each role includes those before it
+        #[arg(long, value_parser = ["view", "purge", "edit", "admin"])]
+        role: String,
+        /// Limit the role to these services [default: all]
+        #[arg(long, value_delimiter = ',')]
+        service: Option<Vec<String>>,
+        /// End the session after this time [default: 30d]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        expires: Option<Duration>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// End a person's sessions and invitations, and wait until all nodes refuse them
+    Revoke {
+        /// The person
+        name: String,
+        /// End only this one
+        #[arg(long, value_name = "NUMBER")]
+        session: Option<u32>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+/// Put the dashboard and the API on a host name
+#[derive(Debug, Parser)]
+#[command(
+    name = "dashboard",
+    after_help = "Examples:\n  starling dashboard publish cdn.example.org\n  starling services delete dashboard\n\nExit codes: 0 done, 1 failed, 2 usage."
+)]
+pub(super) enum DashboardCommand {
+    /// Serve them at all nodes, with the mesh's certificate, to those who have signed in
+    Publish {
+        /// A name that leads to the mesh
+        host: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
+    match options.command.unwrap_or(TeamCommand::List(options.client)) {
+        TeamCommand::List(options) => get_and_print(&options, "/v1/team", show::team).await,
+        TeamCommand::Invite { name, role, service, expires, client: options } => {
+            let (client, ms) = (Client::new(&options)?, expires.map(|time| time.as_millis() as u64));
+            let body = json!({ "name": name, "role": role, "services": service, "expires_in_ms": ms });
+            let mut answer = client.post("/v1/team", &body, 2 * NETWORK_TIMEOUT).await?;
+            if answer["url"].is_null() {
+                complain("starling: note: `starling dashboard publish HOST` gives links a public host");
+                answer["url"] = format!("{}/#/join?code={}", client.base, show::cell(&answer["code"])).into();
+            }
+            show::print(&answer, options.json, |answer| show::cell(&answer["url"]));
+            complain(format_args!(
+                "starling: the link works once, until {}",
+                show::cell(&answer["expires_at"])
+            ));
+            Ok(DONE)
+        }
+        TeamCommand::Revoke { name, session, client } => {
+            let query = session.map(|number| format!("?session={number}")).unwrap_or_default();
+            let path = format!("/v1/team/{}{query}", escape(&name));
+            Ok(tokens::report(&Client::new(&client)?.delete(&path, 2 * NETWORK_TIMEOUT).await?, client.json))
+        }
+    }
+}
+
+pub(super) async fn publish(
+    DashboardCommand::Publish { host, client }: DashboardCommand,
+) -> Result<u8, ClientError> {
+    let body = Body { kind: "application/json", bytes: json!({ "host": host }).to_string().into() };
+    let answer = Client::new(&client)?.put("/v1/dashboard", body, 2 * NETWORK_TIMEOUT).await?;
+    show::print(&answer, client.json, |answer| {
+        let url = show::cell(&answer["url"]);
+        format!("the dashboard is at {url}\nto sign in: starling team invite NAME --role admin")
+    });
+    Ok(DONE)
+}
