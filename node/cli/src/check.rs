@@ -1,10 +1,10 @@
 //! `starling config check`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use clap::{Args, FromArgMatches};
+use clap::{Args, FromArgMatches, Subcommand};
 use starling_app::{
-    config::{self, Config, Form, Sources},
+    config::{self, Config, Form, Sources, flags::NodeOptions},
     doctor::{self, Needs},
 };
 use starling_base::{
@@ -16,9 +16,18 @@ use starling_service::{
     service::Services,
 };
 
-use super::{DONE, FAILED, NodeOptions, services::as_toml, show};
+use super::{DONE, FAILED, services::as_toml, show};
 
 const TRIED_SERVICES_MAX: usize = 256;
+
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Check a node's file, a service or a part of either, and print a summary or every problem with its line
+    Check {
+        /// The file, or `-` for standard input
+        file: PathBuf,
+    },
+}
 
 /// Reads a file as `starling node --config` would on this machine, but also takes a part of one.
 pub(super) fn check(file: &Path) -> u8 {

@@ -1,8 +1,13 @@
 //! The HTTP/1.1 client for a node's admin API.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
+use clap::Args;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -17,21 +22,43 @@ use starling_admin::admin::ErrorBody;
 use starling_base::{output::complain, pem, text};
 use starling_proto::Authority;
 
-use super::{ClientOptions, FAILED, TIMED_OUT, login::Login};
+use super::{FAILED, TIMED_OUT, USAGE, login::Login};
 
 /// The default address of the admin API.
 const ADMIN: &str = "http://127.0.0.1:9000";
 
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-tokio::task_local! {
-    /// The value of `--if-match`, for which the released option structs have no field.
-    pub(super) static IF_MATCH: String;
+#[derive(Args, Debug)]
+pub struct ClientOptions {
+    /// The node's admin API [default: that of `starling login`, or http://127.0.0.1:9000]
+    #[arg(long, value_name = "URL", env = "STARLING_ADMIN")]
+    pub admin: Option<String>,
+    /// The bearer token, if the API requires one
+    #[arg(long, value_name = "TOKEN", env = "STARLING_TOKEN", hide_env_values = true)]
+    pub token: Option<String>,
+    /// CA certificates to trust in addition to the system's
+    #[arg(long, value_name = "FILE", env = "STARLING_CA_FILE")]
+    pub ca_file: Option<PathBuf>,
+    /// Print the node's answer as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// The options of a change that replaces a definition.
+#[derive(Args, Debug)]
+pub(super) struct ConditionalOptions {
+    #[command(flatten)]
+    pub client: ClientOptions,
+    /// Fail unless the definition is still the one that was shown with this etag
+    #[arg(long, value_name = "ETAG")]
+    pub if_match: Option<String>,
 }
 
 pub(super) struct Client {
     pub base: String,
     token: Option<String>,
+    if_match: Option<String>,
     http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
 }
 
@@ -106,7 +133,7 @@ impl ClientError {
         match self {
             Self::TimedOut { .. } => TIMED_OUT,
             Self::Refused { status, .. } if *status == StatusCode::GATEWAY_TIMEOUT => TIMED_OUT,
-            Self::Url(_) | Self::Authority { .. } => 2,
+            Self::Url(_) | Self::Authority { .. } => USAGE,
             _ => FAILED,
         }
     }
@@ -127,6 +154,11 @@ impl Client {
             ca_file,
             json: options.json,
         })
+    }
+
+    /// A client whose requests fail unless the definition still has the etag of `--if-match`.
+    pub fn conditional(options: &ConditionalOptions) -> Result<Self, ClientError> {
+        Ok(Self { if_match: options.if_match.clone(), ..Self::new(&options.client)? })
     }
 
     /// For a command that changes the node that answers. The address of a session may lead to any node.
@@ -161,7 +193,7 @@ impl Client {
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let http = HttpClient::builder(TokioExecutor::new()).build(connector);
-        Ok(Self { base, token: options.token.clone(), http })
+        Ok(Self { base, token: options.token.clone(), if_match: None, http })
     }
 
     pub async fn get(&self, path: &str, timeout: Duration) -> Result<Value, ClientError> {
@@ -245,8 +277,8 @@ impl Client {
         if let Some(user) = super::audit::local_user() {
             request = request.header(starling_admin::audit::USER_FIELD, user);
         }
-        if let Ok(etag) = IF_MATCH.try_with(|etag| format!("\"{}\"", etag.trim_matches('"'))) {
-            request = request.header(header::IF_MATCH, etag);
+        if let Some(etag) = &self.if_match {
+            request = request.header(header::IF_MATCH, format!("\"{}\"", etag.trim_matches('"')));
         }
         if let Some(body) = &body {
             request = request.header(header::CONTENT_TYPE, body.kind);

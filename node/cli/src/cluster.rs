@@ -22,10 +22,10 @@ use starling_proto::{
     ticket::{Claim, cluster_key_to_text},
 };
 
-use super::{CreateOptions, DONE, FAILED, InviteOptions, InvitesOptions, show};
+use super::{CreateOptions, DONE, FAILED, InvitesOptions, invites::InviteOptions, show};
 
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(super) enum ClusterCommand {
     /// Make this machine the first node of a new cluster
     Create(CreateOptions),
     /// Print a token with which a machine joins the mesh

@@ -23,7 +23,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
-use clap::Parser;
+use clap::Args;
 use futures_util::future::try_join_all;
 use http::{HeaderName, HeaderValue};
 use regex::Regex;
@@ -57,9 +57,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// A page that shows the time has changed after this long.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
 
-/// Send the GET and HEAD requests of access logs to your old server and to a node, and group the differences
-#[derive(Debug, Parser)]
-#[command(name = "compare", after_help = EXAMPLES)]
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct CompareOptions {
     /// Access logs of Starling, another server or a CDN, plain or gzipped; `-` is standard input
     #[arg(value_name = "LOG", required = true)]

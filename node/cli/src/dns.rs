@@ -2,17 +2,15 @@
 
 use std::net::IpAddr;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Subcommand};
 use starling_proto::traffic::Prefix;
 
 use super::{
     Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, show, why::unless_earlier_release, zones,
 };
 
-/// Serve DNS zones that send each client to its nearest PoP, and explain that choice
-#[derive(Debug, Parser)]
+#[derive(Args, Debug)]
 #[command(
-    name = "dns",
     after_help = "Examples:\n  starling dns enable cdn.example.org\n  starling dns why 198.51.100.7\n\nExit codes: 0 done, 1 failed, 2 usage."
 )]
 pub(super) struct DnsOptions {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::Subcommand;
 use http::Uri;
 use starling_app::config;
 use starling_import::{
@@ -14,7 +14,7 @@ use starling_service::settings::ServiceSettings;
 use super::{DONE, rules};
 
 #[derive(Debug, Subcommand)]
-pub enum ImportCommand {
+pub(super) enum ImportCommand {
     /// Print the services for an nginx configuration, and report each line and each site on standard error
     #[command(
         after_help = "A line is translated, unnecessary or unsupported. The requests that reach an unsupported line go to --fallback.\nWithout one they get 503, and the command exits with 1.\n\nExample:\n  starling import nginx /etc/nginx/nginx.conf --fallback http://127.0.0.1:8080 > services.toml"
@@ -22,49 +22,41 @@ pub enum ImportCommand {
     Nginx {
         /// A whole configuration, or the servers of one site
         file: PathBuf,
+        /// The old nginx, which serves what is not translated: one http:// URL for HTTP, and one https:// URL for HTTPS
+        #[arg(long, value_name = "URL")]
+        fallback: Vec<String>,
+        /// Import the servers of this `listen` address, for all clients [default: the public ones, preferably at 80 and 443]
+        #[arg(long, value_name = "ADDRESS")]
+        listen: Vec<String>,
+    },
+    /// Print the service for the rulesets of a Cloudflare zone, and report each rule on standard error
+    #[command(
+        after_help = "Each rule is reported on standard error. One that cannot be translated and may protect something closes the\nrequests that it may match, or keeps them from the cache. The command then prints the service and exits with 1.\n\nExample:\n  starling import cloudflare --zone example.org --origin https://10.0.0.20 rulesets/*.json > site.toml"
+    )]
+    Cloudflare {
+        /// Rulesets in JSON, as Cloudflare's API returns them; `-` is standard input
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+        /// The zone's name; the service answers for it and its subdomains
+        #[arg(long, value_name = "NAME")]
+        zone: String,
+        /// The zone's origin
+        #[arg(long, value_name = "URL")]
+        origin: Uri,
+        /// The items of a list that rules name, as the API returns them; repeat it for each list and page
+        #[arg(long = "list", value_name = "NAME=FILE")]
+        lists: Vec<String>,
     },
 }
 
-// Further flags of `import nginx`. A doc comment would replace the command's summary.
-#[derive(Debug, Default, Args)]
-pub(super) struct NginxFlags {
-    /// The old nginx, which serves what is not translated: one http:// URL for HTTP, and one https:// URL for HTTPS
-    #[arg(long, value_name = "URL")]
-    fallback: Vec<String>,
-    /// Import the servers of this `listen` address, for all clients [default: the public ones, preferably at 80 and 443]
-    #[arg(long, value_name = "ADDRESS")]
-    listen: Vec<String>,
-}
-
-pub(super) fn run(ImportCommand::Nginx { file }: &ImportCommand, flags: &NginxFlags) -> u8 {
-    nginx::run(file, &flags.fallback, &flags.listen, check_draft)
-        .map_or_else(|error| rules::failed(&error), |()| DONE)
-}
-
-/// Print the service for the rulesets of a Cloudflare zone, and report each rule on standard error
-#[derive(Debug, Parser)]
-#[command(
-    name = "cloudflare",
-    after_help = "Each rule is reported on standard error. One that cannot be translated and may protect something closes the\nrequests that it may match, or keeps them from the cache. The command then prints the service and exits with 1.\n\nExample:\n  starling import cloudflare --zone example.org --origin https://10.0.0.20 rulesets/*.json > site.toml"
-)]
-pub(super) struct CloudflareOptions {
-    /// Rulesets in JSON, as Cloudflare's API returns them; `-` is standard input
-    #[arg(required = true)]
-    files: Vec<PathBuf>,
-    /// The zone's name; the service answers for it and its subdomains
-    #[arg(long, value_name = "NAME")]
-    zone: String,
-    /// The zone's origin
-    #[arg(long, value_name = "URL")]
-    origin: Uri,
-    /// The items of a list that rules name, as the API returns them; repeat it for each list and page
-    #[arg(long = "list", value_name = "NAME=FILE")]
-    lists: Vec<String>,
-}
-
-pub(super) fn cloudflare(CloudflareOptions { files, zone, origin, lists }: CloudflareOptions) -> u8 {
-    cloudflare::run(&Zone { name: zone, origin, files, lists }, check_draft)
-        .map_or_else(|error| rules::failed(&error), |()| DONE)
+pub(super) fn run(command: ImportCommand) -> u8 {
+    let imported = match command {
+        ImportCommand::Nginx { file, fallback, listen } => nginx::run(&file, &fallback, &listen, check_draft),
+        ImportCommand::Cloudflare { files, zone, origin, lists } => {
+            cloudflare::run(&Zone { name: zone, origin, files, lists }, check_draft)
+        }
+    };
+    imported.map_or_else(|error| rules::failed(&error), |()| DONE)
 }
 
 fn check_draft(source: &str, text: &str) -> anyhow::Result<Vec<ServiceSettings>> {

@@ -21,7 +21,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 #[command(
     after_help = "Examples:\n  starling cluster invite\n  starling cluster invite --uses 2 --expires 10m\n  starling cluster invite --reusable --cache --expires 90d --address seed.example.org:7000"
 )]
-pub struct InviteOptions {
+pub(super) struct InviteOptions {
     /// The number of machines that the token admits [default: 1]
     #[arg(long, value_name = "N")]
     pub uses: Option<usize>,
@@ -36,13 +36,9 @@ pub struct InviteOptions {
     pub address: Vec<String>,
     #[command(flatten)]
     pub client: ClientOptions,
-}
-
-#[derive(Args, Default)]
-pub(super) struct Admits {
     /// Admit every machine as a pure cache, which has no vote and no promised copy, and may go away at any time
     #[arg(long)]
-    cache: bool,
+    pub cache: bool,
 }
 
 #[derive(Args, Debug)]
@@ -65,12 +61,12 @@ pub enum InvitesCommand {
     },
 }
 
-pub(super) async fn invite(options: InviteOptions, admits: Admits) -> Result<u8, ClientError> {
-    let InviteOptions { uses, reusable, expires, address, client } = options;
+pub(super) async fn invite(options: InviteOptions) -> Result<u8, ClientError> {
+    let InviteOptions { uses, reusable, expires, address, client, cache } = options;
     let mut body =
         json!(NewInvite { uses, reusable, lifetime_ms: Some(expires.from(0)), addresses: address });
     // An earlier release refuses the member.
-    if admits.cache {
+    if cache {
         body["cache"] = true.into();
     }
     let (api, deadline) = (Client::new(&client)?, Instant::now() + LEADER_TIMEOUT);

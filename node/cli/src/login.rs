@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::Parser;
+use clap::Args;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use starling_base::{identity::replace_secret, output::print_line};
@@ -16,10 +16,8 @@ use super::{
     show,
 };
 
-/// Accept an invitation, so that the other commands go to its mesh in your name
-#[derive(Debug, Parser)]
+#[derive(Args, Debug)]
 #[command(
-    name = "login",
     after_help = "Examples:\n  starling login 'https://cdn.example.org/#/join?code=stl_ann~1_3fa9'\n  starling login\n\nExit codes: 0 done, 1 failed, 2 usage."
 )]
 pub(super) struct LoginOptions {
@@ -28,14 +26,6 @@ pub(super) struct LoginOptions {
     #[command(flatten)]
     client: ClientOptions,
 }
-
-/// End the session of `starling login` on all nodes
-#[derive(Debug, Parser)]
-#[command(
-    name = "logout",
-    after_help = "Examples:\n  starling logout\n\nExit codes: 0 done, 1 failed, 2 usage."
-)]
-pub(super) struct LogoutOptions {}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Login {

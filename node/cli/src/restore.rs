@@ -30,21 +30,17 @@ const PART: usize = 100;
 #[command(
     after_help = "Without --only, whatever the mesh has changed or deleted since the backup stays as it is, and so does a site that has releases. A restore can be repeated.\n\nExamples:\n  starling restore mesh.backup\n  starling restore mesh.backup --list\n  starling restore mesh.backup --only function/shop/api list/blocked key/shop/SESSIONS"
 )]
-pub struct RestoreOptions {
+pub(super) struct RestoreOptions {
     /// A file from `starling backup`
     pub file: PathBuf,
     #[command(flatten)]
     pub client: ClientOptions,
-}
-
-#[derive(Args, Debug, Default)]
-pub(super) struct Selection {
     /// Print the names in the backup, and change nothing
     #[arg(long)]
-    list: bool,
+    pub list: bool,
     /// Overwrite these names, and restore nothing else; a name that is not listed selects all below it
     #[arg(long, value_name = "NAME", num_args = 1..)]
-    only: Vec<String>,
+    pub only: Vec<String>,
 }
 
 struct Restore<'a> {
@@ -57,11 +53,11 @@ struct Restore<'a> {
 /// The path and the name of each file, for each bucket of functions.
 type Files<'a> = BTreeMap<&'a str, Vec<(String, String)>>;
 
-pub(super) async fn run(options: RestoreOptions, selection: Selection) -> Result<u8, ClientError> {
+pub(super) async fn run(options: RestoreOptions) -> Result<u8, ClientError> {
     let path = &options.file;
     let (archive, Contents { mesh, buckets }) = Archive::open(path).map_err(at(path))?;
     let mut restore = Restore { options: &options, archive, counts: [0; 3] };
-    if !selection.list && selection.only.is_empty() {
+    if !options.list && options.only.is_empty() {
         restore.merge(mesh, &buckets).await?;
         return report(&options.client, "restored what the mesh lacked", restore.counts);
     }
@@ -76,11 +72,11 @@ pub(super) async fn run(options: RestoreOptions, selection: Selection) -> Result
         let named = files.entry(bucket).or_insert(named.collect());
         names.extend(named.iter().map(|(_, name)| name).filter(|name| name.starts_with("key/")).cloned());
     }
-    let names = selection.choose(names).map_err(at(path))?;
-    if !selection.list {
+    let names = options.choose(names).map_err(at(path))?;
+    if !options.list {
         restore.overwrite(mesh.only(&names), &buckets, files, &names).await?;
     }
-    let verb = if selection.list { "" } else { "restored " };
+    let verb = if options.list { "" } else { "restored " };
     show::print(&json!({ "names": names }), options.client.json, |_| {
         Vec::from_iter(names.iter().map(|name| format!("{verb}{}", name.replace(char::is_control, "?"))))
             .join("\n")
@@ -88,7 +84,7 @@ pub(super) async fn run(options: RestoreOptions, selection: Selection) -> Result
     Ok(DONE)
 }
 
-impl Selection {
+impl RestoreOptions {
     fn choose(&self, names: BTreeSet<String>) -> Result<BTreeSet<String>, String> {
         let mut chosen = BTreeSet::new();
         for wanted in &self.only {

@@ -17,14 +17,14 @@ use starling_anycast::{
     Sidecar, bird, exabgp,
     sidecar::{self, NoAnswer},
 };
-use starling_app::config::{self, Announcer, ConfigError, SidecarSettings, Sources};
+use starling_app::config::{self, Announcer, ConfigError, SidecarSettings, Sources, flags::KeyOptions};
 use starling_base::output::complain;
 use starling_proto::{settings::units::parse_duration, traffic::Advert};
 use tokio::{fs::File, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    ClientOptions, DONE, FAILED, KeyOptions, NETWORK_TIMEOUT, TIMED_OUT,
+    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
     client::{Client, ClientError},
     log_to_stderr, show,
 };
@@ -279,7 +279,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::{Cli, Command};
+    use crate::command::{Cli, Command};
 
     /// Returns the sidecar that a configuration and a command line give, and the address that it polls.
     fn sidecar_of(text: &str, line: &str) -> Result<(Sidecar, String), String> {

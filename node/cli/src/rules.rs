@@ -24,7 +24,7 @@ use starling_service::{
 use super::{
     ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
     access_logs::Layout,
-    client::{Client, ClientError, escape},
+    client::{Client, ClientError, ConditionalOptions, escape},
     get_and_print,
     input::Base,
     services, show,
@@ -36,7 +36,7 @@ use super::{
     args_conflicts_with_subcommands = true,
     after_help = "Examples:\n  starling rules\n  starling rules explain https://example.org/admin/ --ip 192.0.2.7\n  starling rules test draft.toml access.log\n  starling rules set all-services.toml\n  starling rules preset wordpress"
 )]
-pub struct RulesOptions {
+pub(super) struct RulesOptions {
     #[command(subcommand)]
     pub command: Option<RulesCommand>,
     /// List only the rules of this service, and those for all
@@ -47,7 +47,7 @@ pub struct RulesOptions {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum RulesCommand {
+pub(super) enum RulesCommand {
     /// Show which rules match a request, and why; nothing is fetched or counted
     Explain {
         #[command(flatten)]
@@ -74,16 +74,18 @@ pub enum RulesCommand {
         // With `--admin`, the lists come from that node.
         #[command(flatten)]
         client: ClientOptions,
+        #[command(flatten)]
+        layout: Layout,
     },
     /// Replace the rules for all services, on all nodes
     Set {
         /// A file with [[rules]], or - for standard input
         file: PathBuf,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
     /// Return to the rules for all services that each node's file has
-    Reset(ClientOptions),
+    Reset(ConditionalOptions),
     /// Print the rules of a preset
     Preset {
         #[arg(value_parser = clap::builder::PossibleValuesParser::new(ALL_PRESETS.iter().map(|(name, _)| *name)))]
@@ -91,7 +93,7 @@ pub enum RulesCommand {
     },
 }
 
-pub(super) async fn run(options: RulesOptions, layout: Layout) -> Result<u8, ClientError> {
+pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
     let Some(command) = options.command else {
         let query = options.service.map(|name| format!("?service={}", escape(&name))).unwrap_or_default();
         return get_and_print(&options.client, &format!("/v1/rules{query}"), show::rules).await;
@@ -111,33 +113,25 @@ pub(super) async fn run(options: RulesOptions, layout: Layout) -> Result<u8, Cli
             show::print(&answer, client.json, |answer| show::explanation(answer, all));
             Ok(DONE)
         }
-        RulesCommand::Test { draft, logs, base, client } => {
+        RulesCommand::Test { draft, logs, base, client, layout } => {
             let report = simulator(&draft, &client).await.and_then(|(simulator, replaced)| {
                 replay::run(&simulator, replaced, &logs, &layout, base.as_ref())
             });
-            Ok(report.map_or_else(
-                |error| failed(&error),
-                |report| {
-                    show::print(&json!(report), client.json, show::replay);
-                    DONE
-                },
-            ))
+            match report {
+                Ok(report) => show::print(&json!(report), client.json, show::replay),
+                Err(error) => return Ok(failed(&error)),
+            }
+            Ok(DONE)
         }
-        RulesCommand::Set { file, client } => {
-            let answer = Client::new(&client)?
-                .put(
-                    "/v1/rules",
-                    services::body_of(services::stored(ALL, services::read_toml(&file)?)),
-                    2 * NETWORK_TIMEOUT,
-                )
-                .await;
-            services::changed(ALL, answer, &client)
+        RulesCommand::Set { file, options } => {
+            let client = Client::conditional(&options)?;
+            let body = services::body_of(services::stored(ALL, services::read_toml(&file)?));
+            services::changed(ALL, client.put("/v1/rules", body, 2 * NETWORK_TIMEOUT).await, &options.client)
         }
-        RulesCommand::Reset(client) => services::changed(
-            ALL,
-            Client::new(&client)?.delete("/v1/rules", 2 * NETWORK_TIMEOUT).await,
-            &client,
-        ),
+        RulesCommand::Reset(options) => {
+            let answer = Client::conditional(&options)?.delete("/v1/rules", 2 * NETWORK_TIMEOUT).await;
+            services::changed(ALL, answer, &options.client)
+        }
         RulesCommand::Preset { name } => {
             ALL_PRESETS
                 .iter()

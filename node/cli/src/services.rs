@@ -8,10 +8,11 @@ use std::{
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use starling_base::output::complain;
+use starling_service::rules::ALL;
 
 use super::{
     ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
-    client::{Body, Client, ClientError, escape, read_file},
+    client::{Body, Client, ClientError, ConditionalOptions, escape, read_file},
     get_and_print, show, staged,
 };
 
@@ -20,7 +21,7 @@ use super::{
     args_conflicts_with_subcommands = true,
     after_help = "Examples:\n  starling services\n  starling services show shop\n  starling services set shop shop.toml\n  starling services set shop shop.toml --stage lon --for 10m\n  starling services history shop\n  starling services diff shop 3 5\n  starling services rollback shop\n  starling services delete shop\n\nExit codes: 0 done, 1 failed: nothing was changed, 2 usage, 3 timed out: it is not known whether the change is committed."
 )]
-pub struct ServicesOptions {
+pub(super) struct ServicesOptions {
     #[command(subcommand)]
     pub command: Option<ServicesCommand>,
     #[command(flatten)]
@@ -28,7 +29,7 @@ pub struct ServicesOptions {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ServicesCommand {
+pub(super) enum ServicesCommand {
     /// Show one service, with its definition
     Show {
         /// The name
@@ -45,7 +46,7 @@ pub enum ServicesCommand {
         #[command(flatten)]
         staging: StageOptions,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
     /// List the versions of a service, with their authors and times
     History {
@@ -73,7 +74,7 @@ pub enum ServicesCommand {
         #[arg(id = "number", value_name = "VERSION")]
         version: Option<u64>,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
     /// Show the changes that are staged on one PoP, or were within a week
     Staged {
@@ -101,14 +102,14 @@ pub enum ServicesCommand {
         /// The name
         name: String,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
     /// Undo all run-time changes of a service, so that each node serves what its file says
     Reset {
         /// The name
         name: String,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
 }
 
@@ -129,9 +130,9 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
                 given.filter_map(|(key, value)| Some(format!("{key}={}", escape(&value?)))).collect();
             get_and_print(&client, &format!("{}/diff?{}", path_of(&name), query.join("&")), show::diff).await
         }
-        ServicesCommand::Rollback { name, version, client } => {
+        ServicesCommand::Rollback { name, version, options } => {
             let (path, body) = (path_of(&name) + "/rollback", json!({ "version": version }));
-            match Client::new(&client)?.post(&path, &body, 2 * NETWORK_TIMEOUT).await {
+            match Client::conditional(&options)?.post(&path, &body, 2 * NETWORK_TIMEOUT).await {
                 // A retry would return to the version that the first try left.
                 Err(error) if error.is_outcome_unknown() && version.is_none() => {
                     complain(format_args!(
@@ -139,13 +140,15 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
                     ));
                     Ok(TIMED_OUT)
                 }
-                answer => changed(&name, answer, &client).inspect(|_| {
-                    let service = if name == starling_service::rules::ALL { "NAME" } else { &name };
+                answer => {
+                    let code = changed(&name, answer, &options.client)?;
+                    let service = if name == ALL { "NAME" } else { &name };
                     complain(format_args!(
                         "starling: objects that were stored under the former definition stay, with their lifetimes; \
                          `starling purge --all --service {service}` removes them"
                     ));
-                }),
+                    Ok(code)
+                }
             }
         }
         ServicesCommand::Staged { name: None, client } => {
@@ -154,42 +157,43 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
         ServicesCommand::Staged { name: Some(name), client } => {
             get_and_print(&client, &(path_of(&name) + "/staged"), show::staged).await
         }
-        ServicesCommand::Promote { name, client } => {
-            post_staged(&name, "/promote", &json!({}), &client).await
+        ServicesCommand::Promote { name, client } => end_staged(&name, "promote", &client).await,
+        ServicesCommand::Abort { name, client } => end_staged(&name, "abort", &client).await,
+        ServicesCommand::Set { name, file, staging, options } => set(&name, &file, &staging, &options).await,
+        ServicesCommand::Reset { name, options } => {
+            let path = path_of(&name) + "/reset";
+            let answer = Client::conditional(&options)?.post(&path, &json!({}), 2 * NETWORK_TIMEOUT).await;
+            changed(&name, answer, &options.client)
         }
-        ServicesCommand::Abort { name, client } => post_staged(&name, "/abort", &json!({}), &client).await,
-        ServicesCommand::Set { name, file, staging, client } => {
-            let definition = stored(&name, read_toml(&file)?);
-            if let Some(mut body) = staging.body() {
-                body["definition"] = definition.into();
-                let code = post_staged(&name, "", &body, &client).await?;
-                return if staging.wait && code == DONE {
-                    staged::wait(&[&name], &client).await
-                } else {
-                    Ok(code)
-                };
-            }
-            let answer =
-                Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * NETWORK_TIMEOUT).await;
-            match answer {
-                Ok(change) => super::verdict::print(&name, change, &client).await,
-                failure => changed(&name, failure, &client),
-            }
-        }
-        ServicesCommand::Reset { name, client } => {
-            let answer = Client::new(&client)?
-                .post(&(path_of(&name) + "/reset"), &json!({}), 2 * NETWORK_TIMEOUT)
-                .await;
-            changed(&name, answer, &client)
-        }
-        ServicesCommand::Delete { name, client } => {
-            if !may_delete(&name, &client).await? {
+        ServicesCommand::Delete { name, options } => {
+            if !may_delete(&name, &options.client).await? {
                 return Ok(FAILED);
             }
-            let answer = Client::new(&client)?.delete(&path_of(&name), 2 * NETWORK_TIMEOUT).await;
-            changed(&name, answer, &client)
+            let answer = Client::conditional(&options)?.delete(&path_of(&name), 2 * NETWORK_TIMEOUT).await;
+            changed(&name, answer, &options.client)
         }
     }
+}
+
+async fn set(
+    name: &str,
+    file: &Path,
+    staging: &StageOptions,
+    options: &ConditionalOptions,
+) -> Result<u8, ClientError> {
+    let definition = stored(name, read_toml(file)?);
+    let client = Client::conditional(options)?;
+    let Some(mut body) = staging.body() else {
+        return match client.put(&path_of(name), body_of(definition), 2 * NETWORK_TIMEOUT).await {
+            Ok(change) => super::verdict::print(name, change, &options.client).await,
+            failure => changed(name, failure, &options.client),
+        };
+    };
+
+    body["definition"] = definition.into();
+    let answer = client.post(&(path_of(name) + "/staged"), &body, 3 * NETWORK_TIMEOUT).await;
+    let code = print_change(name, answer, &options.client, "staged", show::staged)?;
+    if staging.wait && code == DONE { staged::wait(&[name], &options.client).await } else { Ok(code) }
 }
 
 /// Asks before it deletes a service of the file, if a person is there to answer.
@@ -206,16 +210,10 @@ async fn may_delete(name: &str, client: &ClientOptions) -> Result<bool, ClientEr
     Ok(stdin().read_line(&mut answer).is_ok() && answer.trim().starts_with(['y', 'Y']))
 }
 
-async fn post_staged(
-    name: &str,
-    action: &str,
-    body: &Value,
-    client: &ClientOptions,
-) -> Result<u8, ClientError> {
-    let answer = Client::new(client)?
-        .post(&format!("{}/staged{action}", path_of(name)), body, 3 * NETWORK_TIMEOUT)
-        .await;
-    print_change(name, answer, client, ("staged", show::staged))
+async fn end_staged(name: &str, action: &str, client: &ClientOptions) -> Result<u8, ClientError> {
+    let path = format!("{}/staged/{action}", path_of(name));
+    let answer = Client::new(client)?.post(&path, &json!({}), 3 * NETWORK_TIMEOUT).await;
+    print_change(name, answer, client, "staged", show::staged)
 }
 
 /// Prints the result of a change. An unknown outcome exits with 3, because the change may be committed.
@@ -224,14 +222,15 @@ pub(super) fn changed(
     answer: Result<Value, ClientError>,
     client: &ClientOptions,
 ) -> Result<u8, ClientError> {
-    print_change(name, answer, client, ("show", show::service_set))
+    print_change(name, answer, client, "show", show::service_set)
 }
 
 fn print_change(
     name: &str,
     answer: Result<Value, ClientError>,
     client: &ClientOptions,
-    (command, human): (&str, fn(&Value) -> String),
+    command: &str,
+    human: fn(&Value) -> String,
 ) -> Result<u8, ClientError> {
     match answer {
         Err(error) if error.is_outcome_unknown() => {
@@ -289,7 +288,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::{Cli, Command};
+    use crate::command::{Cli, Command};
 
     fn parse(line: &str) -> Result<ServicesOptions, clap::Error> {
         match Cli::try_parse_from(line.split(' '))?.command {
@@ -304,9 +303,9 @@ mod tests {
         assert!(list.command.is_none() && list.client.json);
         assert_eq!(list.client.admin.as_deref(), Some("http://127.0.0.1:1"));
         let set = parse("starling services set shop - --admin http://127.0.0.1:1").unwrap().command;
-        let Some(ServicesCommand::Set { name, file, client, .. }) = set else { panic!("{set:?}") };
+        let Some(ServicesCommand::Set { name, file, options, .. }) = set else { panic!("{set:?}") };
         assert_eq!(
-            (name.as_str(), file.to_str(), client.admin.as_deref()),
+            (name.as_str(), file.to_str(), options.client.admin.as_deref()),
             ("shop", Some("-"), Some("http://127.0.0.1:1"))
         );
         assert_eq!(parse("starling services set shop").unwrap_err().exit_code(), 2);

@@ -2,12 +2,12 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{
     ClientOptions, DONE, FAILED,
-    client::{Body, Client, ClientError, escape},
+    client::{Body, Client, ClientError, ConditionalOptions, escape},
     get_and_print,
     services::read_toml,
     show,
@@ -16,10 +16,8 @@ use super::{
 /// The node commits each section, and then waits for the others.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, recent requests, tracing and purge forwarding
-#[derive(Debug, Parser)]
+#[derive(Args, Debug)]
 #[command(
-    name = "settings",
     args_conflicts_with_subcommands = true,
     after_help = "Examples:\n  starling settings\n  starling settings set mesh.toml\n  starling settings rollback alerts\n\nA change exits with 1 if it is refused, or if a node cannot apply it."
 )]
@@ -50,14 +48,14 @@ enum SettingsCommand {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
     /// Leave a section to each node's file
     Delete {
         /// The section, such as alerts
         section: String,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
     /// List the versions of a section
     History {
@@ -74,7 +72,7 @@ enum SettingsCommand {
         #[arg(id = "number", value_name = "VERSION")]
         version: Option<u64>,
         #[command(flatten)]
-        client: ClientOptions,
+        options: ConditionalOptions,
     },
 }
 
@@ -96,18 +94,21 @@ pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
         SettingsCommand::History { section, client } => {
             return get_and_print(&client, &(path(&section) + "/history"), show::history).await;
         }
-        SettingsCommand::Set { section, file, dry_run, client } => {
+        SettingsCommand::Set { section, file, dry_run, options } => {
             let method = if section.is_some() { http::Method::PUT } else { http::Method::POST };
             let path = format!("{}?dry_run={dry_run}", section.as_deref().map_or(ALL.to_owned(), path));
             let body = Body { kind: "application/toml", bytes: read_toml(&file)?.into() };
-            (Client::new(&client)?.ask(method, &path, Some(body), CHANGE_TIMEOUT).await?, client)
+            (
+                Client::conditional(&options)?.ask(method, &path, Some(body), CHANGE_TIMEOUT).await?,
+                options.client,
+            )
         }
-        SettingsCommand::Delete { section, client } => {
-            (Client::new(&client)?.delete(&path(&section), CHANGE_TIMEOUT).await?, client)
+        SettingsCommand::Delete { section, options } => {
+            (Client::conditional(&options)?.delete(&path(&section), CHANGE_TIMEOUT).await?, options.client)
         }
-        SettingsCommand::Rollback { section, version, client } => {
+        SettingsCommand::Rollback { section, version, options } => {
             let (path, body) = (path(&section) + "/rollback", json!({ "version": version }));
-            (Client::new(&client)?.post(&path, &body, CHANGE_TIMEOUT).await?, client)
+            (Client::conditional(&options)?.post(&path, &body, CHANGE_TIMEOUT).await?, options.client)
         }
     };
     Ok(changed(&answer, &client))

@@ -9,7 +9,7 @@ use anyhow::{Context, Error, Result, ensure};
 use clap::{Args, ValueEnum};
 use starling_admin::admin::{TrialRequest, target_url};
 use starling_app::config;
-use starling_base::clock::unix_now;
+use starling_base::{clock::unix_now, output::print_line};
 use starling_proto::{cache::key, settings::units::parse_duration};
 use starling_rules::signature::{Format, Grant, Signatures, SigningKey};
 use starling_service::{
@@ -17,7 +17,7 @@ use starling_service::{
     service::Services,
 };
 
-use super::client::read_file;
+use super::{DONE, client::read_file, rules::failed};
 
 #[derive(Args, Debug)]
 #[command(
@@ -55,7 +55,11 @@ pub enum SignFormat {
     Path,
 }
 
-pub(super) fn sign(options: &SignOptions) -> Result<String> {
+pub(super) fn run(options: &SignOptions) -> u8 {
+    sign(options).map(print_line).map_or_else(|error| failed(&error), |()| DONE)
+}
+
+fn sign(options: &SignOptions) -> Result<String> {
     let url = target_url(&options.url).map_err(Error::msg)?;
     let simulator = options.config.as_deref().map(simulator).transpose()?;
     let (signatures, prefix) = (signatures(options, simulator.as_ref())?, options.prefix.as_deref());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Subcommand};
 use serde_json::json;
 use starling_base::output::complain;
 use starling_proto::settings::units::parse_duration;
@@ -13,10 +13,8 @@ use super::{
     get_and_print, show, tokens,
 };
 
-/// Invite people to the dashboard and the API, list their sessions, and revoke them
-#[derive(Debug, Parser)]
+#[derive(Args, Debug)]
 #[command(
-    name = "team",
     args_conflicts_with_subcommands = true,
     after_help = "Examples:\n  starling team invite ann --role edit --service shop\n  starling team\n  starling team revoke ann\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
 )]
@@ -59,10 +57,8 @@ enum TeamCommand {
     },
 }
 
-/// Put the dashboard and the API on a host name
-#[derive(Debug, Parser)]
+#[derive(Debug, Subcommand)]
 #[command(
-    name = "dashboard",
     after_help = "Examples:\n  starling dashboard publish cdn.example.org\n  starling services delete dashboard\n\nExit codes: 0 done, 1 failed, 2 usage."
 )]
 pub(super) enum DashboardCommand {

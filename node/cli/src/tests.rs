@@ -1,7 +1,17 @@
 mod mesh;
 mod purge;
+mod released;
 
-use super::*;
+use std::process::ExitCode;
+
+use clap::Parser;
+use clap_complete::Shell;
+
+use super::{
+    check::check,
+    command::{Cli, Command},
+    *,
+};
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(line.split(' '))

@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn the_same_verbs_work_after_every_noun() {
-        let program = crate::entry::command();
+        let program = crate::entry::program();
         for (typed, parsed) in [
             ("services list --json", "services --json"),
             ("services remove list", "services delete list"),
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn the_special_verb_of_one_noun_does_nothing_to_another() {
-        let program = crate::entry::command();
+        let program = crate::entry::program();
         let mut words = ["starling", "services", "revoke", "shop"].map(Into::into).into();
         translate(&program, &mut words);
         assert!(program.try_get_matches_from(words).is_err());

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::Parser;
+use clap::Args;
 use serde_json::Value;
 use starling_base::{output::complain, text::printable};
 use starling_bucket::FUNCTIONS_SUFFIX;
@@ -24,10 +24,8 @@ use super::{
 
 const CONCURRENCY: u8 = 16;
 
-/// Deploy a project for Cloudflare Workers: its code, variables and assets as one version
-#[derive(Debug, Parser)]
+#[derive(Args, Debug)]
 #[command(
-    name = "deploy",
     after_help = "Examples:\n  npm run build && starling deploy --service site\n  starling deploy apps/shop --env staging --service staging --secret API_KEY\n\n`starling functions rollback NAME` brings back the previous version with its assets.\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes do not run the version yet."
 )]
 pub(super) struct DeployOptions {

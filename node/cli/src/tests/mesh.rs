@@ -9,7 +9,7 @@ use starling_proto::ticket::{Admission, Ticket, cluster_key_from_text};
 use super::*;
 
 fn run(line: &str) -> ExitCode {
-    crate::run(parse(line).unwrap().command)
+    command::run(parse(line).unwrap().command)
 }
 
 #[test]
@@ -108,10 +108,13 @@ fn flags_of_the_mesh_become_keys() {
 
 #[test]
 fn a_ring_query_takes_a_key_or_a_url() {
-    assert_eq!(ring_path(None), "/v1/ring");
+    assert_eq!(ring::path_of(None), "/v1/ring");
     let key = "00112233445566778899aabbccddeeff";
-    assert_eq!(ring_path(Some(key)), format!("/v1/ring?key={key}"));
-    assert_eq!(ring_path(Some("https://a.b/c?d=e&f")), "/v1/ring?url=https%3A%2F%2Fa%2Eb%2Fc%3Fd%3De%26f");
+    assert_eq!(ring::path_of(Some(key)), format!("/v1/ring?key={key}"));
+    assert_eq!(
+        ring::path_of(Some("https://a.b/c?d=e&f")),
+        "/v1/ring?url=https%3A%2F%2Fa%2Eb%2Fc%3Fd%3De%26f"
+    );
 }
 
 #[test]

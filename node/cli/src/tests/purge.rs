@@ -58,9 +58,31 @@ fn refusal(status: u16, code: &str) -> String {
 fn ran(line: &str, answer: String) -> (u8, String) {
     let (address, asked) = node(answer);
     let command = parse(&format!("{line} --admin {address}")).unwrap().command;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let code = runtime.block_on(ask(command)).unwrap_or_else(|error| error.exit_code());
+    let code = command::dispatch(command).unwrap_or_else(|error| error.exit_code());
     (code, asked.join().unwrap())
+}
+
+#[test]
+fn each_change_of_a_definition_sends_the_etag_of_if_match() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let file = file.path().display();
+    for change in [
+        format!("services set shop {file}"),
+        format!("services set shop {file} --stage lon"),
+        "services rollback shop".to_owned(),
+        "services reset shop".to_owned(),
+        format!("rules set {file}"),
+        "rules reset".to_owned(),
+        format!("settings set alerts {file}"),
+        "settings delete alerts".to_owned(),
+        "settings rollback alerts".to_owned(),
+    ] {
+        let (code, request) = ran(&format!("starling {change} --if-match 7"), refusal(412, "changed"));
+        assert_eq!(code, FAILED, "{change}");
+        assert!(request.contains("\r\nif-match: \"7\"\r\n"), "{request}");
+        let (_, request) = ran(&format!("starling {change}"), refusal(400, "invalid"));
+        assert!(!request.contains("if-match"), "{request}");
+    }
 }
 
 #[test]
@@ -101,8 +123,7 @@ fn the_exit_code_of_a_purge_distinguishes_done_failed_and_late_or_unknown() {
     // Nobody was asked: nothing was purged.
     let gone = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let command = parse(&format!("starling purge --all --admin {gone}")).unwrap().command;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    assert_eq!(runtime.block_on(ask(command)).unwrap_err().exit_code(), FAILED);
+    assert_eq!(command::dispatch(command).unwrap_err().exit_code(), FAILED);
 }
 
 #[test]

@@ -1,17 +1,8 @@
-//! The commands by subject, as `starling --help` lists them.
+//! Lists the commands by subject in `starling --help`.
 
 use clap::Command;
 
-const GROUPS: [(&str, &str); 8] = [
-    ("Site", "services apply rules lists waf certificates sign"),
-    ("Content", "purge receipts warm push deploy functions"),
-    ("Diagnostic", "status doctor why requests logs stats top rum ring ready"),
-    ("Access", "dashboard team login logout tokens audit"),
-    ("Mesh", "node cluster join peers regions settings config reload records backup restore"),
-    ("Network", "dns routes drain undrain blackhole steering"),
-    ("Migration", "import compare plan"),
-    ("Other", "version completions"),
-];
+use crate::command::GROUPS;
 
 const CONVENTION: &str = "A noun alone, or with `list`, lists its things. `show`, `set` and `delete` work on one of them,\n\
                           and `add` and `remove` on entries. `starling help COMMAND` has the details.";
@@ -37,7 +28,7 @@ mod tests {
 
     #[test]
     fn each_command_is_in_one_group() {
-        let program = crate::entry::command();
+        let program = crate::entry::program();
         let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut commands: Vec<_> = shown.map(Command::get_name).collect();
         let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
