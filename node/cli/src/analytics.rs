@@ -5,11 +5,7 @@ use http::StatusCode;
 use starling_admin::admin::PeersReport;
 use starling_base::output::complain;
 
-use super::{
-    NETWORK_TIMEOUT, WatchOptions,
-    client::{Client, ClientError, escape},
-    show, watch,
-};
+use super::{Client, ClientError, NETWORK_TIMEOUT, WatchOptions, escape, show, watch};
 
 #[derive(Args, Debug)]
 #[command(

@@ -12,8 +12,7 @@ use starling_app::config;
 use starling_base::{output::complain, text};
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
-    client::{Client, ClientError},
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
     services::{as_toml, stored},
     show, staged,
 };
@@ -82,7 +81,9 @@ pub(super) async fn run(options: ApplyOptions) -> Result<u8, ClientError> {
 
 /// Returns the definitions by name, or a line for each problem.
 fn read(dir: &Path) -> Result<BTreeMap<String, String>, Vec<String>> {
-    let (mut services, mut paths, mut problems) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut services = BTreeMap::new();
+    let mut paths = BTreeMap::new();
+    let mut problems = Vec::new();
     let is_visible = |entry: &walkdir::DirEntry| {
         entry.depth() == 0 || !entry.file_name().as_encoded_bytes().starts_with(b".")
     };

@@ -8,11 +8,7 @@ use starling_admin::audit::{AuditFilter, AuditKind, Author};
 use starling_base::{access_log::timestamp, clock::unix_ms, output::complain};
 use starling_proto::settings::units::parse_duration;
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape},
-    show,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, show};
 
 #[derive(Args, Debug)]
 #[command(
@@ -46,8 +42,9 @@ pub(super) async fn run(options: AuditOptions) -> Result<u8, ClientError> {
         .into_iter()
         .filter_map(|(name, value)| Some(format!("&{name}={}", escape(&value?))))
         .collect();
-    let (node, mut entries, mut missing) =
-        (Client::new(&client)?, Vec::<serde_json::Value>::new(), Vec::new());
+    let node = Client::new(&client)?;
+    let mut entries = Vec::<serde_json::Value>::new();
+    let mut missing = Vec::new();
     while entries.len() < limit as usize {
         let wanted = AuditFilter::LIMIT_MAX.min(limit as usize - entries.len());
         let before =

@@ -23,8 +23,7 @@ use starling_base::output::complain;
 use starling_bucket::{BlockId, Inventory};
 
 use super::{
-    ClientOptions, DONE,
-    client::{Client, ClientError},
+    Client, ClientError, ClientOptions, DONE,
     push::{Remote, TIMEOUT, progress::Progress, retrying},
     show,
 };
@@ -59,7 +58,8 @@ pub(super) struct Archive {
 }
 
 pub(super) async fn backup(options: BackupOptions) -> Result<u8, ClientError> {
-    let (client, path) = (Client::new(&options.client)?, &options.file);
+    let client = Client::new(&options.client)?;
+    let path = &options.file;
     let mesh: Backup = parse(path, client.get("/v1/backup", TIMEOUT).await?)?;
     let mut buckets = BTreeMap::new();
     // A function is useless without its code.
@@ -134,7 +134,8 @@ impl Archive {
         if line(FIRST_LINE.len() as u64)? != FIRST_LINE.as_bytes() {
             return Err(io::Error::other("it is not a backup that this release can read"));
         }
-        let (hash, json) = (line(100)?, line(u64::MAX)?);
+        let hash = line(100)?;
+        let json = line(u64::MAX)?;
         if hash != format!("{}\n", blake3::hash(&json)).as_bytes() {
             return Err(io::Error::other("the backup is damaged"));
         }

@@ -8,7 +8,7 @@ use starling_admin::admin::BlackholeStatus;
 use starling_proto::settings::units::parse_duration;
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, client::Body, show,
+    Body, Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, show,
     why::unless_earlier_release,
 };
 
@@ -36,14 +36,15 @@ pub struct BlackholeOptions {
 }
 
 pub(super) async fn run(options: BlackholeOptions) -> Result<u8, ClientError> {
-    let (client, json) = (Client::new(&options.client)?, options.client.json);
+    let client = Client::new(&options.client)?;
+    let json = options.client.json;
     let answer = match options.address.map(|address| format!("/v1/blackholes/{address}")) {
         None => client.get("/v1/blackholes", TIMEOUT).await.map_err(unless_earlier_release)?,
         Some(path) if options.end => client.delete(&path, TIMEOUT).await?,
         Some(path) => {
             let body = json!({ "duration_ms": options.duration.map(|time| time.as_millis() as u64), "pop": options.pop });
-            let body = Body { kind: "application/json", bytes: body.to_string().into() };
-            let answer = client.put(&path, body, TIMEOUT).await.map_err(unless_earlier_release)?;
+            let answer =
+                client.put(&path, Body::json(&body), TIMEOUT).await.map_err(unless_earlier_release)?;
             show::print(&answer, json, |one| show::blackholes(&json!({ "blackholes": [one] })));
             return Ok(if client.parse::<BlackholeStatus>(answer)?.lacking.is_empty() {
                 DONE

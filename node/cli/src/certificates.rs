@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Body, Client, ClientError, escape, read_file},
-    get_and_print, show,
+    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, read_file, show,
 };
 
 #[derive(Args, Debug)]

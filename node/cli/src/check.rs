@@ -31,7 +31,8 @@ pub enum ConfigCommand {
 
 /// Reads a file as `starling node --config` would on this machine, but also takes a part of one.
 pub(super) fn check(file: &Path) -> u8 {
-    let (sources, is_input) = (sources_of(file, &[]), file.as_os_str() == "-");
+    let sources = sources_of(file, &[]);
+    let is_input = file.as_os_str() == "-";
     let name = if is_input { "standard input".to_owned() } else { file.display().to_string() };
     let text = text::read_or_input(file).map_err(|error| format!("the file cannot be read: {error}"));
     let text = match text.and_then(as_toml) {

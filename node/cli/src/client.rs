@@ -67,6 +67,12 @@ pub(super) struct Body {
     pub bytes: Bytes,
 }
 
+impl Body {
+    pub fn json(value: &Value) -> Self {
+        Self { kind: "application/json", bytes: value.to_string().into() }
+    }
+}
+
 /// The failure of a command.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
@@ -217,8 +223,7 @@ impl Client {
     }
 
     pub async fn post(&self, path: &str, body: &Value, timeout: Duration) -> Result<Value, ClientError> {
-        let body = Body { kind: "application/json", bytes: body.to_string().into() };
-        self.ask(Method::POST, path, Some(body), timeout).await
+        self.ask(Method::POST, path, Some(Body::json(body)), timeout).await
     }
 
     pub async fn put(&self, path: &str, body: Body, timeout: Duration) -> Result<Value, ClientError> {
@@ -301,7 +306,9 @@ impl Client {
         let bytes = self.read(response.into_body()).await?;
         match serde_json::from_slice::<ErrorBody>(&bytes) {
             Ok(ErrorBody { error }) => {
-                let (code, mut message, field) = (error.code, error.message, error.field);
+                let code = error.code;
+                let mut message = error.message;
+                let field = error.field;
                 if status == StatusCode::UNAUTHORIZED && code != "invitation" {
                     message = format!(
                         "{message} (give one by --token or STARLING_TOKEN, or run `starling login` with a new link)"

@@ -113,7 +113,9 @@ pub(super) async fn run(options: CompareOptions) -> Result<u8, ClientError> {
     let tls = server::tls(client::tls(options.ca_file.as_deref())?, options.insecure);
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ClientError::Runtime)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(ClientError::Runtime)?;
-    let (options, tally, report) = (Arc::new(options), Arc::new(Tally::default()), RefCell::default());
+    let options = Arc::new(options);
+    let tally = Arc::new(Tally::default());
+    let report = RefCell::default();
     let comparison = async {
         let old = Server::find("--old", &options.old, &options, tls.clone()).await?;
         let new = Server::find("--new", &options.new, &options, tls).await?;
@@ -171,7 +173,8 @@ async fn compare(old: &mut Connection<'_>, new: &mut Connection<'_>, replay: &Re
         (Ok(before), Ok(after)) => (before, after),
         (before, after) => return Outcome::Failed(differences::of_failure(&before, &after)),
     };
-    let (mut found, is_partial) = (differences::between(&before, &after, None), before.body.is_partial);
+    let mut found = differences::between(&before, &after, None);
+    let is_partial = before.body.is_partial;
     if found.is_empty() {
         return Outcome::Same { is_partial };
     }

@@ -15,10 +15,8 @@ use starling_app::{
 use starling_base::{output::complain, text};
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    check::sources_of,
-    client::{Client, ClientError, escape, trust_hint},
-    show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, check::sources_of, client::trust_hint,
+    escape, show,
 };
 
 #[derive(Args, Debug)]

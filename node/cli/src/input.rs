@@ -70,7 +70,8 @@ pub(super) fn for_each_line(
         if matches!(input.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
             input = Box::new(Cursor::new(read_document(input)?));
         }
-        let (mut bytes, mut number) = (Vec::new(), 0_u64);
+        let mut bytes = Vec::new();
+        let mut number = 0_u64;
         let mut next = |line: Option<&str>| {
             number += 1;
             visit(number, line).with_context(|| format!("line {number}"))

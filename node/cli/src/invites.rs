@@ -8,11 +8,7 @@ use starling_admin::admin::NewInvite;
 use starling_base::output::complain;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    ClientOptions, DONE, Expiry, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape},
-    get_and_print, show,
-};
+use super::{Client, ClientError, ClientOptions, DONE, Expiry, NETWORK_TIMEOUT, escape, get_and_print, show};
 
 /// A mesh that has just started needs a moment to elect its leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,7 +65,8 @@ pub(super) async fn invite(options: InviteOptions) -> Result<u8, ClientError> {
     if cache {
         body["cache"] = true.into();
     }
-    let (api, deadline) = (Client::new(&client)?, Instant::now() + LEADER_TIMEOUT);
+    let api = Client::new(&client)?;
+    let deadline = Instant::now() + LEADER_TIMEOUT;
     let answer = loop {
         match api.post("/v1/invites", &body, 2 * NETWORK_TIMEOUT).await {
             Err(ClientError::Refused { code, .. }) if code == "no-quorum" && Instant::now() < deadline => {

@@ -25,7 +25,7 @@ use starling_base::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{ClientOptions, DONE, FAILED, TIMED_OUT, client::Client, cluster::name};
+use super::{Client, ClientOptions, DONE, FAILED, TIMED_OUT, cluster::name};
 
 const MESH_PORT: u16 = 7000;
 
@@ -190,15 +190,15 @@ impl Machine {
         let former = self.membership.member()?;
         let is_member = former.is_some();
         let has_expired = self.membership.ticket().is_some_and(|ticket| ticket.has_expired(unix_ms()));
-        if let Some((member, fixed)) = former.filter(|_| !has_expired || self.membership.key_file().exists())
+        if let Some((member, fixed)) = former
+            && (!has_expired || self.membership.key_file().exists())
         {
             return self.update(member, fixed);
         }
         let names = self.names()?;
         // A member's Raft log and blocks belong to its key.
-        let keypair = self.as_owner(|| match is_member {
-            true => Ok(identity::load_key(&self.data)?),
-            false => self.membership.next_key(&names[0]),
+        let keypair = self.as_owner(|| {
+            if is_member { Ok(identity::load_key(&self.data)?) } else { self.membership.next_key(&names[0]) }
         })?;
         let [name, region, pop] = names.clone();
         let request = Request::Join { secret: token.secret, name, region, pop, may_shield };
@@ -232,9 +232,10 @@ impl Machine {
             member.name,
             self.data.display()
         );
-        let (mesh, advertise) = (self.options.mesh.unwrap_or(member.mesh), self.options.advertise);
+        let mesh = self.options.mesh.unwrap_or(member.mesh);
         // An address that the mesh saw belongs to the former listener.
-        let advertise = advertise.or(member.advertise.filter(|_| fixed.advertise || mesh == member.mesh));
+        let kept = if fixed.advertise || mesh == member.mesh { member.advertise } else { None };
+        let advertise = self.options.advertise.or(kept);
         let has_moved = (mesh, advertise) != (member.mesh, member.advertise);
         let member = Member { mesh, advertise, ..member };
         if has_moved || self.fix(fixed) != fixed {
@@ -265,7 +266,8 @@ impl Machine {
 
     /// The node's name, region and PoP.
     fn names(&self) -> anyhow::Result<[String; 3]> {
-        let (options, given) = (&self.options, &self.given);
+        let options = &self.options;
+        let given = &self.given;
         let name = agreed("name", &options.name, &given.name)?.unwrap_or_else(|| given.node.name.clone());
         let region = agreed("region", &options.region, &given.region)?;
         let pop = agreed("pop", &options.pop, &given.pop)?;
@@ -288,8 +290,12 @@ impl Machine {
 
     /// Does work in the data directory as its owner. The node can then read the new files, and could not have misled root by a link.
     fn as_owner<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let (user, group) = (geteuid(), getegid());
-        let Some(dir) = fs::metadata(&self.data).ok().filter(|_| user.is_root()) else { return work() };
+        let user = geteuid();
+        let group = getegid();
+        if !user.is_root() {
+            return work();
+        }
+        let Ok(dir) = fs::metadata(&self.data) else { return work() };
         setegid(Gid::from_raw(dir.gid())).and_then(|()| seteuid(Uid::from_raw(dir.uid())))?;
         let done = work();
         seteuid(user).and_then(|()| setegid(group))?;
@@ -316,11 +322,10 @@ impl Machine {
         })?;
         let listeners = [config.front.http, config.front.https].concat();
         let shown = Vec::from_iter(listeners.iter().map(ToString::to_string)).join(", ");
-        print_line(match listeners.iter().all(|address| address.ip().is_loopback()) {
-            true => {
-                format!("no visitor reaches the node at {shown}: set `http` and `https` in [node] of {file}")
-            }
-            false => format!("the node serves visitors at {shown}"),
+        print_line(if listeners.iter().all(|address| address.ip().is_loopback()) {
+            format!("no visitor reaches the node at {shown}: set `http` and `https` in [node] of {file}")
+        } else {
+            format!("the node serves visitors at {shown}")
         });
         Ok(())
     }

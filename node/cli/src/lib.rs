@@ -61,7 +61,7 @@ mod zones;
 
 use std::time::Duration;
 
-use self::client::{Client, ClientError, escape};
+use self::client::{Body, Client, ClientError, ConditionalOptions, escape, read_file};
 pub use self::{
     analytics::{RumOptions, StatsOptions, TopOptions},
     apply::ApplyOptions,

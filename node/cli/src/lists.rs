@@ -9,9 +9,7 @@ use starling_proto::settings::units::parse_duration;
 use starling_rules::list;
 
 use super::{
-    ClientOptions, DONE, FAILED, TIMED_OUT,
-    client::{Body, Client, ClientError, escape, read_file},
-    get_and_print, show,
+    Body, Client, ClientError, ClientOptions, DONE, FAILED, TIMED_OUT, escape, get_and_print, read_file, show,
 };
 
 /// The node may take a minute to fetch and commit a long list.
@@ -89,8 +87,7 @@ pub(super) async fn run(options: ListsOptions) -> Result<u8, ClientError> {
         ListsCommand::Add { entries, duration } => return edit(entries, "add", duration).await,
         ListsCommand::Remove(entries) => return edit(entries, "remove", None).await,
         ListsCommand::Follow { list, urls, every } => {
-            let body = json!({ "urls": urls, "refresh_ms": every.as_millis() as u64 }).to_string();
-            let body = Body { kind: "application/json", bytes: body.into() };
+            let body = Body::json(&json!({ "urls": urls, "refresh_ms": every.as_millis() as u64 }));
             (Client::new(&list.client)?.put(&(list.path() + "/feed"), body, CHANGE_TIMEOUT).await?, list)
         }
         ListsCommand::Delete(list) => {
@@ -108,9 +105,9 @@ async fn edit(
     if let Some(file) = file {
         match list::read(&read_file(&file)?) {
             Ok(listed) => {
-                listed
-                    .note()
-                    .inspect(|note| complain(format_args!("starling: note: {}: {note}", file.display())));
+                if let Some(note) = listed.note() {
+                    complain(format_args!("starling: note: {}: {note}", file.display()));
+                }
                 entries.extend(listed.entries);
             }
             Err(why) => {

@@ -10,11 +10,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use starling_base::{identity::replace_secret, output::print_line};
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError, read_file},
-    show,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, read_file, show};
 
 #[derive(Args, Debug)]
 #[command(

@@ -11,10 +11,7 @@ use starling_proto::settings::units::parse_duration;
 use starling_telemetry::Filter;
 use tokio::time::{sleep, timeout};
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape},
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape};
 
 const LISTEN: Duration = Duration::from_secs(10);
 /// A node writes at least every 5 seconds.

@@ -5,11 +5,7 @@ use serde_json::json;
 use starling_admin::admin::PeersReport;
 use starling_base::output::complain;
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT, WatchOptions,
-    client::{Client, ClientError, escape},
-    show, watch,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, WatchOptions, escape, show, watch};
 
 #[derive(Args, Debug)]
 #[command(
@@ -43,22 +39,22 @@ pub enum PeersCommand {
 
 pub(super) async fn run(options: PeersOptions) -> Result<u8, ClientError> {
     let path = |node: &str| format!("/v1/peers/{}", escape(node));
-    match options.command {
+    let (node, client) = match &options.command {
         None => return watch::get_and_print(&options.watch, "/v1/peers", show::peers).await,
-        Some(PeersCommand::Remove { node, client }) => {
-            let api = Client::new(&client)?;
-            let warning = warning_of_voters(&api, &node).await;
-            let answer = api.delete(&path(&node), 3 * NETWORK_TIMEOUT).await?;
-            show::print(&answer, client.json, |_| format!("{node} is removed from the mesh"));
-            warning.into_iter().for_each(complain);
-        }
-        Some(PeersCommand::Revoke { node, client }) => {
-            let api = Client::new(&client)?;
-            let warning = warning_of_voters(&api, &node).await;
-            let answer = api.post(&(path(&node) + "/revoke"), &json!({}), 2 * NETWORK_TIMEOUT).await?;
-            show::print(&answer, client.json, |_| format!("the ticket of {node} is revoked"));
-            warning.into_iter().for_each(complain);
-        }
+        Some(PeersCommand::Remove { node, client } | PeersCommand::Revoke { node, client }) => (node, client),
+    };
+    let api = Client::new(client)?;
+    let warning = warning_of_voters(&api, node).await;
+
+    if let Some(PeersCommand::Remove { .. }) = options.command {
+        let answer = api.delete(&path(node), 3 * NETWORK_TIMEOUT).await?;
+        show::print(&answer, client.json, |_| format!("{node} is removed from the mesh"));
+    } else {
+        let answer = api.post(&(path(node) + "/revoke"), &json!({}), 2 * NETWORK_TIMEOUT).await?;
+        show::print(&answer, client.json, |_| format!("the ticket of {node} is revoked"));
+    }
+    if let Some(warning) = warning {
+        complain(warning);
     }
     Ok(DONE)
 }

@@ -76,7 +76,9 @@ fn compute(PlanCommand { name, stated, options }: &PlanCommand) -> anyhow::Resul
     if options.log.is_empty() {
         return Ok(calculator.run(stated, &Observed::default())?);
     }
-    let (mut reader, tally, mut requests) = (LogReader::new()?, &Tally::default(), 0);
+    let mut reader = LogReader::new()?;
+    let tally = &Tally::default();
+    let mut requests = 0;
     // Another thread parses the lines while this one counts.
     thread::scope(|scope| {
         let (sender, batches) = mpsc::sync_channel(4);

@@ -14,7 +14,7 @@ use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt, Wait};
 use starling_proto::{purge::EntryId, settings::units::parse_duration};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, client::read_file, show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, read_file, show,
     why::unless_earlier_release,
 };
 
@@ -170,9 +170,10 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     if parts.len() <= 1 {
         let urls = parts.into_iter().next().unwrap_or_default();
         let body = PurgeBody { urls, ..whole };
-        return match options.dry_run {
-            true => preview(&client, vec![body], options.client.json).await,
-            false => one(&client, &body, options.client.json).await,
+        return if options.dry_run {
+            preview(&client, vec![body], options.client.json).await
+        } else {
+            one(&client, &body, options.client.json).await
         };
     }
     // A long list becomes several purges, and a failure of one does not stop the others.
@@ -191,15 +192,19 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     if options.dry_run {
         return preview(&client, parts, options.client.json).await;
     }
-    let (mut code, mut failed, mut count) = (DONE, None, 0);
+    let mut code = DONE;
+    let mut failed = None;
+    let mut count = 0;
     for (number, part) in parts.into_iter().enumerate() {
         let idempotency_key = whole.idempotency_key.as_ref().map(|key| format!("{key}-{number}"));
-        let (first, last) = (part.urls.first().cloned(), part.urls.last().cloned());
+        let first = part.urls.first().cloned();
+        let last = part.urls.last().cloned();
         count += 1;
         match one(&client, &PurgeBody { idempotency_key, ..part }, options.client.json).await {
             Ok(ended) => code = code.max(ended),
             Err(error) => {
-                let (first, last) = (first.unwrap_or_default(), last.unwrap_or_default());
+                let first = first.unwrap_or_default();
+                let last = last.unwrap_or_default();
                 complain(format_args!("starling: the URLs from {first} to {last} were not purged: {error}"));
                 failed = Some((failed.map_or(0, |(failures, _)| failures) + 1, error));
             }
@@ -241,7 +246,8 @@ pub(super) fn lacks_port(url: &str) -> Option<&str> {
 
 /// Splits a list of URLs into parts that fit one purge each.
 fn parts(urls: Vec<String>) -> Vec<Vec<String>> {
-    let (mut parts, mut bytes) = (Vec::<Vec<String>>::new(), 0);
+    let mut parts = Vec::<Vec<String>>::new();
+    let mut bytes = 0;
     for url in urls {
         bytes += url.len();
         match parts.last_mut().filter(|part| part.len() < URLS_MAX && bytes <= URL_BYTES_MAX) {
@@ -341,7 +347,9 @@ pub(super) fn ended(answer: &Value, wait: Wait, timeout: Duration) -> u8 {
 
 /// Returns the exit code for the other CDNs, and warns of each that has not accepted the purge.
 fn at_other_cdns(receipt: &PurgeReceipt, wait: Wait) -> u8 {
-    let awaited = receipt.cdns.iter().filter(|_| matches!(wait, Wait::Applied | Wait::Fenced));
+    if !matches!(wait, Wait::Applied | Wait::Fenced) {
+        return DONE;
+    }
     let code = |cdn: &Forwarded| {
         let (code, text) = match cdn.state {
             ForwardState::Accepted => return None,
@@ -352,7 +360,7 @@ fn at_other_cdns(receipt: &PurgeReceipt, wait: Wait) -> u8 {
         complain(format_args!("starling: the purge is committed here, but {} {text}", cdn.name));
         Some(code)
     };
-    awaited.filter_map(code).min().unwrap_or(DONE)
+    receipt.cdns.iter().filter_map(code).min().unwrap_or(DONE)
 }
 
 /// The message for a purge whose wait timed out.

@@ -17,14 +17,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use starling_base::output::complain;
 use starling_bucket::{BlockId, BucketError, MESSAGE_BYTES_MAX, Manifest};
-use starling_proto::settings::formats::is_name;
 
 use self::{progress::Progress, scan::Blocks};
-use super::{
-    ClientOptions, DONE, FAILED, TIMED_OUT,
-    client::{Body, Client, ClientError},
-    show,
-};
+use super::{Body, Client, ClientError, ClientOptions, DONE, FAILED, TIMED_OUT, cluster, show};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 /// Block ids in one request.
@@ -42,7 +37,7 @@ pub struct PushOptions {
     #[arg(group = "action")]
     pub dir: Option<PathBuf>,
     /// The service
-    #[arg(long, value_name = "NAME", value_parser = service_name)]
+    #[arg(long, value_name = "NAME", value_parser = cluster::name)]
     pub service: String,
     /// Show what would be uploaded and changed, and change nothing
     #[arg(long, conflicts_with_all = ["list", "rollback", "check"])]
@@ -85,7 +80,8 @@ pub(super) struct Missing {
 
 pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
     let remote = Remote::new(&options.client, &options.service)?;
-    let (Remote { client, base }, json) = (&remote, options.client.json);
+    let Remote { client, base } = &remote;
+    let json = options.client.json;
     if options.check {
         let copies = client.get(&format!("{base}/copies"), TIMEOUT).await?;
         show::print(&copies, json, show::copies);
@@ -146,10 +142,13 @@ impl Remote {
     ) -> Result<Value, ClientError> {
         let mut uploaded_bytes = 0;
         // Each step is idempotent, and an attempt sends only what the ones before it did not.
-        let (failures, mut left_bytes) = (Cell::new(0), u64::MAX);
+        let failures = Cell::new(0);
+        let mut left_bytes = u64::MAX;
         let answer = retrying(&failures, async || {
             let Missing { missing, renew_ms, no_room } = self.missing(blocks.ids()).await?;
-            if let Some(why) = no_room.filter(|_| concurrency.is_some()) {
+            if concurrency.is_some()
+                && let Some(why) = no_room
+            {
                 return Err(BucketError::Full(why).into());
             }
             let bytes: u64 = missing.iter().map(BlockId::bytes).sum();
@@ -256,8 +255,4 @@ fn unknown(error: &ClientError) -> ClientError {
         message,
         field: None,
     }
-}
-
-fn service_name(text: &str) -> Result<String, &'static str> {
-    is_name(text).then(|| text.to_owned()).ok_or("a name has 1 to 64 letters, digits, `-`, `_` and `.`")
 }

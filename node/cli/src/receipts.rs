@@ -4,11 +4,7 @@ use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::{
-    NETWORK_TIMEOUT,
-    client::{Client, ClientError},
-    purge::receipt_path,
-};
+use super::{Client, ClientError, NETWORK_TIMEOUT, purge::receipt_path};
 
 /// Receipts that are requested at a time.
 const CONCURRENCY: usize = 16;

@@ -2,11 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape},
-    get_and_print, show,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, show};
 
 #[derive(Args, Debug)]
 #[command(

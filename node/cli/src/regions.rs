@@ -3,11 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape},
-    get_and_print, show,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, show};
 
 #[derive(Args, Debug)]
 #[command(

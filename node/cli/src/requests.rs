@@ -3,7 +3,7 @@
 use clap::Parser;
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, client::escape, logs, show,
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, logs, show,
     why::unless_earlier_release,
 };
 
@@ -43,7 +43,8 @@ pub(super) async fn run(options: RequestsOptions) -> Result<u8, ClientError> {
     let RequestsOptions { words, filters, service, last, slowest, failing, limit, client } = options;
     let ranking = slowest.then_some("/slowest").or(failing.then_some("/failing"));
     let mut path = format!("/v1/requests{}?limit={limit}", ranking.unwrap_or_default());
-    let (search, filter) = (Some(words.join(" ")), Some(logs::all_of(&filters)));
+    let search = Some(words.join(" "));
+    let filter = Some(logs::all_of(&filters));
     for (name, value) in [("search", search), ("where", filter), ("service", service), ("last", last)] {
         path.extend(value.map(|value| format!("&{name}={}", escape(&value))));
     }

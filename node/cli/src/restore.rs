@@ -16,9 +16,8 @@ use starling_base::output::complain;
 use starling_bucket::{FUNCTIONS_SUFFIX, Inventory};
 
 use super::{
-    ClientOptions, DONE,
+    Client, ClientError, ClientOptions, DONE,
     backup::{Archive, Contents, TRANSFERS_MAX, at, bytes_of, parse, report},
-    client::{Client, ClientError},
     push::{Missing, Remote, TIMEOUT, progress::Progress, retrying},
     show,
 };
@@ -61,7 +60,8 @@ pub(super) async fn run(options: RestoreOptions) -> Result<u8, ClientError> {
         restore.merge(mesh, &buckets).await?;
         return report(&options.client, "restored what the mesh lacked", restore.counts);
     }
-    let (mut files, mut names) = (Files::new(), mesh.names());
+    let mut files = Files::new();
+    let mut names = mesh.names();
     for (bucket, inventory) in &buckets {
         let Some(service) = bucket.strip_suffix(FUNCTIONS_SUFFIX) else {
             names.insert(format!("bucket/{bucket}"));
@@ -157,7 +157,8 @@ impl Restore<'_> {
     }
 
     async fn records(&mut self, route: &str, part: Backup) -> Result<(), ClientError> {
-        let (client, url) = (Client::new(&self.options.client)?, format!("/v1/backup{route}"));
+        let client = Client::new(&self.options.client)?;
+        let url = format!("/v1/backup{route}");
         let answer = retrying(&Cell::new(0), async || client.post(&url, &json!(part), TIMEOUT).await).await?;
         let Restored { records, certificates } = parse(&self.options.file, answer)?;
         self.counts[0] += records;

@@ -24,9 +24,7 @@ use tokio::{fs::File, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
-    client::{Client, ClientError},
-    log_to_stderr, show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, log_to_stderr, show,
 };
 
 /// The interval at which `drain --wait` polls.
@@ -124,7 +122,8 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
 
 /// Without routes, a load balancer must notice `/readyz`. Its own checks may be requests, so this waits only briefly.
 async fn await_quiet(client: &Client) -> Result<(), ClientError> {
-    let (begun, mut before) = (Instant::now(), Value::Null);
+    let begun = Instant::now();
+    let mut before = Value::Null;
     while begun.elapsed() < QUIET_TIMEOUT {
         let requests = client.get("/v1/status", NETWORK_TIMEOUT).await?["cache"]["requests"].take();
         if std::mem::replace(&mut before, requests) == before {
@@ -189,7 +188,8 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
     };
     log_to_stderr(&log);
     let client = Arc::new(Client::new(&options.client)?);
-    let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+    let stop = CancellationToken::new();
+    let tasks = TaskTracker::new();
     let (adverts, mut wanted) = watch::channel(Arc::default());
     let limit = Duration::from_millis(ask.silence_ms);
     let poll = move || {
@@ -221,7 +221,8 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
 
 /// Loads the sidecar's settings and the address of its node.
 fn load_sidecar(options: &mut RoutesOptions) -> Result<SidecarSettings, ConfigError> {
-    let (file, flags) = (options.config.clone(), options.keys.flags());
+    let file = options.config.clone();
+    let flags = options.keys.flags();
     let sources = Sources { file, flags, ..Sources::default() }.with_environment();
     let settings =
         config::load_sidecar(&sources, if options.bird { Announcer::Bird } else { Announcer::ExaBgp })?;

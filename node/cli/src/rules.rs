@@ -22,13 +22,8 @@ use starling_service::{
 };
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    access_logs::Layout,
-    client::{Client, ClientError, ConditionalOptions, escape},
-    get_and_print,
-    input::Base,
-    services, show,
-    why::TrialOptions,
+    Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT,
+    access_logs::Layout, escape, get_and_print, input::Base, services, show, why::TrialOptions,
 };
 
 #[derive(Args, Debug)]

@@ -11,9 +11,8 @@ use starling_base::output::complain;
 use starling_service::rules::ALL;
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
-    client::{Body, Client, ClientError, ConditionalOptions, escape, read_file},
-    get_and_print, show, staged,
+    Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT,
+    StageOptions, TIMED_OUT, escape, get_and_print, read_file, show, staged,
 };
 
 #[derive(Args, Debug)]
@@ -131,7 +130,8 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
             get_and_print(&client, &format!("{}/diff?{}", path_of(&name), query.join("&")), show::diff).await
         }
         ServicesCommand::Rollback { name, version, options } => {
-            let (path, body) = (path_of(&name) + "/rollback", json!({ "version": version }));
+            let path = path_of(&name) + "/rollback";
+            let body = json!({ "version": version });
             match Client::conditional(&options)?.post(&path, &body, 2 * NETWORK_TIMEOUT).await {
                 // A retry would return to the version that the first try left.
                 Err(error) if error.is_outcome_unknown() && version.is_none() => {

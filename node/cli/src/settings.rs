@@ -6,11 +6,8 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{
-    ClientOptions, DONE, FAILED,
-    client::{Body, Client, ClientError, ConditionalOptions, escape},
-    get_and_print,
-    services::read_toml,
-    show,
+    Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, escape, get_and_print,
+    services::read_toml, show,
 };
 
 /// The node commits each section, and then waits for the others.
@@ -107,7 +104,8 @@ pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
             (Client::conditional(&options)?.delete(&path(&section), CHANGE_TIMEOUT).await?, options.client)
         }
         SettingsCommand::Rollback { section, version, options } => {
-            let (path, body) = (path(&section) + "/rollback", json!({ "version": version }));
+            let path = path(&section) + "/rollback";
+            let body = json!({ "version": version });
             (Client::conditional(&options)?.post(&path, &body, CHANGE_TIMEOUT).await?, options.client)
         }
     };

@@ -30,7 +30,7 @@ use std::fmt::Write;
 use serde_json::Value;
 use starling_admin::admin::StatusReport;
 use starling_app::config::Config;
-use starling_base::output::print_line;
+use starling_base::output::{complain, print_line};
 use starling_store::DiskStatus;
 
 pub(super) use self::{
@@ -58,12 +58,13 @@ pub(super) use self::{
 
 /// Prints `answer` as JSON, or formats it with `human`.
 pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
-    for warning in
-        answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).filter(|_| !json)
-    {
-        starling_base::output::complain(format_args!("starling: warning: {warning}"));
+    if json {
+        return print_line(format_args!("{answer:#}"));
     }
-    if json { print_line(format_args!("{answer:#}")) } else { print_line(human(answer).trim_end()) }
+    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        complain(format_args!("starling: warning: {warning}"));
+    }
+    print_line(human(answer).trim_end());
 }
 
 /// A response of another release that cannot be parsed is printed as JSON.
@@ -91,7 +92,8 @@ fn volume(disk: DiskStatus) -> String {
 fn budget(memory: &Value) -> Option<String> {
     let leases = memory["leased_bytes"].as_object()?.iter();
     let held = leases.filter_map(|(name, bytes)| Some((name, bytes.as_u64().filter(|bytes| *bytes > 0)?)));
-    let (sum, all) = (held.clone().map(|(_, bytes)| bytes).sum(), memory["budget_bytes"].as_u64()?);
+    let sum = held.clone().map(|(_, bytes)| bytes).sum();
+    let all = memory["budget_bytes"].as_u64()?;
     let uses: Vec<_> = held.map(|(name, bytes)| format!("{name} {}", size(bytes))).collect();
     Some(format!("budget  {} of {}: {}\n", size(sum), size(all), uses.join(", ")))
 }

@@ -17,7 +17,7 @@ use starling_service::{
     service::Services,
 };
 
-use super::{DONE, client::read_file, rules::failed};
+use super::{DONE, read_file, rules::failed};
 
 #[derive(Args, Debug)]
 #[command(
@@ -62,7 +62,8 @@ pub(super) fn run(options: &SignOptions) -> u8 {
 fn sign(options: &SignOptions) -> Result<String> {
     let url = target_url(&options.url).map_err(Error::msg)?;
     let simulator = options.config.as_deref().map(simulator).transpose()?;
-    let (signatures, prefix) = (signatures(options, simulator.as_ref())?, options.prefix.as_deref());
+    let signatures = signatures(options, simulator.as_ref())?;
+    let prefix = options.prefix.as_deref();
     let target = key::encode(&url.path_and_query);
     let target = signatures.strip(&target).unwrap_or_else(|| target.into_owned());
     let original = simulator.and_then(|simulator| simulator.original_target(&url.authority, &target));

@@ -7,10 +7,7 @@ use serde_json::{Value, json};
 use starling_proto::settings::units::parse_duration;
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
-    client::{Client, ClientError},
-    services::path_of,
-    show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, services::path_of, show,
 };
 
 const POLL: Duration = Duration::from_secs(1);
@@ -42,7 +39,8 @@ impl StageOptions {
 
 /// Prints the end of each service's staged change, and returns the exit code.
 pub(super) async fn wait(names: &[&str], options: &ClientOptions) -> Result<u8, ClientError> {
-    let (client, mut codes) = (Client::new(options)?, Vec::new());
+    let client = Client::new(options)?;
+    let mut codes = Vec::new();
     for name in names {
         let mut polls = 0;
         let (answer, code) = loop {

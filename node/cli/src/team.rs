@@ -8,9 +8,7 @@ use starling_base::output::complain;
 use starling_proto::settings::units::parse_duration;
 
 use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Body, Client, ClientError, escape},
-    get_and_print, show, tokens,
+    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, show, tokens,
 };
 
 #[derive(Args, Debug)]
@@ -75,7 +73,8 @@ pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
     match options.command.unwrap_or(TeamCommand::List(options.client)) {
         TeamCommand::List(options) => get_and_print(&options, "/v1/team", show::team).await,
         TeamCommand::Invite { name, role, service, expires, client: options } => {
-            let (client, ms) = (Client::new(&options)?, expires.map(|time| time.as_millis() as u64));
+            let client = Client::new(&options)?;
+            let ms = expires.map(|time| time.as_millis() as u64);
             let body = json!({ "name": name, "role": role, "services": service, "expires_in_ms": ms });
             let mut answer = client.post("/v1/team", &body, 2 * NETWORK_TIMEOUT).await?;
             if answer["url"].is_null() {
@@ -100,7 +99,7 @@ pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
 pub(super) async fn publish(
     DashboardCommand::Publish { host, client }: DashboardCommand,
 ) -> Result<u8, ClientError> {
-    let body = Body { kind: "application/json", bytes: json!({ "host": host }).to_string().into() };
+    let body = Body::json(&json!({ "host": host }));
     let answer = Client::new(&client)?.put("/v1/dashboard", body, 2 * NETWORK_TIMEOUT).await?;
     show::print(&answer, client.json, |answer| {
         let url = show::cell(&answer["url"]);

@@ -7,9 +7,7 @@ use starling_base::output::complain;
 use starling_proto::settings::units::parse_duration;
 
 use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT,
-    client::{Client, ClientError, escape},
-    get_and_print, show,
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, get_and_print, show,
 };
 
 #[derive(Args, Debug)]

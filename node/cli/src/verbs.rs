@@ -29,7 +29,8 @@ const REPLACEMENTS: [(&str, &str, Option<&str>); 11] = [
 
 /// Turns the words of a command line into those that `program` parses.
 pub(super) fn translate(program: &Command, words: &mut Vec<OsString>) {
-    let (mut noun, mut at) = (program, 1);
+    let mut noun = program;
+    let mut at = 1;
     while let Some(inner) = words.get(at).and_then(|word| noun.find_subcommand(word)) {
         (noun, at) = (inner, at + 1);
     }

@@ -7,8 +7,7 @@ use starling_base::output::complain;
 use starling_service::rules::ALL;
 
 use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError, escape},
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape,
     services::{changed, path_of},
     show,
 };
@@ -29,7 +28,10 @@ pub(super) async fn print(name: &str, mut change: Value, options: &ClientOptions
 }
 
 async fn check(name: &str, change: &Value, options: &ClientOptions) -> Option<Value> {
-    let id = change["id"].as_str().filter(|_| name != ALL)?;
+    if name == ALL {
+        return None;
+    }
+    let id = change["id"].as_str()?;
     let path = format!("{}/check?after={}", path_of(name), escape(id));
     let why = match Client::new(options).ok()?.get(&path, CHECK_TIMEOUT + 2 * NETWORK_TIMEOUT).await {
         Ok(report) => return Some(report),

@@ -8,11 +8,7 @@ use starling_admin::admin::{WafChange, WafSuggestions};
 use starling_base::output::complain;
 use starling_firewall::{Exclusion, Files};
 
-use super::{
-    ClientOptions, DONE, FAILED, TIMED_OUT,
-    client::{Body, Client, ClientError, escape},
-    get_and_print, show,
-};
+use super::{Body, Client, ClientError, ClientOptions, DONE, FAILED, TIMED_OUT, escape, get_and_print, show};
 
 /// The node compiles a set, and waits for all others.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -172,8 +168,8 @@ pub(super) async fn run(options: WafOptions) -> Result<u8, ClientError> {
                         return Ok(FAILED);
                     }
                 };
-                let (path, body) =
-                    (format!("/v1/waf/rules/{}", escape(&name)), Body { kind: "application/gzip", bytes });
+                let path = format!("/v1/waf/rules/{}", escape(&name));
+                let body = Body { kind: "application/gzip", bytes };
                 changed(&client, Client::new(&client)?.put(&path, body, TIMEOUT).await?)
             }
             SetsCommand::Delete { name, client } => {
@@ -193,7 +189,8 @@ impl Selection {
 }
 
 async fn apply_all(client: &ClientOptions, answer: Value) -> Result<u8, ClientError> {
-    let (mut by_service, mut code) = (BTreeMap::<_, Vec<_>>::new(), DONE);
+    let mut by_service = BTreeMap::<_, Vec<_>>::new();
+    let mut code = DONE;
     for suggestion in Client::new(client)?.parse::<WafSuggestions>(answer)?.found.suggestions {
         by_service.entry(suggestion.service).or_default().push(suggestion.exclusion);
     }

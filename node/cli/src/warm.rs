@@ -28,9 +28,8 @@ use self::{
     window::Window,
 };
 use super::{
-    ClientOptions, DONE, FAILED,
+    Client, ClientError, ClientOptions, DONE, FAILED,
     access_logs::Layout,
-    client::{Client, ClientError},
     input::{self, Base},
 };
 

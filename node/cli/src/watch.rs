@@ -7,11 +7,7 @@ use serde_json::Value;
 use starling_base::output::try_print_line;
 use starling_proto::settings::units::parse_duration;
 
-use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT,
-    client::{Client, ClientError},
-    show,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, show};
 
 /// Clears a terminal and goes to its first line (ECMA-48: ED, CUP).
 const CLEAR: &str = "\x1b[H\x1b[2J";

@@ -4,9 +4,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::{
-    ClientOptions,
-    client::{Body, Client, ClientError, escape},
-    get_and_print,
+    Body, Client, ClientError, ClientOptions, escape, get_and_print,
     settings::{CHANGE_TIMEOUT, changed},
     show,
 };
@@ -43,10 +41,7 @@ pub(super) async fn run(command: ZonesCommand) -> Result<u8, ClientError> {
     match command {
         ZonesCommand::Zones(client) => get_and_print(&client, "/v1/dns/zones", show::settings::zones).await,
         ZonesCommand::Enable { zone, geoip, port, client } => {
-            let body = Body {
-                kind: "application/json",
-                bytes: json!({ "geoip": geoip, "port": port }).to_string().into(),
-            };
+            let body = Body::json(&json!({ "geoip": geoip, "port": port }));
             Ok(changed(&Client::new(&client)?.put(&path(&zone), body, CHANGE_TIMEOUT).await?, &client))
         }
         ZonesCommand::Disable { zone, client } => {

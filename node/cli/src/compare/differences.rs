@@ -57,7 +57,8 @@ pub(super) fn between(old: &Response, new: &Response, again: Option<&Response>) 
         let [old, new] = [old, new].map(|one| one.headers.get("location").cloned().unwrap_or_default());
         return vec![Difference { kind: Kind::Status, subject, old, new }];
     }
-    let (again, mut found) = (again.filter(|again| again.status == old.status).unwrap_or(old), Vec::new());
+    let again = again.filter(|again| again.status == old.status).unwrap_or(old);
+    let mut found = Vec::new();
     for name in old.headers.keys().chain(new.headers.keys()).collect::<BTreeSet<_>>() {
         let [before, after, repeated] = [old, new, again].map(|one| one.headers.get(name));
         let kind = match (before, after, repeated) {

@@ -33,7 +33,8 @@ pub(super) fn read(
 ) -> (mpsc::Receiver<Replay>, JoinHandle<Result<()>>) {
     let (sender, replays) = mpsc::channel(WAITING_MAX);
     let reading = tokio::task::spawn_blocking(move || {
-        let (mut known, hasher) = (HashSet::new(), RandomState::new());
+        let mut known = HashSet::new();
+        let hasher = RandomState::new();
         let mut left = options.limit.map_or(u64::MAX, Into::into);
         access_logs::read(&options.logs, &options.layout, &tally, |record| {
             let replay = Replay::of(&record, &options)?;

@@ -48,11 +48,12 @@ impl Response {
         let (mut head, body) = response.into_parts();
         let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let coding = text(header::CONTENT_ENCODING).to_ascii_lowercase();
-        let stated = text(header::CONTENT_LENGTH).parse().ok().filter(|_| coding.is_empty());
+        let stated = if coding.is_empty() { text(header::CONTENT_LENGTH).parse().ok() } else { None };
         let is_endless = text(header::CONTENT_TYPE).starts_with("text/event-stream");
-        let mut body = match is_endless {
-            true => Body { is_partial: true, size: None, ..Body::empty() },
-            false => Body::read(body, &coding, options.body_max).await?,
+        let mut body = if is_endless {
+            Body { is_partial: true, size: None, ..Body::empty() }
+        } else {
+            Body::read(body, &coding, options.body_max).await?
         };
         body.size = body.size.or(stated);
         // No visitor sees the page of a redirect, and each server has its own.
@@ -90,7 +91,9 @@ impl Body {
             }
             _ => Box::pin(input),
         };
-        let (mut body, mut hasher, mut buffer) = (Self::empty(), blake3::Hasher::new(), vec![0; 64 << 10]);
+        let mut body = Self::empty();
+        let mut hasher = blake3::Hasher::new();
+        let mut buffer = vec![0; 64 << 10];
         while !body.is_partial
             && let length @ 1.. = decoded.read(&mut buffer).await.map_err(broken)?
         {

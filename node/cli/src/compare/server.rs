@@ -89,8 +89,10 @@ impl FromStr for Address {
             return Ok(Self { host: text.to_owned(), listener: None });
         }
         let url: Uri = text.trim_end_matches('/').parse().map_err(|_| WRONG)?;
-        let is_plain = !text.contains(['@', '?']) && matches!(url.path(), "" | "/");
-        let host = url.host().filter(|_| is_plain).ok_or(WRONG)?;
+        if text.contains(['@', '?']) || !matches!(url.path(), "" | "/") {
+            return Err(WRONG);
+        }
+        let host = url.host().ok_or(WRONG)?;
         let listener = match (url.scheme_str(), url.port_u16()) {
             (_, None) if url.authority().is_some_and(|authority| authority.as_str() != host) => {
                 return Err(WRONG);
@@ -114,7 +116,8 @@ impl<'a> Server<'a> {
     ) -> Result<Self> {
         let Address { host, listener } = address;
         let found = lookup_host((host.as_str(), 0)).await.with_context(|| format!("{flag} {host}"))?;
-        let (addresses, next_start) = (found.map(|one| one.ip()).collect(), Instant::now().into());
+        let addresses = found.map(|one| one.ip()).collect();
+        let next_start = Instant::now().into();
         let server = Self {
             flag,
             addresses,
@@ -191,7 +194,8 @@ impl<'a> Connection<'a> {
 
     /// The error is the cause, in words that are the same for all URLs.
     pub async fn send(&mut self, replay: &Replay) -> Result<Response, String> {
-        let (server, limit) = (self.server, self.server.options.timeout);
+        let server = self.server;
+        let limit = self.server.options.timeout;
         server.wait_for_turn().await;
         let result = match timeout(limit, self.exchange(replay)).await {
             Ok(result) => result.map_err(|error| reason(&*error)),
@@ -206,7 +210,7 @@ impl<'a> Connection<'a> {
     async fn exchange(&mut self, replay: &Replay) -> Result<Response> {
         let is_tls =
             self.server.listener.map_or(replay.url.scheme_str() == Some("https"), |(is_tls, _)| is_tls);
-        let tls_host = replay.url.host().filter(|_| is_tls).map(str::to_owned);
+        let tls_host = if is_tls { replay.url.host().map(str::to_owned) } else { None };
         let mut kept = self.open.take().filter(|open| open.tls_host == tls_host);
         loop {
             let is_reused = kept.is_some();
@@ -226,7 +230,7 @@ impl<'a> Connection<'a> {
                 Err(_) if is_reused => {}
                 head => {
                     let response = Response::read(head?, replay, self.server.options).await?;
-                    self.open = Some(open).filter(|_| !response.body.is_partial);
+                    self.open = if response.body.is_partial { None } else { Some(open) };
                     return Ok(response);
                 }
             }

@@ -12,7 +12,7 @@ use regex::Regex;
 use serde::Deserialize;
 
 use super::wrangler::Config;
-use crate::{client::read_file, functions::Scratch};
+use crate::{functions::Scratch, read_file};
 
 const BUNDLE: &str = "bundle.js";
 /// As Wrangler bundles.
@@ -71,7 +71,8 @@ pub fn build(config: &Config) -> Result<()> {
 pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
     let entry = main.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let Some(esbuild) = find_esbuild(&config.root) else {
-        let (source, relative) = (read_file(main)?, Regex::new(r#"\b(from|import)[\s(]*["']\.\.?/"#)?);
+        let source = read_file(main)?;
+        let relative = Regex::new(r#"\b(from|import)[\s(]*["']\.\.?/"#)?;
         ensure!(
             is_javascript(&entry) && config.define.is_empty() && !relative.is_match(&source),
             "{entry} must be bundled, and the project has no esbuild: run `npm install --save-dev esbuild`"
@@ -79,7 +80,8 @@ pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
         return Ok(Code { modules: vec![(entry.clone(), source)], entry, inputs: [main.to_owned()].into() });
     };
     let scratch = Scratch::create()?;
-    let (output, report) = (scratch.0.join(BUNDLE), scratch.0.join("graph.json"));
+    let output = scratch.0.join(BUNDLE);
+    let report = scratch.0.join("graph.json");
     let files = [format!("--outfile={}", output.display()), format!("--metafile={}", report.display())];
     run(
         Command::new(esbuild).arg(main).args(options(config)).args(files).current_dir(&config.root),
@@ -104,7 +106,8 @@ pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
 impl Graph {
     /// The order in which a worker can load the inputs as they are, if there is one.
     fn order(&self) -> Option<Vec<&str>> {
-        let (mut order, mut left) = (Vec::new(), BTreeSet::from_iter(self.inputs.keys().map(String::as_str)));
+        let mut order = Vec::new();
+        let mut left = BTreeSet::from_iter(self.inputs.keys().map(String::as_str));
         while !left.is_empty() {
             let is_met = |Import { path, kind, original, external }: &Import| {
                 let is_path = original.starts_with('.') && is_javascript(original);

@@ -16,8 +16,7 @@ use starling_bucket::FUNCTIONS_SUFFIX;
 
 use self::{project::Project, wrangler::Config};
 use super::{
-    NETWORK_TIMEOUT,
-    client::{Body, Client, ClientError, escape},
+    Body, Client, ClientError, NETWORK_TIMEOUT, escape,
     functions::{CHANGE_TIMEOUT, OfService, Settings, report_change},
     push::Remote,
 };
@@ -48,8 +47,8 @@ pub(super) struct DeployOptions {
 pub(super) struct Built(Config);
 
 pub(super) async fn run(options: DeployOptions) -> Result<u8, ClientError> {
-    let (settings, built) =
-        (options.settings.to_json()?, Built::new(&options.project, options.env.as_deref())?);
+    let settings = options.settings.to_json()?;
+    let built = Built::new(&options.project, options.env.as_deref())?;
     let (client, service) = options.service.locate().await?;
     // This finds a wrong service before the upload.
     client.get(&format!("/v1/services/{}", escape(&service)), NETWORK_TIMEOUT).await?;
@@ -77,10 +76,11 @@ impl Built {
         settings: Value,
     ) -> Result<Value, ClientError> {
         let Project { request, blocks } = Project::read(&self.0, settings).map_err(unusable)?;
-        let (service, name) = (escape(service), escape(name));
+        let service = escape(service);
+        let name = escape(name);
         let remote = Remote { client, base: format!("/v1/buckets/{service}{FUNCTIONS_SUFFIX}") };
         let commit = async || {
-            let body = Body { kind: "application/json", bytes: request.to_string().into() };
+            let body = Body::json(&request);
             remote.client.put(&format!("/v1/functions/{service}/{name}/project"), body, CHANGE_TIMEOUT).await
         };
         remote.publish(&blocks, Some(CONCURRENCY), commit).await

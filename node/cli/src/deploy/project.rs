@@ -60,7 +60,8 @@ impl Project {
     }
 
     fn add_bindings(&mut self, config: &Config) {
-        let (function, mut parsed) = (&mut self.request["function"], Vec::new());
+        let function = &mut self.request["function"];
+        let mut parsed = Vec::new();
         let mut bind = |kind: &str, name: &str, value: String| {
             let is_free =
                 ["variables", "secrets", "kv"].iter().all(|kind| function[kind].get(name).is_none());

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::warn;
-use crate::client::read_file;
+use crate::read_file;
 
 /// In Wrangler's order.
 pub const FILES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
@@ -142,7 +142,8 @@ impl Config {
             // The error of the whole would not name the key.
             Self::deserialize(serde_json::json!({ key: value })).with_context(|| format!("`{key}`"))?;
         }
-        let (config, mut lacking) = (Self::deserialize(Value::Object(keys))?, Vec::new());
+        let config = Self::deserialize(Value::Object(keys))?;
+        let mut lacking = Vec::new();
         for (key, value) in
             config.others.iter().filter(|(key, value)| !lists(IRRELEVANT, key) && !is_empty(value))
         {
@@ -170,11 +171,12 @@ fn generated(redirect: &Path) -> Result<Option<PathBuf>> {
 
 fn parse(file: &Path) -> Result<Map<String, Value>> {
     let text = read_file(file)?;
-    match file.extension().is_some_and(|extension| extension == "toml") {
-        true => toml::from_str(&text).map_err(anyhow::Error::from),
-        false => json5::from_str(&text).map_err(anyhow::Error::from),
-    }
-    .with_context(|| file.display().to_string())
+    let parsed = if file.extension().is_some_and(|extension| extension == "toml") {
+        toml::from_str(&text).map_err(anyhow::Error::from)
+    } else {
+        json5::from_str(&text).map_err(anyhow::Error::from)
+    };
+    parsed.with_context(|| file.display().to_string())
 }
 
 fn lists(words: &str, key: &str) -> bool {

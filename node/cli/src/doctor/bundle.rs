@@ -13,7 +13,7 @@ use starling_app::config::{self, Sources, without_url_details};
 use starling_base::clock::unix_now;
 use starling_firewall::tar;
 
-use crate::{NETWORK_TIMEOUT, client::Client, show};
+use crate::{Client, NETWORK_TIMEOUT, show};
 
 /// These responses hold names, addresses and numbers. The metrics also have the URLs of origins, which are cut.
 const RESPONSES: [(&str, &str); 3] =

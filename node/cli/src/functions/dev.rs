@@ -24,8 +24,7 @@ use walkdir::{DirEntry, WalkDir};
 
 use super::{CHANGE_TIMEOUT, Settings, deployment};
 use crate::{
-    ClientOptions, DONE, FAILED,
-    client::{Client, ClientError},
+    Client, ClientError, ClientOptions, DONE, FAILED,
     deploy::{Built, is_project},
     logs,
     push::scan::read_optional,
@@ -74,7 +73,8 @@ pub(super) async fn run(options: DevOptions) -> Result<u8, ClientError> {
         deployment(Value::Null, Some(&options.file))?;
     }
     let listen = |kind| signal(kind).map_err(ClientError::Runtime);
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     let scratch = Scratch::create().map_err(ClientError::Runtime)?;
     let (mut node, admin) = start(&options, &scratch.0).map_err(ClientError::Runtime)?;
     let admin = format!("http://{admin}");
@@ -199,7 +199,8 @@ fn fingerprint(path: PathBuf) -> u64 {
 
 /// Adds the lines `NAME=VALUE` of a project's `.dev.vars`.
 fn with_secrets(settings: &Value, dir: PathBuf) -> Result<Value, ClientError> {
-    let (mut settings, text) = (settings.clone(), read_optional(&dir.join(".dev.vars"))?);
+    let mut settings = settings.clone();
+    let text = read_optional(&dir.join(".dev.vars"))?;
     for (number, line) in
         (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
     {

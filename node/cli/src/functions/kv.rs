@@ -7,10 +7,7 @@ use starling_base::{output::try_print_line, text::printable};
 use starling_proto::settings::units::parse_duration;
 
 use super::{CHANGE_TIMEOUT, OfService};
-use crate::{
-    DONE, FAILED, NETWORK_TIMEOUT,
-    client::{Body, Client, ClientError, escape},
-};
+use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape};
 
 #[derive(Debug, Subcommand)]
 pub enum KvCommand {
@@ -62,7 +59,8 @@ pub(super) async fn run(command: KvCommand) -> Result<u8, ClientError> {
         KvCommand::List { namespace, prefix } => list(&namespace, &prefix.unwrap_or_default()).await?,
         KvCommand::Get(key) => {
             let (client, path) = key.locate().await?;
-            let (value, mut out) = (client.get_bytes(&path, CHANGE_TIMEOUT).await?, std::io::stdout());
+            let value = client.get_bytes(&path, CHANGE_TIMEOUT).await?;
+            let mut out = std::io::stdout();
             return Ok(out.write_all(&value).and_then(|()| out.flush()).map_or(FAILED, |()| DONE));
         }
         KvCommand::Put { key, value, file, duration } => {
@@ -85,16 +83,20 @@ pub(super) async fn run(command: KvCommand) -> Result<u8, ClientError> {
 
 /// With `--json`, each key is an object on its own line.
 async fn list(namespace: &Namespace, prefix: &str) -> Result<(), ClientError> {
-    let ((client, path), mut cursor) = (namespace.locate().await?, Some(String::new()));
+    let (client, path) = namespace.locate().await?;
+    let mut cursor = Some(String::new());
     while let Some(after) = cursor {
         let page =
             client.get(&format!("{path}?prefix={}&cursor={after}", escape(prefix)), NETWORK_TIMEOUT).await?;
-        let line = |key: &serde_json::Value| match namespace.service.client.json {
-            true => key.to_string(),
-            false => printable(key["name"].as_str().unwrap_or_default()),
+        let line = |key: &serde_json::Value| {
+            if namespace.service.client.json {
+                key.to_string()
+            } else {
+                printable(key["name"].as_str().unwrap_or_default())
+            }
         };
         let is_read = page["keys"].as_array().into_iter().flatten().all(|key| try_print_line(line(key)));
-        cursor = page["cursor"].as_str().filter(|_| is_read).map(str::to_owned);
+        cursor = if is_read { page["cursor"].as_str().map(str::to_owned) } else { None };
     }
     Ok(())
 }

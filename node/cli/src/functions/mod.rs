@@ -17,8 +17,7 @@ use starling_functions::Options;
 use starling_proto::settings::units::{parse_bytes, parse_duration};
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
-    client::{Body, Client, ClientError, escape, read_file},
+    Body, Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, escape, read_file,
     show,
 };
 
@@ -158,8 +157,8 @@ pub(super) async fn run(options: FunctionsOptions) -> Result<u8, ClientError> {
         Some(FunctionsCommand::Worker { .. }) => unreachable!("a worker asks no node"),
         Some(FunctionsCommand::Show(function)) => return show_one(&function).await,
         Some(FunctionsCommand::Set { function, file, settings }) => {
-            let (body, (client, path)) =
-                (deployment(settings.to_json()?, file.as_deref())?, function.locate().await?);
+            let body = deployment(settings.to_json()?, file.as_deref())?;
+            let (client, path) = function.locate().await?;
             (client.put(&path, body, CHANGE_TIMEOUT).await?, function)
         }
         Some(FunctionsCommand::Rollback { function, version }) => {
@@ -211,13 +210,15 @@ fn deployment(mut settings: Value, file: Option<&Path>) -> Result<Body, ClientEr
         settings["file"] =
             file.file_name().filter(|name| *name != "-").map(|name| name.to_string_lossy()).into();
     }
-    Ok(Body { kind: "application/json", bytes: settings.to_string().into() })
+    Ok(Body::json(&settings))
 }
 
 impl Settings {
     pub(super) fn to_json(&self) -> Result<Value, ClientError> {
         let unset = || self.unset.iter().map(|name| (name.clone(), None)).collect::<BTreeMap<_, _>>();
-        let (mut variables, mut secrets, mut kv) = (unset(), unset(), unset());
+        let mut variables = unset();
+        let mut secrets = unset();
+        let mut kv = unset();
         variables.extend(self.variables.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
         variables
             .extend(self.skip_guards.map(|skips| (Options::SKIP_GUARDS.to_owned(), Some(skips.to_string()))));

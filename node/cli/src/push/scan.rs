@@ -19,7 +19,7 @@ use starling_functions::IgnoredFiles;
 use walkdir::{DirEntry, WalkDir};
 
 use super::progress::Progress;
-use crate::client::{ClientError, read_file};
+use crate::{ClientError, read_file};
 
 /// The distinct blocks of a directory.
 #[derive(Default)]
@@ -38,11 +38,14 @@ pub(crate) fn scan(
 ) -> Result<(Vec<ManifestFile>, Blocks), ClientError> {
     let found = walk(dir, hidden, is_private)?;
     let mut progress = Progress::new("hashing", found.iter().map(|(.., length)| length).sum());
-    let (mut files, mut all, mut buffer) = (Vec::new(), Blocks::default(), Vec::with_capacity(BLOCK_BYTES));
+    let mut files = Vec::new();
+    let mut all = Blocks::default();
+    let mut buffer = Vec::with_capacity(BLOCK_BYTES);
     for (key, path, _) in found {
         let path: Rc<Path> = path.into();
         let file = File::open(&path).map_err(unreadable(&path))?;
-        let (mut blocks, mut offset) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut offset = 0;
         while (&file).take(BLOCK_BYTES as u64).read_to_end(&mut buffer).map_err(unreadable(&path))? > 0 {
             let id = BlockId::of(&buffer);
             if all.places.insert(id, (Rc::clone(&path), offset)).is_none() {
@@ -136,7 +139,7 @@ fn walk(
             Err(error) => return Err(invalid(error.to_string())),
         };
         let metadata = fs::metadata(&path).map_err(unreadable(&path))?;
-        let key = path.strip_prefix(dir).ok().and_then(Path::to_str).filter(|_| metadata.is_file());
+        let key = if metadata.is_file() { path.strip_prefix(dir).ok().and_then(Path::to_str) } else { None };
         let key = key.ok_or_else(|| {
             invalid(format!("{} is not a regular file with a name in UTF-8", path.display()))
         })?;
@@ -152,7 +155,8 @@ fn walk(
         }
     }
     if let Some(first) = skipped.first() {
-        let (count, first) = (skipped.len(), first.display());
+        let count = skipped.len();
+        let first = first.display();
         complain(format_args!(
             "starling: note: hidden names are left out ({count}, such as {first}); see --hidden"
         ));

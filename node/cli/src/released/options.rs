@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use starling_service::rules::ALL_PRESETS;
 
 use crate::{
-    AdmitOptions, ClientOptions, CreateOptions, Expiry, InitOptions, InvitesOptions, StageOptions,
-    TrialOptions, access_logs::Layout, client::ConditionalOptions, cluster, import, input::Base, invites,
-    restore, rules, services,
+    AdmitOptions, ClientOptions, ConditionalOptions, CreateOptions, Expiry, InitOptions, InvitesOptions,
+    StageOptions, TrialOptions, access_logs::Layout, cluster, import, input::Base, invites, restore, rules,
+    services,
 };
 
 #[derive(Args, Debug)]

@@ -64,8 +64,11 @@ pub(super) fn run(
     layout: &Layout,
     base: Option<&Base>,
 ) -> Result<Report> {
-    let (mut report, mut changes, tally) = (Report::default(), BTreeMap::new(), Tally::default());
-    let (mut without_address, mut without_time) = (0, 0);
+    let mut report = Report::default();
+    let mut changes = BTreeMap::new();
+    let tally = Tally::default();
+    let mut without_address = 0;
+    let mut without_time = 0;
     access_logs::read(logs, layout, &tally, |record| {
         let url = access_logs::url(&record, base)?;
         let is_miss = !matches!(record.get(Field::Cache), "hit" | "stale");
@@ -123,12 +126,14 @@ fn request(record: &Record, url: &str) -> Option<Request> {
 
 /// What happened and what would happen, if they differ.
 fn difference(record: &Record, draft: &Explanation, replaced: Replaced) -> Option<(String, String)> {
-    let (rule, former) = (draft.rule.as_deref().unwrap_or_default(), record.get(Field::Rule));
+    let rule = draft.rule.as_deref().unwrap_or_default();
+    let former = record.get(Field::Rule);
     let was_answered = REPEATED.contains(&record.get(Field::Reason)) && !former.is_empty();
     // The rules for all services run first.
-    let stays = match former.starts_with("*/") {
-        true => replaced == Replaced::OfService,
-        false => replaced == Replaced::Shared && draft.status.is_none(),
+    let stays = if former.starts_with("*/") {
+        replaced == Replaced::OfService
+    } else {
+        replaced == Replaced::Shared && draft.status.is_none()
     };
     if was_answered && stays {
         return None;
@@ -147,7 +152,8 @@ fn difference(record: &Record, draft: &Explanation, replaced: Replaced) -> Optio
             "bypasses the cache".to_owned()
         }
         // A log has no credentials.
-        None => format!("needs the {}", credentials.filter(|_| record.status < 400)?),
+        None if record.status < 400 => format!("needs the {}", credentials?),
+        None => return None,
     };
     Some((before, after))
 }

@@ -157,8 +157,8 @@ fn savings(services: &[Group]) -> Option<String> {
             [name.clone(), feature.clone(), made.responses.to_string(), size(made.saved_bytes)]
         })
     });
-    let (columns, rows) =
-        ([Left("SERVICE"), Left("CONTENT"), Right("RESPONSES"), Right("SAVED")], Vec::from_iter(rows));
+    let columns = [Left("SERVICE"), Left("CONTENT"), Right("RESPONSES"), Right("SAVED")];
+    let rows = Vec::from_iter(rows);
     (!rows.is_empty()).then(|| table(columns, &rows))
 }
 

@@ -20,9 +20,10 @@ pub(crate) fn certificates(answer: &Value) -> String {
 
 /// The result of a change.
 pub(crate) fn certificate_set(answer: &Value) -> String {
-    read(answer, |set: CertificateSet| match set.missed.is_empty() {
-        true => format!("{}: all nodes know", set.name),
-        false => {
+    read(answer, |set: CertificateSet| {
+        if set.missed.is_empty() {
+            format!("{}: all nodes know", set.name)
+        } else {
             format!("{}: these nodes will catch up later:\n  {}", set.name, set.missed.join("\n  "))
         }
     })
@@ -46,8 +47,8 @@ fn line(certificate: &CertificateStatus) -> String {
         (CertificateSource::Ordered, _) => "ordered".to_owned(),
         (CertificateSource::Uploaded, name) => format!("uploaded as {}", name.as_deref().unwrap_or("?")),
     };
-    let (hosts, day) =
-        (certificate.hosts.join(", "), certificate.ends_at.split('T').next().unwrap_or_default());
+    let hosts = certificate.hosts.join(", ");
+    let day = certificate.ends_at.split('T').next().unwrap_or_default();
     let problem = certificate.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
     format!("{hosts} ({source}): until {day}{problem}")
 }

@@ -19,12 +19,17 @@ pub(crate) fn check(answer: &Value) -> String {
         };
         for result in &report.results {
             line(words(result.state).0, &result.summary());
-            result.detail.iter().for_each(|detail| line("", detail));
-            nodes(&result.nodes)
-                .iter()
-                .filter(|_| result.nodes.len() < report.nodes)
-                .for_each(|nodes| line("seen at", nodes));
-            result.remedy.iter().for_each(|remedy| line("remedy", remedy));
+            if let Some(detail) = &result.detail {
+                line("", detail);
+            }
+            if result.nodes.len() < report.nodes
+                && let Some(nodes) = nodes(&result.nodes)
+            {
+                line("seen at", &nodes);
+            }
+            if let Some(remedy) = &result.remedy {
+                line("remedy", remedy);
+            }
         }
         for pending in &report.pending {
             let state = match pending.state {
@@ -33,7 +38,9 @@ pub(crate) fn check(answer: &Value) -> String {
                 _ => "has its certificate on order",
             };
             line("waiting", &format!("{} {state}", pending.host));
-            pending.cause.iter().for_each(|cause| line("", cause));
+            if let Some(cause) = &pending.cause {
+                line("", cause);
+            }
             pending.records.iter().for_each(|record| line("add", record));
         }
         for missing in &report.missing {
@@ -42,7 +49,8 @@ pub(crate) fn check(answer: &Value) -> String {
         if report.skipped_hosts > 0 {
             line("skipped", &counted(report.skipped_hosts, "more host"));
         }
-        let (hosts, nodes) = (counted(report.hosts, "host"), counted(report.nodes, "node"));
+        let hosts = counted(report.hosts, "host");
+        let nodes = counted(report.nodes, "node");
         format!("{text}the check of {hosts} at {nodes} {}", words(report.verdict).1)
     })
 }

@@ -34,7 +34,8 @@ pub(crate) fn diagnosis(diagnosis: &Diagnosis) -> String {
     );
     if !diagnosis.nodes.is_empty() {
         let examined = diagnosis.nodes.iter().filter(|node| node.examined).count();
-        let (nodes, hosts) = (counted(diagnosis.nodes.len(), "node"), counted(diagnosis.hosts, "host"));
+        let nodes = counted(diagnosis.nodes.len(), "node");
+        let hosts = counted(diagnosis.hosts, "host");
         let _ = write!(text, "; examined {examined} of {nodes}, and looked up {hosts}");
     }
     text + "\n"

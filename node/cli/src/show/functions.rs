@@ -58,9 +58,11 @@ pub fn functions(answer: &Value) -> String {
 
 pub fn function(answer: &Value) -> String {
     read(answer, |function: Status| {
-        let (mut versions, mut text) = (Vec::new(), String::new());
+        let mut versions = Vec::new();
+        let mut text = String::new();
         for version in function.versions.iter().rev() {
-            let (options, is_current) = (&version.options, version.number == function.version);
+            let options = &version.options;
+            let is_current = version.number == function.version;
             let number = format!("{}{}", if is_current { "* " } else { "" }, version.number);
             let assets = format!("{:.12}", options.assets().unwrap_or_default());
             versions.push([
@@ -71,8 +73,8 @@ pub fn function(answer: &Value) -> String {
                 assets,
             ]);
             if is_current {
-                let (memory, on_failure) =
-                    (size(options.memory_bytes), serde_json::json!(options.on_failure));
+                let memory = size(options.memory_bytes);
+                let on_failure = serde_json::json!(options.on_failure);
                 text = format!(
                     "when: {}\non failure: {}\n",
                     printable(options.when.as_deref().unwrap_or("true")),
@@ -96,8 +98,8 @@ pub fn function(answer: &Value) -> String {
             }
         }
         let nodes = function.nodes.iter().map(|(node, status)| {
-            let ([calls, errors, cpu], problem) =
-                (figures(&status.usage), printable(status.problem.as_deref().unwrap_or_default()));
+            let [calls, errors, cpu] = figures(&status.usage);
+            let problem = printable(status.problem.as_deref().unwrap_or_default());
             [node.clone(), status.version.to_string(), calls, errors, cpu, size(status.worker_bytes), problem]
         });
         let columns = [

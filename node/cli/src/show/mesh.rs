@@ -217,8 +217,9 @@ pub(super) fn trust(status: &StatusReport) -> String {
     if !status.caught_up {
         return "catching up: everything stored is revalidated before it is served".to_owned();
     }
-    match status.fence_valid {
-        true => format!("caught up, fence valid for {}", ago(status.fence_remaining_ms)),
-        false => "caught up, no fence: services with freshness = \"strict\" revalidate every hit".to_owned(),
+    if status.fence_valid {
+        format!("caught up, fence valid for {}", ago(status.fence_remaining_ms))
+    } else {
+        "caught up, no fence: services with freshness = \"strict\" revalidate every hit".to_owned()
     }
 }

@@ -21,7 +21,8 @@ pub(crate) fn plan(answer: &Value) -> String {
                 "node" => "Set in the node's file".to_owned(),
                 _ => format!("Add to the service{}", starling_base::text::printable(&service)),
             };
-            let (gain, cause) = (change.gain_points, &change.cause);
+            let gain = change.gain_points;
+            let cause = &change.cause;
             text += &format!("\n{rank}. +{gain:.1} points ({cause}): {}\n", change.finding);
             text += &format!("   Confirm first: {}\n   {place}:\n\n", change.check);
             text.extend(change.paste.lines().map(|line| format!("     {line}\n")));

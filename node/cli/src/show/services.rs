@@ -83,9 +83,12 @@ pub(crate) fn history(answer: &Value) -> String {
 }
 
 pub(crate) fn diff(answer: &Value) -> String {
-    read(answer, |ServiceDiff { name, from, to, diff }| match diff.is_empty() {
-        true => format!("{name}: {from} and {to} are the same"),
-        false => format!("--- {name} ({from})\n+++ {name} ({to})\n{diff}"),
+    read(answer, |ServiceDiff { name, from, to, diff }| {
+        if diff.is_empty() {
+            format!("{name}: {from} and {to} are the same")
+        } else {
+            format!("--- {name} ({from})\n+++ {name} ({to})\n{diff}")
+        }
     })
 }
 
@@ -98,7 +101,8 @@ pub(crate) fn applied(answer: &Value) -> String {
             let diff = if report.dry_run { &change.diff } else { "" };
             let _ = write!(text, "{}: {}{version}\n{diff}", change.name, change.action);
         }
-        let (changed, unchanged) = (report.changes.len(), report.unchanged.len());
+        let changed = report.changes.len();
+        let unchanged = report.unchanged.len();
         let verb = if report.dry_run { "would change" } else { "changed" };
         format!("{text}{changed} {verb}, {unchanged} unchanged")
     })
@@ -149,12 +153,14 @@ fn line(service: &ServiceStatus, answer: &Value) -> String {
         ServiceSource::File => "file",
         ServiceSource::Mesh => "mesh",
     };
-    let (hosts, origins) = (service.hosts.join(", "), service.origins.join(", "));
+    let hosts = service.hosts.join(", ");
+    let origins = service.origins.join(", ");
     let other = if answer["has_bucket"] == false { "its rules" } else { "bucket" };
     let origins = if origins.is_empty() { other } else { &origins };
-    let mut text = match hosts.is_empty() {
-        true => format!("{} ({source}): not served", service.name),
-        false => format!("{} ({source}): {hosts} -> {origins}", service.name),
+    let mut text = if hosts.is_empty() {
+        format!("{} ({source}): not served", service.name)
+    } else {
+        format!("{} ({source}): {hosts} -> {origins}", service.name)
     };
     if let Some(problem) = &service.problem {
         let _ = write!(text, "\n  problem: {problem}");

@@ -59,7 +59,8 @@ pub(crate) fn texts(answer: &Value) -> String {
 
 pub(crate) fn change(answer: &Value) -> String {
     read(answer, |change: SettingsChange| {
-        let (mut text, all) = (String::new(), change.nodes.len() + change.missing.len());
+        let mut text = String::new();
+        let all = change.nodes.len() + change.missing.len();
         for section in &change.sections {
             let departs = |node: &&String| {
                 let mut own =
@@ -85,16 +86,18 @@ pub(crate) fn change(answer: &Value) -> String {
 pub(crate) fn zones(answer: &Value) -> String {
     let zone = |ZoneStatus { name, delegation, aliases, .. }| {
         let text = format!("; Add these records to the zone above {name}:\n{}\n\n", delegation.join("\n"));
-        match aliases.is_empty() {
-            true => text,
-            false => {
-                format!("{text}; Then replace the address records of each host:\n{}\n\n", aliases.join("\n"))
-            }
+        if aliases.is_empty() {
+            text
+        } else {
+            format!("{text}; Then replace the address records of each host:\n{}\n\n", aliases.join("\n"))
         }
     };
-    read(answer, |report: ZonesReport| match report.zones.is_empty() {
-        true => "this node serves no zone: `starling dns enable ZONE` adds one".to_owned(),
-        false => report.zones.into_iter().map(zone).collect(),
+    read(answer, |report: ZonesReport| {
+        if report.zones.is_empty() {
+            "this node serves no zone: `starling dns enable ZONE` adds one".to_owned()
+        } else {
+            report.zones.into_iter().map(zone).collect()
+        }
     })
 }
 

@@ -18,7 +18,8 @@ pub(crate) fn services(answer: &Value) -> String {
     read(answer, |report: WafReport| {
         let rows = Vec::from_iter(report.services.into_iter().map(|service| {
             let version = service.set.version.or(service.set.rules.is_none().then(|| "missing".to_owned()));
-            let (paranoia, threshold) = (service.paranoia.to_string(), service.threshold.to_string());
+            let paranoia = service.paranoia.to_string();
+            let threshold = service.threshold.to_string();
             [service.name, service.mode, paranoia, threshold, service.set.name, version.unwrap_or_default()]
         }));
         let columns = [

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use starling_bucket::RULE_FILES;
 
 use super::plan::{Candidates, Demand};
-use crate::{NETWORK_TIMEOUT, client::Client, input::Base};
+use crate::{Client, NETWORK_TIMEOUT, input::Base};
 
 /// Characters of a file name that mean something else in a URL.
 const RESERVED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'?').add(b'#').add(b'\\');

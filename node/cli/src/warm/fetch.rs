@@ -10,10 +10,7 @@ use starling_proto::settings::units::parse_bytes;
 use tokio::time::{Instant, interval_at, sleep, sleep_until};
 
 use super::{plan::Plan, report};
-use crate::{
-    DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
-    client::{Client, ClientError},
-};
+use crate::{Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Further failures are only counted.
@@ -65,7 +62,8 @@ pub(super) async fn run(client: &Client, plan: &Plan, limits: &Limits) -> Result
     let mut largest: Option<u64> = None;
     // If that does not fit, it is fetched alone for as long as the smallest one would.
     let mut smallest = u64::MAX;
-    let (mut next, mut reserved) = (0, 0_u64);
+    let mut next = 0;
+    let mut reserved = 0_u64;
     while next < planned || !running.is_empty() {
         let estimate = plan.objects.get(next).and_then(|object| object.bytes.or(largest));
         let bytes = estimate.unwrap_or(0);
@@ -81,35 +79,36 @@ pub(super) async fn run(client: &Client, plan: &Plan, limits: &Limits) -> Result
         let places = if counts_bytes && estimate.is_none() { 1 } else { limits.concurrency };
         let may_start = next < planned && fits && running.len() < places;
         tokio::select! {
-                    biased;
-                    () = sleep_until(limits.deadline.unwrap_or(pacer.next_start)), if limits.deadline.is_some() => {
-                        totals.after_window = planned - next + running.len();
-                        break;
-                    }
-                    _ = progress.tick() => complain(report::summary(&totals)),
-                    () = sleep_until(pacer.next_start), if may_start => {
-                        let (index, has_answered) = (next, totals.warmed > 0);
-                        let url = &plan.objects[index].url;
-                        running.push(async move { (index, bytes, fetch(client, url, has_answered).await) });
-                        reserved = reserved.saturating_add(bytes);
-                        pacer.charge(Instant::now(), bytes);
-                        next += 1;
-                    }
-                    Some((index, estimate, result)) = running.next() => {
-                        let result = result?;
-                        reserved = reserved.saturating_sub(estimate);
-                        pacer.correct(estimate, result.body_bytes);
-                        totals.count(&result);
-                        if result.is_success() {
-                            largest = largest.max(Some(result.body_bytes));
-        smallest = smallest.min(result.body_bytes);
+                            biased;
+                            () = sleep_until(limits.deadline.unwrap_or(pacer.next_start)), if limits.deadline.is_some() => {
+                                totals.after_window = planned - next + running.len();
+                                break;
+                            }
+                            _ = progress.tick() => complain(report::summary(&totals)),
+                            () = sleep_until(pacer.next_start), if may_start => {
+        let index = next;
+        let has_answered = totals.warmed > 0;
+                                let url = &plan.objects[index].url;
+                                running.push(async move { (index, bytes, fetch(client, url, has_answered).await) });
+                                reserved = reserved.saturating_add(bytes);
+                                pacer.charge(Instant::now(), bytes);
+                                next += 1;
+                            }
+                            Some((index, estimate, result)) = running.next() => {
+                                let result = result?;
+                                reserved = reserved.saturating_sub(estimate);
+                                pacer.correct(estimate, result.body_bytes);
+                                totals.count(&result);
+                                if result.is_success() {
+                                    largest = largest.max(Some(result.body_bytes));
+                smallest = smallest.min(result.body_bytes);
+                                }
+                                let is_listed = !result.is_success() && totals.failed <= FAILURES_LISTED_MAX;
+                                if is_listed || plan.objects[index].is_argument {
+                                    results.push((index, result));
+                                }
+                            }
                         }
-                        let is_listed = !result.is_success() && totals.failed <= FAILURES_LISTED_MAX;
-                        if is_listed || plan.objects[index].is_argument {
-                            results.push((index, result));
-                        }
-                    }
-                }
     }
     results.sort_by_key(|(index, _)| *index);
     totals.results = results.into_iter().map(|(_, result)| result).collect();
@@ -131,9 +130,9 @@ async fn fetch(client: &Client, url: &str, has_answered: bool) -> Result<WarmRes
             Err(error) => error,
         };
         let may_pass = error.is_transient() || matches!(error, ClientError::Unreachable { .. });
-        match pauses.next().filter(|_| may_pass && has_answered) {
-            Some(seconds) => sleep(Duration::from_secs(seconds)).await,
-            None => return Err(error),
+        match pauses.next() {
+            Some(seconds) if may_pass && has_answered => sleep(Duration::from_secs(seconds)).await,
+            _ => return Err(error),
         }
     };
     Ok(WarmResult {

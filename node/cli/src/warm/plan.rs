@@ -117,9 +117,12 @@ impl Candidates {
     pub fn into_plan(self, budget: Option<u64>, min_requests: u64) -> Plan {
         let mut ranked: Vec<_> = self.by_url.into_iter().collect();
         ranked.retain(|(_, candidate)| candidate.listed_at.is_some() || candidate.requests >= min_requests);
-        ranked.sort_unstable_by_key(|(_, candidate)| match candidate.is_pinned {
-            true => (Reverse((u64::MAX, u64::MAX)), candidate.listed_at),
-            false => (Reverse((candidate.downloads(), candidate.last_logged_at)), candidate.listed_at),
+        ranked.sort_unstable_by_key(|(_, candidate)| {
+            if candidate.is_pinned {
+                (Reverse((u64::MAX, u64::MAX)), candidate.listed_at)
+            } else {
+                (Reverse((candidate.downloads(), candidate.last_logged_at)), candidate.listed_at)
+            }
         });
         let mut plan = Plan::default();
         let mut taken = Vec::new();

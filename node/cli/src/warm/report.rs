@@ -45,7 +45,8 @@ pub(super) fn totals(totals: &Totals, is_json: bool) {
         return print_line(format_args!("{:#}", json!(totals)));
     }
     for result in &totals.results {
-        let (url, status) = (&result.url, result.status.unwrap_or_default());
+        let url = &result.url;
+        let status = result.status.unwrap_or_default();
         match &result.error {
             Some(error) => print_line(format_args!("failed  {url}: {error}")),
             None => {
@@ -63,7 +64,8 @@ pub(super) fn summary(totals: &Totals) -> String {
         (totals.over_budget, "over the budget"),
         (totals.after_window, "left when the window closed"),
     ]);
-    let (bytes, origin) = (size(totals.bytes), size(totals.origin_bytes));
+    let bytes = size(totals.bytes);
+    let origin = size(totals.origin_bytes);
     format!("warmed {} of {} URLs, {bytes} ({origin} from the origin){others}", totals.warmed, totals.planned)
 }
 

@@ -17,7 +17,7 @@ use starling_base::output::complain;
 
 use super::plan::{Candidates, Demand};
 use crate::{
-    client::Client,
+    Client,
     input::{self, Base, DOCUMENT_BYTES_MAX},
 };
 
@@ -117,12 +117,12 @@ async fn download(url: &str, client: &Client) -> Result<Bytes> {
                 .map_or_else(|| error.into(), |hint| anyhow::anyhow!("{reason} ({hint})"))
         })?;
         let status = response.status();
-        match response.headers().get(header::LOCATION).filter(|_| status.is_redirection()) {
-            Some(next) => {
+        match response.headers().get(header::LOCATION) {
+            Some(next) if status.is_redirection() => {
                 url = input::absolute(next.to_str()?, Some(&site))?;
                 ensure!(is_url(&url), "it redirects to {url:?}: give that sitemap's full URL");
             }
-            None => {
+            _ => {
                 ensure!(status.is_success(), "the server answers {status}");
                 let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await;
                 return Ok(body.map_err(anyhow::Error::from_boxed)?.to_bytes());

@@ -36,7 +36,8 @@ impl Window {
             Some(("-", offset)) => time_of_day_ms(offset)?,
             Some(_) => return None,
         };
-        let (from, to) = (time_of_day_ms(from)?, time_of_day_ms(to)?);
+        let from = time_of_day_ms(from)?;
+        let to = time_of_day_ms(to)?;
         let length_ms = if to >= from { to - from } else { to + DAY_MS - from };
         (length_ms > 0).then_some(Self { opens_ms: (from + to_utc_ms) % DAY_MS, length_ms })
     }

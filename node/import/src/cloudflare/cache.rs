@@ -145,7 +145,8 @@ fn settings(step: &mut Step, later: &[Step], edited: &Edited) -> Result<(), Stri
         step.when.wide = wide.text().to_owned();
         return Err(why);
     }
-    let (wide, narrow) = (step.when.known()?, step.when.narrow.clone());
+    let wide = step.when.known()?;
+    let narrow = step.when.narrow.clone();
     for (setting, value) in step.parameters::<Map<String, Value>>("set_cache_settings")? {
         match &*setting {
             "cache" if read(value.clone())? => step.add(&narrow, json!({ "bypass": false })),

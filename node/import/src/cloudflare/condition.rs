@@ -28,7 +28,8 @@ struct Tokens<'a> {
 
 impl Bounds {
     pub fn of(expression: &str) -> Self {
-        let (text, mut bounds) = (without_score(expression), Self::default());
+        let text = without_score(expression);
+        let mut bounds = Self::default();
         let tokens = Tokens { text: &text, places: &places(&text) };
         [bounds.wide, bounds.narrow] = bounds.of_part(tokens, 0);
         if bounds.unknown.is_empty() && bounds.doubts.is_empty() {
@@ -51,9 +52,10 @@ impl Bounds {
 
     /// The condition, if all its comparisons can be made.
     pub fn known(&self) -> Result<String, String> {
-        match self.unknown.is_empty() {
-            true => Ok(self.wide.clone()),
-            false => Err(Vec::from_iter(self.unknown.iter().map(String::as_str)).join("; ")),
+        if self.unknown.is_empty() {
+            Ok(self.wide.clone())
+        } else {
+            Err(Vec::from_iter(self.unknown.iter().map(String::as_str)).join("; "))
         }
     }
 
@@ -167,7 +169,8 @@ impl<'a> Tokens<'a> {
 
     /// The operands of an operator outside all parentheses.
     fn split(self, operator: [&str; 2]) -> Vec<Self> {
-        let (mut parts, mut start) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut start = 0;
         for (at, (token, depth)) in self.with_depths().enumerate() {
             if depth == 0 && operator.contains(&token) {
                 parts.push(Self { places: &self.places[start..at], ..self });
@@ -210,7 +213,8 @@ pub(super) fn unless(when: &str, exceptions: impl IntoIterator<Item = impl AsRef
 /// The parts of a condition that must all hold, without their parentheses.
 pub(super) fn conjuncts(condition: &str) -> Vec<String> {
     let places = places(condition);
-    let (mut open, mut found) = (vec![Tokens { text: condition, places: &places }], Vec::new());
+    let mut open = vec![Tokens { text: condition, places: &places }];
+    let mut found = Vec::new();
     while let Some(tokens) = open.pop() {
         let is_looser =
             [["or", "||"], ["xor", "^^"]].into_iter().any(|operator| tokens.split(operator).len() > 1);
@@ -230,7 +234,8 @@ pub(super) fn value(expression: &str) -> Result<Expression, String> {
 
 /// Replaces the fields for which `replace` has an expression.
 pub(super) fn with_fields(text: &str, replace: impl Fn(&str) -> Option<String>) -> String {
-    let (mut result, mut end) = (String::new(), 0);
+    let mut result = String::new();
+    let mut end = 0;
     for place in places(text) {
         if let Some(new) = replace(&text[place.clone()]) {
             result.extend([&text[end..place.start], &new]);
@@ -272,7 +277,8 @@ fn operand(text: &str, operators: &[[&str; 2]]) -> String {
 }
 
 fn places(text: &str) -> Vec<Range<usize>> {
-    let (mut places, mut rest) = (Vec::<Range<usize>>::new(), text.trim_start());
+    let mut places = Vec::<Range<usize>>::new();
+    let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let is_pattern = places.last().is_some_and(|last| matches!(&text[last.clone()], "matches" | "~"));
         let marks = rest.strip_prefix('r').map(|after| after.len() - after.trim_start_matches('#').len());
@@ -295,7 +301,8 @@ fn places(text: &str) -> Vec<Range<usize>> {
 
 /// In a pattern, a quote between brackets ends nothing.
 fn string_length(text: &str, is_pattern: bool) -> usize {
-    let (mut is_escaped, mut is_in_class) = (false, false);
+    let mut is_escaped = false;
+    let mut is_in_class = false;
     for (at, byte) in text.bytes().enumerate().skip(1) {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -140,9 +140,10 @@ impl Export {
                 (Some(address), ..) => entries.push(address.to_owned()),
                 (_, Some(number), _) => entries.push(number.to_string()),
                 (.., Some(pattern)) => {
-                    let parent =
-                        pattern.strip_prefix("*.").filter(|_| host["exclude_exact_hostname"] == false);
-                    entries.extend(parent.into_iter().chain([pattern]).map(str::to_owned));
+                    if host["exclude_exact_hostname"] == false {
+                        entries.extend(pattern.strip_prefix("*.").map(str::to_owned));
+                    }
+                    entries.push(pattern.to_owned());
                 }
                 _ => bail!("the list {name} has an item without `ip`, `asn` or `hostname`: {item}"),
             }

@@ -88,7 +88,9 @@ pub(super) fn of_responses(steps: &mut [Step], of_request: &Edited) {
             // An expression reads the response as it was before this phase.
             headers.sort_by_key(|(_, edit)| edit.expression.is_none());
             let Bounds { wide, narrow, .. } = step.when.clone();
-            let (mut edits, mut removals, mut stale) = (Vec::new(), Vec::new(), of_request.read_in(&wide));
+            let mut edits = Vec::new();
+            let mut removals = Vec::new();
+            let mut stale = of_request.read_in(&wide);
             for (name, edit) in headers {
                 let name = name.to_ascii_lowercase();
                 if let Some(Ok(expression)) = edit.expression.as_deref().map(condition::value) {

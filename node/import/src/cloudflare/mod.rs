@@ -91,8 +91,8 @@ pub fn run(options: &Zone, check_draft: CheckDraft) -> Result<()> {
     cache::translate(&mut caching, &edited);
     headers::of_responses(&mut responses, &edited);
 
-    let (early, defaults) =
-        (vec![headers::defaults(check_draft)], vec![cache::defaults(&caching, check_draft)]);
+    let early = vec![headers::defaults(check_draft)];
+    let defaults = vec![cache::defaults(&caching, check_draft)];
     // No later rule may undo the bypass of one that is not understood.
     caching.sort_by_key(|step| step.verdict == Verdict::Uncached);
     let guards = [redirects, rewrites, origins, custom, settings, limits, managed, others];

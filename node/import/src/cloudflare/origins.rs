@@ -60,11 +60,13 @@ pub(super) fn translate(steps: &mut [Step], default: &Uri) {
                 host_header,
                 sni.map(|sni| sni.value),
             ];
-            let (own, mut merged) = ((step.when.known()?, own), Vec::new());
+            let own = (step.when.known()?, own);
+            let mut merged = Vec::new();
             combine(own.clone(), &earlier, &mut merged)?;
             for (when, [host, port, host_header, sni]) in merged {
-                let port =
-                    port.or_else(|| default.port().filter(|_| host.is_none()).map(|port| port.to_string()));
+                // The origin's port does not apply to another host.
+                let default_port = if host.is_none() { default.port() } else { None };
+                let port = port.or(default_port.map(|port| port.to_string()));
                 let url = format!(
                     "{}://{}{}",
                     default.scheme_str().unwrap_or_default(),

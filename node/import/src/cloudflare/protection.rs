@@ -206,7 +206,8 @@ fn limit(step: &mut Step, matching: &str, skips: &Skips) -> Result<(), String> {
         }
     }
     step.note_unknown(stricter);
-    let (mut when, mut statuses) = (matching.to_owned(), None);
+    let mut when = matching.to_owned();
+    let mut statuses = None;
     if !limit.counting_expression.trim().is_empty() {
         let bounds = Bounds::of(&limit.counting_expression);
         let counted;
@@ -257,7 +258,8 @@ impl Subject<Fact> for Status {
 /// Returns whether the service needs a firewall. It inspects the requests for which any managed ruleset runs.
 pub(super) fn managed(steps: &mut [Step], of_custom: &Skips) -> bool {
     const PHASE: &str = "http_request_firewall_managed";
-    let (mut skips, mut inspected) = (of_custom.clone(), Vec::new());
+    let mut skips = of_custom.clone();
+    let mut inspected = Vec::new();
     for step in steps.iter_mut() {
         match (&*step.rule.action, step.rule.action_parameters.get("id").and_then(Value::as_str)) {
             ("skip", _) => step.attempt(|step| skips.add(step, PHASE), Step::leave_out),
@@ -270,7 +272,9 @@ pub(super) fn managed(steps: &mut [Step], of_custom: &Skips) -> bool {
             (action, _) => step.close(format!("the action `{action}` is not known in this phase")),
         }
     }
-    if let Some(last) = steps.last_mut().filter(|_| !inspected.is_empty()) {
+    if !inspected.is_empty()
+        && let Some(last) = steps.last_mut()
+    {
         last.add(&not(&any(&inspected)), json!({ "waf": "off" }));
     }
     !inspected.is_empty()

@@ -88,7 +88,9 @@ impl Step {
 
     /// Notes the comparisons that cannot be made, for a rule that has taken a bound.
     pub fn note_unknown(&mut self, verdict: Verdict) {
-        self.when.known().err().into_iter().for_each(|why| self.note(verdict, why));
+        if let Err(why) = self.when.known() {
+            self.note(verdict, why);
+        }
     }
 
     /// Runs a translation and checks its rules. If either fails, it leaves none, and `otherwise` gets the reason.
@@ -152,10 +154,12 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, rule: Rule { description, .. }, verdict, notes, .. } = self;
-        let line = match notes.is_empty() {
-            _ if self.rulesets.is_empty() => description.clone(),
-            true => format!("{name} {description:?}: {verdict}"),
-            false => format!("{name} {description:?}: {verdict}: {}", notes.join("; ")),
+        let line = if self.rulesets.is_empty() {
+            description.clone()
+        } else if notes.is_empty() {
+            format!("{name} {description:?}: {verdict}")
+        } else {
+            format!("{name} {description:?}: {verdict}: {}", notes.join("; "))
         };
         f.write_str(&line.replace(char::is_control, " "))
     }

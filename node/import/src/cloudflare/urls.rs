@@ -80,9 +80,10 @@ fn redirect(step: &mut Step) -> Result<(), String> {
                 step.note(Verdict::Differs, "the query follows a fragment of the target");
             }
             // The request's query replaces that of the target.
-            match text.contains('?') || expression.uses().fields.iter().any(|fact| fact.has_query()) {
-                true => format!("concat(regex_group({text}, \"^[^?]*\", 0), {})", query("")),
-                false => format!("concat({text}, {})", query("")),
+            if text.contains('?') || expression.uses().fields.iter().any(|fact| fact.has_query()) {
+                format!("concat(regex_group({text}, \"^[^?]*\", 0), {})", query(""))
+            } else {
+                format!("concat({text}, {})", query(""))
             }
         }
         text => text.expression()?,
@@ -121,7 +122,8 @@ fn bulk_redirect(step: &mut Step, items: &[Value], zone: &str) -> Result<(), Str
         Redirect::FromList { name, key } => return Err(format!("the list {name} is searched for `{key}`")),
         Redirect::FromValue { .. } => return Err("`from_value` belongs to single redirects".to_owned()),
     };
-    let (mut rules, field) = (Vec::new(), format!("{raw}{PATH}"));
+    let mut rules = Vec::new();
+    let field = format!("{raw}{PATH}");
     for item in items {
         let one: Listed = read(item["redirect"].clone())?;
         let (scheme, rest) = match one.source_url.split_once("://") {
@@ -129,13 +131,15 @@ fn bulk_redirect(step: &mut Step, items: &[Value], zone: &str) -> Result<(), Str
             _ => (String::new(), &*one.source_url),
         };
         let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-        let (host, path) = (host.to_ascii_lowercase(), key::encode(path));
+        let host = host.to_ascii_lowercase();
+        let path = key::encode(path);
         // An account's list may serve other zones too.
         if !(is_within(&host, zone) || (one.include_subdomains && is_within(zone, &host))) {
             continue;
         }
         let path = if raw.is_empty() { path::normalised(&path) } else { path.into_owned() };
-        let (is_path, folder) = (format!("{field} eq {}", quote(&path)), path.trim_end_matches('/'));
+        let is_path = format!("{field} eq {}", quote(&path));
+        let folder = path.trim_end_matches('/');
         let subdomains = format!("ends_with(http.host, {})", quote(&format!(".{host}")));
         let subpaths = format!("starts_with({field}, {})", quote(&format!("{folder}/")));
         let when = all([
@@ -152,9 +156,10 @@ fn bulk_redirect(step: &mut Step, items: &[Value], zone: &str) -> Result<(), Str
         let target = fixed_target(&one.target_url, one.preserve_query_string.then_some(raw), |url| {
             let longer =
                 format!("concat({}, substring({field}, {}))", quote(url.trim_end_matches('/')), folder.len());
-            match one.subpath_matching && one.preserve_path_suffix != Some(false) {
-                true => format!("if({is_path}, {}, {longer})", quote(url)),
-                false => quote(url),
+            if one.subpath_matching && one.preserve_path_suffix != Some(false) {
+                format!("if({is_path}, {}, {longer})", quote(url))
+            } else {
+                quote(url)
             }
         });
         let rank = (
@@ -188,7 +193,8 @@ fn bulk_redirect(step: &mut Step, items: &[Value], zone: &str) -> Result<(), Str
 /// All rewrites read the URL as it came, and the last change of its path and of its query wins. Later phases see only the result.
 pub(super) fn rewrites(steps: &mut [Step]) {
     for (index, step) in steps.iter_mut().enumerate() {
-        let as_it_came = |text: &str| with_fields(text, |field| unrewritten(field).filter(|_| index > 0));
+        let as_it_came =
+            |text: &str| with_fields(text, |field| if index > 0 { unrewritten(field) } else { None });
         step.when.wide = as_it_came(&step.when.wide);
         let translate = |step: &mut Step| {
             let Rewrite::Uri { path, query } = step.parameters("rewrite")?;

@@ -106,10 +106,7 @@ impl<'a> Importer<'a> {
     fn authorise(&self, state: &State<'a>) -> Plan<'a> {
         let block = state.levels.iter().rev().find(|level| has_addresses(level));
         let lines = block.map(|block| self.addresses(block)).unwrap_or_default();
-        let is_any = state
-            .setting("satisfy")
-            .inspect(|one| self.report.translated(one))
-            .is_some_and(|one| one.has("any"))
+        let is_any = state.translate_setting("satisfy", &self.report).is_some_and(|one| one.has("any"))
             && (state.switch("auth_basic").is_some() || state.switch("auth_request").is_some());
         let reads_address = lines.iter().any(|(test, _)| !matches!(test, Test::Is(_)));
         let follow = |line: Option<&'a Directive>| match line {
@@ -184,7 +181,8 @@ impl<'a> Importer<'a> {
             .into_iter()
             .filter_map(|name| state.setting(name))
             .for_each(|one| self.report.translated(one));
-        let (password, server) = (state.switch("auth_basic"), state.switch("auth_request"));
+        let password = state.switch("auth_basic");
+        let server = state.switch("auth_request");
         let realm = password.map(|line| self.value(line.argument(0), &mut state)).unwrap_or_default();
         let asks = Test::Is(password.is_some()).and(realm.equals("off").not());
         let Some(source) = password.or(server) else { return self.content(state) };
@@ -197,9 +195,11 @@ impl<'a> Importer<'a> {
             &mut [(asks.clone(), source, password), (Test::Is(true), source, None)].into_iter(),
             &|password| {
                 let mut inner = state.clone();
-                let checks = match password.zip(server).filter(|_| is_any) {
-                    Some((line, _)) => Err((line, "only addresses can replace credentials".into())),
-                    None => {
+                let checks = match password {
+                    Some(line) if is_any && server.is_some() => {
+                        Err((line, "only addresses can replace credentials".into()))
+                    }
+                    _ => {
                         let password = password.map(|line| self.password(line, &realm, &state));
                         password
                             .into_iter()
@@ -265,7 +265,8 @@ impl<'a> Importer<'a> {
         line: &'a Directive,
         state: &mut State<'a>,
     ) -> Result<(&'a Directive, Keys), Fault<'a>> {
-        let (path, fault) = (line.argument(0), |why: String| (line, Doubt::from(why)));
+        let path = line.argument(0);
+        let fault = |why: String| (line, Doubt::from(why));
         let (location, mut inner) = self
             .plain_location(path, state)
             .ok_or_else(|| fault("no plain location has this path".to_owned()))?;
@@ -282,7 +283,8 @@ impl<'a> Importer<'a> {
             return Err(fault(format!("its location has `{}`", other.name)));
         }
         for header in inner.inherited("proxy_set_header") {
-            let (name, text) = (header.argument(0).to_ascii_lowercase(), header.argument(1));
+            let name = header.argument(0).to_ascii_lowercase();
+            let text = header.argument(1);
             let is_sent = |(names, texts): &(&str, &str)| is_among(&name, names) && is_among(text, texts);
             if !SENT_TO_AUTHENTICATOR.iter().any(is_sent) && !is_among(&name, "connection upgrade") {
                 return Err(fault(format!("its server would not get the same {}", header.argument(0))));
@@ -338,7 +340,8 @@ impl<'a> Importer<'a> {
 
     /// The location of a subrequest, unless a pattern, a rewrite or an inner location may have a say.
     fn plain_location(&self, path: &str, state: &State<'a>) -> Option<(Location<'a>, State<'a>)> {
-        let (server, uri) = (state.levels[1], Value::of(path));
+        let server = state.levels[1];
+        let uri = Value::of(path);
         let all: Vec<_> = server.all("location").map(Location::of).collect();
         let fits = |one: &&Location<'_>| match one.kind {
             Kind::Exact => path == one.text,
@@ -388,9 +391,7 @@ impl<'a> Importer<'a> {
             "to_string(ip.src)" => (string("ip"), Test::Is(true)),
             expression => (string(expression), key.equals("").not()),
         };
-        let setting = |name: &str| {
-            state.setting(name).inspect(|one| self.report.translated(one)).map(|one| one.argument(0))
-        };
+        let setting = |name: &str| state.translate_setting(name, &self.report).map(|one| one.argument(0));
         let number = |text: &str| text.parse::<u32>().ok().filter(|count| *count > 0).map(u64::from);
         let action = if line.is("limit_conn") {
             self.report.differs(line, "each node and location counts alone, and answers 429");
@@ -409,7 +410,8 @@ impl<'a> Importer<'a> {
             let unit_ms = if unit == "m" { 60_000 } else { 1_000 };
             let requests =
                 (line.option("burst").and_then(number).unwrap_or(0) + 1).max(count * 10 / unit_ms + 1);
-            let (per, name) = (string(&units::show_millis(requests * unit_ms / count)), string(name));
+            let per = string(&units::show_millis(requests * unit_ms / count));
+            let name = string(name);
             let status = setting("limit_req_status").and_then(number).unwrap_or(503);
             (
                 "limit",
@@ -444,9 +446,10 @@ fn first_is(lines: &Addresses<'_>, name: &str) -> Test {
 fn is_proxied(lines: &[&Directive], header: Option<&Directive>) -> Test {
     let networks: Vec<_> =
         lines.iter().map(|line| line.argument(0)).filter(|text| *text != "unix:").collect();
-    let is_trusted = match networks.iter().all(|text| range_of(text).is_some()) {
-        true => Test::any(in_networks(&networks)),
-        false => Test::Is(true),
+    let is_trusted = if networks.iter().all(|text| range_of(text).is_some()) {
+        Test::any(in_networks(&networks))
+    } else {
+        Test::Is(true)
     };
     match header.map_or("x-real-ip", |one| one.argument(0)) {
         "proxy_protocol" => is_trusted,

@@ -46,7 +46,8 @@ impl<'a> Importer<'a> {
     /// if one side is a refusal.
     pub(super) fn choose(&self, state: &State<'a>, mut cases: Vec<(Test, Plan<'a>)>) -> Plan<'a> {
         let last_served = cases.iter().rposition(|(_, plan)| !plan.is_refusal);
-        let (mut is_sealed, reads_address) = (false, cases.iter().any(|(test, _)| test.reads_address()));
+        let mut is_sealed = false;
+        let reads_address = cases.iter().any(|(test, _)| test.reads_address());
         for (at, (test, plan)) in cases.iter_mut().enumerate() {
             let parts = test.reads_address() && !plan.is_refusal;
             if is_sealed || (test.reads_address() && (plan.is_refusal || last_served > Some(at))) {

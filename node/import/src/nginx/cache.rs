@@ -24,7 +24,7 @@ type Earlier<'a> = Vec<(&'a Directive, Test, Keys)>;
 impl<'a> Importer<'a> {
     /// Adds to the keys of the last rule.
     pub(super) fn cache(&self, state: &mut State<'a>, keys: &mut Keys) -> Earlier<'a> {
-        state.setting("proxy_cache").inspect(|one| self.report.translated(one));
+        state.translate_setting("proxy_cache", &self.report);
         let earlier = state.is_cached().then(|| self.cached(state, keys)).and_then(|cached| {
             cached
                 .map_err(|(line, doubt)| {
@@ -41,7 +41,8 @@ impl<'a> Importer<'a> {
     }
 
     fn cached(&self, state: &mut State<'a>, keys: &mut Keys) -> Result<Earlier<'a>, Fault<'a>> {
-        let (mut earlier, bypass) = (Vec::new(), || vec![("bypass", "true".to_owned())]);
+        let mut earlier = Vec::new();
+        let bypass = || vec![("bypass", "true".to_owned())];
         let zone = state
             .setting("proxy_cache")
             .map(|line| (line, self.value(line.argument(0), state).equals("off")));

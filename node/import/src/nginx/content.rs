@@ -18,7 +18,8 @@ impl<'a> Importer<'a> {
             .iter()
             .flat_map(|block| block.names().filter_map(|name| block.one(name)))
             .find(|one| is_handler(one));
-        let (tried, has_fallback) = (state.block().one("try_files"), self.listeners.has_fallback());
+        let tried = state.block().one("try_files");
+        let has_fallback = self.listeners.has_fallback();
         let source = tried.or(state.setting("alias")).or(state.setting("root"));
         let last = tried.and_then(|line| line.arguments.last()).map_or("", String::as_str);
         let fault = match (handler, tried) {
@@ -113,7 +114,7 @@ impl<'a> Importer<'a> {
             let uri = if name.starts_with('/') { file } else { state.uri.then(&file) };
             Plan { exposed: is_folder.clone().and(self.restart(state, uri).exposed), ..Plan::none() }
         };
-        names.filter(|_| is_folder != Test::Is(false)).map(follow).collect()
+        if is_folder == Test::Is(false) { Vec::new() } else { names.map(follow).collect() }
     }
 
     fn stays_in_files(&self, tried: &'a Directive, state: &State<'a>) -> bool {
@@ -130,9 +131,9 @@ impl<'a> Importer<'a> {
             remark += &format!("; for other paths its `_redirects` needs the line `{start}* {page} 200`");
         }
         self.report.differs(source, &remark);
-        state
-            .setting("autoindex")
-            .inspect(|one| self.report.note(one, Outcome::Unnecessary, "a bucket lists no directory"));
+        if let Some(one) = state.setting("autoindex") {
+            self.report.note(one, Outcome::Unnecessary, "a bucket lists no directory");
+        }
         let mut keys = rewriting(&state, (!state.is_as_sent).then(|| state.uri.escaped()))
             .map_err(|doubt| (source, doubt))?;
         let is_rewritten = !keys.is_empty();

@@ -94,9 +94,10 @@ pub(super) fn harmless(directive: &Directive) -> Option<&'static str> {
     if directive.is("include") && !directive.is_resolved {
         let file = directive.argument(0);
         let is_pattern = file.contains('*') && !file.contains(['?', '[']);
-        return match STANDARD_FILES.split(' ').any(|known| file.rsplit('/').next() == Some(known)) {
-            true => Some(""),
-            false => is_pattern.then_some("there is no such directory"),
+        return if STANDARD_FILES.split(' ').any(|known| file.rsplit('/').next() == Some(known)) {
+            Some("")
+        } else {
+            is_pattern.then_some("there is no such directory")
         };
     }
     let is_default =

@@ -28,9 +28,12 @@ impl<'a> Importer<'a> {
         module: &str,
         upstream: &str,
     ) -> Result<(Option<String>, Keys), Fault<'a>> {
-        let (mut host, mut edits, mut names) = (Some(upstream.to_owned()), Vec::new(), Vec::new());
+        let mut host = Some(upstream.to_owned());
+        let mut edits = Vec::new();
+        let mut names = Vec::new();
         for line in state.inherited(&format!("{module}_set_header")) {
-            let (name, text) = (line.argument(0).to_ascii_lowercase(), line.argument(1));
+            let name = line.argument(0).to_ascii_lowercase();
+            let text = line.argument(1);
             let unnecessary = |why| self.report.note(line, Outcome::Unnecessary, why);
             match (&*name, text) {
                 ("host", "$http_host" | "$host" | "$host:$server_port") => {
@@ -99,13 +102,16 @@ impl<'a> Importer<'a> {
             }
             edited.push(name);
         }
-        let charset = state.switch("charset").filter(|_| module.is_some() || !edits.is_empty());
+        let charset = if module.is_some() || !edits.is_empty() { state.switch("charset") } else { None };
         // An edit reads the path that the origin has got.
-        let usable = |value: Value| match is_rewritten && value.expression().contains(PATH) {
-            true => Value::unknown("it reads the path from before a rewrite").then(&value),
-            false => value,
+        let usable = |value: Value| {
+            if is_rewritten && value.expression().contains(PATH) {
+                Value::unknown("it reads the path from before a rewrite").then(&value)
+            } else {
+                value
+            }
         };
-        state.setting("expires").inspect(|line| self.report.translated(line));
+        state.translate_setting("expires", &self.report);
         if let Some(line) = state.switch("expires") {
             let time = usable(self.value(line.argument(0), state));
             edits.extend(expires(&time).map_err(|doubt| (line, doubt))?);
@@ -113,8 +119,8 @@ impl<'a> Importer<'a> {
             edited.push("cache-control".to_owned());
         }
         for line in state.inherited("add_header") {
-            let (name, value) =
-                (line.argument(0).to_ascii_lowercase(), usable(self.field_value(line, state)));
+            let name = line.argument(0).to_ascii_lowercase();
+            let value = usable(self.field_value(line, state));
             let is_lost = |variable: String| {
                 variable
                     .strip_prefix("upstream_http_")
@@ -139,7 +145,9 @@ impl<'a> Importer<'a> {
             }
         }
         // `expires` and `add_header` read the type without it.
-        if let Some(line) = charset.filter(|_| edited.iter().all(|name| name != "content-type")) {
+        if let Some(line) = charset
+            && edited.iter().all(|name| name != "content-type")
+        {
             edits.push(self.charset(line, state).map_err(|doubt| (line, doubt))?);
         }
         edits.retain(|edit| !edit.is_empty());
@@ -164,7 +172,7 @@ impl<'a> Importer<'a> {
 
     /// Adds the name to a type of text that has none.
     fn charset(&self, line: &'a Directive, state: &mut State<'a>) -> Result<String, Doubt> {
-        let own = state.setting("charset_types").inspect(|one| self.report.translated(one));
+        let own = state.translate_setting("charset_types", &self.report);
         let types = own.map_or(CHARSET_TYPES.to_owned(), |one| one.arguments.join(" ").to_ascii_lowercase());
         let types: Vec<_> = ["text/html"].into_iter().chain(types.split(' ')).collect();
         let written = types.iter().map(|name| quote(name)).collect::<Vec<_>>().join(" ");

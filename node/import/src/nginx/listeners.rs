@@ -153,10 +153,8 @@ impl<'a> Listeners<'a> {
             .collect();
         hosts.sort();
         hosts.dedup();
-        let (mut sites, patterns) = (
-            BTreeMap::<_, Vec<_>>::new(),
-            self.taken.each_ref().map(|one| one.as_ref().map(Listener::patterns)),
-        );
+        let mut sites = BTreeMap::<_, Vec<_>>::new();
+        let patterns = self.taken.each_ref().map(|one| one.as_ref().map(Listener::patterns));
         for host in hosts {
             let choice = |at: usize| {
                 let one = self.taken[at].as_ref()?;
@@ -256,7 +254,8 @@ fn listeners<'a>(servers: &[&'a Directive]) -> Result<Vec<Listener<'a>>> {
                 });
                 all.len() - 1
             });
-            let (listener, has) = (&mut all[known], |word| line.is_some_and(|line| line.has(word)));
+            let listener = &mut all[known];
+            let has = |word| line.is_some_and(|line| line.has(word));
             listener.is_tls |= has("ssl")
                 || has("quic")
                 || listener.address.port == 443

@@ -69,8 +69,7 @@ impl<'a> Importer<'a> {
     pub(super) fn server(&self, block: &'a Directive, is_tls: Test, groups: Groups, size: usize) -> Plan<'a> {
         self.report.translated(block);
         let all = block.descendants();
-        let inherited =
-            self.http.one("client_max_body_size").filter(|_| block.one("client_max_body_size").is_none());
+        let inherited = self.http.one("client_max_body_size");
         let limits = all.iter().copied().filter(|one| one.is("client_max_body_size")).map(Some);
         let server = Server {
             exposed: self.exposed_in(block),
@@ -156,7 +155,8 @@ impl<'a> Importer<'a> {
             return Plan::none();
         }
         let (path, query) = text.split_once('?').or(text.split_once("$is_args")).unwrap_or((text, ""));
-        let (path, query) = (self.value(path, &mut state), self.value(query, &mut state));
+        let path = self.value(path, &mut state);
+        let query = self.value(query, &mut state);
         self.restart(State { query, ..state }, path)
     }
 
@@ -264,12 +264,12 @@ impl<'a> Importer<'a> {
     fn arrive(&self, state: State<'a>, lacks_slash: bool) -> Plan<'a> {
         let block = state.block();
         self.report.translated(block);
-        if let Some(internal) = state.setting("internal").inspect(|one| self.report.translated(one))
+        if let Some(internal) = state.translate_setting("internal", &self.report)
             && !state.is_internal
         {
             return self.status(internal, state, 404);
         }
-        let limit = state.setting("client_max_body_size").inspect(|one| self.report.translated(one));
+        let limit = state.translate_setting("client_max_body_size", &self.report);
         self.limit_body(block, body_bytes(limit), state, |state| {
             if !lacks_slash {
                 return self.enter(state);

@@ -147,7 +147,14 @@ impl<'a> State<'a> {
         self.levels.iter().rev().find_map(|level| level.one(name))
     }
 
-    /// The same, unless it is `off`.
+    /// Finds a setting, and reports its line as translated.
+    fn translate_setting(&self, name: &str, report: &Report) -> Option<&'a Directive> {
+        let directive = self.setting(name)?;
+        report.translated(directive);
+        Some(directive)
+    }
+
+    /// A setting, unless it is `off`.
     fn switch(&self, name: &str) -> Option<&'a Directive> {
         self.setting(name).filter(|directive| directive.argument(0) != "off")
     }

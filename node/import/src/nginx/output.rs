@@ -43,7 +43,8 @@ struct Findings {
 
 impl<'a> Importer<'a> {
     pub(super) fn services(&self) -> Vec<Service> {
-        let (mut names, size) = (BTreeSet::new(), self.http.descendants().len());
+        let mut names = BTreeSet::new();
+        let size = self.http.descendants().len();
         let service = |(choices, hosts): ([Choice<'a>; 2], Vec<String>)| {
             let host = hosts
                 .iter()
@@ -63,7 +64,8 @@ impl<'a> Importer<'a> {
 
     /// The verdicts of the servers that no service has.
     pub(super) fn left_out(&self) -> Vec<String> {
-        let (sites, mut lines) = (self.listeners.sites(), Vec::new());
+        let sites = self.listeners.sites();
+        let mut lines = Vec::new();
         let used: BTreeSet<_> = sites.keys().flatten().flatten().map(|(server, _)| *server).collect();
         for (_, server) in self.listeners.servers.iter().enumerate().filter(|(at, _)| !used.contains(at)) {
             let why =
@@ -84,7 +86,8 @@ impl<'a> Importer<'a> {
         size: usize,
     ) -> Service {
         let servers: Vec<_> = plain.iter().chain(secure).map(|(at, _)| self.listeners.servers[*at]).collect();
-        let (is_tls, mut notes) = (Test::of("ssl"), Vec::new());
+        let is_tls = Test::of("ssl");
+        let mut notes = Vec::new();
         let plan = match (plain.is_empty(), secure.is_empty()) {
             (false, false) if plain != secure => Plan::choice(vec![
                 (is_tls.clone().not(), self.site(plain, Test::Is(false), size)),
@@ -105,7 +108,8 @@ impl<'a> Importer<'a> {
             _ => self.site(plain, is_tls, size),
         };
         let plan = self.preface(plan, &servers);
-        let (mut findings, mut rules) = (Findings::default(), Vec::new());
+        let mut findings = Findings::default();
+        let mut rules = Vec::new();
         plan.rules.into_iter().for_each(|rule| self.resolve(rule, &mut findings, &mut rules));
         // A service without a source is valid only if some rule does more than forbid.
         if rules.iter().all(|rule| matches!(rule.target, Target::Nowhere)) {
@@ -164,7 +168,8 @@ impl<'a> Importer<'a> {
     fn site(&self, choice: &Choice<'a>, is_tls: Test, size: usize) -> Plan<'a> {
         let mut cases = Vec::new();
         for (at, name) in choice {
-            let (server, host) = (self.listeners.servers[*at], Value::field("http.host"));
+            let server = self.listeners.servers[*at];
+            let host = Value::field("http.host");
             let (test, groups) =
                 name.map_or((Test::Is(true), Vec::new()), |name| match name.strip_prefix('~') {
                     Some(pattern) => {
@@ -196,8 +201,10 @@ impl<'a> Importer<'a> {
 
     /// Puts the rules for the whole site first.
     fn preface(&self, mut plan: Plan<'a>, servers: &[&'a Directive]) -> Plan<'a> {
-        let (source, respond) = (servers[0], |status: u16| vec![("respond", status.to_string())]);
-        let (unstored, reads_cookies) = (self.unstored.take(), self.reads_cookies.take());
+        let source = servers[0];
+        let respond = |status: u16| vec![("respond", status.to_string())];
+        let unstored = self.unstored.take();
+        let reads_cookies = self.reads_cookies.take();
         if plan.rules.iter().any(|rule| !matches!(rule.target, Target::Nowhere)) {
             let doubled = quote(&format!("^({})//", folders(servers).join("|")));
             let merged =
@@ -255,7 +262,8 @@ impl<'a> Importer<'a> {
         let refusal = |tests: &[&Test], status: u16| {
             derived(tests, vec![("respond", status.to_string())], Target::Nowhere)
         };
-        let (is_tls, [plain, secure]) = (Test::of("ssl"), &self.listeners.fallbacks);
+        let is_tls = Test::of("ssl");
+        let [plain, secure] = &self.listeners.fallbacks;
         let mut schemes = vec![(is_tls.clone().not(), plain, "http"), (is_tls, secure, "https")];
         match self.listeners.taken.each_ref().map(Option::is_some) {
             [_, false] => schemes = vec![(Test::Is(true), plain, "http")],
@@ -289,11 +297,10 @@ impl<'a> Importer<'a> {
                     ));
                 }
                 _ => {
-                    findings.closed.push(match *exposed == Test::Is(true) {
-                        true => format!(
-                            "{cause}; nginx cannot take over, since it might judge by the node's address"
-                        ),
-                        false => format!("{cause}; --fallback {name}://… passes it to nginx"),
+                    findings.closed.push(if *exposed == Test::Is(true) {
+                        format!("{cause}; nginx cannot take over, since it might judge by the node's address")
+                    } else {
+                        format!("{cause}; --fallback {name}://… passes it to nginx")
                     });
                     rules.push(refusal(&[scheme], 503));
                 }
@@ -338,8 +345,8 @@ impl<'a> Importer<'a> {
         for rule in rules {
             let when = rule.conditions.iter().rev().map(String::as_str).collect::<Vec<_>>().join(" and ");
             let when = if when.is_empty() { when } else { keys(&[("when", string(&when))]) };
-            let (source, pool) =
-                (rule.source, Some(pool_of(rule)).filter(|pool| *pool != shared).unwrap_or_default());
+            let source = rule.source;
+            let pool = Some(pool_of(rule)).filter(|pool| *pool != shared).unwrap_or_default();
             write!(
                 text,
                 "\n# {}: {source}\n[[services.rules]]\n{when}{pool}{}",

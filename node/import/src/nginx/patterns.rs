@@ -37,12 +37,13 @@ impl Pattern {
     }
 
     pub fn matches(&self, value: &Value) -> Test {
-        let (start, holds) = (value.start(), |regex: &Regex| {
+        let start = value.start();
+        let holds = |regex: &Regex| {
             value.test(
                 |text| regex.is_match(text.as_bytes()),
                 |subject| format!("{subject} matches {}", quote(regex.as_str())),
             )
-        });
+        };
         match self.regex.as_str() {
             _ if !start.starts_with(&self.start) && !self.start.starts_with(start) => Test::Is(false),
             "^" | ".*" | "(.*)" => Test::Is(true),
@@ -103,7 +104,10 @@ pub(super) fn group_names(text: &str) -> impl Iterator<Item = String> {
 
 /// Escapes or refuses what both kinds of patterns accept with different meanings.
 fn same_meaning(pattern: &str) -> Result<String, String> {
-    let (mut text, mut rest, mut is_in_class, mut is_repeated) = (String::new(), pattern, false, false);
+    let mut text = String::new();
+    let mut rest = pattern;
+    let mut is_in_class = false;
+    let mut is_repeated = false;
     while let Some(first) = rest.chars().next() {
         let mut length = first.len_utf8();
         let second = rest[length..].chars().next().unwrap_or_default();

@@ -1,5 +1,6 @@
 //! `proxy_pass` and `grpc_pass`: the origins of a request, and the target that they get.
 
+use starling_origin::OriginSettings;
 use starling_proto::settings::units::show_millis;
 
 use super::{
@@ -37,7 +38,7 @@ impl<'a> Importer<'a> {
     /// Each address that the URL may have gets its own rules.
     fn proxy_to(&self, pass: &'a Directive, state: &State<'a>, url: &Value) -> Plan<'a> {
         let has_path = url.split().0.split_once("://").is_some_and(|(_, rest)| rest.contains('/'));
-        if let Some(cases) = url.cases().filter(|_| !has_path) {
+        if !has_path && let Some(cases) = url.cases() {
             let mut cases = cases.into_iter().map(|(test, url)| (test, pass, url));
             return self.branch(state, &mut cases, &|url| {
                 let mut state = state.clone();
@@ -51,8 +52,8 @@ impl<'a> Importer<'a> {
     }
 
     fn passed(&self, pass: &'a Directive, mut state: State<'a>, url: &Value) -> Result<Plan<'a>, Fault<'a>> {
-        let (module, here) =
-            (if pass.is("grpc_pass") { "grpc" } else { "proxy" }, |doubt: Doubt| (pass, doubt));
+        let module = if pass.is("grpc_pass") { "grpc" } else { "proxy" };
+        let here = |doubt: Doubt| (pass, doubt);
         let is_in_effect = |one: &&Directive| {
             one.name.starts_with(module)
                 && state.setting(&one.name).is_some_and(|last| !directives::is_known(last))
@@ -60,14 +61,14 @@ impl<'a> Importer<'a> {
         if let Some(unknown) = state.levels.iter().flat_map(|level| unknown_in(level)).find(is_in_effect) {
             return Err((unknown, directives::advice(unknown).into()));
         }
-        if let Some(line) =
-            state.switch("proxy_intercept_errors").filter(|_| state.setting("error_page").is_some())
+        if let Some(line) = state.switch("proxy_intercept_errors")
+            && state.setting("error_page").is_some()
         {
             return Err((line, "an error_page replaces the origin's errors".into()));
         }
-        state
-            .setting("proxy_intercept_errors")
-            .inspect(|one| self.report.note(one, Outcome::Unnecessary, ""));
+        if let Some(one) = state.setting("proxy_intercept_errors") {
+            self.report.note(one, Outcome::Unnecessary, "");
+        }
         let url = url.clone().known().map_err(here)?;
         let (start, rest) = url.split();
         let start = match start.strip_prefix("grpc") {
@@ -79,24 +80,25 @@ impl<'a> Importer<'a> {
         if path.is_empty() && rest.text().is_none() && !rest.start().starts_with('/') {
             return Err(here("its address depends on the request".into()));
         }
-        let (location, own) = (Location::of(state.location()), Value::of(path).then(&rest));
+        let location = Location::of(state.location());
+        let own = Value::of(path).then(&rest);
         let is_plain = !pass.argument(0).contains('$');
         let replaced = (is_plain
             && !path.is_empty()
             && matches!(location.kind, Kind::Exact | Kind::Preferred | Kind::Prefix))
         .then_some(location.text);
-        let (mut keys, mut is_path) = (Vec::new(), Test::Is(true));
-        match replaced.filter(|_| !state.has_left_prefix) {
+        let mut keys = Vec::new();
+        let mut is_path = Test::Is(true);
+        let prefix = if state.has_left_prefix { None } else { replaced };
+        match prefix {
             // With a variable, nginx sends exactly this target.
             _ if !is_plain && own == Value::starting(TARGET, "/") => {}
             _ if !is_plain && own.text() != Some("") => {
                 // A rewrite without a `?` would keep the client's query.
-                let end = match own.expression().contains('?') || own.expression().contains("raw.") {
-                    true => Value::choice(
-                        [(self.matches(&own, r"\?", false).0, Value::default())],
-                        Value::of("?"),
-                    ),
-                    false => Value::of("?"),
+                let end = if own.expression().contains('?') || own.expression().contains("raw.") {
+                    Value::choice([(self.matches(&own, r"\?", false).0, Value::default())], Value::of("?"))
+                } else {
+                    Value::of("?")
                 };
                 keys = rewriting_to(&own.then(&end)).map_err(here)?;
             }
@@ -167,11 +169,12 @@ impl<'a> Importer<'a> {
             }
             self.report.differs(block, "Starling balances by weight, and has its own limits and checks");
         }
-        let checked =
-            servers.iter().try_for_each(|server| starling_origin::OriginSettings::at(&server.url).map(drop));
-        checked
-            .and((!servers.is_empty()).then_some(()).ok_or("all its servers are down".to_owned()))
-            .map_err(|why| (pass, why.into()))?;
+        for server in &servers {
+            OriginSettings::at(&server.url).map_err(|why| (pass, why.into()))?;
+        }
+        if servers.is_empty() {
+            return Err((pass, "all its servers are down".into()));
+        }
         let name = name.strip_suffix(if scheme == "https" { ":443" } else { ":80" }).unwrap_or(name);
         Ok((
             Upstream { servers, name: if name.starts_with("unix:") { "localhost" } else { name }.to_owned() },
@@ -195,9 +198,7 @@ impl<'a> Importer<'a> {
                 u8::from(*is_backup)
             ),
         };
-        let setting = |name: &str| {
-            state.setting(&format!("{module}_{name}")).inspect(|one| self.report.translated(one))
-        };
+        let setting = |name: &str| state.translate_setting(&format!("{module}_{name}"), &self.report);
         let mut keys = vec![("origins", list(upstream.servers.iter().map(written)))];
         keys.extend(host.map(|host| ("origin.host_header", string(&host))));
         let timeouts = [
@@ -301,7 +302,8 @@ pub(super) fn millis(text: &str) -> Result<u64, String> {
         ("y", 365 * DAY),
         ("", 1_000),
     ];
-    let (mut rest, mut total) = (text, 0_u64);
+    let mut rest = text;
+    let mut total = 0_u64;
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
         let number: u64 = number.parse().map_err(|_| format!("`{text}` is no time"))?;

@@ -44,7 +44,8 @@ impl Report {
     /// A directive that several requests meet keeps its worst result.
     pub fn note(&self, directive: &Directive, outcome: Outcome, remark: &str) {
         if !self.is_muted.get() {
-            let (mut results, result) = (self.results.borrow_mut(), (outcome, remark.to_owned()));
+            let mut results = self.results.borrow_mut();
+            let result = (outcome, remark.to_owned());
             let known = results.entry(directive).or_insert(result.clone());
             *known = result.max(known.clone());
         }
@@ -67,7 +68,8 @@ impl Report {
     }
 
     pub fn lines(&self, top: &Directive, http: &Directive) -> Vec<String> {
-        let (mut lines, mut counts) = (Vec::new(), [0; 4]);
+        let mut lines = Vec::new();
+        let mut counts = [0; 4];
         for directive in &top.block {
             let outer = match &*directive.name {
                 "stream" | "mail" => Some((Outcome::Unsupported, "Starling serves HTTP")),

@@ -40,7 +40,8 @@ impl<'a> Importer<'a> {
                 lines = std::mem::take(&mut outer);
                 continue;
             };
-            let (line, rest) = (&lines[at], &lines[at + 1..]);
+            let line = &lines[at];
+            let rest = &lines[at + 1..];
             let readers = [line].into_iter().chain(line.all("set"));
             if let Some(plan) = self.by_table(&state, readers, &|state| self.script(state, lines, outer)) {
                 break plan;
@@ -83,10 +84,7 @@ impl<'a> Importer<'a> {
     }
 
     fn after_script(&self, state: State<'a>) -> Plan<'a> {
-        match state.location().is("server") || state.is_changed {
-            true => self.locate(state),
-            false => self.admit(state),
-        }
+        if state.location().is("server") || state.is_changed { self.locate(state) } else { self.admit(state) }
     }
 
     /// Ends the script, and stays in the location.
@@ -96,7 +94,8 @@ impl<'a> Importer<'a> {
     }
 
     fn set(&self, line: &'a Directive, state: &mut State<'a>) -> Result<(), Fault<'a>> {
-        let (name, value) = (name_of(line.argument(0)), self.value(line.argument(1), state));
+        let name = name_of(line.argument(0));
+        let value = self.value(line.argument(1), state);
         match &*name {
             "args" => (state.query, state.is_as_sent) = (value, false),
             "limit_rate" => self.report.differs(line, "downloads are not slowed: see a rule's bandwidth"),
@@ -138,7 +137,8 @@ impl<'a> Importer<'a> {
         let test = match words[..] {
             [only] => self.value(only, state).is_set(),
             [left, operator @ ("=" | "!="), right] => {
-                let (left, right) = (self.value(left, state), self.value(right, state));
+                let left = self.value(left, state);
+                let right = self.value(right, state);
                 let test = match (left.text(), right.text()) {
                     (_, Some(text)) => left.equals(text),
                     (Some(text), _) => right.equals(text),
@@ -217,7 +217,8 @@ impl<'a> Importer<'a> {
         rest: &'a [Directive],
         outer: &'a [Directive],
     ) -> Plan<'a> {
-        let (text, flag) = (line.argument(1), line.argument(2));
+        let text = line.argument(1);
+        let flag = line.argument(2);
         let (text, kept) =
             text.strip_suffix('?').map_or((text, state.query.clone()), |bare| (bare, Value::default()));
         let (path, written) = text.split_once('?').map_or((text, None), |(path, query)| (path, Some(query)));
@@ -292,7 +293,7 @@ impl<'a> Importer<'a> {
         if known.is_none() {
             self.report.differs(line, "the text has the default_type, whatever the path ends with");
         }
-        let default = state.setting("default_type").inspect(|one| self.report.translated(one));
+        let default = state.translate_setting("default_type", &self.report);
         known.map(|(_, known)| *known).or(default.map(|one| one.argument(0))).unwrap_or("text/plain")
     }
 

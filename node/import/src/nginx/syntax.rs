@@ -75,7 +75,9 @@ fn parse(
 impl Reader<'_> {
     fn block(&mut self, depth: usize, is_inner: bool) -> Result<Vec<Directive>> {
         ensure!(depth <= DEPTH_MAX, "blocks and includes are nested more than {DEPTH_MAX} deep");
-        let (mut block, mut words, mut line) = (Vec::new(), Vec::new(), 0);
+        let mut block = Vec::new();
+        let mut words = Vec::new();
+        let mut line = 0;
         loop {
             let end = match self.token()? {
                 Some(Token::Word(word)) => {
@@ -91,7 +93,8 @@ impl Reader<'_> {
                 }
                 None => bail!("a `;` or a `}}` is missing at the end"),
             };
-            let (name, arguments) = (words.remove(0), std::mem::take(&mut words));
+            let name = words.remove(0);
+            let arguments = std::mem::take(&mut words);
             let mut directive =
                 Directive { name, arguments, file: Rc::clone(&self.file), line, ..Directive::default() };
             match end {

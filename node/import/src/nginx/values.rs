@@ -82,7 +82,8 @@ impl Test {
     }
 
     pub fn any(tests: impl IntoIterator<Item = Self>) -> Self {
-        let (mut texts, mut rest) = (Vec::new(), Self::Is(false));
+        let mut texts = Vec::new();
+        let mut rest = Self::Is(false);
         for test in tests {
             match test {
                 Self::Expression(text) => texts.push(text),
@@ -315,9 +316,10 @@ impl Value {
     }
 
     pub fn equals(&self, wanted: &str) -> Test {
-        match wanted.starts_with(self.start()) {
-            true => self.test(|text| text == wanted, |subject| format!("{subject} eq {}", quote(wanted))),
-            false => Test::Is(false),
+        if wanted.starts_with(self.start()) {
+            self.test(|text| text == wanted, |subject| format!("{subject} eq {}", quote(wanted)))
+        } else {
+            Test::Is(false)
         }
     }
 

@@ -54,7 +54,8 @@ struct Table<'a> {
 
 impl<'a> Definitions<'a> {
     pub fn of(http: &'a Directive) -> Self {
-        let (mut all, mut flows) = (Self::default(), Vec::new());
+        let mut all = Self::default();
+        let mut flows = Vec::new();
         for directive in http.descendants() {
             let reads = || directive.descendants().into_iter().flat_map(mentioned).collect::<HashSet<_>>();
             match &*directive.name {
@@ -115,8 +116,10 @@ impl<'a> Definitions<'a> {
 
     /// A long table that the variable needs, and that has no value yet. The tables that it reads come first.
     pub fn long_table(&self, name: &str, state: &State<'_>, depth: usize) -> Option<&'a Directive> {
-        let table =
-            self.tables.get(name).filter(|_| depth < DEPTH_MAX && !state.variables.contains_key(name))?;
+        if depth >= DEPTH_MAX || state.variables.contains_key(name) {
+            return None;
+        }
+        let table = self.tables.get(name)?;
         let mut reads: Vec<_> = table.reads.iter().collect();
         reads.sort();
         reads
@@ -281,13 +284,16 @@ impl<'a> Importer<'a> {
 
     /// Exact keys go first, then wildcard hosts by their length, then patterns in order.
     fn map(&self, map: &'a Directive, state: &mut State<'a>) -> Result<Vec<(Test, Value)>, String> {
-        let (source, has_hosts) = (self.value(map.argument(0), state), map.one("hostnames").is_some());
-        let (mut exact, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let source = self.value(map.argument(0), state);
+        let has_hosts = map.one("hostnames").is_some();
+        let mut exact = BTreeMap::<_, Vec<_>>::new();
+        let mut others = Vec::new();
         for line in
             map.block.iter().filter(|line| !line.is_resolved && !line.is("default") && !line.is("hostnames"))
         {
             let key = line.name.strip_prefix('\\').unwrap_or(&line.name).to_ascii_lowercase();
-            let wildcard = host_pattern(&key).filter(|_| has_hosts).map(|pattern| format!("^{pattern}$"));
+            let wildcard =
+                if has_hosts { host_pattern(&key).map(|pattern| format!("^{pattern}$")) } else { None };
             match (line.name.strip_prefix('~'), wildcard) {
                 _ if line.is("volatile") && line.arguments.is_empty() => {}
                 _ if line.arguments.len() != 1 => {
@@ -339,10 +345,11 @@ impl<'a> Importer<'a> {
     }
 
     fn is_valid_referer(&self, state: &State<'a>) -> Test {
-        let (lines, referer) = (state.inherited("valid_referers"), Value::field("http.referer"));
+        let lines = state.inherited("valid_referers");
+        let referer = Value::field("http.referer");
         let matches = |pattern: &str| self.matches(&referer, pattern, true).0;
-        let (is_sent, is_url) =
-            (Test::of("has_key(http.request.headers, \"referer\")"), "^(http://.{4}|https://.{4})");
+        let is_sent = Test::of("has_key(http.request.headers, \"referer\")");
+        let is_url = "^(http://.{4}|https://.{4})";
         let by_name = |name: &str| match name.strip_prefix('~') {
             Some(pattern) => {
                 let rest = Value::field("regex_replace(http.referer, \"(?i)^https?://\", \"\")");
@@ -444,9 +451,10 @@ fn pieces(text: &str) -> impl Iterator<Item = (&str, Option<String>)> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
         let Some((plain, after)) = rest?.split_once('$') else { return Some((rest.take()?, None)) };
-        let length = match after.starts_with(|c: char| c.is_ascii_digit()) {
-            true => 1,
-            false => after.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(after.len()),
+        let length = if after.starts_with(|c: char| c.is_ascii_digit()) {
+            1
+        } else {
+            after.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(after.len())
         };
         let (name, after) =
             after.strip_prefix('{').and_then(|inner| inner.split_once('}')).unwrap_or(after.split_at(length));
