@@ -17,57 +17,63 @@ pub mod access_log {
 }
 
 pub mod acme {
-    pub use starling_app::acme::{
-        Acme, AcmeError, Challenge, ChallengeResponder, Channels, Exchange, ExternalAccount, OTHER_SECRET,
-        Orderer, Peers, Prove, Settings, Source, UploadError, Uploads,
+    pub use starling_acme::released::{ChallengeResponder, Settings};
+    pub use starling_acme::{
+        Acme, AcmeError, Challenge, Channels, Exchange, ExternalAccount, OTHER_SECRET, Orderer, Peers, Prove,
+        Source, UploadError, Uploads,
     };
 
     pub mod answers {
-        pub use starling_app::acme::answers::{Answer, ChallengeResponder};
+        pub use starling_acme::answers::Answer;
+        pub use starling_acme::released::ChallengeResponder;
     }
 
     pub mod plan {
-        pub use starling_app::acme::plan::{
+        pub use starling_acme::plan::{
             Budget, RENEWAL_INTERVAL_MIN_MS, is_orderable, is_wildcard, pause, point_of, renew_at,
-            stand_in_after, wildcard_over,
+            stand_in_after,
         };
+        pub use starling_acme::released::wildcard_over;
     }
 
     pub mod problems {}
 
     pub mod records {
-        pub use starling_app::acme::records::{
+        pub use starling_acme::records::{
             ACCOUNT, Record, RecordStore, StoredRecord, UPLOAD, UPLOADED, is_label, is_name,
         };
     }
 
     pub mod settings {
-        pub use starling_app::acme::settings::{Challenge, ExternalAccount, Settings};
+        pub use starling_acme::released::Settings;
+        pub use starling_acme::settings::{Challenge, ExternalAccount};
     }
 
     pub mod uploads {
-        pub use starling_app::acme::uploads::{UploadError, Uploads};
+        pub use starling_acme::uploads::{UploadError, Uploads};
     }
 }
 
 pub mod admin {
     pub use starling_admin::admin::{
-        Admin, AdminState, ApiError, ApplyReport, AuditReport, Backup, BindError, BlackholeStatus,
-        Blackholes, CHECK_TIMEOUT, CacheStatus, CertificateSet, CertificateSource, CertificateStatus,
-        Certificates, CheckReport, CheckResult, CheckService, CheckState, Checker, Cluster, Control,
-        ControlError, DIAGNOSIS_TIMEOUT, Departure, DepartureState, Diagnosis, DnsTargets, DrainBody,
-        DrainState, DrainStatus, ErrorBody, Examination, ExaminationRequest, Examine, ExaminedNode, Finding,
-        FunctionChange, FunctionsReport, HostCertificate, InviteStatus, KeyOf, ListChange, ListEntries,
-        ListsReport, MeshStatus, NewInvite, NodePreview, Operation, Operations, OriginLoad, OriginStatus,
-        PathStatus, PeerState, PeerStatus, PeersReport, PendingCertificate, PendingState, PopStatus,
-        PurgeBody, PurgePreview, PurgesReport, REMOVE_TIMEOUT, RecordConflict, RecordKind, RecordMetrics,
-        RecordsReport, Recovery, RegionStatus, Regions, Restored, RingNode, RingReport, RoutesReport,
-        RulesReport, SavedRecord, ServiceDiff, ServiceHistory, ServiceKey, ServiceSet, ServiceSource,
-        ServiceStatus, ServiceView, ServiceViews, SettingChange, SettingStatus, Settings, SettingsChange,
-        SettingsReport, Severity, StagedStatus, StatusReport, StoreStatus, TargetUrl, TokenChange,
-        TokenStatus, TrialRequest, WARM_PEER, WARM_TIMEOUT, WafChange, WafMatches, WafReport, WafSuggestions,
-        WarmBody, WarmResult, WhyReport, ZoneStatus, ZonesReport, add_route_aliases, span, target_url,
-        without_rules,
+        ApiError, ApplyReport, AuditReport, Backup, BindError, BlackholeStatus, Blackholes, CHECK_TIMEOUT,
+        CacheStatus, CertificateSet, CertificateSource, CertificateStatus, Certificates, CheckReport,
+        CheckResult, CheckService, CheckState, Checker, Cluster, ControlError, DIAGNOSIS_TIMEOUT, Departure,
+        DepartureState, Diagnosis, DnsTargets, DrainBody, DrainState, DrainStatus, ErrorBody, Examination,
+        ExaminationRequest, Examine, ExaminedNode, Finding, FunctionChange, FunctionsReport, HostCertificate,
+        KeyOf, ListChange, ListEntries, ListsReport, MeshStatus, NodePreview, Operation, Operations,
+        OriginLoad, OriginStatus, PathStatus, PeerState, PeerStatus, PendingCertificate, PendingState,
+        PopStatus, PurgeBody, PurgePreview, PurgesReport, REMOVE_TIMEOUT, RecordConflict, RecordKind,
+        RecordMetrics, RecordsReport, Recovery, RegionStatus, Regions, Restored, RingNode, RingReport,
+        RoutesReport, SavedRecord, ServiceDiff, ServiceHistory, ServiceKey, ServiceSet, ServiceSource,
+        ServiceView, ServiceViews, SettingChange, SettingStatus, SettingsChange, SettingsReport, Severity,
+        StagedStatus, StoreStatus, TargetUrl, TokenChange, TokenStatus, TrialRequest, WARM_PEER,
+        WARM_TIMEOUT, WafChange, WafMatches, WafReport, WafSuggestions, WarmBody, WarmResult, WhyReport,
+        ZoneStatus, ZonesReport, add_route_aliases, span, target_url, without_rules,
+    };
+    pub use starling_admin::released::{
+        Admin, AdminState, Control, InviteStatus, NewInvite, PeersReport, RulesReport, ServiceStatus,
+        Settings, StatusReport,
     };
     pub use starling_cluster::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};
 }
@@ -148,11 +154,12 @@ pub mod anycast {
 }
 
 pub mod app {
-    pub use starling_app::app::{Addresses, Running, run, run_on};
+    pub use starling_app::app::Addresses;
+    pub use starling_app::released::{Running, run, run_on};
 }
 
 pub mod audit {
-    pub use starling_admin::audit::{
+    pub use starling_state::audit::{
         Audit, AuditEntry, AuditFilter, AuditKind, Author, AuthorKind, PendingEntry, USER_FIELD,
     };
 }
@@ -195,9 +202,12 @@ pub mod clock {
 
 pub mod config {
     pub use starling_app::config::{
-        Announcer, Config, ConfigError, Disk, Given, LogFormat, LogSettings, Outline, Override,
-        PACKAGED_FILE, Place, Problem, SidecarSettings, Sources, check_settings, given, load, load_admin,
-        load_outline, load_sidecar, parse, parse_draft, parse_service, settable_keys, without_url_details,
+        Announcer, ConfigError, Disk, Given, LogFormat, LogSettings, Override, PACKAGED_FILE, Place, Problem,
+        SidecarSettings, Sources, check_settings, given, load_admin, load_sidecar, settable_keys,
+        without_url_details,
+    };
+    pub use starling_app::released::{
+        Config, Outline, load, load_outline, parse, parse_draft, parse_service,
     };
     pub use starling_proto::settings::formats::is_name;
     pub use starling_proto::settings::units::{parse_bytes, parse_duration};
@@ -208,7 +218,8 @@ pub mod config {
 }
 
 pub mod doctor {
-    pub use starling_app::doctor::{Examiner, Needs, obstacles, unreadable_files};
+    pub use starling_app::doctor::obstacles;
+    pub use starling_app::released::{Examiner, Needs, unreadable_files};
 }
 
 pub mod edge {
@@ -224,16 +235,16 @@ pub mod edge {
     pub use starling_outcomes::service_counters::{Increase, OTHERS, ServiceCounters};
     pub use starling_outcomes::staged_change::StagedChange;
     pub use starling_service::error_page::ErrorPage;
-    pub use starling_service::routes::{Matcher, Pattern, Redirect, Route};
+    pub use starling_service::released::{
+        ForwardAuth, PRESETS, Route, Rule, Service, ServiceSettings, Services, Simulator, Staged,
+    };
+    pub use starling_service::routes::{Matcher, Pattern, Redirect};
     pub use starling_service::rules::{
-        ALL, BasicAuth, Challenge, Comparison, Edit, Explanation, ForwardAuth, Limit, PRESETS, Protection,
-        Rule, RuleReport, RuleTrace, Scope, Simulator, Source,
+        ALL, BasicAuth, Challenge, Comparison, Edit, Explanation, Limit, Protection, RuleReport, RuleTrace,
+        Scope, Source,
     };
-    pub use starling_service::service::{Service, Services, ServicesError};
-    pub use starling_service::settings::{
-        BypassRule, CompressionSettings, FRAMING, Freshness, HeaderEdit, ServiceSettings,
-    };
-    pub use starling_service::staging::Staged;
+    pub use starling_service::service::ServicesError;
+    pub use starling_service::settings::{BypassRule, CompressionSettings, FRAMING, Freshness, HeaderEdit};
 
     pub mod content {
         pub use starling_edge::content::{Stream, decoded};
@@ -245,7 +256,8 @@ pub mod edge {
         }
 
         pub mod recipe {
-            pub use starling_service::content::recipe::{RECIPE, original_target};
+            pub use starling_service::content::recipe::RECIPE;
+            pub use starling_service::released::original_target;
         }
     }
 
@@ -333,7 +345,7 @@ pub mod identity {
 }
 
 pub mod invites {
-    pub use starling_admin::invites::{
+    pub use starling_state::invites::{
         Invite, InviteError, InviteToken, Invites, Limit, SHARE_KEY, TokenError, USES_MAX, Uses,
     };
 }
@@ -365,7 +377,7 @@ pub mod listen {
 }
 
 pub mod lists {
-    pub use starling_admin::lists::{
+    pub use starling_state::lists::{
         Entry, Feed, GeoSettings, GeoSource, ListSettings, Lists, Origin, Settings, without_query,
     };
 }
@@ -387,9 +399,10 @@ pub mod metrics {
 
 pub mod origin {
     pub use starling_base::handler::{BoxError, Interim, RequestBody, Tunnel};
+    pub use starling_origin::released::{PoolSettings, S3Credentials};
     pub use starling_origin::{
         BadResponse, FetchError, FetchErrorKind, HealthSettings, OriginHealth, OriginSettings, Pool,
-        PoolError, PoolSettings, Request, Response, ResponseBody, S3Credentials, Sni, Usage, UsageMeter,
+        PoolError, Request, Response, ResponseBody, Sni, Usage, UsageMeter,
     };
 
     pub mod forwarding {
@@ -425,7 +438,8 @@ pub mod purges {
 }
 
 pub mod records {
-    pub use starling_base::records::{Commit, CommitError, Follower, Records, Retries};
+    pub use starling_base::records::released::Retries;
+    pub use starling_base::records::{Commit, CommitError, Follower, Records};
 }
 
 pub mod region {
@@ -445,8 +459,9 @@ pub mod roster {
 }
 
 pub mod routing {
+    pub use starling_app::released::fixed;
     pub use starling_app::routing::{
-        Announcers, Deps, Reloader, RoutesReporter, Routing, Zones, fixed, set_draining,
+        Announcers, Deps, Reloader, RoutesReporter, Routing, Zones, set_draining,
     };
 }
 
@@ -455,31 +470,33 @@ pub mod secret {
 }
 
 pub mod services {
-    pub use starling_admin::services::{
+    pub use starling_state::released::{begin, service_change};
+    pub use starling_state::services::{
         CheckService, Edit, Editor, FileServices, Reconciler, ServiceSource, ServiceView, ServiceViews,
-        Setter, begin, service_change,
+        Setter,
     };
 
     pub mod diff {
-        pub use starling_admin::services::diff::unified;
+        pub use starling_state::services::diff::unified;
     }
 
     pub mod history {
-        pub use starling_admin::services::history::{
+        pub use starling_state::services::history::{
             Cause, VERSION, Version, VersionAction, change_id, of, record,
         };
     }
 
     pub mod limits {
-        pub use starling_admin::services::limits::{diagnosis, forget_deletions, warnings};
+        pub use starling_state::released::warnings;
+        pub use starling_state::services::limits::{diagnosis, forget_deletions};
     }
 
     pub mod outcomes {
-        pub use starling_admin::services::outcomes::Outcomes;
+        pub use starling_state::services::outcomes::Outcomes;
     }
 
     pub mod staging {
-        pub use starling_admin::services::staging::{STAGED, StagedMetrics, StagedRecord, StagedState};
+        pub use starling_state::services::staging::{STAGED, StagedMetrics, StagedRecord, StagedState};
     }
 }
 
@@ -524,9 +541,8 @@ pub mod text {
 }
 
 pub mod tokens {
-    pub use starling_base::tokens::{
-        IssueError, IssuedTokens, PREFIX, Refusal, Scope, Token, TokenSecret, Tokens, bearer,
-    };
+    pub use starling_base::tokens::released::{IssuedTokens, Scope, Token, Tokens};
+    pub use starling_base::tokens::{IssueError, PREFIX, Refusal, TokenSecret, bearer};
 }
 
 pub mod tracer {

@@ -7,8 +7,11 @@ use clap::Args;
 use serde::Serialize;
 use starling_base::{output::complain, text::printable};
 use starling_logfile::{Field, Reader, Record, Skip, Template};
+use starling_proto::UrlParts;
 
 use super::input::{Base, for_each_line};
+
+
 
 const PROGRESS_EVERY_LINES: u64 = 1_000_000;
 const EXAMPLE_BYTES_MAX: usize = 160;
@@ -110,7 +113,7 @@ pub(super) fn url(record: &Record, base: Option<&Base>) -> Result<String, Skip> 
     if host.contains(['/', '?', '#']) {
         return Err(NO_URL);
     }
-    let of_base = base.and_then(|Base(base)| Some(base.split_once("://")?.0)).unwrap_or("http");
+    let of_base = base.and_then(|Base(base)| UrlParts::split(base)).map_or("http", |base| base.scheme);
     Ok(format!("{}://{host}{target}", if scheme.is_empty() { of_base } else { scheme }))
 }
 

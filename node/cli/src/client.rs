@@ -1,28 +1,21 @@
 //! The HTTP/1.1 client for a node's admin API.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::{Path, PathBuf}, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client as HttpClient, connect::HttpConnector},
-    rt::TokioExecutor,
-};
-use rustls::{ClientConfig, crypto::aws_lc_rs};
+use rustls::ClientConfig;
 use serde_json::Value;
 use starling_admin::admin::ErrorBody;
-use starling_base::{output::complain, pem, text};
+use starling_base::{output::complain, pem, text, http_client::{self, HttpClient, ResponseFuture, root_cause}};
 use starling_proto::Authority;
 
 use super::{FAILED, TIMED_OUT, USAGE, login::Login};
+
+
 
 /// The default address of the admin API.
 const ADMIN: &str = "http://127.0.0.1:9000";
@@ -59,7 +52,7 @@ pub(super) struct Client {
     pub base: String,
     token: Option<String>,
     if_match: Option<String>,
-    http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: HttpClient<Full<Bytes>>,
 }
 
 pub(super) struct Body {
@@ -195,10 +188,7 @@ impl Client {
                  http://... says that this is meant"
             ));
         }
-        let tls = tls(options.ca_file.as_deref())?;
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-        let http = HttpClient::builder(TokioExecutor::new()).build(connector);
+        let http = http_client::Builder::new(tls(options.ca_file.as_deref())?).build();
         Ok(Self { base, token: options.token.clone(), if_match: None, http })
     }
 
@@ -218,7 +208,7 @@ impl Client {
     }
 
     /// Sends a request to another server, with the same trust in certificates.
-    pub fn send_without_token(&self, request: Request<()>) -> hyper_util::client::legacy::ResponseFuture {
+    pub fn send_without_token(&self, request: Request<()>) -> ResponseFuture {
         self.http.request(request.map(|()| Default::default()))
     }
 
@@ -280,7 +270,7 @@ impl Client {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         if let Some(user) = super::audit::local_user() {
-            request = request.header(starling_admin::audit::USER_FIELD, user);
+            request = request.header(starling_state::audit::USER_FIELD, user);
         }
         if let Some(etag) = &self.if_match {
             request = request.header(header::IF_MATCH, format!("\"{}\"", etag.trim_matches('"')));
@@ -291,7 +281,7 @@ impl Client {
         let bytes = body.map(|body| body.bytes).unwrap_or_default();
         let request = request.body(Full::new(bytes)).map_err(|error| self.malformed(error))?;
         let response = self.http.request(request).await.map_err(|error| {
-            let reason = reason(&error);
+            let reason = root_cause(&error).to_string();
             let base = self.base.clone();
             if error.is_connect() {
                 ClientError::Unreachable { base, reason, is_refused: is_refused(&error) }
@@ -341,10 +331,7 @@ pub(super) fn tls(authorities: Option<&Path>) -> Result<ClientConfig, ClientErro
         let path = authorities.map_or_else(String::new, |path| path.display().to_string());
         ClientError::Authority { path, why: error.to_string() }
     })?;
-    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider has suites for TLS 1.2 and 1.3");
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
+    Ok(http_client::tls(roots))
 }
 
 fn unreachable(base: &str, reason: &str) -> String {
@@ -360,12 +347,6 @@ pub(super) fn trust_hint(reason: &str) -> Option<&'static str> {
         "UnknownIssuer" | "BadSignature" => Some("give the certificate of its authority by --ca-file"),
         _ => Some("it must be valid now, and for the host of the URL"),
     }
-}
-
-/// The innermost cause: the outer ones say that a connection failed.
-pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.last().map_or_else(String::new, ToString::to_string)
 }
 
 /// Whether the connection was refused, which shows that no process listens on the port.

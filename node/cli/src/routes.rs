@@ -144,7 +144,7 @@ async fn await_removable(client: &Client, deadline: Instant) -> Result<bool, Cli
                 complain(format_args!(
                     "starling: this node may restart, but is not removable, because no other live node holds the cluster key; before it \
                      goes for good, {}",
-                    starling_admin::invites::SHARE_KEY
+                    starling_state::invites::SHARE_KEY
                 ));
                 return Ok(true);
             }

@@ -83,7 +83,7 @@ pub(super) enum RulesCommand {
     Reset(ConditionalOptions),
     /// Print the rules of a preset
     Preset {
-        #[arg(value_parser = clap::builder::PossibleValuesParser::new(ALL_PRESETS.iter().map(|(name, _)| *name)))]
+        #[arg(value_parser = clap::builder::PossibleValuesParser::new(ALL_PRESETS.iter().map(|preset| preset.name)))]
         name: String,
     },
 }
@@ -128,10 +128,7 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
             services::changed(ALL, answer, &options.client)
         }
         RulesCommand::Preset { name } => {
-            ALL_PRESETS
-                .iter()
-                .filter(|(known, _)| *known == name)
-                .for_each(|(_, text)| print_line(text.trim_end()));
+if let Some(preset) = ALL_PRESETS.iter().find(|preset| preset.name == name) { print_line(preset.rules.trim_end()); }
             Ok(DONE)
         }
     }

@@ -11,9 +11,11 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
+use starling_base::http_client::root_cause;
 
 use super::{CompareOptions, requests::Replay};
-use crate::client::reason;
+
+
 
 /// So much of a body is kept to show where it differs. The rest is only hashed.
 const KEPT_BYTES_MAX: usize = 2 << 20;
@@ -73,7 +75,7 @@ impl Body {
 
     async fn read(body: Incoming, coding: &str, bytes_max: u64) -> Result<Self> {
         let mut input = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
-        let broken = |error: io::Error| anyhow!("the body is cut short or damaged: {}", reason(&error));
+        let broken = |error: io::Error| anyhow!("the body is cut short or damaged: {}", root_cause(&error));
         if input.fill_buf().await.map_err(broken)?.is_empty() {
             return Ok(Self::empty());
         }

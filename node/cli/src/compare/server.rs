@@ -1,12 +1,6 @@
 //! Sends requests to one address. A request's host only names the site, in `Host` and in TLS, and is never looked up.
 
-use std::{
-    cell::{Cell, RefCell},
-    net::{IpAddr, SocketAddr},
-    str::FromStr,
-    sync::Arc,
-    time::Duration,
-};
+use std::{cell::{Cell, RefCell}, net::{IpAddr, SocketAddr}, str::FromStr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
@@ -14,21 +8,14 @@ use http::{Request, Uri};
 use http_body_util::Empty;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use rustls::{
-    ClientConfig, DigitallySignedStruct, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, lookup_host},
-    task::JoinSet,
-    time::{Instant, sleep_until, timeout},
-};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme, client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier}, pki_types::{CertificateDer, ServerName, UnixTime}};
+use tokio::{io::{AsyncRead, AsyncWrite}, net::{TcpStream, lookup_host}, task::JoinSet, time::{Instant, sleep_until, timeout}};
 use tokio_rustls::TlsConnector;
+use starling_base::http_client::root_cause;
 
 use super::{CompareOptions, requests::Replay, response::Response};
-use crate::client::reason;
+
+
 
 /// The comparison ends when a server has failed so many requests in a row.
 const FAILURES_MAX: u32 = 20;
@@ -198,7 +185,7 @@ impl<'a> Connection<'a> {
         let limit = self.server.options.timeout;
         server.wait_for_turn().await;
         let result = match timeout(limit, self.exchange(replay)).await {
-            Ok(result) => result.map_err(|error| reason(&*error)),
+            Ok(result) => result.map_err(|error| root_cause(&*error).to_string()),
             Err(_) => Err(format!("no complete response within {limit:?}")),
         };
         let mut failures = server.failures.borrow_mut();

@@ -194,7 +194,7 @@ pub enum RulesCommand {
     Reset(ClientOptions),
     /// Print the rules of a preset
     Preset {
-        #[arg(value_parser = clap::builder::PossibleValuesParser::new(ALL_PRESETS.iter().map(|(name, _)| *name)))]
+        #[arg(value_parser = clap::builder::PossibleValuesParser::new(ALL_PRESETS.iter().map(|preset| preset.name)))]
         name: String,
     },
 }

@@ -3,17 +3,12 @@
 use std::fmt::Write;
 
 use serde_json::Value;
-use starling_admin::{
-    admin::{
-        ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceSource, ServiceStatus, StagedStatus,
-    },
-    services::{history::VersionAction, outcomes::Outcomes, staging::StagedState},
-};
+use starling_admin::admin::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceSource, ServiceStatus, StagedStatus};
+use starling_state::services::{history::VersionAction, outcomes::Outcomes, staging::StagedState};
 
-use super::{
-    read,
-    table::{Column, table},
-};
+use super::{read, table::{Column, table}};
+
+
 
 pub(crate) fn services(answer: &Value) -> String {
     read(&answer["services"], |services: Vec<ServiceStatus>| {

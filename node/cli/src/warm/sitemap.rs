@@ -1,11 +1,6 @@
 //! URLs from sitemaps and sitemap indexes (sitemaps.org), in XML or as text.
 
-use std::{
-    collections::{HashSet, VecDeque},
-    io::Cursor,
-    path::Path,
-    time::Duration,
-};
+use std::{collections::{HashSet, VecDeque}, io::Cursor, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -13,13 +8,12 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Limited};
 use serde::Deserialize;
 use starling_admin::admin::target_url;
-use starling_base::output::complain;
+use starling_base::{output::complain, http_client::root_cause};
 
 use super::plan::{Candidates, Demand};
-use crate::{
-    Client,
-    input::{self, Base, DOCUMENT_BYTES_MAX},
-};
+use crate::{Client, input::{self, Base, DOCUMENT_BYTES_MAX}, client::trust_hint};
+
+
 
 /// The protocol's limit for one index.
 const SITEMAPS_MAX: usize = 50_000;
@@ -112,8 +106,8 @@ async fn download(url: &str, client: &Client) -> Result<Bytes> {
         let request = Request::get(format!("{}{}", site.0, target.path_and_query))
             .header(header::USER_AGENT, concat!("starling/", env!("CARGO_PKG_VERSION")));
         let response = client.send_without_token(request.body(())?).await.map_err(|error| {
-            let reason = crate::client::reason(&error);
-            crate::client::trust_hint(&reason)
+            let reason = root_cause(&error).to_string();
+            trust_hint(&reason)
                 .map_or_else(|| error.into(), |hint| anyhow::anyhow!("{reason} ({hint})"))
         })?;
         let status = response.status();
