@@ -36,11 +36,13 @@ pub(super) struct Cookies {
 }
 
 /// The top lists of a time range.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TopLists {
     #[serde(flatten)]
     pub report: TopReport,
     /// The cookies that kept the most requests from a hit.
+    #[serde(default)]
+    #[schemars(!default)]
     pub cookies: Vec<TopCookie>,
 }
 

@@ -11,8 +11,6 @@ use starling_proto::UrlParts;
 
 use super::input::{Base, for_each_line};
 
-
-
 const PROGRESS_EVERY_LINES: u64 = 1_000_000;
 const EXAMPLE_BYTES_MAX: usize = 160;
 

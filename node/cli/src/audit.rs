@@ -4,13 +4,11 @@ use std::{sync::LazyLock, time::Duration};
 
 use clap::Args;
 use nix::unistd::{User, getuid};
-use starling_state::audit::{AuditFilter, AuditKind, Author};
 use starling_base::{access_log::timestamp, clock::unix_ms, output::complain};
 use starling_proto::settings::units::parse_duration;
+use starling_state::audit::{AuditFilter, AuditKind, Author};
 
 use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, show};
-
-
 
 #[derive(Args, Debug)]
 #[command(

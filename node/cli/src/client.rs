@@ -1,6 +1,9 @@
 //! The HTTP/1.1 client for a node's admin API.
 
-use std::{path::{Path, PathBuf}, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use clap::Args;
@@ -10,12 +13,14 @@ use hyper::body::Incoming;
 use rustls::ClientConfig;
 use serde_json::Value;
 use starling_admin::admin::ErrorBody;
-use starling_base::{output::complain, pem, text, http_client::{self, HttpClient, ResponseFuture, root_cause}};
+use starling_base::{
+    http_client::{self, HttpClient, ResponseFuture, root_cause},
+    output::complain,
+    pem, text,
+};
 use starling_proto::Authority;
 
 use super::{FAILED, TIMED_OUT, USAGE, login::Login};
-
-
 
 /// The default address of the admin API.
 const ADMIN: &str = "http://127.0.0.1:9000";

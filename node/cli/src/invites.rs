@@ -59,12 +59,8 @@ pub enum InvitesCommand {
 
 pub(super) async fn invite(options: InviteOptions) -> Result<u8, ClientError> {
     let InviteOptions { uses, reusable, expires, address, client, cache } = options;
-    let mut body =
-        json!(NewInvite { uses, reusable, lifetime_ms: Some(expires.from(0)), addresses: address });
-    // An earlier release refuses the member.
-    if cache {
-        body["cache"] = true.into();
-    }
+    let body =
+        json!(NewInvite { uses, reusable, lifetime_ms: Some(expires.from(0)), addresses: address, cache });
     let api = Client::new(&client)?;
     let deadline = Instant::now() + LEADER_TIMEOUT;
     let answer = loop {

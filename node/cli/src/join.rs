@@ -1,18 +1,31 @@
 //! `starling cluster create` and `starling join`: make this machine a member of a mesh, and restart its node.
 
-use std::{fs, io, net::{IpAddr, SocketAddr}, os::unix::fs::MetadataExt, path::{Path, PathBuf}, process::Command, time::Duration};
+use std::{
+    fs, io,
+    net::{IpAddr, SocketAddr},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::unistd::{Gid, Uid, getegid, geteuid, setegid, seteuid};
+use starling_app::{
+    config::{self, Given, PACKAGED_FILE, Sources},
+    join::{self, Fixed, Member, Membership, Request, config_file},
+};
+use starling_base::{
+    clock::unix_ms,
+    identity,
+    output::{causes, complain, print_line},
+    text,
+};
 use starling_state::invites::InviteToken;
-use starling_app::{config::{self, Given, PACKAGED_FILE, Sources}, join::{self, Fixed, Member, Membership, Request, config_file}};
-use starling_base::{clock::unix_ms, identity, output::{causes, complain, print_line}, text};
 use tokio::time::{Instant, sleep};
 
 use super::{Client, ClientOptions, DONE, FAILED, TIMED_OUT, cluster::name};
-
-
 
 const MESH_PORT: u16 = 7000;
 

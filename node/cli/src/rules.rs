@@ -128,7 +128,9 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
             services::changed(ALL, answer, &options.client)
         }
         RulesCommand::Preset { name } => {
-if let Some(preset) = ALL_PRESETS.iter().find(|preset| preset.name == name) { print_line(preset.rules.trim_end()); }
+            if let Some(preset) = ALL_PRESETS.iter().find(|preset| preset.name == name) {
+                print_line(preset.rules.trim_end());
+            }
             Ok(DONE)
         }
     }

@@ -109,12 +109,12 @@ pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
             (Client::conditional(&options)?.post(&path, &body, CHANGE_TIMEOUT).await?, options.client)
         }
     };
-    Ok(changed(&answer, &client))
+    Ok(changed(&answer, &client, show::settings::change))
 }
 
 /// Prints the result of a change, and returns the exit code.
-pub(super) fn changed(answer: &Value, client: &ClientOptions) -> u8 {
-    show::print(answer, client.json, show::settings::change);
+pub(super) fn changed(answer: &Value, client: &ClientOptions, human: fn(&Value) -> String) -> u8 {
+    show::print(answer, client.json, human);
     let mut departures = answer["departures"].as_array().into_iter().flatten();
     if departures.any(|one| one["state"] == "failed") { FAILED } else { DONE }
 }

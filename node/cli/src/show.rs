@@ -28,9 +28,12 @@ pub(super) use starling_base::text::size;
 use std::fmt::Write;
 
 use serde_json::Value;
-use starling_admin::admin::StatusReport;
+use starling_admin::admin::{MemoryStatus, ProblemReport, StatusReport};
 use starling_app::config::Config;
-use starling_base::output::{complain, print_line};
+use starling_base::{
+    output::{complain, print_line},
+    text::printable,
+};
 use starling_store::DiskStatus;
 
 pub(super) use self::{
@@ -77,7 +80,7 @@ pub(super) fn reloaded(answer: &Value) -> String {
     std::iter::once("reloaded").chain(notes).collect::<Vec<_>>().join("\n")
 }
 
-fn volume(disk: DiskStatus) -> String {
+fn volume(disk: &DiskStatus) -> String {
     let mut line = format!("{}: {}", disk.path, disk.state);
     if disk.bytes_max > 0 {
         let _ = write!(line, ", {} of {}", size(disk.bytes), size(disk.bytes_max));
@@ -89,13 +92,11 @@ fn volume(disk: DiskStatus) -> String {
     line
 }
 
-fn budget(memory: &Value) -> Option<String> {
-    let leases = memory["leased_bytes"].as_object()?.iter();
-    let held = leases.filter_map(|(name, bytes)| Some((name, bytes.as_u64().filter(|bytes| *bytes > 0)?)));
-    let sum = held.clone().map(|(_, bytes)| bytes).sum();
-    let all = memory["budget_bytes"].as_u64()?;
-    let uses: Vec<_> = held.map(|(name, bytes)| format!("{name} {}", size(bytes))).collect();
-    Some(format!("budget  {} of {}: {}\n", size(sum), size(all), uses.join(", ")))
+fn budget(memory: &MemoryStatus) -> String {
+    let held = memory.leased_bytes.iter().filter(|(_, bytes)| **bytes > 0);
+    let uses: Vec<_> = held.map(|(name, bytes)| format!("{name} {}", size(*bytes))).collect();
+    let sum = memory.leased_bytes.values().sum();
+    format!("budget  {} of {}: {}\n", size(sum), size(memory.budget_bytes), uses.join(", "))
 }
 
 pub(super) fn status(answer: &Value) -> String {
@@ -134,10 +135,10 @@ pub(super) fn status(answer: &Value) -> String {
             "disk    {}",
             tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max)
         );
-        for disk in answer["disks"].as_array().into_iter().flatten() {
-            let _ = writeln!(text, "volume  {}", read(disk, volume));
+        for disk in &s.disks {
+            let _ = writeln!(text, "volume  {}", volume(disk));
         }
-        text.extend(budget(&answer["memory"]));
+        text.extend(s.memory.as_ref().map(budget));
         for (region, version) in &s.versions {
             let _ = writeln!(
                 text,
@@ -148,7 +149,7 @@ pub(super) fn status(answer: &Value) -> String {
         if let Some(mesh) = &s.mesh {
             let _ = writeln!(text, "mesh    {}", mesh::line(mesh));
         }
-        for line in mesh::path_lines(answer) {
+        for line in mesh::path_lines(&s.paths) {
             let _ = writeln!(text, "path    {line}");
         }
         if let Some(group) = &s.group {
@@ -157,19 +158,15 @@ pub(super) fn status(answer: &Value) -> String {
             }
             let _ = writeln!(text, "trust   {}", mesh::trust(&s));
         }
-        let diagnosis = answer["diagnosis"].as_array().map_or(&[][..], Vec::as_slice);
-        for problem in diagnosis {
-            let [what, remedy, code] =
-                ["text", "remedy", "code"].map(|key| problem[key].as_str().unwrap_or_default());
-            let summary = problem["summary"].as_str().unwrap_or(what);
+        for ProblemReport { summary, text: detail, remedy, code, .. } in &s.diagnosis {
             let _ = writeln!(text, "problem {summary}: {remedy} [{code}]");
-            if summary != what {
-                let _ = writeln!(text, "        {}", starling_base::text::printable(what));
+            if summary != detail {
+                let _ = writeln!(text, "        {}", printable(detail));
             }
         }
         // An earlier release sends only these lines.
-        for problem in s.problems.iter().filter(|_| diagnosis.is_empty()) {
-            let _ = writeln!(text, "problem {problem}");
+        if s.diagnosis.is_empty() {
+            text.extend(s.problems.iter().map(|problem| format!("problem {problem}\n")));
         }
         for origin in &s.origins {
             let health =

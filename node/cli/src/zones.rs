@@ -42,10 +42,12 @@ pub(super) async fn run(command: ZonesCommand) -> Result<u8, ClientError> {
         ZonesCommand::Zones(client) => get_and_print(&client, "/v1/dns/zones", show::settings::zones).await,
         ZonesCommand::Enable { zone, geoip, port, client } => {
             let body = Body::json(&json!({ "geoip": geoip, "port": port }));
-            Ok(changed(&Client::new(&client)?.put(&path(&zone), body, CHANGE_TIMEOUT).await?, &client))
+            let answer = Client::new(&client)?.put(&path(&zone), body, CHANGE_TIMEOUT).await?;
+            Ok(changed(&answer, &client, show::settings::zone_change))
         }
         ZonesCommand::Disable { zone, client } => {
-            Ok(changed(&Client::new(&client)?.delete(&path(&zone), CHANGE_TIMEOUT).await?, &client))
+            let answer = Client::new(&client)?.delete(&path(&zone), CHANGE_TIMEOUT).await?;
+            Ok(changed(&answer, &client, show::settings::change))
         }
     }
 }

@@ -9,13 +9,11 @@ use futures_util::TryStreamExt;
 use http::{HeaderMap, Uri, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use starling_base::http_client::root_cause;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
-use starling_base::http_client::root_cause;
 
 use super::{CompareOptions, requests::Replay};
-
-
 
 /// So much of a body is kept to show where it differs. The rest is only hashed.
 const KEPT_BYTES_MAX: usize = 2 << 20;

@@ -1,6 +1,12 @@
 //! Sends requests to one address. A request's host only names the site, in `Host` and in TLS, and is never looked up.
 
-use std::{cell::{Cell, RefCell}, net::{IpAddr, SocketAddr}, str::FromStr, sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
@@ -8,14 +14,21 @@ use http::{Request, Uri};
 use http_body_util::Empty;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme, client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier}, pki_types::{CertificateDer, ServerName, UnixTime}};
-use tokio::{io::{AsyncRead, AsyncWrite}, net::{TcpStream, lookup_host}, task::JoinSet, time::{Instant, sleep_until, timeout}};
-use tokio_rustls::TlsConnector;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
 use starling_base::http_client::root_cause;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpStream, lookup_host},
+    task::JoinSet,
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_rustls::TlsConnector;
 
 use super::{CompareOptions, requests::Replay, response::Response};
-
-
 
 /// The comparison ends when a server has failed so many requests in a row.
 const FAILURES_MAX: u32 = 20;

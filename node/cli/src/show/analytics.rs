@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use starling_analytics::{
-    Coverage, Figures, Group, SET_COOKIE_DAYS, TopCookie, TopReport, TopUrl, TrafficReport,
+    Coverage, Figures, Group, SET_COOKIE_DAYS, TopCookie, TopLists, TopUrl, TrafficReport,
 };
 use starling_base::{access_log::timestamp, text::printable};
 
@@ -36,7 +36,7 @@ pub(crate) fn stats(answer: &Value) -> String {
 }
 
 pub(crate) fn top(answer: &Value) -> String {
-    read(answer, |report: TopReport| {
+    read(answer, |TopLists { report, cookies }| {
         let list = |head, urls: Vec<TopUrl>| {
             let rows =
                 urls.into_iter().map(|row| [row.requests.to_string(), row.service, printable(&row.url)]);
@@ -68,20 +68,19 @@ pub(crate) fn top(answer: &Value) -> String {
         let columns = [Right("MISSES"), Left("SERVICE"), Left("REASON"), Left("MEANING")];
         let reasons = table(columns, &reasons.collect::<Vec<_>>());
         let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), reasons];
-        let lists = lists.into_iter().chain(cookies(&answer["cookies"]));
+        let lists = lists.into_iter().chain(cookie_table(&cookies));
         lists.chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
     })
 }
 
 /// The cookies that cost hits, and each of their remedies once. A node of an earlier release sends none.
-fn cookies(rows: &Value) -> Option<String> {
-    let rows: Vec<TopCookie> = serde_json::from_value(rows.clone()).unwrap_or_default();
+fn cookie_table(rows: &[TopCookie]) -> Option<String> {
     if rows.is_empty() {
         return None;
     }
     let mut remedies = Vec::<&str>::new();
     let mut cells = Vec::new();
-    for row in &rows {
+    for row in rows {
         let known = remedies.iter().position(|remedy| *remedy == row.remedy);
         let index = known.unwrap_or(remedies.len());
         if known.is_none() {

@@ -4,8 +4,10 @@ use serde_json::Value;
 use starling_admin::admin::AuditReport;
 use starling_state::audit::AuditEntry;
 
-use super::{read, table::{Column, table}};
-
+use super::{
+    read,
+    table::{Column, table},
+};
 
 /// The newest entry comes last, as in a log.
 pub(crate) fn audit(answer: &Value) -> String {

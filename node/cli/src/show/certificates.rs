@@ -2,17 +2,14 @@
 
 use serde_json::Value;
 use starling_admin::admin::{
-    CertificateSet, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
+    CertificateList, CertificateSet, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
 };
 use starling_base::text::printable;
 
 use super::read;
 
 pub(crate) fn certificates(answer: &Value) -> String {
-    // An earlier release lists no pending hosts.
-    let pending: Vec<PendingCertificate> =
-        serde_json::from_value(answer["pending"].clone()).unwrap_or_default();
-    read(&answer["certificates"], |certificates: Vec<CertificateStatus>| {
+    read(answer, |CertificateList { certificates, pending }| {
         let lines: Vec<_> = certificates.iter().map(line).chain(pending.iter().map(pending_lines)).collect();
         if lines.is_empty() { "the node has no certificates".to_owned() } else { lines.join("\n") }
     })

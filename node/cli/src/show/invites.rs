@@ -1,7 +1,7 @@
 //! Formats invites.
 
 use serde_json::Value;
-use starling_admin::admin::InviteStatus;
+use starling_admin::admin::{InviteList, InviteStatus};
 
 use super::{
     read,
@@ -16,7 +16,7 @@ pub(crate) fn invite(answer: &Value) -> String {
             Some(uses) => format!("{uses} machines"),
             None => "any number of machines".to_owned(),
         };
-        let kind = if answer["cache"] == true { " (pure caches only)" } else { "" };
+        let kind = if invite.cache { " (pure caches only)" } else { "" };
         let end = invite.expires_at.unwrap_or_else(|| "it is revoked".to_owned());
         format!(
             "The invite {} admits {machines}{kind} until {end}. On a new machine, run:\n  sudo starling join TOKEN --region REGION --pop POP",
@@ -26,14 +26,14 @@ pub(crate) fn invite(answer: &Value) -> String {
 }
 
 pub(crate) fn invites(answer: &Value) -> String {
-    let row = |(index, invite): (usize, InviteStatus)| {
-        let admits = if answer["invites"][index]["cache"] == true { "caches" } else { "any" };
+    let row = |invite: InviteStatus| {
+        let admits = if invite.cache { "caches" } else { "any" };
         let uses = invite.uses.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
         let end = invite.expires_at.unwrap_or_else(|| "never".to_owned());
         [invite.id, invite.state, uses, admits.to_owned(), end, invite.used_by.join(",")]
     };
-    read(&answer["invites"], |invites: Vec<InviteStatus>| {
-        let rows: Vec<_> = invites.into_iter().enumerate().map(row).collect();
+    read(answer, |InviteList { invites }| {
+        let rows: Vec<_> = invites.into_iter().map(row).collect();
         table(["ID", "STATE", "USES", "ADMITS", "EXPIRES", "USED BY"].map(Column::Left), &rows)
     })
 }

@@ -15,10 +15,8 @@ use super::{
 /// Every node, one line each; `*` marks the one that was asked.
 pub(crate) fn peers(answer: &Value) -> String {
     read(answer, |report: PeersReport| {
-        let paths = paths(answer);
-        let caches: Vec<String> = serde_json::from_value(answer["caches"].clone()).unwrap_or_default();
         let row = |node: &PeerStatus| {
-            peer(node, caches.contains(&node.id), paths.iter().find(|path| path.id == node.id))
+            peer(node, report.caches.contains(&node.id), report.paths.iter().find(|path| path.id == node.id))
         };
         let rows: Vec<_> = report.peers.iter().map(row).collect();
         let columns = [
@@ -42,23 +40,19 @@ pub(crate) fn peers(answer: &Value) -> String {
 }
 
 /// The first paths of a status, one line each.
-pub(super) fn path_lines(answer: &Value) -> impl Iterator<Item = String> {
+pub(super) fn path_lines(paths: &[PathStatus]) -> impl Iterator<Item = String> {
     const SHOWN_MAX: usize = 5;
-    paths(answer).into_iter().take(SHOWN_MAX).map(|path| {
+    paths.iter().take(SHOWN_MAX).map(|path| {
         format!(
             "{}: {}, {} loss, {}/s in, {}/s out{}",
             path.node,
             rtt(path.rtt_us),
-            loss(&path),
+            loss(path),
             size(path.in_bytes_per_s),
             size(path.out_bytes_per_s),
             if path.fallback { ", over QUIC because TCP fails" } else { "" }
         )
     })
-}
-
-fn paths(answer: &Value) -> Vec<PathStatus> {
-    serde_json::from_value(answer["paths"].clone()).unwrap_or_default()
 }
 
 fn rtt(us: Option<u32>) -> String {

@@ -2,14 +2,14 @@
 
 use std::fmt::Write;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use starling_admin::admin::{
     BlackholeStatus, Blackholes, DrainState, DrainStatus, RoutesReport, add_route_aliases,
 };
 use starling_proto::traffic::{Advert, Attributes, Fitness};
 
 use super::{
-    read,
+    cell, read,
     table::{Column::Left, table},
 };
 
@@ -40,18 +40,16 @@ pub(crate) fn routes(answer: &Value) -> String {
             let source = rpki.fault.as_ref().unwrap_or(&rpki.validator);
             let _ = writeln!(text, "rtr     {source}{age}");
         }
-        for router in answer["routers"].as_array().into_iter().flatten() {
-            let word = |key: &str| router[key].as_str().unwrap_or("-").to_owned();
-            let fault = router["fault"].as_str().map(|fault| format!(": {fault}")).unwrap_or_default();
-            let [advertised, withheld] =
-                ["advertised", "withheld"].map(|key| router[key].as_array().map_or(0, Vec::len));
-            let fault =
-                if withheld > 0 { format!(", {withheld} more exceed prefixes_max{fault}") } else { fault };
+        for router in report.routers.iter().flatten() {
+            let phase = cell(&json!(router.phase));
+            let _ = write!(text, "router  {} {phase}, advertised {}", router.router, router.advertised.len());
+            if !router.withheld.is_empty() {
+                let _ = write!(text, ", {} more exceed prefixes_max", router.withheld.len());
+            }
             let _ = writeln!(
                 text,
-                "router  {} {}, advertised {advertised}{fault}",
-                word("router"),
-                word("phase")
+                "{}",
+                router.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default()
             );
         }
         for pop in &report.pops {

@@ -3,31 +3,28 @@
 use std::fmt::Write;
 
 use serde_json::Value;
-use starling_admin::admin::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceSource, ServiceStatus, StagedStatus};
+use starling_admin::admin::{
+    ApplyReport, ServiceDiff, ServiceHistory, ServiceList, ServiceSet, ServiceSource, ServiceStatus,
+    StagedStatus,
+};
 use starling_state::services::{history::VersionAction, outcomes::Outcomes, staging::StagedState};
 
-use super::{read, table::{Column, table}};
-
-
+use super::{
+    read,
+    table::{Column, table},
+};
 
 pub(crate) fn services(answer: &Value) -> String {
-    read(&answer["services"], |services: Vec<ServiceStatus>| {
-        services
-            .iter()
-            .enumerate()
-            .map(|(at, service)| line(service, &answer["services"][at]))
-            .collect::<Vec<_>>()
-            .join("\n")
-    })
+    read(answer, |ServiceList { services }| Vec::from_iter(services.iter().map(line)).join("\n"))
 }
 
 pub(crate) fn service(answer: &Value) -> String {
     read(answer, |service: ServiceStatus| {
-        let mut text = line(&service, answer);
+        let mut text = line(&service);
         if let Some(version) = service.version {
             let _ = write!(text, "\n  version {version}");
         }
-        if let Some(etag) = answer["etag"].as_str() {
+        if let Some(etag) = &service.etag {
             let _ = write!(text, "\n  etag {etag}");
         }
         if let Some(definition) = service.definition.or(service.file_definition) {
@@ -143,14 +140,14 @@ pub(crate) fn staged(answer: &Value) -> String {
     })
 }
 
-fn line(service: &ServiceStatus, answer: &Value) -> String {
+fn line(service: &ServiceStatus) -> String {
     let source = match service.source {
         ServiceSource::File => "file",
         ServiceSource::Mesh => "mesh",
     };
     let hosts = service.hosts.join(", ");
     let origins = service.origins.join(", ");
-    let other = if answer["has_bucket"] == false { "its rules" } else { "bucket" };
+    let other = if service.has_bucket == Some(false) { "its rules" } else { "bucket" };
     let origins = if origins.is_empty() { other } else { &origins };
     let mut text = if hosts.is_empty() {
         format!("{} ({source}): not served", service.name)

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 use starling_admin::admin::{
-    Departure, DepartureState, SettingStatus, SettingsChange, SettingsReport, ZoneStatus, ZonesReport,
+    Departure, DepartureState, SettingStatus, SettingsChange, SettingsReport, ZoneChange, ZoneStatus,
+    ZonesReport,
 };
 use starling_analytics::Missing;
 
@@ -58,32 +59,53 @@ pub(crate) fn texts(answer: &Value) -> String {
 }
 
 pub(crate) fn change(answer: &Value) -> String {
-    read(answer, |change: SettingsChange| {
-        let mut text = String::new();
-        let all = change.nodes.len() + change.missing.len();
-        for section in &change.sections {
-            let departs = |node: &&String| {
-                let mut own =
-                    change.departures.iter().filter(|one| one.node == **node && one.section == section.name);
-                own.any(|one| one.state != DepartureState::Added)
-            };
-            let following = change.nodes.len() - change.nodes.iter().filter(departs).count();
-            let result = match (section.diff.as_deref(), section.version) {
-                (Some(""), _) => "would not change".to_owned(),
-                (Some(diff), _) => format!("would change\n{}", diff.trim_end()),
-                (None, Some(number)) => {
-                    format!("version {number} is in effect at {following} of {all} nodes")
-                }
-                (None, None) => "committed".to_owned(),
-            };
-            text += &format!("{}: {result}\n", section.name);
+    read(answer, |change: SettingsChange| change_lines(&change))
+}
+
+pub(crate) fn zone_change(answer: &Value) -> String {
+    read(answer, |ZoneChange { change, zones }| {
+        if zones.is_empty() {
+            change_lines(&change)
+        } else {
+            change_lines(&change) + "\n" + &delegations(zones)
         }
-        text += &nodes(&change.departures, &change.missing);
-        if answer["zones"].get(0).is_some() { text + "\n" + &zones(answer) } else { text }
     })
 }
 
+fn change_lines(change: &SettingsChange) -> String {
+    let mut text = String::new();
+    let all = change.nodes.len() + change.missing.len();
+    for section in &change.sections {
+        let departs = |node: &&String| {
+            let mut own =
+                change.departures.iter().filter(|one| one.node == **node && one.section == section.name);
+            own.any(|one| one.state != DepartureState::Added)
+        };
+        let following = change.nodes.len() - change.nodes.iter().filter(departs).count();
+        let result = match (section.diff.as_deref(), section.version) {
+            (Some(""), _) => "would not change".to_owned(),
+            (Some(diff), _) => format!("would change\n{}", diff.trim_end()),
+            (None, Some(number)) => {
+                format!("version {number} is in effect at {following} of {all} nodes")
+            }
+            (None, None) => "committed".to_owned(),
+        };
+        text += &format!("{}: {result}\n", section.name);
+    }
+    text + &nodes(&change.departures, &change.missing)
+}
+
 pub(crate) fn zones(answer: &Value) -> String {
+    read(answer, |ZonesReport { zones, .. }| {
+        if zones.is_empty() {
+            "this node serves no zone: `starling dns enable ZONE` adds one".to_owned()
+        } else {
+            delegations(zones)
+        }
+    })
+}
+
+fn delegations(zones: Vec<ZoneStatus>) -> String {
     let zone = |ZoneStatus { name, delegation, aliases, .. }| {
         let text = format!("; Add these records to the zone above {name}:\n{}\n\n", delegation.join("\n"));
         if aliases.is_empty() {
@@ -92,13 +114,7 @@ pub(crate) fn zones(answer: &Value) -> String {
             format!("{text}; Then replace the address records of each host:\n{}\n\n", aliases.join("\n"))
         }
     };
-    read(answer, |report: ZonesReport| {
-        if report.zones.is_empty() {
-            "this node serves no zone: `starling dns enable ZONE` adds one".to_owned()
-        } else {
-            report.zones.into_iter().map(zone).collect()
-        }
-    })
+    zones.into_iter().map(zone).collect()
 }
 
 fn nodes(departures: &[Departure], missing: &[Missing]) -> String {

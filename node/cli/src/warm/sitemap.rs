@@ -1,6 +1,11 @@
 //! URLs from sitemaps and sitemap indexes (sitemaps.org), in XML or as text.
 
-use std::{collections::{HashSet, VecDeque}, io::Cursor, path::Path, time::Duration};
+use std::{
+    collections::{HashSet, VecDeque},
+    io::Cursor,
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -8,12 +13,14 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Limited};
 use serde::Deserialize;
 use starling_admin::admin::target_url;
-use starling_base::{output::complain, http_client::root_cause};
+use starling_base::{http_client::root_cause, output::complain};
 
 use super::plan::{Candidates, Demand};
-use crate::{Client, input::{self, Base, DOCUMENT_BYTES_MAX}, client::trust_hint};
-
-
+use crate::{
+    Client,
+    client::trust_hint,
+    input::{self, Base, DOCUMENT_BYTES_MAX},
+};
 
 /// The protocol's limit for one index.
 const SITEMAPS_MAX: usize = 50_000;
@@ -107,8 +114,7 @@ async fn download(url: &str, client: &Client) -> Result<Bytes> {
             .header(header::USER_AGENT, concat!("starling/", env!("CARGO_PKG_VERSION")));
         let response = client.send_without_token(request.body(())?).await.map_err(|error| {
             let reason = root_cause(&error).to_string();
-            trust_hint(&reason)
-                .map_or_else(|| error.into(), |hint| anyhow::anyhow!("{reason} ({hint})"))
+            trust_hint(&reason).map_or_else(|| error.into(), |hint| anyhow::anyhow!("{reason} ({hint})"))
         })?;
         let status = response.status();
         match response.headers().get(header::LOCATION) {
