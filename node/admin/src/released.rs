@@ -81,6 +81,7 @@ impl Admin {
     }
 
     /// Serves until `stop`, and then drains its connections.
+    #[starling_base::boxed]
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
         self.0.run(state.into(), stop).await;
     }

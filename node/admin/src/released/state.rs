@@ -135,21 +135,25 @@ pub struct AdminState {
 
 impl AdminState {
     /// Answers the call of a peer. The error is a message for the operator.
+    #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
         admin::AdminState::from(self.clone()).answer(from, request).await
     }
 
     /// Sends each new audit entry to other nodes, until it is dropped.
+    #[starling_base::boxed]
     pub async fn copy_audit(self) {
         admin::AdminState::from(self).copy_audit().await;
     }
 
     /// Undoes and promotes staged changes, until it is dropped.
+    #[starling_base::boxed]
     pub async fn watch_staged(self) {
         admin::AdminState::from(self).watch_staged().await;
     }
 
     /// Withdraws failing nodes from DNS, until it is dropped.
+    #[starling_base::boxed]
     pub async fn watch_nodes(self, routes: Option<Routes>) {
         admin::AdminState::from(self).watch_nodes(routes).await;
     }
