@@ -181,18 +181,15 @@ pub mod channels {
 pub mod cli {
     pub use starling_app::config::flags::{KeyOptions, NodeOptions};
     pub use starling_cli::released::{
-        Cli, ClusterCommand, Command, ImportCommand, InviteOptions, RestoreOptions, RulesCommand,
-        RulesOptions, ServicesCommand, ServicesOptions, run,
-    };
-    pub use starling_cli::{
         AdmitOptions, ApplyOptions, AuditOptions, BackupOptions, BlackholeOptions, CertificatesCommand,
-        CertificatesOptions, ClientOptions, ConfigCommand, CreateOptions, DoctorOptions, DrainOptions,
-        Expiry, FunctionsCommand, FunctionsOptions, InitOptions, InvitesCommand, InvitesOptions, JoinOptions,
-        ListsCommand, ListsOptions, LogsOptions, MachineOptions, PeersCommand, PeersOptions, PlanCommand,
-        PurgeOptions, PushOptions, ReceiptWait, ReceiptsOptions, RegionsCommand, RegionsOptions, RingOptions,
-        RoutesOptions, RumOptions, SignOptions, StageOptions, StatsOptions, TokensCommand, TokensOptions,
-        TopOptions, TrialOptions, UndrainOptions, WafOptions, WaitFor, WarmOptions, WatchOptions, WhyOptions,
-        log_to_stderr, main,
+        CertificatesOptions, Cli, ClientOptions, ClusterCommand, Command, ConfigCommand, CreateOptions,
+        DoctorOptions, DrainOptions, Expiry, FunctionsCommand, FunctionsOptions, ImportCommand, InitOptions,
+        InviteOptions, InvitesCommand, InvitesOptions, JoinOptions, ListsCommand, ListsOptions, LogsOptions,
+        MachineOptions, PeersCommand, PeersOptions, PlanCommand, PurgeOptions, PushOptions, ReceiptWait,
+        ReceiptsOptions, RegionsCommand, RegionsOptions, RestoreOptions, RingOptions, RoutesOptions,
+        RulesCommand, RulesOptions, RumOptions, ServicesCommand, ServicesOptions, SignOptions, StageOptions,
+        StatsOptions, TokensCommand, TokensOptions, TopOptions, TrialOptions, UndrainOptions, WafOptions,
+        WaitFor, WarmOptions, WatchOptions, WhyOptions, log_to_stderr, main, run,
     };
 }
 

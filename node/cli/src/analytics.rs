@@ -5,7 +5,10 @@ use http::StatusCode;
 use starling_admin::admin::PeersReport;
 use starling_base::output::complain;
 
-use super::{Client, ClientError, NETWORK_TIMEOUT, WatchOptions, escape, show, watch};
+use super::{
+    Client, ClientError, NETWORK_TIMEOUT, escape, show,
+    watch::{self, WatchOptions},
+};
 
 #[derive(Args, Debug)]
 #[command(

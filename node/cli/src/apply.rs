@@ -12,9 +12,10 @@ use starling_app::config;
 use starling_base::{output::complain, text};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
     services::{as_toml, stored},
-    show, staged,
+    show,
+    staged::{self, StageOptions},
 };
 
 /// The time that all changes may take together.

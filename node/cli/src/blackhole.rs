@@ -46,11 +46,8 @@ pub(super) async fn run(options: BlackholeOptions) -> Result<u8, ClientError> {
             let answer =
                 client.put(&path, Body::json(&body), TIMEOUT).await.map_err(unless_earlier_release)?;
             show::print(&answer, json, |one| show::blackholes(&json!({ "blackholes": [one] })));
-            return Ok(if client.parse::<BlackholeStatus>(answer)?.lacking.is_empty() {
-                DONE
-            } else {
-                FAILED
-            });
+            let BlackholeStatus { lacking, .. } = client.parse(answer)?;
+            return Ok(if lacking.is_empty() { DONE } else { FAILED });
         }
     };
     show::print(&answer, json, show::blackholes);

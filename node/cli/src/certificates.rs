@@ -60,6 +60,5 @@ pub(super) async fn run(options: CertificatesOptions) -> Result<u8, ClientError>
 }
 
 fn path_of(name: &str) -> String {
-    let name = escape(name);
-    format!("/v1/certificates/{name}")
+    format!("/v1/certificates/{}", escape(name))
 }

@@ -150,14 +150,12 @@ impl Client {
             options.admin.as_ref().is_none_or(|admin| admin.trim_end_matches('/') == login.admin)
         };
         let login = if options.token.is_none() { Login::stored()?.filter(is_meant) } else { None };
-        let Some(Login { admin, token, ca_file }) = login else { return Self::without_login(options) };
-        let ca_file = options.ca_file.clone().or(ca_file);
-        Self::without_login(&ClientOptions {
-            admin: Some(admin),
-            token: Some(token),
-            ca_file,
-            json: options.json,
-        })
+        let Some(login) = login else { return Self::without_login(options) };
+        Self::of_login(Login { ca_file: options.ca_file.clone().or(login.ca_file), ..login })
+    }
+
+    pub fn of_login(Login { admin, token, ca_file }: Login) -> Result<Self, ClientError> {
+        Self::without_login(&ClientOptions { admin: Some(admin), token: Some(token), ca_file, json: false })
     }
 
     /// A client whose requests fail unless the definition still has the etag of `--if-match`.

@@ -22,7 +22,12 @@ use starling_proto::{
     ticket::{Claim, cluster_key_to_text},
 };
 
-use super::{CreateOptions, DONE, FAILED, InvitesOptions, invites::InviteOptions, show};
+use super::{
+    DONE, FAILED,
+    invites::{InviteOptions, InvitesOptions},
+    join::CreateOptions,
+    show,
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {

@@ -11,7 +11,7 @@ use clap_complete::Shell;
 use starling_app::{VERSION, config::flags::NodeOptions};
 use starling_base::output::{complain, is_output_lost, print_line};
 
-use super::{cluster::ClusterCommand, *};
+use super::{check::ConfigCommand, cluster::ClusterCommand, functions::FunctionsCommand, *};
 
 #[derive(Debug, Parser)]
 #[command(

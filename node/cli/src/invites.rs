@@ -8,7 +8,9 @@ use starling_admin::admin::NewInvite;
 use starling_base::output::complain;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, ClientError, ClientOptions, DONE, Expiry, NETWORK_TIMEOUT, escape, get_and_print, show};
+use super::{
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, cluster::Expiry, escape, get_and_print, show,
+};
 
 /// A mesh that has just started needs a moment to elect its leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -61,40 +61,8 @@ mod zones;
 
 use std::time::Duration;
 
-use self::client::{Body, Client, ClientError, ConditionalOptions, escape, read_file};
-pub use self::{
-    analytics::{RumOptions, StatsOptions, TopOptions},
-    apply::ApplyOptions,
-    audit::AuditOptions,
-    backup::BackupOptions,
-    blackhole::BlackholeOptions,
-    certificates::{CertificatesCommand, CertificatesOptions},
-    check::ConfigCommand,
-    client::ClientOptions,
-    cluster::{AdmitOptions, Expiry, InitOptions},
-    doctor::DoctorOptions,
-    entry::main,
-    events::log_to_stderr,
-    functions::{FunctionsCommand, FunctionsOptions},
-    invites::{InvitesCommand, InvitesOptions},
-    join::{CreateOptions, JoinOptions, MachineOptions},
-    lists::{ListsCommand, ListsOptions},
-    logs::LogsOptions,
-    peers::{PeersCommand, PeersOptions},
-    plan::PlanCommand,
-    purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
-    push::PushOptions,
-    regions::{RegionsCommand, RegionsOptions},
-    ring::RingOptions,
-    routes::{DrainOptions, RoutesOptions, UndrainOptions},
-    sign::SignOptions,
-    staged::StageOptions,
-    tokens::{TokensCommand, TokensOptions},
-    waf::WafOptions,
-    warm::WarmOptions,
-    watch::WatchOptions,
-    why::{TrialOptions, WhyOptions},
-};
+use self::client::{Body, Client, ClientError, ClientOptions, ConditionalOptions, escape, read_file};
+pub use self::entry::main;
 
 const DONE: u8 = 0;
 const FAILED: u8 = 1;

@@ -71,19 +71,13 @@ pub(super) async fn login(LoginOptions { link, mut client }: LoginOptions) -> Re
 }
 
 pub(super) async fn logout() -> Result<u8, ClientError> {
-    let Some(Login { admin, token, ca_file }) = Login::stored()? else {
+    let Some(login) = Login::stored()? else {
         print_line("nobody is signed in");
         return Ok(DONE);
     };
     let file = file()?;
     fs::remove_file(&file).map_err(|error| failed(&file, &error))?;
-    let client = Client::without_login(&ClientOptions {
-        admin: Some(admin),
-        token: Some(token),
-        ca_file,
-        json: false,
-    })?;
-    match client.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
+    match Client::of_login(login)?.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
         Ok(_) | Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
             print_line("signed out");
             Ok(DONE)

@@ -12,7 +12,7 @@ use starling_base::{
     output::{causes, complain},
 };
 
-use super::{Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, log_to_stderr, show};
+use super::{Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, events::log_to_stderr, show};
 
 /// Each disk bounds its own threads, and one that hangs keeps them all. That must leave threads for the others.
 const BLOCKING_THREADS_MAX: usize = 8_192;

@@ -5,7 +5,10 @@ use serde_json::json;
 use starling_admin::admin::PeersReport;
 use starling_base::output::complain;
 
-use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, WatchOptions, escape, show, watch};
+use super::{
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, show,
+    watch::{self, WatchOptions},
+};
 
 #[derive(Args, Debug)]
 #[command(

@@ -13,12 +13,40 @@ pub use self::options::{
     ClusterCommand, ImportCommand, InviteOptions, RestoreOptions, RulesCommand, RulesOptions,
     ServicesCommand, ServicesOptions,
 };
-use crate::{
-    ApplyOptions, AuditOptions, BackupOptions, BlackholeOptions, CertificatesOptions, ClientOptions,
-    ConfigCommand, DoctorOptions, DrainOptions, FunctionsOptions, JoinOptions, ListsOptions, LogsOptions,
-    PeersOptions, PlanCommand, PurgeOptions, PushOptions, ReceiptsOptions, RegionsOptions, RingOptions,
-    RoutesOptions, RumOptions, SignOptions, StatsOptions, TokensOptions, TopOptions, UndrainOptions,
-    WafOptions, WarmOptions, WatchOptions, WhyOptions, command,
+use crate::command;
+// These are as they were released, so the binary shares them. One that must grow gets a successor.
+pub use crate::{
+    analytics::{RumOptions, StatsOptions, TopOptions},
+    apply::ApplyOptions,
+    audit::AuditOptions,
+    backup::BackupOptions,
+    blackhole::BlackholeOptions,
+    certificates::{CertificatesCommand, CertificatesOptions},
+    check::ConfigCommand,
+    client::ClientOptions,
+    cluster::{AdmitOptions, Expiry, InitOptions},
+    doctor::DoctorOptions,
+    entry::main,
+    events::log_to_stderr,
+    functions::{FunctionsCommand, FunctionsOptions},
+    invites::{InvitesCommand, InvitesOptions},
+    join::{CreateOptions, JoinOptions, MachineOptions},
+    lists::{ListsCommand, ListsOptions},
+    logs::LogsOptions,
+    peers::{PeersCommand, PeersOptions},
+    plan::PlanCommand,
+    purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
+    push::PushOptions,
+    regions::{RegionsCommand, RegionsOptions},
+    ring::RingOptions,
+    routes::{DrainOptions, RoutesOptions, UndrainOptions},
+    sign::SignOptions,
+    staged::StageOptions,
+    tokens::{TokensCommand, TokensOptions},
+    waf::WafOptions,
+    warm::WarmOptions,
+    watch::WatchOptions,
+    why::{TrialOptions, WhyOptions},
 };
 
 #[derive(Debug, Parser)]

@@ -24,7 +24,7 @@ use tokio::{fs::File, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, log_to_stderr, show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, events::log_to_stderr, show,
 };
 
 /// The interval at which `drain --wait` polls.

@@ -11,8 +11,9 @@ use starling_base::output::complain;
 use starling_service::rules::ALL;
 
 use super::{
-    Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    StageOptions, TIMED_OUT, escape, get_and_print, read_file, show, staged,
+    Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
+    escape, get_and_print, read_file, show,
+    staged::{self, StageOptions},
 };
 
 #[derive(Args, Debug)]

@@ -125,16 +125,9 @@ pub(super) fn status(answer: &Value) -> String {
         let _ =
             writeln!(text, "cache   {ratio}, {} errors, {} sent", s.cache.errors, size(s.cache.sent_bytes));
         let tier = |objects, bytes, max| format!("{objects} objects, {} of {}", size(bytes), size(max));
-        let _ = writeln!(
-            text,
-            "memory  {}",
-            tier(s.store.memory_objects, s.store.memory_bytes, s.store.memory_bytes_max)
-        );
-        let _ = writeln!(
-            text,
-            "disk    {}",
-            tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max)
-        );
+        let memory = tier(s.store.memory_objects, s.store.memory_bytes, s.store.memory_bytes_max);
+        let disk = tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max);
+        let _ = writeln!(text, "memory  {memory}\ndisk    {disk}");
         for disk in &s.disks {
             let _ = writeln!(text, "volume  {}", volume(disk));
         }

@@ -6,9 +6,16 @@ use clap::{Args, Subcommand};
 use starling_service::rules::ALL_PRESETS;
 
 use crate::{
-    AdmitOptions, ClientOptions, ConditionalOptions, CreateOptions, Expiry, InitOptions, InvitesOptions,
-    StageOptions, TrialOptions, access_logs::Layout, cluster, import, input::Base, invites, restore, rules,
-    services,
+    ClientOptions, ConditionalOptions,
+    access_logs::Layout,
+    cluster::{self, AdmitOptions, Expiry, InitOptions},
+    import,
+    input::Base,
+    invites::{self, InvitesOptions},
+    join::CreateOptions,
+    restore, rules, services,
+    staged::StageOptions,
+    why::TrialOptions,
 };
 
 #[derive(Args, Debug)]
