@@ -6,7 +6,8 @@ const GENERATED: [&str; 1] = [include_str!("f36359c7.in")];
 
 /// Each name that a list re-exports, with its module as the programs of this test call it, such as `edge_types`.
 fn listed(list: &str) -> Vec<(String, String)> {
-    let code: String = list.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let is_code = |line: &&str| !line.trim_start().starts_with("//") && !line.starts_with("#![");
+    let code: String = list.lines().filter(is_code).collect();
     let mut rest = code.trim_start();
     let mut modules = Vec::new();
     let mut names = Vec::new();
