@@ -154,6 +154,8 @@ pub(crate) enum Command {
     Logout,
     /// Show how full the mesh's records are, and the changes that lost to concurrent ones
     Records(records::RecordsOptions),
+    /// Search the recent requests of all nodes, or list the slowest and the most failing URLs
+    Requests(requests::RequestsOptions),
     /// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, recent requests, tracing and purge forwarding
     Settings(settings::SettingsOptions),
 }
@@ -251,12 +253,13 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Login(options) => block_on(login::login(options)),
         Command::Logout => block_on(login::logout()),
         Command::Records(options) => block_on(records::run(options)),
+        Command::Requests(options) => block_on(requests::run(options)),
         Command::Settings(options) => block_on(settings::run(options)),
     }
 }
 
 /// Runs a command that needs a runtime, on this thread.
-pub(crate) fn block_on(command: impl Future<Output = Result<u8, ClientError>>) -> Result<u8, ClientError> {
+fn block_on(command: impl Future<Output = Result<u8, ClientError>>) -> Result<u8, ClientError> {
     // Through `dyn`, the scheduler is compiled once instead of once for each command.
     let command: Pin<&mut dyn Future<Output = _>> = pin!(command);
     let runtime =

@@ -3,12 +3,10 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
-use starling_base::output::{complain, is_output_lost};
 
 use super::{
-    DONE, FAILED,
     command::{self, Cli},
-    help, requests, verbs,
+    help, verbs,
 };
 
 /// Parses the arguments of the process, and runs their command to its end.
@@ -21,18 +19,10 @@ pub fn main() -> ExitCode {
     }
 
     let matches = program.get_matches_from(words);
-    if let Some(("requests", options)) = matches.subcommand() {
-        let options = FromArgMatches::from_arg_matches(options).unwrap_or_else(|error| error.exit());
-        let code = command::block_on(requests::run(options)).unwrap_or_else(|error| {
-            complain(format_args!("starling: {error}"));
-            error.exit_code()
-        });
-        return ExitCode::from(if code == DONE && is_output_lost() { FAILED } else { code });
-    }
     command::run(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command)
 }
 
 /// The description of all commands, for parsing, help, completions and man pages.
 pub(super) fn program() -> clap::Command {
-    Cli::command().subcommand(requests::RequestsOptions::command())
+    Cli::command()
 }

@@ -1,16 +1,14 @@
 //! `starling requests`.
 
-use clap::Parser;
+use clap::Args;
 
 use super::{
     Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, logs, show,
     why::unless_earlier_release,
 };
 
-/// Search the recent requests of all nodes, or list the slowest and the most failing URLs
-#[derive(Debug, Parser)]
+#[derive(Args, Debug)]
 #[command(
-    name = "requests",
     after_help = "Examples:\n  starling requests 4503599627370497\n  starling requests 5xx '/api/*' --last 10m\n  starling requests 192.0.2.7 --where 'cache!=hit'\n  starling requests --slowest --service shop\n\nExit codes: 0 done, 1 failed, 2 usage."
 )]
 pub(super) struct RequestsOptions {

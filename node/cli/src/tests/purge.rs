@@ -86,6 +86,17 @@ fn each_change_of_a_definition_sends_the_etag_of_if_match() {
 }
 
 #[test]
+fn requests_sends_its_words_and_its_ranking() {
+    let line = "starling requests 5xx /api --failing --service shop --json";
+    let (code, sent) = ran(line, response(200, &json!({})));
+    assert_eq!(code, DONE);
+    assert!(
+        sent.starts_with("GET /v1/requests/failing?limit=20&search=5xx%20%2Fapi&where=&service=shop "),
+        "{sent}"
+    );
+}
+
+#[test]
 fn an_address_without_a_port_is_detected() {
     use super::super::purge::lacks_port;
     assert_eq!(lacks_port("http://127.0.0.1/a"), Some("127.0.0.1"));
