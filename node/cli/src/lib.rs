@@ -1,1 +1,82 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod access_logs;
+mod analytics;
+mod apply;
+mod audit;
+mod backup;
+mod blackhole;
+mod certificates;
+mod check;
+mod client;
+mod cluster;
+mod command;
+mod compare;
+mod deploy;
+mod dns;
+mod doctor;
+mod entry;
+mod events;
+mod functions;
+mod help;
+mod import;
+mod input;
+mod invites;
+mod join;
+mod lists;
+mod login;
+mod logs;
+mod manual;
+mod node;
+mod peers;
+mod plan;
+mod purge;
+mod push;
+mod receipts;
+mod records;
+mod regions;
+pub mod released;
+mod requests;
+mod restore;
+mod ring;
+mod routes;
+mod rules;
+mod services;
+mod settings;
+mod show;
+mod sign;
+mod staged;
+mod team;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod verbs;
+mod verdict;
+mod waf;
+mod warm;
+mod watch;
+mod why;
+mod zones;
+
+use std::time::Duration;
+
+use self::client::{Body, Client, ClientError, ClientOptions, ConditionalOptions, escape, read_file};
+pub use self::entry::main;
+
+const DONE: u8 = 0;
+const FAILED: u8 = 1;
+const USAGE: u8 = 2;
+const TIMED_OUT: u8 = 3;
+/// The allowance for the network, on top of the time that the node may take.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
+
+async fn get_and_print(
+    options: &ClientOptions,
+    path: &str,
+    human: fn(&serde_json::Value) -> String,
+) -> Result<u8, ClientError> {
+    let answer = Client::new(options)?.get(path, NETWORK_TIMEOUT).await?;
+    show::print(&answer, options.json, human);
+    Ok(DONE)
+}
