@@ -221,10 +221,11 @@ pub mod doctor {
 
 pub mod edge {
     pub use starling_base::handler::Scheme;
+    pub use starling_cache::{MeshSettings, PeerBody};
+    pub use starling_edge::released::{Accepted, EdgeParts, MeshParts, PeerAnswer, PeerReply, Peers, Wanted};
     pub use starling_edge::{
-        Accepted, AwaitsCertificate, Bans, CachedCopy, ChallengeAnswers, Counters, Edge, EdgeParts, Finding,
-        Inspection, MeshParts, MeshSettings, OverloadSettings, PeerAnswer, PeerBody, PeerReply, Peers,
-        PurgeGuard, PurgeObserver, Wanted, describe_selector,
+        AwaitsCertificate, Bans, CachedCopy, ChallengeAnswers, Counters, Edge, Finding, Inspection,
+        OverloadSettings, PurgeGuard, PurgeObserver, describe_selector,
     };
     pub use starling_outcomes::advice::Advice;
     pub use starling_outcomes::cache_result::Outcome;
@@ -244,7 +245,7 @@ pub mod edge {
     pub use starling_service::settings::{BypassRule, CompressionSettings, FRAMING, Freshness, HeaderEdit};
 
     pub mod content {
-        pub use starling_edge::content::{Stream, decoded};
+        pub use starling_cache::coding::{Stream, decoded};
         pub use starling_outcomes::savings::{Feature, Saved};
         pub use starling_service::content::settings::{HtmlSettings, ImageSettings};
 
@@ -259,7 +260,8 @@ pub mod edge {
     }
 
     pub mod function {
-        pub use starling_edge::function::{Call, Function, Functions, Refusal};
+        pub use starling_edge::function::Refusal;
+        pub use starling_edge::released::{Call, Function, Functions};
     }
 
     pub mod latency {

@@ -107,6 +107,7 @@ impl Edge {
             node: node(Weak::clone(pipeline)),
             current: ArcSwap::default(),
             demand: Default::default(),
+            released_demand: Default::default(),
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             is_leaving: AtomicBool::new(false),
         }))
@@ -180,6 +181,7 @@ impl Edge {
     pub fn replace_services(&self, services: Services) {
         self.0.node.services.store(Arc::new(services));
         self.0.demand.forget_examples();
+        self.0.released_demand.forget_examples();
     }
 
     /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.

@@ -7,12 +7,13 @@ use starling_outcomes::demand::Demand;
 use starling_service::rules::Protection;
 use tokio::sync::Semaphore;
 
-use crate::{function::call::Functions, node::Node, wanted::Wanted};
+use crate::{function::call::Functions, node::Node, released::ReleasedDemand, wanted::Wanted};
 
 pub(crate) struct Pipeline {
     pub node: Node,
     pub current: ArcSwap<Current>,
     pub demand: Demand<Wanted>,
+    pub released_demand: ReleasedDemand,
     /// Limits the concurrent requests of peers.
     pub peer_places: Arc<Semaphore>,
     /// It is set while the node drains, and refuses the requests of peers.

@@ -1,6 +1,10 @@
 //! Released types that have a successor, and released methods. The node does not use them.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{
@@ -19,7 +23,7 @@ use starling_cache::{self as cache, MeshSettings, PeerBody, coding::Stream};
 use starling_cluster::purges::Purges;
 use starling_link::{AskError, AskErrorKind, Link, Peer};
 use starling_origin::{self as origin, FetchError, parsed};
-use starling_outcomes::demand::Popular;
+use starling_outcomes::demand::Demand;
 use starling_proto::{
     Key, NodeId,
     cache::key::PrimaryKey,
@@ -108,7 +112,10 @@ impl std::fmt::Debug for PeerReply {
 
 impl Edge {
     pub fn new(parts: EdgeParts) -> Self {
-        Self::build(parts.into())
+        let edge = Self::build(parts.into());
+        // This begins the counting.
+        edge.demand();
+        edge
     }
 
     pub fn services(&self) -> Arc<Services> {
@@ -149,8 +156,9 @@ impl Edge {
         matches!(mesh.peers.count(peer, NO_COUNTS, Duration::from_secs(1)).await, Ok(wire::Reply::Counts(_)))
     }
 
-    pub fn demand(&self) -> Demand<'_> {
-        Demand(self)
+    /// How often this node's clients request which objects.
+    pub fn demand(&self) -> &Demand<Wanted> {
+        self.0.released_demand.0.get_or_init(Demand::default)
     }
 
     /// The request behind another node's [`Wanted::for_peers`].
@@ -159,26 +167,20 @@ impl Edge {
     }
 }
 
-/// How often this node's clients request which objects.
-pub struct Demand<'a>(&'a Edge);
+/// Counts requests for [`Edge::demand`], once a program may call that.
+#[derive(Default)]
+pub(crate) struct ReleasedDemand(OnceLock<Demand<Wanted>>);
 
-impl Demand<'_> {
-    pub fn observe(&self, key: &Key, example: impl FnOnce() -> Option<Wanted>) {
-        self.0.popular().observe(key, || Arc::into_inner(example()?.successor));
-    }
-
-    pub fn tick(&self, per_s_min: f64) -> Vec<Popular<Wanted>> {
-        let convert = |Popular { key, per_s, is_current, example }: Popular<wanted::Wanted>| Popular {
-            key,
-            per_s,
-            is_current,
-            example: Arc::new(example.into()),
-        };
-        self.0.popular().tick(per_s_min).into_iter().map(convert).collect()
+impl ReleasedDemand {
+    #[inline]
+    pub fn observe(&self, key: &Key, example: impl FnOnce() -> Option<wanted::Wanted>) {
+        if let Some(demand) = self.0.get() {
+            demand.observe(key, || Some(Arc::new(example()?).into()));
+        }
     }
 
     pub fn forget_examples(&self) {
-        self.0.popular().forget_examples();
+        self.0.get().into_iter().for_each(Demand::forget_examples);
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use starling_proto::{
     ticket::Ticket,
-    wire::{self, Answer, Fetch, HttpRequest, Message, Refusal},
+    wire::{self, Answer, Fetch, FullAnswer, FullFetch, HttpRequest, Message, Refusal},
 };
 
 /// A message that decodes is encoded again without growing.
@@ -17,6 +17,7 @@ pub fn round_trip<M: Message + PartialEq + Debug>(bytes: &[u8]) -> Option<M> {
 }
 
 pub fn fetch(bytes: &[u8]) {
+    round_trip::<FullFetch>(bytes);
     if let Some(fetch) = round_trip::<Fetch>(bytes)
         && let Ok(parts) = fetch.request.into_parts()
     {
@@ -26,6 +27,7 @@ pub fn fetch(bytes: &[u8]) {
 
 pub fn answer(bytes: &[u8]) {
     round_trip::<Refusal>(bytes);
+    round_trip::<FullAnswer>(bytes);
     if let Some(answer) = round_trip::<Answer>(bytes)
         && let Ok(parts) = answer.into_parts()
     {

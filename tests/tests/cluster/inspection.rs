@@ -119,3 +119,45 @@ async fn any_node_explains_an_object_and_previews_a_purge_for_the_whole_mesh() {
     let text = run(mesh.node("lon-1"), ADMIN, &["purge", "--host", HOST, "--dry-run"]).await.stdout;
     assert!(text.contains("lon-2 is not counted"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_keeps_a_public_response_out_of_the_cache_is_named_as_the_cause() {
+    let origin = TestOrigin::start(|request| {
+        let status = if request.target.starts_with("/shared") { 404 } else { 200 };
+        Reply::new(status).header("cache-control", "public, max-age=600")
+    })
+    .await;
+    let config = format!(
+        r#"[[services]]
+        name = "shop"
+        hosts = ["{HOST}"]
+        origins = [{:?}]
+        rules = [
+            {{ name = "drafts", when = 'http.request.uri.path eq "/draft"', store = false }},
+            {{ name = "files", when = 'http.request.uri.path eq "/shared"', shared = "everybody" }},
+        ]
+        [[admin.tokens]]
+        name = "operator"
+        token = "{ADMIN}"
+        scopes = ["admin"]"#,
+        origin.url()
+    );
+    let mesh = Mesh::builder().pop("eu", "lon", 2).patient().toml(&config).token(ADMIN).start().await;
+    mesh.converged().await;
+    let nodes = ["lon-1", "lon-2"].map(|name| mesh.node(name));
+    let causes = [("/draft", 200, "store-false", "`drafts`"), ("/shared", 404, "unshared-status", "`files`")];
+    for (target, status, reason, rule) in causes {
+        for node in nodes {
+            node.send(Request::get(target).host(HOST)).await.expect_status(status);
+        }
+        for node in nodes {
+            let report = why(node, target, &[], reason, rule).await;
+            assert!(!report.to_string().contains("marks the response as `private`"), "{report:#}");
+        }
+        until("the misses are counted", async || {
+            let top = ask(nodes[0], &["top"]).await["miss_reasons"].to_string();
+            (top.contains(reason) && !top.contains("\"private\"")).then_some(()).ok_or(top)
+        })
+        .await;
+    }
+}

@@ -6,6 +6,7 @@ mod compare;
 mod config_and_cli;
 mod doctor;
 mod functions;
+mod layers;
 mod manual;
 mod messages;
 mod pages;

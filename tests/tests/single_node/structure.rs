@@ -208,7 +208,7 @@ fn manifest(path: &str) -> toml::Table {
 }
 
 /// The code of a file: without comments, strings and the tests at its end.
-fn code_of(file: &Path) -> String {
+pub fn code_of(file: &Path) -> String {
     let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     without_tests(&strip_comments(&text)).to_owned()
 }
@@ -256,7 +256,7 @@ fn string_end(text: &str) -> usize {
     text.len()
 }
 
-fn rust_files(dir: &Path) -> Vec<PathBuf> {
+pub fn rust_files(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut files = Vec::new();
     for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {

@@ -228,9 +228,9 @@ impl Received {
             mesh.count_request(&key.key, cache.clock.now_ms());
         }
         if matches!(action, Action::Cache) {
-            site.pipeline
-                .demand
-                .observe(&key.key, || Wanted::of(service, &self.request, key, &self.decision));
+            let example = || Wanted::of(service, &self.request, key, &self.decision);
+            site.pipeline.demand.observe(&key.key, example);
+            site.pipeline.released_demand.observe(&key.key, example);
         }
         if !self.has_shortcuts(routed) || self.held.is_some() {
             return None;

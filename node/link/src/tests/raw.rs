@@ -62,6 +62,14 @@ impl Acted {
         Self { identity, listener, acceptor }
     }
 
+    /// One of a release that knows only this protocol.
+    pub(super) async fn speaking(protocol: &str) -> Self {
+        let acted = Self::new().await;
+        let mut server = (*configs(&acted.identity.keypair).server).clone();
+        server.alpn_protocols = vec![protocol.into()];
+        Self { acceptor: TlsAcceptor::from(Arc::new(server)), ..acted }
+    }
+
     pub(super) fn peer(&self) -> Peer {
         let address = self.listener.local_addr().expect("bound");
         Peer { id: self.identity.id, address, carrier: Carrier::Tcp }

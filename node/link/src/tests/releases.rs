@@ -92,6 +92,34 @@ async fn trailing_fields_of_a_later_release_are_skipped() {
 }
 
 #[tokio::test]
+async fn facts_travel_as_members_and_inside_the_request_to_the_previous_release() {
+    let object = wire::ObjectFacts { purpose: wire::Purpose::Blocks, ..Default::default() };
+    let full = wire::FullFetch::new(fetch("/"), wire::Facts::Object(Box::new(object)));
+    let translated = wire::former::write_fetch(full.fetch.clone(), &full.facts).expect("short");
+    assert_ne!(translated, full.fetch);
+    for (protocol, request, facts) in
+        [("starling-link/9", &full.fetch, Some(&full.facts)), ("starling-link/8", &translated, None)]
+    {
+        let (one, other) = (Node::start().await, Acted::speaking(protocol).await);
+        let answer = async {
+            let mut framed = other.accept().await;
+            framed.put(Kind::Hello, &hello(other.identity.ticket.clone(), 0)).expect("short");
+            framed.flush(SOON).await.expect("sent");
+            let received = soon(framed.next(Expect::Request)).await.expect("a request");
+            let Some(Frame::Fetch(got, got_facts)) = received else { panic!("{protocol}: {received:?}") };
+            assert_eq!((&*got, got_facts.as_ref()), (request, facts), "{protocol}");
+            framed.put(Kind::Answer, &head(200)).expect("short");
+            framed.put_bare(Kind::End);
+            framed.flush(SOON).await.expect("sent");
+            framed
+        };
+        let (asked, _framed) =
+            soon(async { tokio::join!(one.link.ask_fully(other.peer(), &full), answer) }).await;
+        assert!(asked.is_ok(), "{protocol}");
+    }
+}
+
+#[tokio::test]
 async fn an_incompatible_release_is_refused_with_the_reason() {
     let server = Node::start().await;
     let (address, _) = server.link.addresses();
