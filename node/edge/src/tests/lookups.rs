@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::join_all};
 use http::{HeaderMap, Method, StatusCode};
+use http_body_util::{BodyExt, Empty};
 use starling_cache::{Ask, Departure, ForVisitor, Gate, Got, Requester, Want};
 use starling_outcomes::{cache_result::Path, upstream_kind::UpstreamKind};
 use starling_proto::{
@@ -26,6 +27,7 @@ use crate::{
     Edge,
     exit::context::Exit,
     peer::{lookups, work::PeerResponse},
+    visit::gate::VisitorGate,
 };
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -43,10 +45,14 @@ async fn at_owner(world: &TestMesh, name: &str, page: Page) -> String {
     path
 }
 
-/// Lets no request go on to a fetch.
-struct Closed;
+/// A visitor's gate that lets no request go on to a fetch.
+struct Closed<'a>(VisitorGate<'a>);
 
-impl Gate for Closed {
+impl Gate for Closed<'_> {
+    fn may_stop_miss(&self, ask: &Ask) -> bool {
+        self.0.may_stop_miss(ask)
+    }
+
     fn is_closed(&self, _: Departure) -> bool {
         true
     }
@@ -66,7 +72,10 @@ async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> 
     let want =
         Want::Response(ForVisitor { interim: mpsc::channel(1).0, has_shortcuts: true, may_store: true });
     let mut ask = Ask::new(routed, request, Requester::client(1, None), want);
-    let Got::Found(found) = soon(node.cache.get(&mut ask, &mut Closed)).await else { return None };
+    let mut decision = Default::default();
+    let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
+    let mut gate = Closed(VisitorGate::new(&world.edges[1].0, &ask, &mut decision, body));
+    let Got::Found(found) = soon(node.cache.get(&mut ask, &mut gate)).await else { return None };
     assert_eq!(found.result.path, Path::Owner);
 
     let mut entry = node.request_log.open(&ask.request, &ask.requester, std::time::Instant::now());

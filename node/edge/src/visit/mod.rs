@@ -9,7 +9,7 @@
 //! ```
 
 mod access;
-mod gate;
+pub mod gate;
 mod purge;
 pub mod receive;
 mod waiting;
