@@ -358,10 +358,12 @@ impl Session {
         Ok(self.stream(id)?.unsent.len())
     }
 
-    /// Reads the `priority` of a request whose response has to wait for others.
-    pub fn prioritise(&mut self, id: u32, request: &FieldList) {
-        if let Ok(stream) = self.stream(id) {
-            stream.urgency = priority::urgency(request);
+    /// Reads the `priority` of a request whose response has to wait for others, and then that of the response.
+    pub fn prioritise(&mut self, id: u32, fields: &FieldList) {
+        if let Some(urgency) = priority::stated_urgency(fields)
+            && let Ok(stream) = self.stream(id)
+        {
+            stream.urgency = urgency;
         }
     }
 

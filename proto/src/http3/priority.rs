@@ -1,4 +1,4 @@
-//! How soon a client wants a response (RFC 9218).
+//! How soon a response is wanted (RFC 9218).
 
 use http::HeaderName;
 use sfv::{BareItem, Dictionary, ListEntry, Parser};
@@ -12,6 +12,11 @@ const LEAST: i64 = 7;
 
 /// Returns the urgency, from 0 (highest) to 7. Malformed values are ignored (section 4).
 pub fn urgency(headers: &impl Lines) -> u8 {
+    stated_urgency(headers).unwrap_or(DEFAULT)
+}
+
+/// The urgency that a request or a response names. That of a response replaces the client's (section 8).
+pub fn stated_urgency(headers: &impl Lines) -> Option<u8> {
     let urgency = headers.first(&PRIORITY).and_then(|value| {
         let members: Dictionary = Parser::new(value).parse().ok()?;
         match members.get("u")? {
@@ -22,7 +27,7 @@ pub fn urgency(headers: &impl Lines) -> u8 {
             ListEntry::InnerList(_) => None,
         }
     });
-    urgency.filter(|urgency| (0..=LEAST).contains(urgency)).map_or(DEFAULT, |urgency| urgency as u8)
+    urgency.filter(|urgency| (0..=LEAST).contains(urgency)).map(|urgency| urgency as u8)
 }
 
 #[cfg(test)]

@@ -208,7 +208,6 @@ impl<T: Transport> Connection<T> {
                 Ok(request) => {
                     self.served += 1;
                     if let Some(work) = accept(&mut session, request, fields, client) {
-                        session.prioritise(request.id, fields);
                         pending.push((request, work));
                     }
                 }
@@ -318,18 +317,24 @@ fn accept(
         head => head.map_err(|_| Refusal::HeadTooLarge),
     };
     if has_body {
+        session.prioritise(id, fields);
         return Some(Work::Receive(head));
     }
-    let (Response { status, fields, mut body }, data) =
+    let (Response { status, fields: response, mut body }, data) =
         match Started::new(head, false, Version::HTTP_2, client).into_whole(client) {
             Ok(whole) => whole,
-            Err(started) => return Some(Work::Serve(started)),
+            Err(started) => {
+                session.prioritise(id, fields);
+                return Some(Work::Serve(started));
+            }
         };
     let length = data.len();
-    session.send_fields(id, lines(Some(&status), &fields), length == 0).ok()?;
+    session.send_fields(id, lines(Some(&status), &response), length == 0).ok()?;
     let unsent = if length == 0 { 0 } else { session.send_data(id, data, true).ok()? };
     body.sent(length - unsent);
     if unsent > 0 {
+        session.prioritise(id, fields);
+        session.prioritise(id, &response);
         return Some(Work::Finish(body, unsent));
     }
     body.finish();

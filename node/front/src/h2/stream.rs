@@ -172,6 +172,10 @@ impl Wire for ResponseSender<'_> {
         self.stream.with(|session, id| session.urgency(id))
     }
 
+    fn prioritise(&mut self, fields: &FieldList) {
+        self.stream.with(|session, id| session.prioritise(id, fields));
+    }
+
     fn inform(&mut self, status: StatusCode, fields: &FieldList) {
         let is_awaited = status == StatusCode::CONTINUE && !std::mem::replace(&mut self.has_continued, true);
         // Flow control does not cover heads, so an origin could pile them up behind a client that does not read.

@@ -67,7 +67,7 @@ pub(super) fn begin(mut sender: ResponseSender, mut arriving: RequestReader) -> 
     if arriving.is_early() {
         mark_early(&mut head, &link);
     }
-    sender.prefer(&head.fields);
+    sender.prioritise(&head.fields);
     let started = Started::new(Ok(head), false, Version::HTTP_3, &link.client);
     let (Response { status, fields, body }, data) = match started.into_whole(&link.client) {
         Ok(whole) => whole,
@@ -75,6 +75,7 @@ pub(super) fn begin(mut sender: ResponseSender, mut arriving: RequestReader) -> 
     };
     let mut writer = headers_frame(Some(status), &fields);
     if !data.is_empty() {
+        sender.prioritise(&fields);
         writer.begin_data(data.len());
     }
     let mut pieces = [writer.take(), data];
@@ -123,7 +124,7 @@ pub(super) async fn serve(
             if arriving.is_early() && !mark_early(&mut head, &link) && !link.is_proven().await {
                 return End::Cancelled;
             }
-            sender.prefer(&head.fields);
+            sender.prioritise(&head.fields);
             match has_body(&mut arriving, &head, head_timeout).await {
                 Ok(has_body) => (Started::new(Ok(head), has_body, Version::HTTP_3, &link.client), has_body),
                 Err(refusal) => (Started::refused(refusal, head.method == Method::HEAD), false),
@@ -208,15 +209,6 @@ impl ResponseSender {
             taken: 0,
             urgency: priority::DEFAULT,
             is_over: false,
-        }
-    }
-
-    /// Applies the client's priority (RFC 9218).
-    fn prefer(&mut self, fields: &FieldList) {
-        self.urgency = priority::urgency(fields);
-        if self.urgency != priority::DEFAULT {
-            // This fails only if the stream has ended, which the next write reports.
-            let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(self.urgency));
         }
     }
 
@@ -313,6 +305,16 @@ impl ResponseSender {
 impl Wire for ResponseSender {
     fn urgency(&self) -> u8 {
         self.urgency
+    }
+
+    fn prioritise(&mut self, fields: &FieldList) {
+        if let Some(urgency) = priority::stated_urgency(fields)
+            && urgency != self.urgency
+        {
+            self.urgency = urgency;
+            // This fails only if the stream has ended, which the next write reports.
+            let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(urgency));
+        }
     }
 
     fn inform(&mut self, status: StatusCode, fields: &FieldList) {

@@ -49,6 +49,9 @@ pub(super) trait Wire: Send {
     /// From 0, the most urgent, to 7 (RFC 9218).
     fn urgency(&self) -> u8;
 
+    /// Takes the urgency from the `priority` of the request or of the response, if that names one.
+    fn prioritise(&mut self, fields: &FieldList);
+
     /// Sends an interim response. A failure surfaces on the next send.
     fn inform(&mut self, status: StatusCode, fields: &FieldList);
 
@@ -272,6 +275,7 @@ async fn send(
 ) -> Result<(), Abort> {
     wire.head(response.status, &response.fields, bytes == Some(0)).await?;
     if bytes != Some(0) {
+        wire.prioritise(&response.fields);
         send_pieces(wire, bytes, &mut response.body, starts).await?;
     }
     response.body.finish();

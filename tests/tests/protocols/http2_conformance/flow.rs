@@ -130,3 +130,33 @@ async fn no_frame_is_larger_than_the_client_takes() {
     }
     assert_eq!(bytes, BODY_BYTES);
 }
+
+/// RFC 9218 section 8.
+#[tokio::test]
+async fn the_response_that_its_origin_calls_urgent_goes_first() {
+    const BYTES: usize = 16_000;
+    let origin = TestOrigin::start(|request: &Received| {
+        let reply = Reply::cacheable(vec![b'x'; BYTES]).header("content-type", "image/png");
+        if &*request.target == "/urgent" { reply.header("priority", "u=0") } else { reply }
+    })
+    .await;
+    let node = Node::before(&origin).await;
+    let requests = [get(1, "/usual"), get(3, "/urgent")].concat();
+    // A miss and a hit of each, after which both are whole in memory.
+    for _ in 0..2 {
+        let mut earlier = Peer::greeted(node.http(), &[]).await.expect("greeted");
+        earlier.send(&requests).await;
+        data_of(&mut earlier, 2 * BYTES).await;
+    }
+
+    let mut peer = Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 0)]).await.expect("greeted");
+    peer.send(&requests).await;
+    assert_eq!(data_before_pong(&mut peer, b"both hit").await, 0);
+    peer.send(&settings(&[(setting::INITIAL_WINDOW_SIZE, 65_535)])).await;
+    let mut bytes = 0;
+    while bytes < BYTES {
+        let frame = next_data(&mut peer).await;
+        assert_eq!(frame.stream, 3, "after {bytes} bytes");
+        bytes += frame.payload.len();
+    }
+}
