@@ -101,6 +101,10 @@ impl ResponseRules<'_> {
                         is_unshared || decision.bypassed_by.is_some() || delivery.fields.has("set-cookie");
                 }
             }
+            if let Some(urgency) = rule.urgency {
+                // The front reads this field, and so does a proxy before the node.
+                delivery.fields.set("priority", format!("u={urgency}"));
+            }
             for edit in rule
                 .response_headers
                 .iter()

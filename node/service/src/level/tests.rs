@@ -15,7 +15,7 @@ const KEYS: [(u8, &str); 2] = [
         3,
         "rules.challenge_exempt rules.drop_harmless_cookies rules.ttl_max_ms policy.shared \
          policy.harmless_cookies policy.ttl_max_ms waf.allow_methods waf.allow_content_types \
-         waf.allow_extensions waf.allow_headers origin.http_version",
+         waf.allow_extensions waf.allow_headers origin.http_version rules.urgency",
     ),
 ];
 

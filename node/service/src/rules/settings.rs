@@ -79,6 +79,7 @@ const ACTIONS: &[Action] = &[
     ("request_headers", Effect::Fetch, |rule| !rule.request_headers.is_empty()),
     ("response_headers", Effect::Response, |rule| !rule.response_headers.is_empty()),
     ("browser_ttl_ms", Effect::Response, |rule| rule.browser_ttl_ms.is_some()),
+    ("urgency", Effect::Response, |rule| rule.urgency.is_some()),
     ("signed", Effect::Fields, |rule| rule.signed.is_some()),
     ("keep_cookies", Effect::Fields, |rule| rule.keep_cookies.is_some()),
     ("drop_cookies", Effect::Fields, |rule| rule.drop_cookies.is_some()),
@@ -90,7 +91,8 @@ const ACTIONS: &[Action] = &[
     ("last", Effect::Other, |rule| rule.last),
 ];
 /// Those of them that can wait for the response.
-const OF_RESPONSE: [&str; 5] = ["respond", "redirect", "response_headers", "browser_ttl_ms", "store"];
+const OF_RESPONSE: [&str; 6] =
+    ["respond", "redirect", "response_headers", "browser_ttl_ms", "store", "urgency"];
 const BODY_BYTES_MAX: usize = 256 << 10;
 
 starling_proto::settings! {
@@ -135,6 +137,8 @@ starling_proto::settings! {
         ignore_no_cache: bool = boolean().default(false),
         /// Browsers get this lifetime in `Cache-Control`, except for errors and for `private` or `no-store` responses.
         browser_ttl_ms: Option<u64> = millis(..).optional(),
+        /// The response has this [urgency](priorities.md), whatever the client and the origin name. 0 is sent first.
+        urgency: Option<u8> = number(0..=7).optional().since(3),
         /// The values of these expressions are part of the cache key.
         key: Vec<Expression> = expression().list(),
         /// Only these parameters are part of the key, but the origin gets all. A trailing `*` is a wildcard.

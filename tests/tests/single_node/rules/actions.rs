@@ -150,3 +150,19 @@ async fn a_condition_on_the_response_applies_to_hits_and_misses() {
         assert_eq!(get(&node, "/none", &[]).await.expect_status(200).text(), "gone");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_gives_misses_and_hits_their_urgency() {
+    let (origin, node) = site(
+        r#"rules = [
+            { when = 'http.response.code eq 200', urgency = 5 },
+            { when = 'http.request.uri.path eq "/hero"', urgency = 0 },
+        ]"#,
+    )
+    .await;
+    for _ in 0..2 {
+        assert_eq!(get(&node, "/hero", &[("priority", "u=6")]).await.header("priority"), Some("u=0"));
+        assert_eq!(get(&node, "/other", &[]).await.header("priority"), Some("u=5"));
+    }
+    assert_eq!(origin.total(), 2);
+}
