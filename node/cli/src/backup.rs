@@ -166,9 +166,8 @@ pub(super) fn report(
     [records, certificates, buckets]: [usize; 3],
 ) -> Result<u8, ClientError> {
     let answer = json!({ "records": records, "certificates": certificates, "buckets": buckets });
-    show::print(&answer, client.json, |_| {
-        format!("{what}: {records} services and tokens, {certificates} certificates, {buckets} buckets")
-    });
+    let counts = format!("{records} services and tokens, {certificates} certificates, {buckets} buckets");
+    show::print_text(&answer, client.json, format!("{what}: {counts}"));
     Ok(DONE)
 }
 

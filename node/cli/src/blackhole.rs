@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 
 use clap::Args;
 use serde_json::json;
-use starling_admin::admin::BlackholeStatus;
+use starling_admin::admin::{BlackholeStatus, Blackholes};
 use starling_proto::settings::units::parse_duration;
 
 use super::{
@@ -45,7 +45,7 @@ pub(super) async fn run(options: BlackholeOptions) -> Result<u8, ClientError> {
             let body = json!({ "duration_ms": options.duration.map(|time| time.as_millis() as u64), "pop": options.pop });
             let answer =
                 client.put(&path, Body::json(&body), TIMEOUT).await.map_err(unless_earlier_release)?;
-            show::print(&answer, json, |one| show::blackholes(&json!({ "blackholes": [one] })));
+            show::print(&answer, json, |one| show::blackholes(Blackholes { blackholes: vec![one] }));
             let BlackholeStatus { lacking, .. } = client.parse(answer)?;
             return Ok(if lacking.is_empty() { DONE } else { FAILED });
         }

@@ -141,7 +141,7 @@ pub(super) fn run_admit(options: &AdmitOptions) -> u8 {
 fn print(written: anyhow::Result<Written>, json: bool) -> u8 {
     match written {
         Ok(Written { text, json: answer }) => {
-            show::print(&answer, json, |_| text);
+            show::print_text(&answer, json, text);
             DONE
         }
         Err(error) => {

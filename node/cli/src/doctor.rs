@@ -61,7 +61,7 @@ pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
         ) => without_node(&error, sources.as_ref()),
         Err(error) => return Err(error),
     };
-    show::print(&json!(diagnosis), options.client.json, |_| show::diagnosis(&diagnosis));
+    show::print_text(&json!(diagnosis), options.client.json, show::diagnosis(&diagnosis));
     if let Some(file) = &options.bundle {
         if let Err(error) = bundle::write(file, &diagnosis, &client, sources.as_ref()).await {
             complain(format_args!("starling: {} cannot be written: {error}", file.display()));

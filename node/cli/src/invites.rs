@@ -74,9 +74,9 @@ pub(super) async fn invite(options: InviteOptions) -> Result<u8, ClientError> {
         }
     };
     // The token stands alone, so that a script can capture it.
-    show::print(&answer, client.json, |answer| answer["token"].as_str().unwrap_or_default().to_owned());
+    show::print_text(&answer, client.json, answer["token"].as_str().unwrap_or_default().to_owned());
     if !client.json {
-        complain(show::invite(&answer));
+        complain(show::read(&answer, show::invite));
     }
     Ok(DONE)
 }
@@ -87,6 +87,6 @@ pub(super) async fn run(options: InvitesOptions) -> Result<u8, ClientError> {
     };
     let answer =
         Client::new(&client)?.delete(&format!("/v1/invites/{}", escape(&id)), 2 * NETWORK_TIMEOUT).await?;
-    show::print(&answer, client.json, |_| format!("the invite {id} is revoked"));
+    show::print_text(&answer, client.json, format!("the invite {id} is revoked"));
     Ok(DONE)
 }

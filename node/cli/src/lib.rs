@@ -71,10 +71,10 @@ const TIMED_OUT: u8 = 3;
 /// The allowance for the network, on top of the time that the node may take.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
-async fn get_and_print(
+async fn get_and_print<T: serde::de::DeserializeOwned>(
     options: &ClientOptions,
     path: &str,
-    human: fn(&serde_json::Value) -> String,
+    human: fn(T) -> String,
 ) -> Result<u8, ClientError> {
     let answer = Client::new(options)?.get(path, NETWORK_TIMEOUT).await?;
     show::print(&answer, options.json, human);

@@ -59,7 +59,7 @@ pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
 pub(super) async fn ready(options: ClientOptions) -> Result<u8, ClientError> {
     let is_ready = Client::new(&options)?.is_ready().await?;
     let text = if is_ready { "ready" } else { "not ready: the node is starting or draining" };
-    show::print(&json!({ "ready": is_ready }), options.json, |_| text.to_owned());
+    show::print_text(&json!({ "ready": is_ready }), options.json, text.to_owned());
     Ok(if is_ready { DONE } else { FAILED })
 }
 

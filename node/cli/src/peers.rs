@@ -51,10 +51,10 @@ pub(super) async fn run(options: PeersOptions) -> Result<u8, ClientError> {
 
     if let Some(PeersCommand::Remove { .. }) = options.command {
         let answer = api.delete(&path(node), 3 * NETWORK_TIMEOUT).await?;
-        show::print(&answer, client.json, |_| format!("{node} is removed from the mesh"));
+        show::print_text(&answer, client.json, format!("{node} is removed from the mesh"));
     } else {
         let answer = api.post(&(path(node) + "/revoke"), &json!({}), 2 * NETWORK_TIMEOUT).await?;
-        show::print(&answer, client.json, |_| format!("the ticket of {node} is revoked"));
+        show::print_text(&answer, client.json, format!("the ticket of {node} is revoked"));
     }
     if let Some(warning) = warning {
         complain(warning);

@@ -97,7 +97,7 @@ pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
         let answer = client.post(&format!("{base}/rollback"), &json!({ "release": release }), TIMEOUT).await;
         let answer =
             answer.map_err(|error| if error.is_outcome_unknown() { unknown(&error) } else { error })?;
-        show::print(&answer, json, show::rolled_back);
+        show::print(&answer, json, show::release_receipt);
         answer
     } else {
         show::print(&summary, json, show::releases);

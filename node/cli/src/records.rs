@@ -34,6 +34,6 @@ pub(super) async fn run(options: RecordsOptions) -> Result<u8, ClientError> {
     };
     let path = format!("/v1/records/conflicts/{}", escape(&name));
     let answer = Client::new(&client)?.delete(&path, 2 * NETWORK_TIMEOUT).await?;
-    show::print(&answer, client.json, |_| format!("{name}: dismissed"));
+    show::print_text(&answer, client.json, format!("{name}: dismissed"));
     Ok(DONE)
 }

@@ -41,7 +41,7 @@ pub(super) async fn run(options: RegionsOptions) -> Result<u8, ClientError> {
         None => return get_and_print(&options.client, "/v1/regions", show::regions).await,
         Some(RegionsCommand::Retire { region, client }) => {
             let answer = Client::new(&client)?.delete(&path(&region), 2 * NETWORK_TIMEOUT).await?;
-            show::print(&answer, client.json, |_| format!("region {region} is retired"));
+            show::print_text(&answer, client.json, format!("region {region} is retired"));
         }
         Some(RegionsCommand::Recover { region, client }) => {
             let answer = Client::new(&client)?

@@ -77,10 +77,8 @@ pub(super) async fn run(options: RestoreOptions) -> Result<u8, ClientError> {
         restore.overwrite(mesh.only(&names), &buckets, files, &names).await?;
     }
     let verb = if options.list { "" } else { "restored " };
-    show::print(&json!({ "names": names }), options.client.json, |_| {
-        Vec::from_iter(names.iter().map(|name| format!("{verb}{}", name.replace(char::is_control, "?"))))
-            .join("\n")
-    });
+    let lines = names.iter().map(|name| format!("{verb}{}", name.replace(char::is_control, "?")));
+    show::print_text(&json!({ "names": names }), options.client.json, Vec::from_iter(lines).join("\n"));
     Ok(DONE)
 }
 

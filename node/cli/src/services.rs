@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use starling_base::output::complain;
 use starling_service::rules::ALL;
@@ -226,12 +227,12 @@ pub(super) fn changed(
     print_change(name, answer, client, "show", show::service_set)
 }
 
-fn print_change(
+fn print_change<T: DeserializeOwned>(
     name: &str,
     answer: Result<Value, ClientError>,
     client: &ClientOptions,
     command: &str,
-    human: fn(&Value) -> String,
+    human: fn(T) -> String,
 ) -> Result<u8, ClientError> {
     match answer {
         Err(error) if error.is_outcome_unknown() => {

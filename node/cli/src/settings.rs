@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{
@@ -113,7 +114,11 @@ pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
 }
 
 /// Prints the result of a change, and returns the exit code.
-pub(super) fn changed(answer: &Value, client: &ClientOptions, human: fn(&Value) -> String) -> u8 {
+pub(super) fn changed<T: DeserializeOwned>(
+    answer: &Value,
+    client: &ClientOptions,
+    human: fn(T) -> String,
+) -> u8 {
     show::print(answer, client.json, human);
     let mut departures = answer["departures"].as_array().into_iter().flatten();
     if departures.any(|one| one["state"] == "failed") { FAILED } else { DONE }

@@ -24,15 +24,15 @@ mod visitors;
 pub(super) mod waf;
 mod why;
 
-pub(super) use starling_base::text::size;
 use std::fmt::Write;
 
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use starling_admin::admin::{MemoryStatus, ProblemReport, StatusReport};
 use starling_app::config::Config;
 use starling_base::{
     output::{complain, print_line},
-    text::printable,
+    text::{printable, size},
 };
 use starling_store::DiskStatus;
 
@@ -48,7 +48,7 @@ pub(super) use self::{
     mesh::{peers, recovery, regions, ring},
     plan::plan,
     purge::{preview, receipt, receipts},
-    push::{copies, released, releases, rolled_back},
+    push::{copies, release_receipt, released, releases},
     records::records,
     requests::requests,
     routes::{blackholes, drain, routes},
@@ -60,22 +60,27 @@ pub(super) use self::{
 };
 
 /// Prints `answer` as JSON, or formats it with `human`.
-pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
+pub(super) fn print<T: DeserializeOwned>(answer: &Value, json: bool, human: impl FnOnce(T) -> String) {
     if json {
         return print_line(format_args!("{answer:#}"));
     }
     for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         complain(format_args!("starling: warning: {warning}"));
     }
-    print_line(human(answer).trim_end());
+    print_line(read(answer, human).trim_end());
+}
+
+/// Prints `answer` as JSON, or else this text.
+pub(super) fn print_text(answer: &Value, json: bool, text: String) {
+    print(answer, json, |IgnoredAny| text);
 }
 
 /// A response of another release that cannot be parsed is printed as JSON.
-fn read<T: serde::de::DeserializeOwned>(answer: &Value, render: impl FnOnce(T) -> String) -> String {
-    serde_json::from_value(answer.clone()).map_or_else(|_| format!("{answer:#}"), render)
+pub(super) fn read<T: DeserializeOwned>(answer: &Value, render: impl FnOnce(T) -> String) -> String {
+    T::deserialize(answer).map_or_else(|_| format!("{answer:#}"), render)
 }
 
-pub(super) fn reloaded(answer: &Value) -> String {
+pub(super) fn reloaded(answer: Value) -> String {
     let notes = answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
     std::iter::once("reloaded").chain(notes).collect::<Vec<_>>().join("\n")
 }
@@ -99,80 +104,73 @@ fn budget(memory: &MemoryStatus) -> String {
     format!("budget  {} of {}: {}\n", size(sum), size(memory.budget_bytes), uses.join(", "))
 }
 
-pub(super) fn status(answer: &Value) -> String {
-    read(answer, |s: StatusReport| {
-        let state = match (s.draining, s.ready) {
-            (true, _) => "draining",
-            (false, true) => "ready",
-            (false, false) => "starting",
-        };
-        let ratio = match s.cache.requests {
-            0 => "no requests yet".to_owned(),
-            all => format!(
-                "{:.1} % hits of {all} requests at this node since its start",
-                100.0 * s.cache.hits as f64 / all as f64
-            ),
-        };
-        let mut text = format!(
-            "{} ({}/{}) is {state}, {}{}, up {} s\n",
-            s.node,
-            s.region,
-            s.pop,
-            s.version,
-            s.commit.as_ref().map_or_else(String::new, |commit| format!(" ({commit})")),
-            s.uptime_ms / 1000
-        );
+pub(super) fn status(s: StatusReport) -> String {
+    let state = match (s.draining, s.ready) {
+        (true, _) => "draining",
+        (false, true) => "ready",
+        (false, false) => "starting",
+    };
+    let ratio = match s.cache.requests {
+        0 => "no requests yet".to_owned(),
+        all => format!(
+            "{:.1} % hits of {all} requests at this node since its start",
+            100.0 * s.cache.hits as f64 / all as f64
+        ),
+    };
+    let mut text = format!(
+        "{} ({}/{}) is {state}, {}{}, up {} s\n",
+        s.node,
+        s.region,
+        s.pop,
+        s.version,
+        s.commit.as_ref().map_or_else(String::new, |commit| format!(" ({commit})")),
+        s.uptime_ms / 1000
+    );
+    let _ = writeln!(text, "cache   {ratio}, {} errors, {} sent", s.cache.errors, size(s.cache.sent_bytes));
+    let tier = |objects, bytes, max| format!("{objects} objects, {} of {}", size(bytes), size(max));
+    let memory = tier(s.store.memory_objects, s.store.memory_bytes, s.store.memory_bytes_max);
+    let disk = tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max);
+    let _ = writeln!(text, "memory  {memory}\ndisk    {disk}");
+    for disk in &s.disks {
+        let _ = writeln!(text, "volume  {}", volume(disk));
+    }
+    text.extend(s.memory.as_ref().map(budget));
+    for (region, version) in &s.versions {
         let _ =
-            writeln!(text, "cache   {ratio}, {} errors, {} sent", s.cache.errors, size(s.cache.sent_bytes));
-        let tier = |objects, bytes, max| format!("{objects} objects, {} of {}", size(bytes), size(max));
-        let memory = tier(s.store.memory_objects, s.store.memory_bytes, s.store.memory_bytes_max);
-        let disk = tier(s.store.disk_objects, s.store.disk_bytes, s.store.disk_bytes_max);
-        let _ = writeln!(text, "memory  {memory}\ndisk    {disk}");
-        for disk in &s.disks {
-            let _ = writeln!(text, "volume  {}", volume(disk));
+            writeln!(text, "purges  the log of region {region} is applied up to {}", mesh::entry(version));
+    }
+    if let Some(mesh) = &s.mesh {
+        let _ = writeln!(text, "mesh    {}", mesh::line(mesh));
+    }
+    for line in mesh::path_lines(&s.paths) {
+        let _ = writeln!(text, "path    {line}");
+    }
+    if let Some(group) = &s.group {
+        for line in mesh::group(group) {
+            let _ = writeln!(text, "region  {line}");
         }
-        text.extend(s.memory.as_ref().map(budget));
-        for (region, version) in &s.versions {
-            let _ = writeln!(
-                text,
-                "purges  the log of region {region} is applied up to {}",
-                mesh::entry(version)
-            );
+        let _ = writeln!(text, "trust   {}", mesh::trust(&s));
+    }
+    for ProblemReport { summary, text: detail, remedy, code, .. } in &s.diagnosis {
+        let _ = writeln!(text, "problem {summary}: {remedy} [{code}]");
+        if summary != detail {
+            let _ = writeln!(text, "        {}", printable(detail));
         }
-        if let Some(mesh) = &s.mesh {
-            let _ = writeln!(text, "mesh    {}", mesh::line(mesh));
-        }
-        for line in mesh::path_lines(&s.paths) {
-            let _ = writeln!(text, "path    {line}");
-        }
-        if let Some(group) = &s.group {
-            for line in mesh::group(group) {
-                let _ = writeln!(text, "region  {line}");
-            }
-            let _ = writeln!(text, "trust   {}", mesh::trust(&s));
-        }
-        for ProblemReport { summary, text: detail, remedy, code, .. } in &s.diagnosis {
-            let _ = writeln!(text, "problem {summary}: {remedy} [{code}]");
-            if summary != detail {
-                let _ = writeln!(text, "        {}", printable(detail));
-            }
-        }
-        // An earlier release sends only these lines.
-        if s.diagnosis.is_empty() {
-            text.extend(s.problems.iter().map(|problem| format!("problem {problem}\n")));
-        }
-        for origin in &s.origins {
-            let health =
-                if origin.healthy { "healthy" } else { origin.reason.as_deref().unwrap_or("unhealthy") };
-            let problem = origin.problem.as_ref().map_or_else(String::new, |problem| format!(" ({problem})"));
-            let _ = writeln!(
-                text,
-                "origin  {} {}: {health}, {} under way{problem}",
-                origin.service, origin.url, origin.in_flight
-            );
-        }
-        text
-    })
+    }
+    // An earlier release sends only these lines.
+    if s.diagnosis.is_empty() {
+        text.extend(s.problems.iter().map(|problem| format!("problem {problem}\n")));
+    }
+    for origin in &s.origins {
+        let health = if origin.healthy { "healthy" } else { origin.reason.as_deref().unwrap_or("unhealthy") };
+        let problem = origin.problem.as_ref().map_or_else(String::new, |problem| format!(" ({problem})"));
+        let _ = writeln!(
+            text,
+            "origin  {} {}: {health}, {} under way{problem}",
+            origin.service, origin.url, origin.in_flight
+        );
+    }
+    text
 }
 
 /// A summary of a configuration.

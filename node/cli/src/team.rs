@@ -81,7 +81,7 @@ pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
                 complain("starling: note: `starling dashboard publish HOST` gives links a public host");
                 answer["url"] = format!("{}/#/join?code={}", client.base, show::cell(&answer["code"])).into();
             }
-            show::print(&answer, options.json, |answer| show::cell(&answer["url"]));
+            show::print_text(&answer, options.json, show::cell(&answer["url"]));
             complain(format_args!(
                 "starling: the link works once, until {}",
                 show::cell(&answer["expires_at"])
@@ -101,9 +101,8 @@ pub(super) async fn publish(
 ) -> Result<u8, ClientError> {
     let body = Body::json(&json!({ "host": host }));
     let answer = Client::new(&client)?.put("/v1/dashboard", body, 2 * NETWORK_TIMEOUT).await?;
-    show::print(&answer, client.json, |answer| {
-        let url = show::cell(&answer["url"]);
-        format!("the dashboard is at {url}\nto sign in: starling team invite NAME --role admin")
-    });
+    let url = show::cell(&answer["url"]);
+    let text = format!("the dashboard is at {url}\nto sign in: starling team invite NAME --role admin");
+    show::print_text(&answer, client.json, text);
     Ok(DONE)
 }

@@ -217,7 +217,7 @@ async fn delete(client: &ClientOptions, target: &str) -> Result<u8, ClientError>
 }
 
 fn changed(client: &ClientOptions, answer: Value) -> Result<u8, ClientError> {
-    show::print(&answer, client.json, |answer| answer["summary"].as_str().unwrap_or_default().to_owned());
+    show::print_text(&answer, client.json, answer["summary"].as_str().unwrap_or_default().to_owned());
     exit_code(client, answer)
 }
 

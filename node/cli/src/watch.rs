@@ -3,7 +3,7 @@
 use std::{io::IsTerminal, time::Duration};
 
 use clap::Args;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use starling_base::output::try_print_line;
 use starling_proto::settings::units::parse_duration;
 
@@ -23,10 +23,10 @@ pub struct WatchOptions {
 }
 
 /// Shows a response once, or repeatedly with `--watch`, which outlasts errors and prints JSON one line at a time.
-pub(super) async fn get_and_print(
+pub(super) async fn get_and_print<T: DeserializeOwned>(
     options: &WatchOptions,
     path: &str,
-    human: fn(&Value) -> String,
+    human: fn(T) -> String,
 ) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
     let first = client.get(path, NETWORK_TIMEOUT).await?;
@@ -39,7 +39,7 @@ pub(super) async fn get_and_print(
     loop {
         let goes_on = match &answer {
             Ok(answer) if options.client.json => try_print_line(answer),
-            Ok(answer) => try_print_line(format_args!("{clear}{}\n", human(answer).trim_end())),
+            Ok(answer) => try_print_line(format_args!("{clear}{}\n", show::read(answer, human).trim_end())),
             Err(error) if options.client.json => {
                 try_print_line(serde_json::json!({ "error": error.to_string() }))
             }

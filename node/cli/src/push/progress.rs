@@ -5,9 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use starling_base::output::complain;
-
-use crate::show::size;
+use starling_base::{output::complain, text::size};
 
 /// Moves the cursor up, and clears that line.
 const REWRITE: &str = "\x1b[A\x1b[2K";

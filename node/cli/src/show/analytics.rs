@@ -1,76 +1,60 @@
 //! Formats traffic and top lists.
 
-use serde_json::Value;
 use starling_analytics::{
     Coverage, Figures, Group, SET_COOKIE_DAYS, TopCookie, TopLists, TopUrl, TrafficReport,
 };
-use starling_base::{access_log::timestamp, text::printable};
-
-use super::{
-    read, size,
-    table::{
-        Column::{Left, Right},
-        table,
-    },
+use starling_base::{
+    access_log::timestamp,
+    text::{printable, size},
 };
+
+use super::table::{Left, Right, table};
 
 const BARS: [char; 9] = ['·', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const SPARKLINE_WIDTH: usize = 64;
 
-pub(crate) fn stats(answer: &Value) -> String {
-    read(answer, |report: TrafficReport| {
-        let heading = heading(report.from, report.to, &report.coverage);
-        if report.nodes.is_empty() {
-            return format!("{heading}no requests were counted");
-        }
-        let lines = [
-            sparkline("requests", &report, |figures| figures.requests),
-            sparkline("origin", &report, |figures| figures.origin.requests),
-            sparkline("5xx", &report, |figures| class(figures, "5xx")),
-        ];
-        let mut services = report.services;
-        services.push(Group { name: "(total)".to_owned(), figures: report.total });
-        let parts = [heading, lines.concat(), groups("SERVICE", &services), groups("POP", &report.pops)];
-        parts.into_iter().chain(savings(&services)).collect::<Vec<_>>().join("\n")
-    })
+pub(crate) fn stats(report: TrafficReport) -> String {
+    let heading = heading(report.from, report.to, &report.coverage);
+    if report.nodes.is_empty() {
+        return format!("{heading}no requests were counted");
+    }
+    let lines = [
+        sparkline("requests", &report, |figures| figures.requests),
+        sparkline("origin", &report, |figures| figures.origin.requests),
+        sparkline("5xx", &report, |figures| class(figures, "5xx")),
+    ];
+    let mut services = report.services;
+    services.push(Group { name: "(total)".to_owned(), figures: report.total });
+    let parts = [heading, lines.concat(), groups("SERVICE", &services), groups("POP", &report.pops)];
+    parts.into_iter().chain(savings(&services)).collect::<Vec<_>>().join("\n")
 }
 
-pub(crate) fn top(answer: &Value) -> String {
-    read(answer, |TopLists { report, cookies }| {
-        let list = |head, urls: Vec<TopUrl>| {
-            let rows =
-                urls.into_iter().map(|row| [row.requests.to_string(), row.service, printable(&row.url)]);
-            table([Right(head), Left("SERVICE"), Left("URL")], &rows.collect::<Vec<_>>())
-        };
-        let errors = report.errors.into_iter().map(|error| {
-            [
-                error.at,
-                error.status.to_string(),
-                error.reason,
-                error.node,
-                error.service,
-                printable(&error.url),
-            ]
-        });
-        let columns = ["LAST ERRORS", "STATUS", "REASON", "NODE", "SERVICE", "URL"].map(Left);
-        let errors = table(columns, &errors.collect::<Vec<_>>());
-        let heading = heading(report.from, report.to, &report.coverage);
-        let places = [("COUNTRY", report.countries), ("ASN", report.networks)]
-            .into_iter()
-            .filter(|(_, places)| !places.is_empty());
-        let places = places.map(|(head, places)| {
-            let rows = places.into_iter().map(|row| [row.requests.to_string(), row.service, row.place]);
-            table([Right("REQUESTS"), Left("SERVICE"), Left(head)], &rows.collect::<Vec<_>>())
-        });
-        let reasons = report.miss_reasons.into_iter().map(|row| {
-            [row.requests.to_string(), row.service, printable(&row.reason), row.meaning.unwrap_or_default()]
-        });
-        let columns = [Right("MISSES"), Left("SERVICE"), Left("REASON"), Left("MEANING")];
-        let reasons = table(columns, &reasons.collect::<Vec<_>>());
-        let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), reasons];
-        let lists = lists.into_iter().chain(cookie_table(&cookies));
-        lists.chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
-    })
+pub(crate) fn top(TopLists { report, cookies }: TopLists) -> String {
+    let list = |head, urls: Vec<TopUrl>| {
+        let rows = urls.into_iter().map(|row| [row.requests.to_string(), row.service, printable(&row.url)]);
+        table([Right(head), Left("SERVICE"), Left("URL")], rows)
+    };
+    let errors = report.errors.into_iter().map(|error| {
+        [error.at, error.status.to_string(), error.reason, error.node, error.service, printable(&error.url)]
+    });
+    let columns = ["LAST ERRORS", "STATUS", "REASON", "NODE", "SERVICE", "URL"].map(Left);
+    let errors = table(columns, errors);
+    let heading = heading(report.from, report.to, &report.coverage);
+    let places = [("COUNTRY", report.countries), ("ASN", report.networks)]
+        .into_iter()
+        .filter(|(_, places)| !places.is_empty());
+    let places = places.map(|(head, places)| {
+        let rows = places.into_iter().map(|row| [row.requests.to_string(), row.service, row.place]);
+        table([Right("REQUESTS"), Left("SERVICE"), Left(head)], rows)
+    });
+    let reasons = report.miss_reasons.into_iter().map(|row| {
+        [row.requests.to_string(), row.service, printable(&row.reason), row.meaning.unwrap_or_default()]
+    });
+    let columns = [Right("MISSES"), Left("SERVICE"), Left("REASON"), Left("MEANING")];
+    let reasons = table(columns, reasons);
+    let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), reasons];
+    let lists = lists.into_iter().chain(cookie_table(&cookies));
+    lists.chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
 }
 
 /// The cookies that cost hits, and each of their remedies once. A node of an earlier release sends none.
@@ -101,7 +85,7 @@ fn cookie_table(rows: &[TopCookie]) -> Option<String> {
         ]);
     }
     let columns = [Right("MISSES"), Left("SERVICE"), Left("COOKIE"), Left("SET BY ORIGIN"), Left("REMEDY")];
-    let mut text = table(columns, &cells);
+    let mut text = table(columns, cells);
     text.extend(
         remedies.iter().zip(1..).map(|(remedy, number)| format!("({number}) {}\n", printable(remedy))),
     );
@@ -146,7 +130,7 @@ fn groups(head: &'static str, groups: &[Group]) -> String {
     };
     let mut columns = [head, "REQUESTS", "SENT", "HITS", "4XX", "5XX", "P50", "P99", "ORIGIN"].map(Right);
     columns[0] = Left(head);
-    table(columns, &groups.iter().map(row).collect::<Vec<_>>())
+    table(columns, groups.iter().map(row))
 }
 
 /// What images, includes, rewriting and dictionaries saved, if any is used.
@@ -158,7 +142,7 @@ fn savings(services: &[Group]) -> Option<String> {
     });
     let columns = [Left("SERVICE"), Left("CONTENT"), Right("RESPONSES"), Right("SAVED")];
     let rows = Vec::from_iter(rows);
-    (!rows.is_empty()).then(|| table(columns, &rows))
+    (!rows.is_empty()).then(|| table(columns, rows))
 }
 
 fn class(figures: &Figures, class: &str) -> u64 {

@@ -1,16 +1,12 @@
 //! Formats the audit log.
 
-use serde_json::Value;
 use starling_admin::admin::AuditReport;
 use starling_state::audit::AuditEntry;
 
-use super::{
-    read,
-    table::{Column, table},
-};
+use super::table::{Left, table};
 
 /// The newest entry comes last, as in a log.
-pub(crate) fn audit(answer: &Value) -> String {
+pub(crate) fn audit(report: AuditReport) -> String {
     let row = |entry: AuditEntry| {
         let result = match entry.status {
             Some(..400) => "ok".to_owned(),
@@ -28,11 +24,9 @@ pub(crate) fn audit(answer: &Value) -> String {
             entry.detail.unwrap_or(entry.target),
         ]
     };
-    read(answer, |report: AuditReport| {
-        let rows: Vec<_> = report.entries.into_iter().rev().map(row).collect();
-        if rows.is_empty() {
-            return "no entries".to_owned();
-        }
-        table(["TIME", "NODE", "AUTHOR", "ACTION", "RESULT", "SERVICE", "DETAIL"].map(Column::Left), &rows)
-    })
+    let rows: Vec<_> = report.entries.into_iter().rev().map(row).collect();
+    if rows.is_empty() {
+        return "no entries".to_owned();
+    }
+    table(["TIME", "NODE", "AUTHOR", "ACTION", "RESULT", "SERVICE", "DETAIL"].map(Left), rows)
 }

@@ -1,29 +1,22 @@
 //! Formats certificates.
 
-use serde_json::Value;
 use starling_admin::admin::{
     CertificateList, CertificateSet, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
 };
 use starling_base::text::printable;
 
-use super::read;
-
-pub(crate) fn certificates(answer: &Value) -> String {
-    read(answer, |CertificateList { certificates, pending }| {
-        let lines: Vec<_> = certificates.iter().map(line).chain(pending.iter().map(pending_lines)).collect();
-        if lines.is_empty() { "the node has no certificates".to_owned() } else { lines.join("\n") }
-    })
+pub(crate) fn certificates(CertificateList { certificates, pending }: CertificateList) -> String {
+    let lines: Vec<_> = certificates.iter().map(line).chain(pending.iter().map(pending_lines)).collect();
+    if lines.is_empty() { "the node has no certificates".to_owned() } else { lines.join("\n") }
 }
 
 /// The result of a change.
-pub(crate) fn certificate_set(answer: &Value) -> String {
-    read(answer, |set: CertificateSet| {
-        if set.missed.is_empty() {
-            format!("{}: all nodes know", set.name)
-        } else {
-            format!("{}: these nodes will catch up later:\n  {}", set.name, set.missed.join("\n  "))
-        }
-    })
+pub(crate) fn certificate_set(set: CertificateSet) -> String {
+    if set.missed.is_empty() {
+        format!("{}: all nodes know", set.name)
+    } else {
+        format!("{}: these nodes will catch up later:\n  {}", set.name, set.missed.join("\n  "))
+    }
 }
 
 fn pending_lines(PendingCertificate { host, state, cause, records, .. }: &PendingCertificate) -> String {

@@ -2,57 +2,51 @@
 
 use std::fmt::Write;
 
-use serde_json::Value;
 use starling_admin::admin::{CheckReport, CheckState, PendingState};
 use starling_base::text::printable;
 
-use super::{
-    doctor::{counted, nodes},
-    read,
-};
+use super::doctor::{counted, nodes};
 
-pub(crate) fn check(answer: &Value) -> String {
-    read(answer, |report: CheckReport| {
-        let mut text = String::new();
-        let mut line = |label: &str, line: &str| {
-            let _ = writeln!(text, "{label:>7}  {}", printable(line));
+pub(crate) fn check(report: CheckReport) -> String {
+    let mut text = String::new();
+    let mut line = |label: &str, line: &str| {
+        let _ = writeln!(text, "{label:>7}  {}", printable(line));
+    };
+    for result in &report.results {
+        line(words(result.state).0, &result.summary());
+        if let Some(detail) = &result.detail {
+            line("", detail);
+        }
+        if result.nodes.len() < report.nodes
+            && let Some(nodes) = nodes(&result.nodes)
+        {
+            line("seen at", &nodes);
+        }
+        if let Some(remedy) = &result.remedy {
+            line("remedy", remedy);
+        }
+    }
+    for pending in &report.pending {
+        let state = match pending.state {
+            PendingState::WaitingForDns => "is waiting for DNS",
+            PendingState::Failed => "has no certificate",
+            _ => "has its certificate on order",
         };
-        for result in &report.results {
-            line(words(result.state).0, &result.summary());
-            if let Some(detail) = &result.detail {
-                line("", detail);
-            }
-            if result.nodes.len() < report.nodes
-                && let Some(nodes) = nodes(&result.nodes)
-            {
-                line("seen at", &nodes);
-            }
-            if let Some(remedy) = &result.remedy {
-                line("remedy", remedy);
-            }
+        line("waiting", &format!("{} {state}", pending.host));
+        if let Some(cause) = &pending.cause {
+            line("", cause);
         }
-        for pending in &report.pending {
-            let state = match pending.state {
-                PendingState::WaitingForDns => "is waiting for DNS",
-                PendingState::Failed => "has no certificate",
-                _ => "has its certificate on order",
-            };
-            line("waiting", &format!("{} {state}", pending.host));
-            if let Some(cause) = &pending.cause {
-                line("", cause);
-            }
-            pending.records.iter().for_each(|record| line("add", record));
-        }
-        for missing in &report.missing {
-            line("skipped", &format!("{}: {}", missing.node, missing.reason));
-        }
-        if report.skipped_hosts > 0 {
-            line("skipped", &counted(report.skipped_hosts, "more host"));
-        }
-        let hosts = counted(report.hosts, "host");
-        let nodes = counted(report.nodes, "node");
-        format!("{text}the check of {hosts} at {nodes} {}", words(report.verdict).1)
-    })
+        pending.records.iter().for_each(|record| line("add", record));
+    }
+    for missing in &report.missing {
+        line("skipped", &format!("{}: {}", missing.node, missing.reason));
+    }
+    if report.skipped_hosts > 0 {
+        line("skipped", &counted(report.skipped_hosts, "more host"));
+    }
+    let hosts = counted(report.hosts, "host");
+    let nodes = counted(report.nodes, "node");
+    format!("{text}the check of {hosts} at {nodes} {}", words(report.verdict).1)
 }
 
 /// The label of a result, and the end of the verdict.

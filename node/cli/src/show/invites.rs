@@ -1,39 +1,31 @@
 //! Formats invites.
 
-use serde_json::Value;
 use starling_admin::admin::{InviteList, InviteStatus};
 
-use super::{
-    read,
-    table::{Column, table},
-};
+use super::table::{Left, table};
 
 /// What a new invite allows, and how to use it.
-pub(crate) fn invite(answer: &Value) -> String {
-    read(answer, |invite: InviteStatus| {
-        let machines = match invite.uses {
-            Some(1) => "one machine".to_owned(),
-            Some(uses) => format!("{uses} machines"),
-            None => "any number of machines".to_owned(),
-        };
-        let kind = if invite.cache { " (pure caches only)" } else { "" };
-        let end = invite.expires_at.unwrap_or_else(|| "it is revoked".to_owned());
-        format!(
-            "The invite {} admits {machines}{kind} until {end}. On a new machine, run:\n  sudo starling join TOKEN --region REGION --pop POP",
-            invite.id
-        )
-    })
+pub(crate) fn invite(invite: InviteStatus) -> String {
+    let machines = match invite.uses {
+        Some(1) => "one machine".to_owned(),
+        Some(uses) => format!("{uses} machines"),
+        None => "any number of machines".to_owned(),
+    };
+    let kind = if invite.cache { " (pure caches only)" } else { "" };
+    let end = invite.expires_at.unwrap_or_else(|| "it is revoked".to_owned());
+    format!(
+        "The invite {} admits {machines}{kind} until {end}. On a new machine, run:\n  sudo starling join TOKEN --region REGION --pop POP",
+        invite.id
+    )
 }
 
-pub(crate) fn invites(answer: &Value) -> String {
+pub(crate) fn invites(InviteList { invites }: InviteList) -> String {
     let row = |invite: InviteStatus| {
         let admits = if invite.cache { "caches" } else { "any" };
         let uses = invite.uses.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
         let end = invite.expires_at.unwrap_or_else(|| "never".to_owned());
         [invite.id, invite.state, uses, admits.to_owned(), end, invite.used_by.join(",")]
     };
-    read(answer, |InviteList { invites }| {
-        let rows: Vec<_> = invites.into_iter().map(row).collect();
-        table(["ID", "STATE", "USES", "ADMITS", "EXPIRES", "USED BY"].map(Column::Left), &rows)
-    })
+
+    table(["ID", "STATE", "USES", "ADMITS", "EXPIRES", "USED BY"].map(Left), invites.into_iter().map(row))
 }

@@ -1,42 +1,37 @@
 //! Formats peers, regions, rings and the mesh's status.
 
-use serde_json::Value;
 use starling_admin::admin::{
     MeshStatus, PathStatus, PeerState, PeerStatus, PeersReport, Recovery, RegionStatus, Regions, RingReport,
     StatusReport,
 };
+use starling_base::text::size;
 use starling_cluster::roster::{RegionReport, RegionState};
 
-use super::{
-    read, size,
-    table::{Column, table},
-};
+use super::table::{Left, Right, table};
 
 /// Every node, one line each; `*` marks the one that was asked.
-pub(crate) fn peers(answer: &Value) -> String {
-    read(answer, |report: PeersReport| {
-        let row = |node: &PeerStatus| {
-            peer(node, report.caches.contains(&node.id), report.paths.iter().find(|path| path.id == node.id))
-        };
-        let rows: Vec<_> = report.peers.iter().map(row).collect();
-        let columns = [
-            Column::Left("NODE"),
-            Column::Left("REGION/POP"),
-            Column::Left("STATUS"),
-            Column::Left("RING"),
-            Column::Left("ADDRESS"),
-            Column::Right("HEARD"),
-            Column::Right("RTT"),
-            Column::Right("CPU"),
-            Column::Right("REQ/S"),
-            Column::Right("SENT/S"),
-            Column::Left("ID"),
-            Column::Right("LOSS"),
-            Column::Right("IN/S"),
-            Column::Right("OUT/S"),
-        ];
-        table(columns, &rows)
-    })
+pub(crate) fn peers(report: PeersReport) -> String {
+    let row = |node: &PeerStatus| {
+        peer(node, report.caches.contains(&node.id), report.paths.iter().find(|path| path.id == node.id))
+    };
+
+    let columns = [
+        Left("NODE"),
+        Left("REGION/POP"),
+        Left("STATUS"),
+        Left("RING"),
+        Left("ADDRESS"),
+        Right("HEARD"),
+        Right("RTT"),
+        Right("CPU"),
+        Right("REQ/S"),
+        Right("SENT/S"),
+        Left("ID"),
+        Right("LOSS"),
+        Right("IN/S"),
+        Right("OUT/S"),
+    ];
+    table(columns, report.peers.iter().map(row))
 }
 
 /// The first paths of a status, one line each.
@@ -97,31 +92,29 @@ fn ago(ms: u64) -> String {
     }
 }
 
-pub(crate) fn regions(answer: &Value) -> String {
-    read(answer, |Regions { regions }| {
-        let row = |region: RegionReport| {
-            let state = match region.state {
-                RegionState::Available => "available",
-                RegionState::Unavailable => "unavailable",
-                RegionState::Retired => "retired",
-            };
-            let applied = region.applied.as_deref().map_or_else(|| "-".to_owned(), entry);
-            [
-                region.region,
-                state.to_owned(),
-                format!("{} of {}", region.alive, region.nodes),
-                applied,
-                region.voters.join(", "),
-            ]
+pub(crate) fn regions(Regions { regions }: Regions) -> String {
+    let row = |region: RegionReport| {
+        let state = match region.state {
+            RegionState::Available => "available",
+            RegionState::Unavailable => "unavailable",
+            RegionState::Retired => "retired",
         };
-        let columns = ["REGION", "STATE", "ALIVE", "LOG", "VOTERS"].map(Column::Left);
-        table(columns, &regions.into_iter().map(row).collect::<Vec<_>>())
-    })
+        let applied = region.applied.as_deref().map_or_else(|| "-".to_owned(), entry);
+        [
+            region.region,
+            state.to_owned(),
+            format!("{} of {}", region.alive, region.nodes),
+            applied,
+            region.voters.join(", "),
+        ]
+    };
+    let columns = ["REGION", "STATE", "ALIVE", "LOG", "VOTERS"].map(Left);
+    table(columns, regions.into_iter().map(row))
 }
 
 /// Says what a recovery may have lost.
-pub(crate) fn recovery(answer: &Value) -> String {
-    read(answer, |Recovery { before }| match before {
+pub(crate) fn recovery(Recovery { before }: Recovery) -> String {
+    match before {
         Some(RegionReport { region, voters, applied: Some(applied), .. }) => format!(
             "region {region} has a new group, and all nodes revalidate their caches once\n\
              its former voters were {}, and its log is kept up to {applied}\n\
@@ -129,38 +122,31 @@ pub(crate) fn recovery(answer: &Value) -> String {
             voters.join(", ")
         ),
         _ => "the region has a new group".to_owned(),
-    })
+    }
 }
 
 /// The PoP's ring, and the owner of the requested object.
-pub(crate) fn ring(answer: &Value) -> String {
-    read(answer, |report: RingReport| {
-        let rows: Vec<_> = report
-            .nodes
-            .iter()
-            .map(|node| {
-                let share = format!("{:.1} %", f64::from(node.share_permille) / 10.0);
-                [node.node.clone(), node.weight.to_string(), share, node.id.clone()]
-            })
-            .collect();
-        let columns =
-            [Column::Left("NODE"), Column::Right("WEIGHT"), Column::Right("SHARE"), Column::Left("ID")];
-        let mut text = format!("the ring of {}, as {} sees it", report.pop, report.node);
-        if report.previous {
-            text.push_str("; it changed recently, and previous owners are still asked");
+pub(crate) fn ring(report: RingReport) -> String {
+    let rows = report.nodes.iter().map(|node| {
+        let share = format!("{:.1} %", f64::from(node.share_permille) / 10.0);
+        [node.node.clone(), node.weight.to_string(), share, node.id.clone()]
+    });
+    let columns = [Left("NODE"), Right("WEIGHT"), Right("SHARE"), Left("ID")];
+    let mut text = format!("the ring of {}, as {} sees it", report.pop, report.node);
+    if report.previous {
+        text.push_str("; it changed recently, and previous owners are still asked");
+    }
+    text.push('\n');
+    text.push_str(&table(columns, rows));
+    if let Some(key) = report.key {
+        let owner = report.owner.as_deref().unwrap_or("nobody");
+        text.push_str(&format!("{key} is owned by {owner}"));
+        let others = report.replicas.unwrap_or_default();
+        if let Some(others) = others.get(1..).filter(|others| !others.is_empty()) {
+            text.push_str(&format!(", then {}", others.join(", then ")));
         }
-        text.push('\n');
-        text.push_str(&table(columns, &rows));
-        if let Some(key) = report.key {
-            let owner = report.owner.as_deref().unwrap_or("nobody");
-            text.push_str(&format!("{key} is owned by {owner}"));
-            let others = report.replicas.unwrap_or_default();
-            if let Some(others) = others.get(1..).filter(|others| !others.is_empty()) {
-                text.push_str(&format!(", then {}", others.join(", then ")));
-            }
-        }
-        text
-    })
+    }
+    text
 }
 
 /// A position in a log without its epoch, which `--json` shows.

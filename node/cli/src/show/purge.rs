@@ -2,52 +2,46 @@
 
 use serde_json::Value;
 use starling_admin::admin::{NodePreview, PurgePreview, PurgesReport};
+use starling_base::text::{printable, size};
 use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt};
 
 use super::{
-    read, size,
-    table::{Column, table},
+    read,
+    table::{Left, Right, table},
 };
 
 /// One purge: every node on a line, those that have not applied it last.
-pub(crate) fn receipt(answer: &Value) -> String {
-    read(answer, |receipt: PurgeReceipt| {
-        let Some(id) = &receipt.id else {
-            return "accepted: the node continues with the purge, which may still fail".to_owned();
-        };
-        let mut text = format!("purged {id}");
-        if let Some(at) = &receipt.committed_at {
-            text.push_str(&format!(", committed at {at}"));
-        }
-        if !nodes(&receipt).is_empty() {
-            text.push_str(&format!(", applied by {}", nodes(&receipt)));
-        }
-        text.push_str(if receipt.fenced { ", fenced\n" } else { "\n" });
-        let applied = receipt.applied.iter().map(|at| [at.node.clone(), format!("{} ms", at.after_ms)]);
-        let missing = receipt.missing.iter().map(|node| [node.clone(), "not yet".to_owned()]);
-        let dead = receipt.dead.iter().map(|node| [node.clone(), "dead".to_owned()]);
-        let rows: Vec<_> = applied.chain(missing).chain(dead).collect();
-        if !rows.is_empty() {
-            text.push_str(&table([Column::Left("NODE"), Column::Right("APPLIED AFTER")], &rows));
-        }
-        let row = |cdn: &Forwarded| {
-            [
-                cdn.name.clone(),
-                format!("{:?}", cdn.state).to_lowercase(),
-                cdn.error.clone().unwrap_or_default(),
-            ]
-        };
-        if !receipt.cdns.is_empty() {
-            let rows: Vec<_> = receipt.cdns.iter().map(row).collect();
-            text.push_str(&table([Column::Left("CDN"), Column::Left("STATE"), Column::Left("")], &rows));
-        }
-        text
-    })
+pub(crate) fn receipt(receipt: PurgeReceipt) -> String {
+    let Some(id) = &receipt.id else {
+        return "accepted: the node continues with the purge, which may still fail".to_owned();
+    };
+    let mut text = format!("purged {id}");
+    if let Some(at) = &receipt.committed_at {
+        text.push_str(&format!(", committed at {at}"));
+    }
+    if !nodes(&receipt).is_empty() {
+        text.push_str(&format!(", applied by {}", nodes(&receipt)));
+    }
+    text.push_str(if receipt.fenced { ", fenced\n" } else { "\n" });
+    let applied = receipt.applied.iter().map(|at| [at.node.clone(), format!("{} ms", at.after_ms)]);
+    let missing = receipt.missing.iter().map(|node| [node.clone(), "not yet".to_owned()]);
+    let dead = receipt.dead.iter().map(|node| [node.clone(), "dead".to_owned()]);
+    let rows: Vec<_> = applied.chain(missing).chain(dead).collect();
+    if !rows.is_empty() {
+        text.push_str(&table([Left("NODE"), Right("APPLIED AFTER")], rows));
+    }
+    let row = |cdn: &Forwarded| {
+        [cdn.name.clone(), format!("{:?}", cdn.state).to_lowercase(), cdn.error.clone().unwrap_or_default()]
+    };
+    if !receipt.cdns.is_empty() {
+        text.push_str(&table([Left("CDN"), Left("STATE"), Left("")], receipt.cdns.iter().map(row)));
+    }
+    text
 }
 
 /// The last purges, one line each.
-pub(crate) fn receipts(answer: &Value) -> String {
-    read(answer, |report: PurgesReport| {
+pub(crate) fn receipts(answer: Value) -> String {
+    read(&answer, |report: PurgesReport| {
         if report.purges.is_empty() {
             return "there are no recent purges".to_owned();
         }
@@ -66,64 +60,46 @@ pub(crate) fn receipts(answer: &Value) -> String {
                 selectors(&answer["purges"][index]).unwrap_or_else(none),
             ]
         };
-        let rows: Vec<_> = report.purges.iter().enumerate().map(row).collect();
-        let columns = [
-            Column::Left("ID"),
-            Column::Left("COMMITTED"),
-            Column::Left("APPLIED"),
-            Column::Left("FENCED"),
-            Column::Left("MISSING"),
-            Column::Left("PURGED"),
-        ];
-        table(columns, &rows)
+        let columns = ["ID", "COMMITTED", "APPLIED", "FENCED", "MISSING", "PURGED"].map(Left);
+        table(columns, report.purges.iter().enumerate().map(row))
     })
 }
 
-pub(crate) fn preview(answer: &Value) -> String {
-    read(answer, |preview: PurgePreview| {
-        let PurgePreview { service, objects, copies, origin, .. } = &preview;
-        let about = if preview.estimated { "about " } else { "" };
-        let (verb, fetched) =
-            if preview.soft { ("mark as stale", "if all have changed") } else { ("remove", "in all") };
-        let counted =
-            |count: u64, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
-        let mut text = format!(
-            "dry run: the purge would {verb} {about}{} of {service}: {} with {}\n",
-            counted(*objects, "object", "objects"),
-            counted(*copies, "copy", "copies"),
-            size(preview.bytes)
+pub(crate) fn preview(preview: PurgePreview) -> String {
+    let PurgePreview { service, objects, copies, origin, .. } = &preview;
+    let about = if preview.estimated { "about " } else { "" };
+    let (verb, fetched) =
+        if preview.soft { ("mark as stale", "if all have changed") } else { ("remove", "in all") };
+    let counted =
+        |count: u64, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
+    let mut text = format!(
+        "dry run: the purge would {verb} {about}{} of {service}: {} with {}\n",
+        counted(*objects, "object", "objects"),
+        counted(*copies, "copy", "copies"),
+        size(preview.bytes)
+    );
+    if origin.requests > 0 {
+        text += &format!(
+            "origin:  up to {about}{}, with {} {fetched}\n         it gets {:.1} requests/s now, and at most {:.1}/s until the cache has refilled\n",
+            counted(origin.requests, "request", "requests"),
+            size(origin.bytes),
+            origin.requests_per_second_now,
+            origin.requests_per_second_now + origin.hits_per_second_now
         );
-        if origin.requests > 0 {
-            text += &format!(
-                "origin:  up to {about}{}, with {} {fetched}\n         it gets {:.1} requests/s now, and at most {:.1}/s until the cache has refilled\n",
-                counted(origin.requests, "request", "requests"),
-                size(origin.bytes),
-                origin.requests_per_second_now,
-                origin.requests_per_second_now + origin.hits_per_second_now
-            );
-        }
-        let least = preview.nodes.iter().map(|node| node.share_read).fold(1.0, f64::min);
-        if least < 1.0 {
-            let unseen = (3.0 / least).ceil();
-            text += &format!(
-                "this is an estimate from a sample, which may miss up to {unseen} objects at a node\n"
-            );
-        }
-        text.extend(
-            preview.missing.iter().map(|one| format!("{} is not counted: {}\n", one.node, one.reason)),
-        );
-        let row = |node: &NodePreview| {
-            let read = format!("{:.*} %", usize::from(node.share_read < 0.1), 100.0 * node.share_read);
-            [node.node.clone(), node.copies.to_string(), size(node.bytes), read]
-        };
-        let columns = [
-            Column::Left("NODE"),
-            Column::Right("COPIES"),
-            Column::Right("SIZE"),
-            Column::Right("CACHE READ"),
-        ];
-        text + "\n" + &table(columns, &preview.nodes.iter().map(row).collect::<Vec<_>>())
-    })
+    }
+    let least = preview.nodes.iter().map(|node| node.share_read).fold(1.0, f64::min);
+    if least < 1.0 {
+        let unseen = (3.0 / least).ceil();
+        text +=
+            &format!("this is an estimate from a sample, which may miss up to {unseen} objects at a node\n");
+    }
+    text.extend(preview.missing.iter().map(|one| format!("{} is not counted: {}\n", one.node, one.reason)));
+    let row = |node: &NodePreview| {
+        let read = format!("{:.*} %", usize::from(node.share_read < 0.1), 100.0 * node.share_read);
+        [node.node.clone(), node.copies.to_string(), size(node.bytes), read]
+    };
+    let columns = [Left("NODE"), Right("COPIES"), Right("SIZE"), Right("CACHE READ")];
+    text + "\n" + &table(columns, preview.nodes.iter().map(row))
 }
 
 /// `shop: tag news, and 2 more (soft)`
@@ -135,7 +111,7 @@ fn selectors(purge: &Value) -> Option<String> {
     if purge["soft"] == true {
         text.push_str(" (soft)");
     }
-    Some(starling_base::text::printable(&text))
+    Some(printable(&text))
 }
 
 /// `8 of 9 nodes`; empty when no node is known to be asked.

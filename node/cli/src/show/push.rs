@@ -1,16 +1,17 @@
 //! Formats releases and their receipts.
 
 use serde_json::Value;
+use starling_base::text::size;
 use starling_bucket::{Changes, Copies, Receipt, Released, Summary};
 
 use super::{
-    read, size,
-    table::{Column, table},
+    read,
+    table::{Left, Right, table},
 };
 
 /// A dry run also lists every path that would change.
-pub(crate) fn released(answer: &Value) -> String {
-    read(answer, |Released { changes: Changes { added, changed, removed }, receipt }| {
+pub(crate) fn released(answer: Value) -> String {
+    read(&answer, |Released { changes: Changes { added, changed, removed }, receipt }| {
         let bytes = size(answer["upload_bytes"].as_u64().unwrap_or_default());
         let counts = format!(
             "{} files: {} added, {} changed, {} removed",
@@ -20,7 +21,7 @@ pub(crate) fn released(answer: &Value) -> String {
             removed.len()
         );
         if let Some(receipt) = receipt {
-            return format!("{counts}; {bytes} uploaded\n{}", of_receipt(&receipt));
+            return format!("{counts}; {bytes} uploaded\n{}", release_receipt(receipt));
         }
         let marked = [('+', added), ('~', changed), ('-', removed)];
         let paths =
@@ -29,40 +30,26 @@ pub(crate) fn released(answer: &Value) -> String {
     })
 }
 
-pub(crate) fn rolled_back(answer: &Value) -> String {
-    read(answer, |receipt| of_receipt(&receipt))
+pub(crate) fn releases(Summary { releases, .. }: Summary) -> String {
+    if releases.is_empty() {
+        return "the bucket has no releases".to_owned();
+    }
+    let rows = releases.into_iter().map(|release| {
+        let state = if release.current { "current" } else { "" }.to_owned();
+        let [number, files] = [release.release, release.files].map(|count| count.to_string());
+        [number, state, release.created_at, files, size(release.bytes), release.message]
+    });
+    let columns =
+        [Right("RELEASE"), Left(""), Left("CREATED"), Right("FILES"), Right("SIZE"), Left("MESSAGE")];
+    table(columns, rows)
 }
 
-pub(crate) fn releases(answer: &Value) -> String {
-    read(answer, |Summary { releases, .. }| {
-        if releases.is_empty() {
-            return "the bucket has no releases".to_owned();
-        }
-        let rows = releases.into_iter().map(|release| {
-            let state = if release.current { "current" } else { "" }.to_owned();
-            let [number, files] = [release.release, release.files].map(|count| count.to_string());
-            [number, state, release.created_at, files, size(release.bytes), release.message]
-        });
-        let columns = [
-            Column::Right("RELEASE"),
-            Column::Left(""),
-            Column::Left("CREATED"),
-            Column::Right("FILES"),
-            Column::Right("SIZE"),
-            Column::Left("MESSAGE"),
-        ];
-        table(columns, &rows.collect::<Vec<_>>())
-    })
+pub(crate) fn copies(Copies { copies, blocks, under_replicated, lost }: Copies) -> String {
+    format!("{blocks} blocks: {under_replicated} with fewer copies than {copies}, {lost} on no live node")
 }
 
-pub(crate) fn copies(answer: &Value) -> String {
-    read(answer, |Copies { copies, blocks, under_replicated, lost }| {
-        format!("{blocks} blocks: {under_replicated} with fewer copies than {copies}, {lost} on no live node")
-    })
-}
-
-fn of_receipt(receipt: &Receipt) -> String {
-    let Receipt { id, release, copies, pops, applied, missing, .. } = receipt;
+pub(crate) fn release_receipt(receipt: Receipt) -> String {
+    let Receipt { id, release, copies, pops, applied, missing, .. } = &receipt;
     let nodes = applied.len() + missing.len();
     let mut text = format!("release {release} is live on {} of {nodes} nodes ({id})\n", applied.len());
     if !missing.is_empty() {
@@ -74,9 +61,8 @@ fn of_receipt(receipt: &Receipt) -> String {
             "every block has {copies} on disk, in {pops} {}\n",
             if *pops == 1 { "PoP" } else { "PoPs" }
         );
-        let rows: Vec<_> =
-            receipt.stored_on.iter().map(|at| [at.node.clone(), at.pop.clone(), size(at.bytes)]).collect();
-        text += &table([Column::Left("NODE"), Column::Left("POP"), Column::Right("STORED")], &rows);
+        let rows = receipt.stored_on.into_iter().map(|at| [at.node, at.pop, size(at.bytes)]);
+        text += &table([Left("NODE"), Left("POP"), Right("STORED")], rows);
     }
     text
 }

@@ -6,39 +6,31 @@ use starling_analytics::Missing;
 use starling_base::text::printable;
 use starling_telemetry::recent::UrlFigures;
 
-use super::{
-    read,
-    table::{
-        Column::{Left, Right},
-        table,
-    },
-};
+use super::table::{Left, Right, table};
 use crate::logs::human;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Report {
+pub(crate) struct Report {
     requests: Vec<Value>,
     matched: usize,
     urls: Vec<UrlFigures>,
     missing: Vec<Missing>,
 }
 
-pub(crate) fn requests(answer: &Value) -> String {
-    read(answer, |Report { requests, matched, urls, missing }| {
-        let mut text: String = requests.iter().rev().map(|request| human(request) + "\n").collect();
-        if !urls.is_empty() {
-            let columns =
-                [Right("REQUESTS"), Right("5XX"), Right("4XX"), Right("MEAN"), Right("LONGEST"), Left("URL")];
-            text += &table(columns, &Vec::from_iter(urls.iter().map(row)));
-        } else if requests.is_empty() {
-            text += "No kept request matches.\n";
-        } else if matched > requests.len() {
-            text += &format!("These are the newest {} of {matched} matches.\n", requests.len());
-        }
-        text.extend(missing.iter().map(|one| format!("{} was not searched: {}\n", one.node, one.reason)));
-        text
-    })
+pub(crate) fn requests(Report { requests, matched, urls, missing }: Report) -> String {
+    let mut text: String = requests.iter().rev().map(|request| human(request) + "\n").collect();
+    if !urls.is_empty() {
+        let columns =
+            [Right("REQUESTS"), Right("5XX"), Right("4XX"), Right("MEAN"), Right("LONGEST"), Left("URL")];
+        text += &table(columns, urls.iter().map(row));
+    } else if requests.is_empty() {
+        text += "No kept request matches.\n";
+    } else if matched > requests.len() {
+        text += &format!("These are the newest {} of {matched} matches.\n", requests.len());
+    }
+    text.extend(missing.iter().map(|one| format!("{} was not searched: {}\n", one.node, one.reason)));
+    text
 }
 
 fn row(url: &UrlFigures) -> [String; 6] {

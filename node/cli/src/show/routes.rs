@@ -10,11 +10,10 @@ use starling_proto::traffic::{Advert, Attributes, Fitness};
 
 use super::{
     cell, read,
-    table::{Column::Left, table},
+    table::{Left, table},
 };
 
-pub(crate) fn routes(answer: &Value) -> String {
-    let mut answer = answer.clone();
+pub(crate) fn routes(mut answer: Value) -> String {
     add_route_aliases(&mut answer);
     read(&answer, |report: RoutesReport| {
         let mut text = String::new();
@@ -46,11 +45,8 @@ pub(crate) fn routes(answer: &Value) -> String {
             if !router.withheld.is_empty() {
                 let _ = write!(text, ", {} more exceed prefixes_max", router.withheld.len());
             }
-            let _ = writeln!(
-                text,
-                "{}",
-                router.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default()
-            );
+            text.extend(router.fault.as_ref().map(|fault| format!(": {fault}")));
+            text.push('\n');
         }
         for pop in &report.pops {
             let (load, what) = pop.report.pressure.tightest();
@@ -72,24 +68,24 @@ pub(crate) fn routes(answer: &Value) -> String {
     })
 }
 
-pub(crate) fn blackholes(answer: &Value) -> String {
-    read(answer, |Blackholes { blackholes }| {
-        let names = |nodes: Vec<String>| if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
-        let row = |BlackholeStatus { address, pop, until, announced, lacking }| {
-            [
-                address.to_string(),
-                pop.unwrap_or_else(|| "all".to_owned()),
-                until,
-                names(announced),
-                names(lacking),
-            ]
-        };
-        let columns = [Left("ADDRESS"), Left("POP"), Left("UNTIL"), Left("ANNOUNCED BY"), Left("LACKING AT")];
-        match blackholes.into_iter().map(row).collect::<Vec<_>>() {
-            rows if rows.is_empty() => "there are no blackholes".to_owned(),
-            rows => table(columns, &rows),
-        }
-    })
+pub(crate) fn blackholes(Blackholes { blackholes }: Blackholes) -> String {
+    if blackholes.is_empty() {
+        return "there are no blackholes".to_owned();
+    }
+    let names = |nodes: Vec<String>| if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
+    let row = |BlackholeStatus { address, pop, until, announced, lacking }| {
+        [
+            address.to_string(),
+            pop.unwrap_or_else(|| "all".to_owned()),
+            until,
+            names(announced),
+            names(lacking),
+        ]
+    };
+    table(
+        ["ADDRESS", "POP", "UNTIL", "ANNOUNCED BY", "LACKING AT"].map(Left),
+        blackholes.into_iter().map(row),
+    )
 }
 
 fn health(fitness: Fitness) -> &'static str {
@@ -118,20 +114,18 @@ fn line(advert: &Advert) -> String {
     text
 }
 
-pub(crate) fn drain(answer: &Value, is_pop: bool) -> String {
-    read(answer, |status: DrainStatus| {
-        let what = if is_pop { "the PoP" } else { "the node" };
-        let mut text = match status.state {
-            DrainState::Off => format!("{what} is ready for clients"),
-            DrainState::Staged => {
-                format!("{what} is not drained yet: it begins by itself when the neighbours have room")
-            }
-            DrainState::Draining => format!("{what} is draining"),
-            DrainState::Drained => format!("{what} is drained"),
-        };
-        for note in &status.notes {
-            let _ = write!(text, "\n    {note}");
+pub(crate) fn drain(status: DrainStatus, is_pop: bool) -> String {
+    let what = if is_pop { "the PoP" } else { "the node" };
+    let mut text = match status.state {
+        DrainState::Off => format!("{what} is ready for clients"),
+        DrainState::Staged => {
+            format!("{what} is not drained yet: it begins by itself when the neighbours have room")
         }
-        text
-    })
+        DrainState::Draining => format!("{what} is draining"),
+        DrainState::Drained => format!("{what} is drained"),
+    };
+    for note in &status.notes {
+        let _ = write!(text, "\n    {note}");
+    }
+    text
 }

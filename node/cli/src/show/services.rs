@@ -11,133 +11,114 @@ use starling_state::services::{history::VersionAction, outcomes::Outcomes, stagi
 
 use super::{
     read,
-    table::{Column, table},
+    table::{Left, table},
 };
 
-pub(crate) fn services(answer: &Value) -> String {
-    read(answer, |ServiceList { services }| Vec::from_iter(services.iter().map(line)).join("\n"))
+pub(crate) fn services(ServiceList { services }: ServiceList) -> String {
+    Vec::from_iter(services.iter().map(line)).join("\n")
 }
 
-pub(crate) fn service(answer: &Value) -> String {
-    read(answer, |service: ServiceStatus| {
-        let mut text = line(&service);
-        if let Some(version) = service.version {
-            let _ = write!(text, "\n  version {version}");
-        }
-        if let Some(etag) = &service.etag {
-            let _ = write!(text, "\n  etag {etag}");
-        }
-        if let Some(definition) = service.definition.or(service.file_definition) {
-            let _ = write!(text, "\n\n{definition}");
-        }
-        text
-    })
+pub(crate) fn service(service: ServiceStatus) -> String {
+    let mut text = line(&service);
+    if let Some(version) = service.version {
+        let _ = write!(text, "\n  version {version}");
+    }
+    if let Some(etag) = &service.etag {
+        let _ = write!(text, "\n  etag {etag}");
+    }
+    if let Some(definition) = service.definition.or(service.file_definition) {
+        let _ = write!(text, "\n\n{definition}");
+    }
+    text
 }
 
 /// The result of a change.
-pub(crate) fn service_set(answer: &Value) -> String {
-    read(answer, |set: ServiceSet| {
-        let mut text = format!("{}: committed as {}", set.name, set.id);
-        if let Some(version) = set.version {
-            let _ = write!(text, ", version {version}");
-        }
-        if let Some(problem) = &set.problem {
-            let _ = write!(text, "\n  problem: {problem}");
-        }
-        text
-    })
+pub(crate) fn service_set(set: ServiceSet) -> String {
+    let mut text = format!("{}: committed as {}", set.name, set.id);
+    if let Some(version) = set.version {
+        let _ = write!(text, ", version {version}");
+    }
+    if let Some(problem) = &set.problem {
+        let _ = write!(text, "\n  problem: {problem}");
+    }
+    text
 }
 
-pub(crate) fn history(answer: &Value) -> String {
-    read(answer, |history: ServiceHistory| {
-        let rows = history.versions.into_iter().map(|version| {
-            let action = match version.action {
-                VersionAction::Set => "set".to_owned(),
-                VersionAction::Delete => "deleted".to_owned(),
-                VersionAction::Reset => "reset to the file".to_owned(),
-                VersionAction::Rollback => format!("rolled back to {}", version.restores.unwrap_or_default()),
-                VersionAction::Promote => "staged and promoted".to_owned(),
-                VersionAction::File => "this node's file".to_owned(),
-            };
-            let (time, author) = version
-                .time
-                .map_or(("-".to_owned(), "-".to_owned()), |time| (time, version.author.to_string()));
-            [
-                version.version.to_string(),
-                time,
-                author,
-                action,
-                if version.current { "current" } else { "" }.to_owned(),
-            ]
-        });
-        table(["VERSION", "TIME", "AUTHOR", "CHANGE", ""].map(Column::Left), &Vec::from_iter(rows))
-    })
+pub(crate) fn history(history: ServiceHistory) -> String {
+    let rows = history.versions.into_iter().map(|version| {
+        let action = match version.action {
+            VersionAction::Set => "set".to_owned(),
+            VersionAction::Delete => "deleted".to_owned(),
+            VersionAction::Reset => "reset to the file".to_owned(),
+            VersionAction::Rollback => format!("rolled back to {}", version.restores.unwrap_or_default()),
+            VersionAction::Promote => "staged and promoted".to_owned(),
+            VersionAction::File => "this node's file".to_owned(),
+        };
+        let (time, author) =
+            version.time.map_or(("-".to_owned(), "-".to_owned()), |time| (time, version.author.to_string()));
+        [
+            version.version.to_string(),
+            time,
+            author,
+            action,
+            if version.current { "current" } else { "" }.to_owned(),
+        ]
+    });
+    table(["VERSION", "TIME", "AUTHOR", "CHANGE", ""].map(Left), rows)
 }
 
-pub(crate) fn diff(answer: &Value) -> String {
-    read(answer, |ServiceDiff { name, from, to, diff }| {
-        if diff.is_empty() {
-            format!("{name}: {from} and {to} are the same")
-        } else {
-            format!("--- {name} ({from})\n+++ {name} ({to})\n{diff}")
-        }
-    })
+pub(crate) fn diff(ServiceDiff { name, from, to, diff }: ServiceDiff) -> String {
+    if diff.is_empty() {
+        format!("{name}: {from} and {to} are the same")
+    } else {
+        format!("--- {name} ({from})\n+++ {name} ({to})\n{diff}")
+    }
 }
 
-pub(crate) fn applied(answer: &Value) -> String {
-    read(answer, |report: ApplyReport| {
-        let mut text = String::new();
-        for change in &report.changes {
-            let version = change.version.map(|version| format!(", version {version}")).unwrap_or_default();
-            // A diff may hold secrets, which the log of a deployment should not get unasked.
-            let diff = if report.dry_run { &change.diff } else { "" };
-            let _ = write!(text, "{}: {}{version}\n{diff}", change.name, change.action);
-        }
-        let changed = report.changes.len();
-        let unchanged = report.unchanged.len();
-        let verb = if report.dry_run { "would change" } else { "changed" };
-        format!("{text}{changed} {verb}, {unchanged} unchanged")
-    })
+pub(crate) fn applied(report: ApplyReport) -> String {
+    let mut text = String::new();
+    for change in &report.changes {
+        let version = change.version.map(|version| format!(", version {version}")).unwrap_or_default();
+        // A diff may hold secrets, which the log of a deployment should not get unasked.
+        let diff = if report.dry_run { &change.diff } else { "" };
+        let _ = write!(text, "{}: {}{version}\n{diff}", change.name, change.action);
+    }
+    let changed = report.changes.len();
+    let unchanged = report.unchanged.len();
+    let verb = if report.dry_run { "would change" } else { "changed" };
+    format!("{text}{changed} {verb}, {unchanged} unchanged")
 }
 
-pub(crate) fn staged_list(answer: &Value) -> String {
+pub(crate) fn staged_list(answer: Value) -> String {
     let all = answer["staged"].as_array().filter(|all| !all.is_empty());
     all.map_or_else(
         || "no change is staged".to_owned(),
-        |all| Vec::from_iter(all.iter().map(staged)).join("\n"),
+        |all| Vec::from_iter(all.iter().map(|change| read(change, staged))).join("\n"),
     )
 }
 
-pub(crate) fn staged(answer: &Value) -> String {
+pub(crate) fn staged(change: StagedStatus) -> String {
     let counts = |Outcomes { requests, server_errors, client_errors, unanswered }| {
         let unanswered = if unanswered > 0 { format!(", {unanswered} unanswered") } else { String::new() };
         format!("{requests} requests, {server_errors} with 5xx, {client_errors} with 4xx{unanswered}")
     };
-    read(answer, |change: StagedStatus| {
-        let StagedStatus { name, region, pop, author, started_at, state, .. } = &change;
-        let reason = change.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let mut text = format!(
-            "{name} on {region}/{pop}: {}{reason}\n  staged    {started_at} by {author}",
-            state.as_str()
-        );
-        let _ = write!(
-            text,
-            "\n  before    {}\n  since     {}",
-            counts(change.baseline),
-            counts(change.observed)
-        );
-        if !change.missing.is_empty() {
-            let _ = write!(text, "\n  not on    {}", change.missing.join(", "));
+    let StagedStatus { name, region, pop, author, started_at, state, .. } = &change;
+    let reason = change.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let mut text =
+        format!("{name} on {region}/{pop}: {}{reason}\n  staged    {started_at} by {author}", state.as_str());
+    let _ =
+        write!(text, "\n  before    {}\n  since     {}", counts(change.baseline), counts(change.observed));
+    if !change.missing.is_empty() {
+        let _ = write!(text, "\n  not on    {}", change.missing.join(", "));
+    }
+    let _ = match (state, &change.promote_at) {
+        (StagedState::Running, Some(time)) => write!(text, "\n  promotion {time}, unless errors rise"),
+        (StagedState::Running | StagedState::Waiting, _) => {
+            write!(text, "\n  `starling services promote {name}` or `abort {name}` ends it")
         }
-        let _ = match (state, &change.promote_at) {
-            (StagedState::Running, Some(time)) => write!(text, "\n  promotion {time}, unless errors rise"),
-            (StagedState::Running | StagedState::Waiting, _) => {
-                write!(text, "\n  `starling services promote {name}` or `abort {name}` ends it")
-            }
-            _ => Ok(()),
-        };
-        text
-    })
+        _ => Ok(()),
+    };
+    text
 }
 
 fn line(service: &ServiceStatus) -> String {

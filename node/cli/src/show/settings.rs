@@ -9,23 +9,21 @@ use starling_analytics::Missing;
 
 use super::{
     read,
-    table::{Column::Left, table},
+    table::{Left, table},
 };
 
-pub(crate) fn list(answer: &Value) -> String {
-    read(answer, |report: SettingsReport| {
-        let rows = report.sections.into_iter().map(|section| {
-            let version = section.version.map_or("not set".to_owned(), |number| number.to_string());
-            [section.name, version, section.time.unwrap_or_default()]
-        });
-        table(["SECTION", "VERSION", "CHANGED"].map(Left), &Vec::from_iter(rows))
-            + "\n"
-            + &nodes(&report.departures, &report.missing)
-    })
+pub(crate) fn list(report: SettingsReport) -> String {
+    let rows = report.sections.into_iter().map(|section| {
+        let version = section.version.map_or("not set".to_owned(), |number| number.to_string());
+        [section.name, version, section.time.unwrap_or_default()]
+    });
+    table(["SECTION", "VERSION", "CHANGED"].map(Left), rows)
+        + "\n"
+        + &nodes(&report.departures, &report.missing)
 }
 
 /// Prints one section or all. Whatever is not their TOML is a comment.
-pub(crate) fn texts(answer: &Value) -> String {
+pub(crate) fn texts(answer: Value) -> String {
     let text = |SettingStatus { name, version, outline, definition, etag, .. }| match (
         version,
         definition.zip(etag),
@@ -54,25 +52,16 @@ pub(crate) fn texts(answer: &Value) -> String {
                 all.into_iter().map(text).collect()
             }
         }),
-        None => read(answer, text),
+        None => read(&answer, text),
     }
 }
 
-pub(crate) fn change(answer: &Value) -> String {
-    read(answer, |change: SettingsChange| change_lines(&change))
+pub(crate) fn zone_change(ZoneChange { change, zones }: ZoneChange) -> String {
+    let text = self::change(change);
+    if zones.is_empty() { text } else { text + "\n" + &delegations(zones) }
 }
 
-pub(crate) fn zone_change(answer: &Value) -> String {
-    read(answer, |ZoneChange { change, zones }| {
-        if zones.is_empty() {
-            change_lines(&change)
-        } else {
-            change_lines(&change) + "\n" + &delegations(zones)
-        }
-    })
-}
-
-fn change_lines(change: &SettingsChange) -> String {
+pub(crate) fn change(change: SettingsChange) -> String {
     let mut text = String::new();
     let all = change.nodes.len() + change.missing.len();
     for section in &change.sections {
@@ -95,14 +84,12 @@ fn change_lines(change: &SettingsChange) -> String {
     text + &nodes(&change.departures, &change.missing)
 }
 
-pub(crate) fn zones(answer: &Value) -> String {
-    read(answer, |ZonesReport { zones, .. }| {
-        if zones.is_empty() {
-            "this node serves no zone: `starling dns enable ZONE` adds one".to_owned()
-        } else {
-            delegations(zones)
-        }
-    })
+pub(crate) fn zones(ZonesReport { zones, .. }: ZonesReport) -> String {
+    if zones.is_empty() {
+        "this node serves no zone: `starling dns enable ZONE` adds one".to_owned()
+    } else {
+        delegations(zones)
+    }
 }
 
 fn delegations(zones: Vec<ZoneStatus>) -> String {

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+pub(super) use self::Column::{Left, Right};
+
 /// The alignment and the heading of a column.
 pub(super) enum Column {
     Left(&'static str),
@@ -9,12 +11,15 @@ pub(super) enum Column {
 }
 
 /// Columns as wide as their widest cell, two spaces apart.
-pub(super) fn table<const N: usize>(columns: [Column; N], rows: &[[String; N]]) -> String {
+pub(super) fn table<const N: usize>(
+    columns: [Column; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
     let columns = columns.map(|column| match column {
-        Column::Left(head) => (head.to_owned(), false),
-        Column::Right(head) => (head.to_owned(), true),
+        Left(head) => (head.to_owned(), false),
+        Right(head) => (head.to_owned(), true),
     });
-    aligned(&columns, rows)
+    aligned(&columns, &Vec::from_iter(rows))
 }
 
 /// The same for columns that are known only at run time. Each has its heading, and whether it stands right.
@@ -43,7 +48,7 @@ mod tests {
     #[test]
     fn columns_are_as_wide_as_their_widest_cell_and_numbers_stand_right() {
         let rows = [["lon-1", "12 ms", "me"], ["ny", "-", ""]].map(|row| row.map(str::to_owned));
-        let text = table([Column::Left("NODE"), Column::Right("RTT"), Column::Left("")], &rows);
+        let text = table([Left("NODE"), Right("RTT"), Left("")], rows);
         assert_eq!(text, "NODE     RTT\nlon-1  12 ms  me\nny         -\n");
     }
 }

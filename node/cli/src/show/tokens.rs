@@ -5,11 +5,11 @@ use starling_admin::admin::{TokenChange, TokenStatus};
 
 use super::{
     read,
-    table::{Column, table},
+    table::{Left, table},
 };
 
 /// One row for each token.
-pub(crate) fn tokens(answer: &Value) -> String {
+pub(crate) fn tokens(answer: Value) -> String {
     let row = |token: TokenStatus| {
         [
             token.name,
@@ -24,30 +24,28 @@ pub(crate) fn tokens(answer: &Value) -> String {
         ]
     };
     read(&answer["tokens"], |tokens: Vec<TokenStatus>| {
-        let rows: Vec<_> = tokens.into_iter().map(row).collect();
-        table(["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED", "EXPIRES"].map(Column::Left), &rows)
-            .trim_end()
-            .to_owned()
+        table(
+            ["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED", "EXPIRES"].map(Left),
+            tokens.into_iter().map(row),
+        )
     })
 }
 
 /// A new token stands alone, so that a script can capture it.
-pub(crate) fn token_change(answer: &Value) -> String {
-    read(answer, |change: TokenChange| {
-        change.token.unwrap_or_else(|| format!("{} is revoked: {}", change.name, change.id))
-    })
+pub(crate) fn token_change(change: TokenChange) -> String {
+    change.token.unwrap_or_else(|| format!("{} is revoked: {}", change.name, change.id))
 }
 
 /// A row for each session and invitation.
-pub(crate) fn team(answer: &Value) -> String {
+pub(crate) fn team(answer: Value) -> String {
     let row = |one: &Value| {
         ["name", "session", "role", "services", "state", "expires_at"].map(|key| cell(&one[key]))
     };
-    let rows: Vec<_> = answer["sessions"].as_array().into_iter().flatten().map(row).collect();
-    table(["NAME", "SESSION", "ROLE", "SERVICES", "STATE", "EXPIRES"].map(Column::Left), &rows)
+    let rows = answer["sessions"].as_array().into_iter().flatten().map(row);
+    table(["NAME", "SESSION", "ROLE", "SERVICES", "STATE", "EXPIRES"].map(Left), rows)
 }
 
-pub(crate) fn caller(answer: &Value) -> String {
+pub(crate) fn caller(answer: Value) -> String {
     let Some(name) = answer["name"].as_str() else { return "this node asks for no token".to_owned() };
     let until = answer["expires_at"].as_str().map(|time| format!(" until {time}")).unwrap_or_default();
     format!("signed in as {name}{until}: {} for {}", cell(&answer["scopes"]), cell(&answer["services"]))

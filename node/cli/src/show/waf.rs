@@ -1,118 +1,93 @@
 //! Formats the firewall's services, sets, exclusions, matches and suggestions.
 
-use serde_json::Value;
 use starling_admin::admin::{WafMatches, WafReport, WafSuggestions};
 use starling_analytics::Missing;
 use starling_base::text::printable;
 use starling_firewall::{Exclusion, Suggestion};
 
-use super::{
-    read,
-    table::{
-        Column::{Left, Right},
-        table,
-    },
-};
+use super::table::{Left, Right, table};
 
-pub(crate) fn services(answer: &Value) -> String {
-    read(answer, |report: WafReport| {
-        let rows = Vec::from_iter(report.services.into_iter().map(|service| {
-            let version = service.set.version.or(service.set.rules.is_none().then(|| "missing".to_owned()));
-            let paranoia = service.paranoia.to_string();
-            let threshold = service.threshold.to_string();
-            [service.name, service.mode, paranoia, threshold, service.set.name, version.unwrap_or_default()]
-        }));
-        let columns = [
-            Left("SERVICE"),
-            Left("MODE"),
-            Right("PARANOIA"),
-            Right("THRESHOLD"),
-            Left("RULES"),
-            Left("VERSION"),
-        ];
-        if rows.is_empty() { "no service has a firewall".to_owned() } else { table(columns, &rows) }
-    })
+pub(crate) fn services(report: WafReport) -> String {
+    let rows = Vec::from_iter(report.services.into_iter().map(|service| {
+        let version = service.set.version.or(service.set.rules.is_none().then(|| "missing".to_owned()));
+        let paranoia = service.paranoia.to_string();
+        let threshold = service.threshold.to_string();
+        [service.name, service.mode, paranoia, threshold, service.set.name, version.unwrap_or_default()]
+    }));
+    let columns = [
+        Left("SERVICE"),
+        Left("MODE"),
+        Right("PARANOIA"),
+        Right("THRESHOLD"),
+        Left("RULES"),
+        Left("VERSION"),
+    ];
+    if rows.is_empty() { "no service has a firewall".to_owned() } else { table(columns, rows) }
 }
 
-pub(crate) fn sets(answer: &Value) -> String {
-    read(answer, |report: WafReport| {
-        let rows = Vec::from_iter(report.sets.into_iter().map(|set| {
-            let rules = set.rules.map_or_else(|| "-".to_owned(), |rules| rules.to_string());
-            [set.name, rules, set.version.unwrap_or_default(), printable(&set.problem.unwrap_or_default())]
-        }));
-        let columns = [Left("SET"), Right("RULES"), Left("VERSION"), Left("PROBLEM")];
-        if rows.is_empty() { "the mesh has no set".to_owned() } else { table(columns, &rows) }
-    })
+pub(crate) fn sets(report: WafReport) -> String {
+    let rows = Vec::from_iter(report.sets.into_iter().map(|set| {
+        let rules = set.rules.map_or_else(|| "-".to_owned(), |rules| rules.to_string());
+        [set.name, rules, set.version.unwrap_or_default(), printable(&set.problem.unwrap_or_default())]
+    }));
+    let columns = [Left("SET"), Right("RULES"), Left("VERSION"), Left("PROBLEM")];
+    if rows.is_empty() { "the mesh has no set".to_owned() } else { table(columns, rows) }
 }
 
-pub(crate) fn exclusions(answer: &Value) -> String {
-    read(answer, |report: WafReport| {
-        let rows = Vec::from_iter(report.exclusions.into_iter().map(|listed| {
-            let id = listed.id.unwrap_or_else(|| "(definition)".to_owned());
-            [listed.service, id, printable(&keys(&listed.exclusion).join(", "))]
-        }));
-        let columns = [Left("SERVICE"), Left("ID"), Left("EXCLUSION")];
-        if rows.is_empty() { "there is no exclusion".to_owned() } else { table(columns, &rows) }
-    })
+pub(crate) fn exclusions(report: WafReport) -> String {
+    let rows = Vec::from_iter(report.exclusions.into_iter().map(|listed| {
+        let id = listed.id.unwrap_or_else(|| "(definition)".to_owned());
+        [listed.service, id, printable(&keys(&listed.exclusion).join(", "))]
+    }));
+    let columns = [Left("SERVICE"), Left("ID"), Left("EXCLUSION")];
+    if rows.is_empty() { "there is no exclusion".to_owned() } else { table(columns, rows) }
 }
 
-pub(crate) fn matches(answer: &Value) -> String {
-    read(answer, |report: WafMatches| {
-        let mut lines = Vec::new();
-        for event in &report.events {
-            let result = if event.blocked { "blocked" } else { "detected" };
-            let status = event.status.map_or_else(|| "-".to_owned(), |status| status.to_string());
-            lines.push(format!(
-                "{}  {}  {}  {} {}  {status} {result}, score {}, request {}",
-                event.time,
-                event.service,
-                event.client,
-                event.method,
-                event.path,
-                event.score,
-                event.request_id
-            ));
-            lines.extend(event.matches.iter().map(|found| {
-                let value = found
-                    .value
-                    .as_ref()
-                    .map_or_else(|| "(not kept)".to_owned(), |value| format!("{value:?}"));
-                format!("  {} {}: {} = {value}", found.rule, found.message, found.variable)
-            }));
-        }
-        lines.extend(report.events.is_empty().then(|| "no request has reached the threshold".to_owned()));
-        text(lines.into_iter().chain(absent(&report.missing)))
-    })
+pub(crate) fn matches(report: WafMatches) -> String {
+    let mut lines = Vec::new();
+    for event in &report.events {
+        let result = if event.blocked { "blocked" } else { "detected" };
+        let status = event.status.map_or_else(|| "-".to_owned(), |status| status.to_string());
+        lines.push(format!(
+            "{}  {}  {}  {} {}  {status} {result}, score {}, request {}",
+            event.time, event.service, event.client, event.method, event.path, event.score, event.request_id
+        ));
+        lines.extend(event.matches.iter().map(|found| {
+            let value =
+                found.value.as_ref().map_or_else(|| "(not kept)".to_owned(), |value| format!("{value:?}"));
+            format!("  {} {}: {} = {value}", found.rule, found.message, found.variable)
+        }));
+    }
+    lines.extend(report.events.is_empty().then(|| "no request has reached the threshold".to_owned()));
+    text(lines.into_iter().chain(absent(&report.missing)))
 }
 
 /// All of it is TOML.
-pub(crate) fn suggestions(answer: &Value) -> String {
-    read(answer, |WafSuggestions { found, missing }| {
-        let mut lines = vec![format!(
-            "# Of {} recorded requests that reach the threshold, these exclusions free {}.",
-            found.requests, found.freed
-        )];
-        lines.extend(found.left.iter().map(|(reason, count)| format!("# {count} left: {reason}")));
-        lines.extend(absent(&missing).map(|line| format!("# {line}")));
-        for Suggestion { service, exclusion, clients, author, requests, frees, messages, example } in
-            &found.suggestions
-        {
-            lines.push(String::new());
-            lines.push(format!(
-                "# service {service}: {requests} requests, {clients} ordinary clients; this exclusion alone frees {frees}"
-            ));
-            lines.extend(author.map(|address| {
-                format!("#   only {address} has these matches: make sure that this is your author")
-            }));
-            lines.extend(
-                exclusion.rules.iter().zip(messages).map(|(rule, message)| format!("#   {rule} {message}")),
-            );
-            lines.extend(example.as_ref().map(|example| format!("#   for example {example:?}")));
-            lines.push("[[services.waf.exclusions]]".to_owned());
-            lines.extend(keys(exclusion));
-        }
-        text(lines.into_iter())
-    })
+pub(crate) fn suggestions(WafSuggestions { found, missing }: WafSuggestions) -> String {
+    let mut lines = vec![format!(
+        "# Of {} recorded requests that reach the threshold, these exclusions free {}.",
+        found.requests, found.freed
+    )];
+    lines.extend(found.left.iter().map(|(reason, count)| format!("# {count} left: {reason}")));
+    lines.extend(absent(&missing).map(|line| format!("# {line}")));
+    for Suggestion { service, exclusion, clients, author, requests, frees, messages, example } in
+        &found.suggestions
+    {
+        lines.push(String::new());
+        lines.push(format!(
+            "# service {service}: {requests} requests, {clients} ordinary clients; this exclusion alone frees {frees}"
+        ));
+        lines.extend(author.map(|address| {
+            format!("#   only {address} has these matches: make sure that this is your author")
+        }));
+        lines.extend(
+            exclusion.rules.iter().zip(messages).map(|(rule, message)| format!("#   {rule} {message}")),
+        );
+        lines.extend(example.as_ref().map(|example| format!("#   for example {example:?}")));
+        lines.push("[[services.waf.exclusions]]".to_owned());
+        lines.extend(keys(exclusion));
+    }
+    text(lines.into_iter())
 }
 
 fn keys(exclusion: &Exclusion) -> Vec<String> {

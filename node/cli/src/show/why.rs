@@ -1,45 +1,36 @@
 //! Formats the answer of `starling why`.
 
-use serde_json::Value;
 use starling_admin::admin::{WhyReport, span};
-use starling_base::text::printable;
+use starling_base::text::{printable, size};
 use starling_edge::CachedCopy;
 
-use super::{
-    read, size,
-    table::{
-        Column::{Left, Right},
-        table,
-    },
-};
+use super::table::{Left, Right, table};
 
-pub(crate) fn why(answer: &Value) -> String {
-    read(answer, |report: WhyReport| {
-        let service = report.service.map(|name| format!(" (service {name})")).unwrap_or_default();
-        let result = match &*report.finding.reason {
-            "cached" => "is a hit",
-            "bypass" => "bypasses the cache",
-            "vary-miss" => "is cached, but not for this request",
-            _ => "is not a hit",
-        };
-        let mut text = format!("{}{service} {result}.\n{}\n", report.url, printable(&report.finding.summary));
-        text.extend(report.finding.remedy.map(|remedy| format!("Remedy: {}\n", printable(&remedy))));
-        text.extend(report.missing.iter().map(|one| format!("{} was not asked: {}\n", one.node, one.reason)));
-        if !report.copies.is_empty() {
-            let columns = [
-                Left("NODE"),
-                Left("TIER"),
-                Left("STATE"),
-                Right("STATUS"),
-                Right("SIZE"),
-                Right("AGE"),
-                Right("LEFT"),
-                Left("VARIANT"),
-            ];
-            text = text + "\n" + &table(columns, &report.copies.into_iter().map(row).collect::<Vec<_>>());
-        }
-        text
-    })
+pub(crate) fn why(report: WhyReport) -> String {
+    let service = report.service.map(|name| format!(" (service {name})")).unwrap_or_default();
+    let result = match &*report.finding.reason {
+        "cached" => "is a hit",
+        "bypass" => "bypasses the cache",
+        "vary-miss" => "is cached, but not for this request",
+        _ => "is not a hit",
+    };
+    let mut text = format!("{}{service} {result}.\n{}\n", report.url, printable(&report.finding.summary));
+    text.extend(report.finding.remedy.map(|remedy| format!("Remedy: {}\n", printable(&remedy))));
+    text.extend(report.missing.iter().map(|one| format!("{} was not asked: {}\n", one.node, one.reason)));
+    if !report.copies.is_empty() {
+        let columns = [
+            Left("NODE"),
+            Left("TIER"),
+            Left("STATE"),
+            Right("STATUS"),
+            Right("SIZE"),
+            Right("AGE"),
+            Right("LEFT"),
+            Left("VARIANT"),
+        ];
+        text = text + "\n" + &table(columns, report.copies.into_iter().map(row));
+    }
+    text
 }
 
 fn row(copy: CachedCopy) -> [String; 8] {

@@ -133,7 +133,7 @@ NODE     REGION/POP  STATUS   RING  ADDRESS         HEARD     RTT   CPU  REQ/S  
 lon-1 *  eu/lon      alive    yes   127.0.0.1:7000      -  0.2 ms  12 %     40  2.0 KiB  12D3     -     -      -
 paris-1  eu/lon      suspect  -     127.0.0.1:7000  1.5 s  0.2 ms     -      -        -  12D3     -     -      -
 ";
-    assert_eq!(show::peers(&peers), expected);
+    assert_eq!(show::read(&peers, show::peers), expected);
 
     let nodes = json!([{"node": "lon-1", "id": "12D3", "weight": 100, "share_permille": 333},
         {"node": "lon-2", "id": "12D4", "weight": 200, "share_permille": 667}]);
@@ -145,5 +145,5 @@ NODE   WEIGHT   SHARE  ID
 lon-1     100  33.3 %  12D3
 lon-2     200  66.7 %  12D4
 00ff is owned by lon-2, then lon-1";
-    assert_eq!(show::ring(&ring), expected);
+    assert_eq!(show::read(&ring, show::ring), expected);
 }

@@ -236,13 +236,13 @@ lon-1           0 ms
 nyc-1          71 ms
 ams-1        not yet
 ";
-    assert_eq!(show::receipt(&receipt(false, &["ams-1"])), expected);
+    assert_eq!(show::read(&receipt(false, &["ams-1"]), show::receipt), expected);
     let mut fenced = receipt(true, &[]);
     fenced["fenced"] = json!(true);
-    assert!(show::receipt(&fenced).contains("applied by 2 of 2 nodes, fenced\n"));
+    assert!(show::read(&fenced, show::receipt).contains("applied by 2 of 2 nodes, fenced\n"));
     let mut accepted = receipt(false, &[]);
     accepted["id"] = Value::Null;
-    assert!(show::receipt(&accepted).starts_with("accepted: "));
+    assert!(show::read(&accepted, show::receipt).starts_with("accepted: "));
 
     (fenced["service"], fenced["selectors"]) = (json!("shop"), json!(["tag news", "tag sport"]));
     (fenced["selector_count"], fenced["soft"]) = (json!(7), json!(true));
@@ -252,8 +252,8 @@ ID                      COMMITTED                 APPLIED       FENCED  MISSING 
 eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 4 nodes  -       ams-1, ams-2  -
 eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 2 nodes  yes     -             shop: tag news, and 6 more (soft)
 ";
-    assert_eq!(show::receipts(&list), expected);
-    assert!(show::receipts(&json!({"purges": []})).contains("no recent purges"));
+    assert_eq!(show::receipts(list), expected);
+    assert!(show::receipts(json!({"purges": []})).contains("no recent purges"));
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn the_status_shows_the_region_and_what_the_node_trusts() {
         StatusReport { caught_up: true, fence_valid: true, fence_remaining_ms: 4_210, ..Default::default() };
     report.group = Some(group.clone());
     let lines = |report: &StatusReport| {
-        let text = show::status(&json!(report));
+        let text = show::read(&json!(report), show::status);
         let told = text.lines().filter(|line| line.starts_with("region") || line.starts_with("trust"));
         told.map(str::to_owned).collect::<Vec<_>>()
     };

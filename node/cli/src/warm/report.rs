@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use serde_json::json;
-use starling_base::output::{complain, print_line};
+use starling_base::{
+    output::{complain, print_line},
+    text::size,
+};
 
 use super::{WarmOptions, fetch::Totals, plan::Plan};
-use crate::show::size;
 
 /// Below this expected byte hit ratio a plan is said to be of little use.
 const USEFUL_RATIO: f64 = 0.05;
