@@ -23,7 +23,7 @@ use starling_base::output::complain;
 use starling_bucket::{BlockId, Inventory};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE,
+    Client, ClientError, ClientOptions, DONE, at,
     push::{Remote, TIMEOUT, progress::Progress, retrying},
     show,
 };
@@ -178,8 +178,4 @@ pub(super) fn bytes_of(blocks: &[BlockId]) -> u64 {
 pub(super) fn parse<T: DeserializeOwned>(path: &Path, answer: Value) -> Result<T, ClientError> {
     serde_json::from_value(answer)
         .map_err(|error| at(path)(format!("the node sent an unexpected response: {error}")))
-}
-
-pub(super) fn at<E: ToString>(path: &Path) -> impl Fn(E) -> ClientError {
-    move |why| ClientError::Backup { path: path.display().to_string(), why: why.to_string() }
 }

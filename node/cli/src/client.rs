@@ -76,8 +76,9 @@ impl Body {
 pub(super) enum ClientError {
     #[error("--admin {0:?} is not a URL such as http://127.0.0.1:9000")]
     Url(String),
+    /// Any other failure, as its whole message.
     #[error("{0}")]
-    Argument(String),
+    Failed(String),
     #[error("--ca-file {path}: {why}")]
     Authority { path: String, why: String },
     #[error("{}", unreachable(base, reason))]
@@ -97,11 +98,17 @@ pub(super) enum ClientError {
     #[error("{path} cannot be read: {source}")]
     File { path: String, source: std::io::Error },
     #[error("{path}: {why}")]
-    Backup { path: String, why: String },
+    AtPath { path: String, why: String },
     #[error(transparent)]
     Push(#[from] starling_bucket::BucketError),
     #[error("the runtime cannot start: {0}")]
     Runtime(std::io::Error),
+}
+
+impl From<anyhow::Error> for ClientError {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Failed(format!("{error:#}"))
+    }
 }
 
 impl ClientError {
@@ -111,12 +118,12 @@ impl ClientError {
             Self::Lost { .. } | Self::TimedOut { .. } | Self::Malformed { .. } => true,
             Self::Refused { status, code, .. } => *status == StatusCode::GATEWAY_TIMEOUT || code == "unknown",
             Self::Url(_)
-            | Self::Argument(_)
+            | Self::Failed(_)
             | Self::Authority { .. }
             | Self::Unreachable { .. }
             | Self::NoNode { .. }
             | Self::File { .. }
-            | Self::Backup { .. }
+            | Self::AtPath { .. }
             | Self::Push(_)
             | Self::Runtime(_) => false,
         }
@@ -325,7 +332,16 @@ pub(super) fn escape(text: &str) -> String {
 
 /// Reads a file, or standard input for `-`.
 pub(super) fn read_file(path: &Path) -> Result<String, ClientError> {
-    text::read_or_input(path).map_err(|source| ClientError::File { path: path.display().to_string(), source })
+    text::read_or_input(path).map_err(unreadable(path))
+}
+
+pub(super) fn unreadable(path: &Path) -> impl Fn(std::io::Error) -> ClientError {
+    |source| ClientError::File { path: path.display().to_string(), source }
+}
+
+/// Puts a path before the reason of a failure.
+pub(super) fn at<E: ToString>(path: &Path) -> impl Fn(E) -> ClientError {
+    move |why| ClientError::AtPath { path: path.display().to_string(), why: why.to_string() }
 }
 
 /// Trusts the system's root certificates and those in this file.

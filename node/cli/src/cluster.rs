@@ -14,7 +14,7 @@ use starling_base::{
     access_log::timestamp,
     clock::Clock,
     identity::{self, IdentityError},
-    output::{causes, complain},
+    output::causes,
 };
 use starling_proto::{
     NodeId, UnixMs,
@@ -23,7 +23,7 @@ use starling_proto::{
 };
 
 use super::{
-    DONE, FAILED,
+    ClientError, DONE,
     invites::{InviteOptions, InvitesOptions},
     join::CreateOptions,
     show,
@@ -124,31 +124,24 @@ impl Expiry {
     }
 }
 
+pub(super) fn run_init(options: &InitOptions) -> Result<u8, ClientError> {
+    print(init(&options.dir, options.if_missing), options.json)
+}
+
+pub(super) fn run_admit(options: &AdmitOptions) -> Result<u8, ClientError> {
+    print(admit(options, Clock::start().now_ms()), options.json)
+}
+
 /// The output of a command, as text and as JSON.
 struct Written {
     text: String,
     json: Value,
 }
 
-pub(super) fn run_init(options: &InitOptions) -> u8 {
-    print(init(&options.dir, options.if_missing), options.json)
-}
-
-pub(super) fn run_admit(options: &AdmitOptions) -> u8 {
-    print(admit(options, Clock::start().now_ms()), options.json)
-}
-
-fn print(written: anyhow::Result<Written>, json: bool) -> u8 {
-    match written {
-        Ok(Written { text, json: answer }) => {
-            show::print_text(&answer, json, text);
-            DONE
-        }
-        Err(error) => {
-            complain(format_args!("starling: {}", causes(&error)));
-            FAILED
-        }
-    }
+fn print(written: anyhow::Result<Written>, json: bool) -> Result<u8, ClientError> {
+    let written = written.map_err(|error| ClientError::Failed(causes(&error)))?;
+    show::print_text(&written.json, json, written.text);
+    Ok(DONE)
 }
 
 fn init(dir: &Path, may_exist: bool) -> anyhow::Result<Written> {

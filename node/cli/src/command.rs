@@ -212,11 +212,11 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Lists(options) => block_on(lists::run(options)),
         Command::Waf(options) => block_on(waf::run(options)),
         Command::Functions(options) => match options.command {
-            Some(FunctionsCommand::Worker { .. }) => Ok(functions::run_worker()),
+            Some(FunctionsCommand::Worker { .. }) => functions::run_worker(),
             _ => block_on(functions::run(options)),
         },
-        Command::Sign(options) => Ok(sign::run(&options)),
-        Command::Import { command } => Ok(import::run(command)),
+        Command::Sign(options) => sign::run(&options),
+        Command::Import { command } => import::run(command),
         Command::Tokens(options) => block_on(tokens::run(options)),
         Command::Certificates(options) => block_on(certificates::run(options)),
         Command::Backup(options) => block_on(backup::backup(options)),
@@ -227,13 +227,13 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Undrain(options) => block_on(routes::undrain(options)),
         Command::Blackhole(options) => block_on(blackhole::run(options)),
         Command::Reload(options) => block_on(node::reload(options)),
-        Command::Join(options) => block_on(async { Ok(join::join(options).await) }),
+        Command::Join(options) => block_on(join::join(options)),
         Command::Cluster { command } => match command {
-            ClusterCommand::Create(options) => block_on(async { Ok(join::create(options).await) }),
+            ClusterCommand::Create(options) => block_on(join::create(options)),
             ClusterCommand::Invite(options) => block_on(invites::invite(options)),
             ClusterCommand::Invites(options) => block_on(invites::run(options)),
-            ClusterCommand::Init(options) => Ok(cluster::run_init(&options)),
-            ClusterCommand::Admit(options) => Ok(cluster::run_admit(&options)),
+            ClusterCommand::Init(options) => cluster::run_init(&options),
+            ClusterCommand::Admit(options) => cluster::run_admit(&options),
         },
         Command::Config { command: ConfigCommand::Check { file } } => Ok(check::check(&file)),
         Command::Version => {
@@ -244,7 +244,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
             print_line(manual::completions(shell));
             Ok(DONE)
         }
-        Command::Man { dir } => Ok(manual::write_pages(&dir)),
+        Command::Man { dir } => manual::write_pages(&dir),
         Command::Compare(options) => block_on(compare::run(options)),
         Command::Deploy(options) => block_on(deploy::run(options)),
         Command::Dns(options) => block_on(dns::run(options)),

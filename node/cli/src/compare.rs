@@ -45,7 +45,6 @@ use super::{
     access_logs::{Layout, Tally},
     client,
     input::Base,
-    rules::failed,
 };
 
 const EXAMPLES: &str = "Examples:
@@ -148,7 +147,7 @@ pub(super) async fn run(options: CompareOptions) -> Result<u8, ClientError> {
             report.to_string()
         });
     }
-    Ok(error.map_or(report.exit_code(), |error| failed(&error)))
+    error.map_or(Ok(report.exit_code()), |error| Err(error.into()))
 }
 
 /// Compares one request after the other, over its own connection to each server.

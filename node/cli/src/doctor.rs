@@ -63,10 +63,9 @@ pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
     };
     show::print_text(&json!(diagnosis), options.client.json, show::diagnosis(&diagnosis));
     if let Some(file) = &options.bundle {
-        if let Err(error) = bundle::write(file, &diagnosis, &client, sources.as_ref()).await {
-            complain(format_args!("starling: {} cannot be written: {error}", file.display()));
-            return Ok(FAILED);
-        }
+        let written = bundle::write(file, &diagnosis, &client, sources.as_ref()).await;
+        written
+            .map_err(|error| ClientError::Failed(format!("{} cannot be written: {error}", file.display())))?;
         complain(format_args!(
             "starling: wrote {}; it names your nodes, addresses and hosts",
             file.display()

@@ -11,7 +11,7 @@ use starling_import::{
 };
 use starling_service::settings::ServiceSettings;
 
-use super::{DONE, rules};
+use super::{ClientError, DONE};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ImportCommand {
@@ -49,14 +49,16 @@ pub(super) enum ImportCommand {
     },
 }
 
-pub(super) fn run(command: ImportCommand) -> u8 {
-    let imported = match command {
-        ImportCommand::Nginx { file, fallback, listen } => nginx::run(&file, &fallback, &listen, check_draft),
-        ImportCommand::Cloudflare { files, zone, origin, lists } => {
-            cloudflare::run(&Zone { name: zone, origin, files, lists }, check_draft)
+pub(super) fn run(command: ImportCommand) -> Result<u8, ClientError> {
+    match command {
+        ImportCommand::Nginx { file, fallback, listen } => {
+            nginx::run(&file, &fallback, &listen, check_draft)?
         }
-    };
-    imported.map_or_else(|error| rules::failed(&error), |()| DONE)
+        ImportCommand::Cloudflare { files, zone, origin, lists } => {
+            cloudflare::run(&Zone { name: zone, origin, files, lists }, check_draft)?;
+        }
+    }
+    Ok(DONE)
 }
 
 fn check_draft(source: &str, text: &str) -> anyhow::Result<Vec<ServiceSettings>> {

@@ -25,7 +25,7 @@ use starling_base::{
 use starling_state::invites::InviteToken;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, ClientOptions, DONE, FAILED, TIMED_OUT, cluster::name};
+use super::{Client, ClientError, ClientOptions, DONE, TIMED_OUT, cluster::name};
 
 const MESH_PORT: u16 = 7000;
 
@@ -83,46 +83,32 @@ pub struct MachineOptions {
     pub no_restart: bool,
 }
 
-pub(super) async fn create(options: CreateOptions) -> u8 {
-    exit_code(
-        Machine::read(options.machine)
-            .and_then(|machine| machine.found(options.acme_email.as_deref()))
-            .map(Some),
-    )
-    .await
+pub(super) async fn create(options: CreateOptions) -> Result<u8, ClientError> {
+    let machine =
+        Machine::read(options.machine).and_then(|machine| machine.found(options.acme_email.as_deref()));
+    machine.map_err(with_advice)?.start().await.map_err(with_advice)
 }
 
-pub(super) async fn join(options: JoinOptions) -> u8 {
+pub(super) async fn join(options: JoinOptions) -> Result<u8, ClientError> {
     let joined = async {
         let token = match options.token.as_str() {
             "-" => text::read_or_input(Path::new("-"))?,
             token => token.to_owned(),
         };
         let token = token.parse()?;
-        Machine::read(options.machine)?.join(&token, !options.no_shield).await
-    };
-    exit_code(joined.await).await
-}
-
-/// Starts the node of a new member.
-async fn exit_code(member: anyhow::Result<Option<Machine>>) -> u8 {
-    let started = async {
-        match member? {
+        match Machine::read(options.machine)?.join(&token, !options.no_shield).await? {
             Some(machine) => machine.start().await,
             None => Ok(DONE),
         }
     };
-    started.await.unwrap_or_else(|error| {
-        let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
-        let needs_root =
-            error.chain().filter_map(|cause| cause.downcast_ref()).any(is_denied) && !geteuid().is_root();
-        complain(format_args!(
-            "starling: {}{}",
-            causes(&error),
-            if needs_root { "; run it with sudo" } else { "" }
-        ));
-        FAILED
-    })
+    joined.await.map_err(with_advice)
+}
+
+fn with_advice(error: anyhow::Error) -> ClientError {
+    let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
+    let needs_root =
+        error.chain().filter_map(|cause| cause.downcast_ref()).any(is_denied) && !geteuid().is_root();
+    ClientError::Failed(causes(&error) + if needs_root { "; run it with sudo" } else { "" })
 }
 
 /// This machine, before it is a member.

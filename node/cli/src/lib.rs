@@ -61,7 +61,9 @@ mod zones;
 
 use std::time::Duration;
 
-use self::client::{Body, Client, ClientError, ClientOptions, ConditionalOptions, escape, read_file};
+use self::client::{
+    Body, Client, ClientError, ClientOptions, ConditionalOptions, at, escape, read_file, unreadable,
+};
 pub use self::entry::main;
 
 const DONE: u8 = 0;

@@ -9,7 +9,7 @@ use starling_proto::settings::units::parse_duration;
 use starling_rules::list;
 
 use super::{
-    Body, Client, ClientError, ClientOptions, DONE, FAILED, TIMED_OUT, escape, get_and_print, read_file, show,
+    Body, Client, ClientError, ClientOptions, DONE, TIMED_OUT, at, escape, get_and_print, read_file, show,
 };
 
 /// The node may take a minute to fetch and commit a long list.
@@ -103,18 +103,11 @@ async fn edit(
     duration: Option<Duration>,
 ) -> Result<u8, ClientError> {
     if let Some(file) = file {
-        match list::read(&read_file(&file)?) {
-            Ok(listed) => {
-                if let Some(note) = listed.note() {
-                    complain(format_args!("starling: note: {}: {note}", file.display()));
-                }
-                entries.extend(listed.entries);
-            }
-            Err(why) => {
-                complain(format_args!("starling: {}: {why}", file.display()));
-                return Ok(FAILED);
-            }
+        let listed = list::read(&read_file(&file)?).map_err(at(&file))?;
+        if let Some(note) = listed.note() {
+            complain(format_args!("starling: note: {}: {note}", file.display()));
         }
+        entries.extend(listed.entries);
     }
     let body =
         json!({ verb: entries, "expires_in_ms": duration.map(|duration| duration.as_millis() as u64) });

@@ -44,7 +44,7 @@ pub(super) async fn login(LoginOptions { link, mut client }: LoginOptions) -> Re
     let Some((base, code)) = link.trim().split_once("#/join?code=") else {
         let message =
             "this is no invitation: get a link from `starling team invite`, or from Team in the dashboard";
-        return Err(ClientError::Argument(message.to_owned()));
+        return Err(ClientError::Failed(message.to_owned()));
     };
     // The link works once, so a directory that cannot be written must fail first.
     let file = file()?;
@@ -83,7 +83,7 @@ pub(super) async fn logout() -> Result<u8, ClientError> {
             Ok(DONE)
         }
         Err(error) => {
-            Err(ClientError::Argument(format!("the session is forgotten here, but not revoked: {error}")))
+            Err(ClientError::Failed(format!("the session is forgotten here, but not revoked: {error}")))
         }
     }
 }
@@ -91,10 +91,10 @@ pub(super) async fn logout() -> Result<u8, ClientError> {
 fn file() -> Result<PathBuf, ClientError> {
     let directory = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let config = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
-    let unset = || ClientError::Argument("set HOME or XDG_CONFIG_HOME, where the session is kept".to_owned());
+    let unset = || ClientError::Failed("set HOME or XDG_CONFIG_HOME, where the session is kept".to_owned());
     Ok(config.ok_or_else(unset)?.join("starling/login.json"))
 }
 
 fn failed(file: &Path, error: &io::Error) -> ClientError {
-    ClientError::Argument(format!("the session's file {} cannot be used: {error}", file.display()))
+    ClientError::Failed(format!("the session's file {} cannot be used: {error}", file.display()))
 }

@@ -5,9 +5,8 @@
 use std::{fs, path::Path};
 
 use clap_complete::Shell;
-use starling_base::output::complain;
 
-use super::{DONE, FAILED, entry::program};
+use super::{ClientError, DONE, at, entry::program};
 
 pub fn completions(shell: Shell) -> String {
     let mut script = Vec::new();
@@ -16,14 +15,8 @@ pub fn completions(shell: Shell) -> String {
     String::from_utf8_lossy(&script).trim_end().to_owned()
 }
 
-/// Writes `starling.1` and a page for each command into `dir`, and returns the exit code.
-pub fn write_pages(dir: &Path) -> u8 {
-    let written = fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(program(), dir));
-    match written {
-        Ok(()) => DONE,
-        Err(error) => {
-            complain(format_args!("starling: {}: {error}", dir.display()));
-            FAILED
-        }
-    }
+/// Writes `starling.1` and a page for each command into `dir`.
+pub fn write_pages(dir: &Path) -> Result<u8, ClientError> {
+    fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(program(), dir)).map_err(at(dir))?;
+    Ok(DONE)
 }

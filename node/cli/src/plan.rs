@@ -17,9 +17,7 @@ use starling_plan::{CALCULATORS, Calculator, Input, LogReader, Observed, Plan, U
 use super::{
     Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT,
     access_logs::{self, Layout, Stop, Tally},
-    escape,
-    rules::failed,
-    show,
+    escape, show,
 };
 
 /// The replay of so many requests shows its progress.
@@ -62,10 +60,7 @@ pub(super) async fn run(command: PlanCommand) -> Result<u8, ClientError> {
             let answer = Client::new(client)?.get(&path, 2 * NETWORK_TIMEOUT).await;
             answer.map_err(super::why::unless_earlier_release)?
         }
-        None => match compute(&command) {
-            Ok(plan) => json!(plan),
-            Err(error) => return Ok(failed(&error)),
-        },
+        None => json!(compute(&command)?),
     };
     show::print(&answer, client.json, show::plan);
     Ok(DONE)

@@ -16,8 +16,8 @@ use starling_base::output::complain;
 use starling_bucket::{FUNCTIONS_SUFFIX, Inventory};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE,
-    backup::{Archive, Contents, TRANSFERS_MAX, at, bytes_of, parse, report},
+    Client, ClientError, ClientOptions, DONE, at,
+    backup::{Archive, Contents, TRANSFERS_MAX, bytes_of, parse, report},
     push::{Missing, Remote, TIMEOUT, progress::Progress, retrying},
     show,
 };

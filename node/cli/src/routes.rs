@@ -213,7 +213,16 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
             let (state, _) = watch::channel(bird::BirdState::default());
             bird::run(settings, wanted, state, stop.clone()).await
         }
-        Sidecar::ExaBgp(settings) => run_exabgp(&settings, wanted, &stop).await,
+        Sidecar::ExaBgp(settings) => {
+            // After a fault the sidecar must fail, so that ExaBGP restarts it.
+            let unusable =
+                |error| ClientError::Failed(format!("standard input and output cannot be used: {error}"));
+            let from = own(io::stdin()).map_err(unusable)?;
+            let to = own(io::stdout()).map_err(unusable)?;
+            let ended = exabgp::run(&settings, from, to, wanted, stop.clone()).await;
+            ended.map_err(|error| ClientError::Failed(error.to_string()))?;
+            true
+        }
     };
     stop.cancel();
     Ok(if is_done { DONE } else { FAILED })
@@ -230,29 +239,6 @@ fn load_sidecar(options: &mut RoutesOptions) -> Result<SidecarSettings, ConfigEr
         options.client.admin = Some(config::load_admin(&sources)?.to_string());
     }
     Ok(settings)
-}
-
-/// Runs until ExaBGP exits or `stop` is cancelled. Returns false after a fault, so that ExaBGP restarts the sidecar.
-async fn run_exabgp(
-    settings: &exabgp::Settings,
-    wanted: watch::Receiver<Arc<Vec<Advert>>>,
-    stop: &CancellationToken,
-) -> bool {
-    let ends = own(io::stdin()).and_then(|from| Ok((from, own(io::stdout())?)));
-    let (from, to) = match ends {
-        Ok(ends) => ends,
-        Err(error) => {
-            complain(format_args!("starling: standard input and output cannot be used: {error}"));
-            return false;
-        }
-    };
-    match exabgp::run(settings, from, to, wanted, stop.clone()).await {
-        Ok(()) => true,
-        Err(error) => {
-            complain(format_args!("starling: {error}"));
-            false
-        }
-    }
 }
 
 fn own(end: impl AsFd) -> io::Result<File> {

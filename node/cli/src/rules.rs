@@ -22,8 +22,8 @@ use starling_service::{
 };
 
 use super::{
-    Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    access_logs::Layout, escape, get_and_print, input::Base, services, show, why::TrialOptions,
+    Client, ClientError, ClientOptions, ConditionalOptions, DONE, NETWORK_TIMEOUT, access_logs::Layout,
+    escape, get_and_print, input::Base, services, show, why::TrialOptions,
 };
 
 #[derive(Args, Debug)]
@@ -100,22 +100,15 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
                 None => {
                     Client::new(&client)?.post("/v1/rules/explain", &json!(trial), NETWORK_TIMEOUT).await?
                 }
-                Some(file) => match explain(&file, &trial, &client).await {
-                    Ok(answer) => answer,
-                    Err(error) => return Ok(failed(&error)),
-                },
+                Some(file) => explain(&file, &trial, &client).await?,
             };
             show::print(&answer, client.json, |answer| show::explanation(answer, all));
             Ok(DONE)
         }
         RulesCommand::Test { draft, logs, base, client, layout } => {
-            let report = simulator(&draft, &client).await.and_then(|(simulator, replaced)| {
-                replay::run(&simulator, replaced, &logs, &layout, base.as_ref())
-            });
-            match report {
-                Ok(report) => show::print(&json!(report), client.json, show::replay),
-                Err(error) => return Ok(failed(&error)),
-            }
+            let (simulator, replaced) = simulator(&draft, &client).await?;
+            let report = replay::run(&simulator, replaced, &logs, &layout, base.as_ref())?;
+            show::print(&json!(report), client.json, show::replay);
             Ok(DONE)
         }
         RulesCommand::Set { file, options } => {
@@ -137,11 +130,6 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
 }
 
 pub(super) use replay::Report;
-
-pub(super) fn failed(error: &anyhow::Error) -> u8 {
-    complain(format_args!("starling: {error:#}"));
-    FAILED
-}
 
 async fn explain(file: &Path, trial: &TrialRequest, client: &ClientOptions) -> Result<serde_json::Value> {
     let request = trial.build().map_err(|error| anyhow!(error.message))?;

@@ -15,6 +15,7 @@ use super::{
     Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
     escape, get_and_print, read_file, show,
     staged::{self, StageOptions},
+    unreadable,
 };
 
 #[derive(Args, Debug)]
@@ -255,10 +256,7 @@ pub(super) fn path_of(name: &str) -> String {
 
 /// Reads configuration in TOML or JSON.
 pub(super) fn read_toml(file: &Path) -> Result<String, ClientError> {
-    as_toml(read_file(file)?).map_err(|why| ClientError::File {
-        path: file.display().to_string(),
-        source: std::io::Error::other(why),
-    })
+    as_toml(read_file(file)?).map_err(std::io::Error::other).map_err(unreadable(file))
 }
 
 /// The form that nodes of earlier releases read too. The node judges a text that seems invalid, since it may be newer.

@@ -17,7 +17,7 @@ use starling_service::{
     service::Services,
 };
 
-use super::{DONE, read_file, rules::failed};
+use super::{ClientError, DONE, read_file};
 
 #[derive(Args, Debug)]
 #[command(
@@ -55,8 +55,9 @@ pub enum SignFormat {
     Path,
 }
 
-pub(super) fn run(options: &SignOptions) -> u8 {
-    sign(options).map(print_line).map_or_else(|error| failed(&error), |()| DONE)
+pub(super) fn run(options: &SignOptions) -> Result<u8, ClientError> {
+    print_line(sign(options)?);
+    Ok(DONE)
 }
 
 fn sign(options: &SignOptions) -> Result<String> {

@@ -81,13 +81,13 @@ fn an_unreachable_node_is_a_failure_and_a_wrong_url_a_usage_error() {
 #[test]
 fn there_is_a_man_page_for_each_command_and_a_script_for_each_shell() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(manual::write_pages(&dir.path().join("man1")), DONE);
+    assert_eq!(manual::write_pages(&dir.path().join("man1")).unwrap(), DONE);
     for page in ["starling.1", "starling-node.1", "starling-cluster-admit.1"] {
         assert!(dir.path().join("man1").join(page).exists(), "{page}");
     }
     assert!(!dir.path().join("man1/starling-man.1").exists(), "it is for packages alone");
     std::fs::write(dir.path().join("file"), "").unwrap();
-    assert_eq!(manual::write_pages(&dir.path().join("file")), FAILED);
+    assert_eq!(manual::write_pages(&dir.path().join("file")).unwrap_err().exit_code(), FAILED);
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         assert!(manual::completions(shell).contains("purge"), "{shell}");
     }

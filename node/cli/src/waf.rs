@@ -8,7 +8,7 @@ use starling_admin::admin::{WafChange, WafSuggestions};
 use starling_base::output::complain;
 use starling_firewall::{Exclusion, Files};
 
-use super::{Body, Client, ClientError, ClientOptions, DONE, FAILED, TIMED_OUT, escape, get_and_print, show};
+use super::{Body, Client, ClientError, ClientOptions, DONE, TIMED_OUT, at, escape, get_and_print, show};
 
 /// The node compiles a set, and waits for all others.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -161,13 +161,8 @@ pub(super) async fn run(options: WafOptions) -> Result<u8, ClientError> {
         Some(WafCommand::Rules { command, client }) => match command.unwrap_or(SetsCommand::List(client)) {
             SetsCommand::List(client) => get_and_print(&client, "/v1/waf", show::waf::sets).await,
             SetsCommand::Set { name, source, client } => {
-                let bytes = match Files::read(&source).and_then(|files| files.to_archive()) {
-                    Ok(archive) => archive.into(),
-                    Err(why) => {
-                        complain(format_args!("starling: {}: {why}", source.display()));
-                        return Ok(FAILED);
-                    }
-                };
+                let bytes =
+                    Files::read(&source).and_then(|files| files.to_archive()).map_err(at(&source))?.into();
                 let path = format!("/v1/waf/rules/{}", escape(&name));
                 let body = Body { kind: "application/gzip", bytes };
                 changed(&client, Client::new(&client)?.put(&path, body, TIMEOUT).await?)

@@ -28,7 +28,7 @@ use self::{
     window::Window,
 };
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED,
+    Client, ClientError, ClientOptions, DONE,
     access_logs::Layout,
     input::{self, Base},
 };
@@ -93,13 +93,7 @@ pub struct WarmOptions {
 
 pub(super) async fn run(options: WarmOptions) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
-    let plan = match make_plan(&options, &client).await {
-        Ok(plan) => plan,
-        Err(error) => {
-            complain(format_args!("starling: {}", causes(&error)));
-            return Ok(FAILED);
-        }
-    };
+    let plan = make_plan(&options, &client).await.map_err(|error| ClientError::Failed(causes(&error)))?;
     if options.dry_run {
         report::plan(&plan, &options);
         return Ok(DONE);

@@ -64,8 +64,9 @@ pub(super) fn is_project(path: &Path) -> bool {
 
 impl Built {
     pub fn new(path: &Path, environment: Option<&str>) -> Result<Self, ClientError> {
-        let config = Config::read(path, environment).map_err(unusable)?;
-        bundle::build(&config).map(|()| Self(config)).map_err(unusable)
+        let config = Config::read(path, environment)?;
+        bundle::build(&config)?;
+        Ok(Self(config))
     }
 
     /// Uploads the assets that the mesh lacks, and makes the version.
@@ -75,7 +76,7 @@ impl Built {
         (service, name): (&str, &str),
         settings: Value,
     ) -> Result<Value, ClientError> {
-        let Project { request, blocks } = Project::read(&self.0, settings).map_err(unusable)?;
+        let Project { request, blocks } = Project::read(&self.0, settings)?;
         let service = escape(service);
         let name = escape(name);
         let remote = Remote { client, base: format!("/v1/buckets/{service}{FUNCTIONS_SUFFIX}") };
@@ -85,10 +86,6 @@ impl Built {
         };
         remote.publish(&blocks, Some(CONCURRENCY), commit).await
     }
-}
-
-fn unusable(error: anyhow::Error) -> ClientError {
-    ClientError::Argument(format!("{error:#}"))
 }
 
 fn warn(text: impl Display) {

@@ -207,7 +207,7 @@ fn with_secrets(settings: &Value, dir: PathBuf) -> Result<Value, ClientError> {
         let secret =
             line.split_once('=').and_then(|(name, value)| Some((name.trim(), unquoted(value.trim())?)));
         let (name, value) = secret.ok_or_else(|| {
-            ClientError::Argument(format!(".dev.vars, line {number}: write NAME=VALUE on one line"))
+            ClientError::Failed(format!(".dev.vars, line {number}: write NAME=VALUE on one line"))
         })?;
         if settings["secrets"].get(name).is_none() {
             settings["secrets"][name] = value.into();

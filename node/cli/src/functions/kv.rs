@@ -7,7 +7,7 @@ use starling_base::{output::try_print_line, text::printable};
 use starling_proto::settings::units::parse_duration;
 
 use super::{CHANGE_TIMEOUT, OfService};
-use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape};
+use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape, unreadable};
 
 #[derive(Debug, Subcommand)]
 pub enum KvCommand {
@@ -64,10 +64,7 @@ pub(super) async fn run(command: KvCommand) -> Result<u8, ClientError> {
             return Ok(out.write_all(&value).and_then(|()| out.flush()).map_or(FAILED, |()| DONE));
         }
         KvCommand::Put { key, value, file, duration } => {
-            let read = |file: PathBuf| {
-                std::fs::read(&file)
-                    .map_err(|source| ClientError::File { path: file.display().to_string(), source })
-            };
+            let read = |file: PathBuf| std::fs::read(&file).map_err(unreadable(&file));
             let bytes = file.map_or_else(|| Ok(value.unwrap_or_default().into_bytes()), read)?.into();
             let (client, mut path) = key.locate().await?;
             path.extend(duration.map(|duration| format!("?ttl={}", duration.as_secs().max(1))));

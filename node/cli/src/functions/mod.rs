@@ -9,16 +9,16 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
-use starling_base::output::complain;
+
 use starling_functions::Options;
 use starling_proto::settings::units::{parse_bytes, parse_duration};
 
 use super::{
-    Body, Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, escape, read_file,
-    show,
+    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, read_file, show,
 };
 
 pub(super) use self::dev::Scratch;
@@ -145,8 +145,9 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("write NAME=VALUE")
 }
 
-pub(super) fn run_worker() -> u8 {
-    starling_js::run().map_or_else(|error| super::rules::failed(&error.into()), |()| DONE)
+pub(super) fn run_worker() -> Result<u8, ClientError> {
+    starling_js::run().map_err(anyhow::Error::from)?;
+    Ok(DONE)
 }
 
 pub(super) async fn run(options: FunctionsOptions) -> Result<u8, ClientError> {
@@ -186,10 +187,8 @@ async fn show_one(Named { name, service }: &Named) -> Result<u8, ClientError> {
     let (client, wanted) = service.locate().await?;
     let report = client.get("/v1/functions", NETWORK_TIMEOUT).await?;
     let mut all = report["functions"].as_array().into_iter().flatten();
-    let Some(function) = all.find(|one| one["service"] == *wanted && one["name"] == **name) else {
-        complain(format_args!("starling: there is no function {wanted}/{name}"));
-        return Ok(FAILED);
-    };
+    let function = all.find(|one| one["service"] == *wanted && one["name"] == **name);
+    let function = function.with_context(|| format!("there is no function {wanted}/{name}"))?;
     show::print(function, service.client.json, show::function);
     Ok(DONE)
 }
@@ -198,7 +197,7 @@ async fn show_one(Named { name, service }: &Named) -> Result<u8, ClientError> {
 fn deployment(mut settings: Value, file: Option<&Path>) -> Result<Body, ClientError> {
     if let Some(file) = file {
         if super::deploy::is_project(file) {
-            return Err(ClientError::Argument(format!(
+            return Err(ClientError::Failed(format!(
                 "{0} is no script: run `starling deploy {0}`",
                 file.display()
             )));
@@ -235,7 +234,7 @@ impl Settings {
                 Some(file) => read_file(Path::new(file)).map_err(|_| "the file after `=` cannot be read"),
                 None => std::env::var(name).map_err(|_| "the environment has no such variable"),
             };
-            let value = value.map_err(|why| ClientError::Argument(format!("--secret {name}: {why}")))?;
+            let value = value.map_err(|why| ClientError::Failed(format!("--secret {name}: {why}")))?;
             secrets.insert(name.to_owned(), Some(value.strip_suffix('\n').unwrap_or(&value).to_owned()));
         }
         let millis = |duration: Option<Duration>| duration.map(|duration| duration.as_millis() as u64);
@@ -279,9 +278,7 @@ impl OfService {
             .collect();
         match names[..] {
             [only] => Ok((client, only.to_owned())),
-            _ => {
-                Err(ClientError::Argument(format!("--service must name one of these: {}", names.join(", "))))
-            }
+            _ => Err(ClientError::Failed(format!("--service must name one of these: {}", names.join(", ")))),
         }
     }
 }

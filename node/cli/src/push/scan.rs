@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     fs::{self, File},
-    io::{self, Read},
+    io::Read,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     rc::Rc,
@@ -19,7 +19,7 @@ use starling_functions::IgnoredFiles;
 use walkdir::{DirEntry, WalkDir};
 
 use super::progress::Progress;
-use crate::{ClientError, read_file};
+use crate::{ClientError, read_file, unreadable};
 
 /// The distinct blocks of a directory.
 #[derive(Default)]
@@ -169,10 +169,6 @@ fn is_server_code(path: &Path) -> bool {
     path.ends_with("_worker.js")
         || path.ends_with("_worker.js.map")
         || (path.ends_with("server") && path.join("wrangler.json").exists())
-}
-
-fn unreadable(path: &Path) -> impl Fn(io::Error) -> ClientError {
-    |source| ClientError::File { path: path.display().to_string(), source }
 }
 
 fn invalid(message: String) -> ClientError {
