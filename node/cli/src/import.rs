@@ -5,10 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use http::Uri;
 use starling_app::config;
-use starling_import::{
-    cloudflare::{self, Zone},
-    nginx,
-};
+use starling_import::{cloudflare, nginx};
 use starling_service::settings::ServiceSettings;
 
 use super::{ClientError, DONE};
@@ -55,7 +52,7 @@ pub(super) fn run(command: ImportCommand) -> Result<u8, ClientError> {
             nginx::run(&file, &fallback, &listen, check_draft)?
         }
         ImportCommand::Cloudflare { files, zone, origin, lists } => {
-            cloudflare::run(&Zone { name: zone, origin, files, lists }, check_draft)?;
+            cloudflare::run(&zone, &origin, &files, &lists, check_draft)?;
         }
     }
     Ok(DONE)

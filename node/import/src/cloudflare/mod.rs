@@ -40,25 +40,21 @@ use crate::CheckDraft;
 const HARMLESS: &str = "ddos_l4 ddos_l7 http_custom_errors http_log_custom_fields http_request_sanitize http_request_sbfm \
                         http_response_compression http_response_firewall_managed";
 
-/// A zone of Cloudflare, and where its export lies.
-pub struct Zone {
-    pub name: String,
-    pub origin: Uri,
-    /// The rulesets in JSON.
-    pub files: Vec<PathBuf>,
-    /// The items of lists, each as `NAME=FILE`.
-    pub lists: Vec<String>,
-}
-
-/// Prints the service of a zone, and reports each rule on standard error.
-pub fn run(options: &Zone, check_draft: CheckDraft) -> Result<()> {
-    let zone = options.name.trim_end_matches('.').to_ascii_lowercase();
-    let origin = &options.origin;
+/// Prints the service of a zone, and reports each rule on standard error. `files` hold the rulesets in JSON, and `lists` names
+/// the items of each list as `NAME=FILE`.
+pub fn run(
+    zone: &str,
+    origin: &Uri,
+    files: &[PathBuf],
+    lists: &[String],
+    check_draft: CheckDraft,
+) -> Result<()> {
+    let zone = zone.trim_end_matches('.').to_ascii_lowercase();
     ensure!(
         matches!(origin.scheme_str(), Some("http" | "https")) && origin.path() == "/",
         "--origin is http://HOST or https://HOST, with an optional port"
     );
-    let mut export = Export::read(&options.files, &options.lists)?;
+    let mut export = Export::read(files, lists)?;
     let mut service = cache::service_keys();
     service["hosts"] = json!([zone, format!("*.{zone}")]);
     service["origins"] = json!([origin.to_string().trim_end_matches('/')]);

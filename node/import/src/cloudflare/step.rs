@@ -99,12 +99,10 @@ impl Step {
         translate: impl FnOnce(&mut Self) -> Result<(), String>,
         otherwise: fn(&mut Self, String),
     ) {
-        let check = |step: &Self| match (step.check_draft)(
-            "the rule",
-            &format!("hosts = ['*']\norigins = ['http://origin']\n{}", step.tables("rules")),
-        ) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(error.to_string().lines().next().unwrap_or_default().to_owned()),
+        let check = |step: &Self| {
+            let draft = format!("hosts = ['*']\norigins = ['http://origin']\n{}", step.tables("rules"));
+            let checked = (step.check_draft)("the rule", &draft);
+            checked.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
         };
         if let Err(why) = translate(self).and_then(|()| check(self)) {
             (self.rules, self.notes) = (Vec::new(), Vec::new());
