@@ -2,11 +2,12 @@
 
 use clap::Args;
 use http::StatusCode;
+use serde::de::DeserializeOwned;
 use starling_admin::admin::PeersReport;
 use starling_base::output::complain;
 
 use super::{
-    Client, ClientError, NETWORK_TIMEOUT, escape, show,
+    Client, ClientError, NETWORK_TIMEOUT, escape, query, show,
     watch::{self, WatchOptions},
 };
 
@@ -66,21 +67,15 @@ struct Selection {
 }
 
 pub(super) async fn stats(StatsOptions { step, selection }: StatsOptions) -> Result<u8, ClientError> {
-    selection.note_unknown_names().await?;
-    watch::get_and_print(&selection.watch, &format!("/v1/analytics?{}", selection.query(step)), show::stats)
-        .await
+    selection.show("/v1/analytics", step, show::stats).await
 }
 
 pub(super) async fn top(TopOptions { selection }: TopOptions) -> Result<u8, ClientError> {
-    selection.note_unknown_names().await?;
-    watch::get_and_print(&selection.watch, &format!("/v1/analytics/top?{}", selection.query(None)), show::top)
-        .await
+    selection.show("/v1/analytics/top", None, show::top).await
 }
 
 pub(super) async fn rum(RumOptions { selection }: RumOptions) -> Result<u8, ClientError> {
-    selection.note_unknown_names().await?;
-    let path = format!("/v1/analytics/timings?{}", selection.query(None));
-    watch::get_and_print(&selection.watch, &path, show::rum).await
+    selection.show("/v1/analytics/timings", None, show::rum).await
 }
 
 impl Selection {
@@ -119,19 +114,17 @@ impl Selection {
         Ok(())
     }
 
-    fn query(&self, step: Option<String>) -> String {
-        let parameters = [
-            ("last", &self.last),
-            ("from", &self.from),
-            ("to", &self.to),
-            ("step", &step),
-            ("service", &self.service),
-            ("pop", &self.pop),
-            ("node", &self.node),
-            ("limit", &self.limit.map(|limit| limit.to_string())),
-        ];
-        let given =
-            parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", escape(value.as_ref()?))));
-        given.collect::<Vec<_>>().join("&")
+    async fn show<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        step: Option<String>,
+        human: fn(T) -> String,
+    ) -> Result<u8, ClientError> {
+        self.note_unknown_names().await?;
+        let limit = self.limit.map(|limit| limit.to_string());
+        let span = [("last", &self.last), ("from", &self.from), ("to", &self.to), ("step", &step)];
+        let rows = [("service", &self.service), ("pop", &self.pop), ("node", &self.node), ("limit", &limit)];
+        let query = query(span.into_iter().chain(rows).map(|(name, value)| (name, value.as_ref())));
+        watch::get_and_print(&self.watch, &format!("{path}?{query}"), human).await
     }
 }

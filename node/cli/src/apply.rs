@@ -12,7 +12,7 @@ use starling_app::config;
 use starling_base::{output::complain, text};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, items,
     services::{as_toml, stored},
     show,
     staged::{self, StageOptions},
@@ -67,13 +67,9 @@ pub(super) async fn run(options: ApplyOptions) -> Result<u8, ClientError> {
     // An earlier run may have staged some of them.
     let all = node.get("/v1/staged", NETWORK_TIMEOUT).await?;
     let is_new = |name: &str| {
-        answer["changes"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .any(|change| change["name"] == name && change["action"] == "stage")
+        items(&answer["changes"]).any(|change| change["name"] == name && change["action"] == "stage")
     };
-    let awaited = all["staged"].as_array().into_iter().flatten().filter_map(|change| {
+    let awaited = items(&all["staged"]).filter_map(|change| {
         let name = change["name"].as_str().filter(|name| services.contains_key(*name))?;
         (is_new(name) || change["state"] == "running" || change["state"] == "waiting").then_some(name)
     });

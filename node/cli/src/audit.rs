@@ -8,7 +8,7 @@ use starling_base::{access_log::timestamp, clock::unix_ms, output::complain};
 use starling_proto::settings::units::parse_duration;
 use starling_state::audit::{AuditFilter, AuditKind, Author};
 
-use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, show};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, items, query, show};
 
 #[derive(Args, Debug)]
 #[command(
@@ -38,30 +38,18 @@ pub(super) async fn run(options: AuditOptions) -> Result<u8, ClientError> {
     let AuditOptions { service, author, kind, last, limit, client } = options;
     let since = last.map(|last| timestamp(unix_ms().saturating_sub(last.as_millis() as u64)));
     let filters = [("service", service), ("author", author), ("kind", kind), ("since", since)];
-    let query: String = filters
-        .into_iter()
-        .filter_map(|(name, value)| Some(format!("&{name}={}", escape(&value?))))
-        .collect();
     let node = Client::new(&client)?;
     let mut entries = Vec::<serde_json::Value>::new();
     let mut missing = Vec::new();
     while entries.len() < limit as usize {
         let wanted = AuditFilter::LIMIT_MAX.min(limit as usize - entries.len());
-        let before =
-            entries.last().and_then(|entry| entry["id"].as_str()).map(|id| format!("&before={}", escape(id)));
-        let page = node
-            .get(&format!("/v1/audit?limit={wanted}{query}{}", before.unwrap_or_default()), NETWORK_TIMEOUT)
-            .await?;
-        missing.extend(
-            page["missing"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|name| Some(name.as_str()?.to_owned())),
-        );
-        let found = page["entries"].as_array().map_or(&[][..], Vec::as_slice);
-        entries.extend_from_slice(found);
-        if found.len() < wanted {
+        let before = entries.last().and_then(|entry| entry["id"].as_str()).map(str::to_owned);
+        let parameters = [("limit", Some(wanted.to_string()))].into_iter().chain(filters.clone());
+        let query = query(parameters.chain([("before", before)]));
+        let page = node.get(&format!("/v1/audit?{query}"), NETWORK_TIMEOUT).await?;
+        missing.extend(items(&page["missing"]).filter_map(|name| Some(name.as_str()?.to_owned())));
+        entries.extend(items(&page["entries"]).cloned());
+        if items(&page["entries"]).len() < wanted {
             break;
         }
     }

@@ -24,7 +24,7 @@ use starling_bucket::{BlockId, Inventory};
 
 use super::{
     Client, ClientError, ClientOptions, DONE, at,
-    push::{Remote, TIMEOUT, progress::Progress, retrying},
+    push::{Remote, TIMEOUT, bytes_of, progress::Progress, retrying},
     show,
 };
 
@@ -169,10 +169,6 @@ pub(super) fn report(
     let counts = format!("{records} services and tokens, {certificates} certificates, {buckets} buckets");
     show::print_text(&answer, client.json, format!("{what}: {counts}"));
     Ok(DONE)
-}
-
-pub(super) fn bytes_of(blocks: &[BlockId]) -> u64 {
-    blocks.iter().map(BlockId::bytes).sum()
 }
 
 pub(super) fn parse<T: DeserializeOwned>(path: &Path, answer: Value) -> Result<T, ClientError> {

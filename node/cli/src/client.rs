@@ -151,18 +151,8 @@ impl ClientError {
 }
 
 impl Client {
-    /// The session of `starling login` goes only to its own address, and no other token goes there unasked.
     pub fn new(options: &ClientOptions) -> Result<Self, ClientError> {
-        let is_meant = |login: &Login| {
-            options.admin.as_ref().is_none_or(|admin| admin.trim_end_matches('/') == login.admin)
-        };
-        let login = if options.token.is_none() { Login::stored()?.filter(is_meant) } else { None };
-        let Some(login) = login else { return Self::without_login(options) };
-        Self::of_login(Login { ca_file: options.ca_file.clone().or(login.ca_file), ..login })
-    }
-
-    pub fn of_login(Login { admin, token, ca_file }: Login) -> Result<Self, ClientError> {
-        Self::without_login(&ClientOptions { admin: Some(admin), token: Some(token), ca_file, json: false })
+        Self::with_login(options.admin.as_deref(), options)
     }
 
     /// A client whose requests fail unless the definition still has the etag of `--if-match`.
@@ -172,16 +162,22 @@ impl Client {
 
     /// For a command that changes the node that answers. The address of a session may lead to any node.
     pub fn of_one_node(options: &ClientOptions) -> Result<Self, ClientError> {
-        Self::new(&ClientOptions {
-            admin: Some(options.admin.as_deref().unwrap_or(ADMIN).to_owned()),
-            token: options.token.clone(),
-            ca_file: options.ca_file.clone(),
-            json: options.json,
-        })
+        Self::with_login(Some(options.admin.as_deref().unwrap_or(ADMIN)), options)
     }
 
-    pub fn without_login(options: &ClientOptions) -> Result<Self, ClientError> {
-        let admin = options.admin.as_deref().unwrap_or(ADMIN);
+    /// The session of `starling login` goes only to its own address, and no other token goes there unasked.
+    fn with_login(admin: Option<&str>, options: &ClientOptions) -> Result<Self, ClientError> {
+        let is_meant = |login: &Login| admin.is_none_or(|admin| admin.trim_end_matches('/') == login.admin);
+        let login = if options.token.is_none() { Login::stored()?.filter(is_meant) } else { None };
+        let ca_file = options.ca_file.as_deref();
+        match login {
+            Some(login) => Self::to(&login.admin, Some(login.token), ca_file.or(login.ca_file.as_deref())),
+            None => Self::to(admin.unwrap_or(ADMIN), options.token.clone(), ca_file),
+        }
+    }
+
+    /// A client for exactly this address and token, whatever `starling login` has stored.
+    pub fn to(admin: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, ClientError> {
         let given = admin.trim_end_matches('/');
         let base = if given.contains("://") { given.to_owned() } else { format!("http://{given}") };
         let uri: Uri = base.parse().map_err(|_| ClientError::Url(admin.to_owned()))?;
@@ -192,14 +188,14 @@ impl Client {
         let is_near = |host: &str| {
             host == "localhost" || Authority::split(host).ip().is_some_and(|ip| ip.is_loopback())
         };
-        if options.token.is_some() && base != given && !uri.host().is_some_and(is_near) {
+        if token.is_some() && base != given && !uri.host().is_some_and(is_near) {
             complain(format_args!(
                 "starling: note: the token goes to {base} in the clear; --admin https://... encrypts it, and \
                  http://... says that this is meant"
             ));
         }
-        let http = http_client::Builder::new(tls(options.ca_file.as_deref())?).build();
-        Ok(Self { base, token: options.token.clone(), if_match: None, http })
+        let http = http_client::Builder::new(tls(ca_file)?).build();
+        Ok(Self { base, token, if_match: None, http })
     }
 
     pub async fn get(&self, path: &str, timeout: Duration) -> Result<Value, ClientError> {
@@ -306,15 +302,13 @@ impl Client {
         let bytes = self.read(response.into_body()).await?;
         match serde_json::from_slice::<ErrorBody>(&bytes) {
             Ok(ErrorBody { error }) => {
-                let code = error.code;
                 let mut message = error.message;
-                let field = error.field;
-                if status == StatusCode::UNAUTHORIZED && code != "invitation" {
+                if status == StatusCode::UNAUTHORIZED && error.code != "invitation" {
                     message = format!(
                         "{message} (give one by --token or STARLING_TOKEN, or run `starling login` with a new link)"
                     );
                 }
-                Err(ClientError::Refused { status, code, message, field })
+                Err(ClientError::Refused { status, code: error.code, message, field: error.field })
             }
             // Another server refused the request. A proxy's 5xx, by contrast, leaves the outcome open.
             Err(_) if status.is_client_error() => {
@@ -328,6 +322,19 @@ impl Client {
 /// Percent-encodes a path segment or a query value.
 pub(super) fn escape(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// A query without its `?`, from the parameters that have a value.
+pub(super) fn query<'a>(parameters: impl IntoIterator<Item = (&'a str, Option<impl AsRef<str>>)>) -> String {
+    let pairs = parameters
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("{name}={}", escape(value?.as_ref()))));
+    Vec::from_iter(pairs).join("&")
+}
+
+/// The items of an array. Any other value has none.
+pub(super) fn items(value: &Value) -> std::slice::Iter<'_, Value> {
+    value.as_array().map_or(&[][..], Vec::as_slice).iter()
 }
 
 /// Reads a file, or standard input for `-`.

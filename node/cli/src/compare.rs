@@ -30,7 +30,6 @@ use regex::Regex;
 use starling_base::output::{complain, print_line};
 use starling_proto::settings::units::{parse_bytes, parse_duration};
 use tokio::{
-    signal::unix::{SignalKind, signal},
     sync::{Mutex, mpsc},
     time::{Instant, sleep, sleep_until},
 };
@@ -110,8 +109,7 @@ pub(super) struct CompareOptions {
 
 pub(super) async fn run(options: CompareOptions) -> Result<u8, ClientError> {
     let tls = server::tls(client::tls(options.ca_file.as_deref())?, options.insecure);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(ClientError::Runtime)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(ClientError::Runtime)?;
+    let interruption = super::interruption()?;
     let options = Arc::new(options);
     let tally = Arc::new(Tally::default());
     let report = RefCell::default();
@@ -134,8 +132,7 @@ pub(super) async fn run(options: CompareOptions) -> Result<u8, ClientError> {
     };
     let ended: Option<Result<()>> = tokio::select! {
         ended = comparison => Some(ended),
-        _ = interrupt.recv() => None,
-        _ = terminate.recv() => None,
+        () = interruption => None,
         never = progress => never,
     };
     let report: Report = report.into_inner().finish(matches!(ended, Some(Ok(()))), tally.skipped());

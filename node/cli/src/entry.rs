@@ -11,7 +11,7 @@ use super::{
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
-    let mut program = program();
+    let mut program = Cli::command();
     let mut words = Vec::from_iter(std::env::args_os());
     match words.get(1).and_then(|word| program.find_subcommand(word)) {
         Some(_) => verbs::translate(&program, &mut words),
@@ -20,9 +20,4 @@ pub fn main() -> ExitCode {
 
     let matches = program.get_matches_from(words);
     command::run(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command)
-}
-
-/// The description of all commands, for parsing, help, completions and man pages.
-pub(super) fn program() -> clap::Command {
-    Cli::command()
 }

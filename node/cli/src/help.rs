@@ -24,11 +24,13 @@ pub(super) fn with_grouped_help(program: Command) -> Command {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]
     fn each_command_is_in_one_group() {
-        let program = crate::entry::program();
+        let program = crate::command::Cli::command();
         let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut commands: Vec<_> = shown.map(Command::get_name).collect();
         let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();

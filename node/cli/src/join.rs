@@ -25,7 +25,7 @@ use starling_base::{
 use starling_state::invites::InviteToken;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, ClientError, ClientOptions, DONE, TIMED_OUT, cluster::name};
+use super::{Client, ClientError, DONE, TIMED_OUT, cluster::name};
 
 const MESH_PORT: u16 = 7000;
 
@@ -252,8 +252,7 @@ impl Machine {
 
     /// The node's name, region and PoP.
     fn names(&self) -> anyhow::Result<[String; 3]> {
-        let options = &self.options;
-        let given = &self.given;
+        let Self { options, given, .. } = self;
         let name = agreed("name", &options.name, &given.name)?.unwrap_or_else(|| given.node.name.clone());
         let region = agreed("region", &options.region, &given.region)?;
         let pop = agreed("pop", &options.pop, &given.pop)?;
@@ -337,12 +336,7 @@ impl Machine {
             "the machine is a member, but its node did not start: see `journalctl -u starling`"
         );
         let Ok(admin) = config::load_admin(&sources(Some(&self.file))) else { return Ok(DONE) };
-        let client = Client::without_login(&ClientOptions {
-            admin: Some(admin.to_string()),
-            token: None,
-            ca_file: None,
-            json: false,
-        })?;
+        let client = Client::to(&admin.to_string(), None, None)?;
         let deadline = Instant::now() + READY_TIMEOUT;
         while !client.is_ready().await.unwrap_or(false) {
             if Instant::now() > deadline {

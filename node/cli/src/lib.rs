@@ -57,12 +57,14 @@ mod waf;
 mod warm;
 mod watch;
 mod why;
-mod zones;
 
 use std::time::Duration;
 
+use tokio::signal::unix::{SignalKind, signal};
+
 use self::client::{
-    Body, Client, ClientError, ClientOptions, ConditionalOptions, at, escape, read_file, unreadable,
+    Body, Client, ClientError, ClientOptions, ConditionalOptions, at, escape, items, query, read_file,
+    unreadable,
 };
 pub use self::entry::main;
 
@@ -81,4 +83,16 @@ async fn get_and_print<T: serde::de::DeserializeOwned>(
     let answer = Client::new(options)?.get(path, NETWORK_TIMEOUT).await?;
     show::print(&answer, options.json, human);
     Ok(DONE)
+}
+
+/// Takes over SIGINT and SIGTERM at once. The future ends at the first of them.
+fn interruption() -> Result<impl Future<Output = ()>, ClientError> {
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(ClientError::Runtime)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(ClientError::Runtime)?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }

@@ -38,7 +38,7 @@ impl Login {
     }
 }
 
-pub(super) async fn login(LoginOptions { link, mut client }: LoginOptions) -> Result<u8, ClientError> {
+pub(super) async fn login(LoginOptions { link, client }: LoginOptions) -> Result<u8, ClientError> {
     let Some(link) = link else { return super::get_and_print(&client, "/v1/session", show::caller).await };
     let link = if link == "-" { read_file(Path::new("-"))? } else { link };
     let Some((base, code)) = link.trim().split_once("#/join?code=") else {
@@ -57,9 +57,8 @@ pub(super) async fn login(LoginOptions { link, mut client }: LoginOptions) -> Re
     };
     save(Login::stored().ok().flatten())?;
     // A token of another mesh must not go to the link's host.
-    (client.admin, client.token) = (Some(base.to_owned()), None);
+    let node = Client::to(base, None, client.ca_file.as_deref())?;
     let code = percent_encoding::percent_decode_str(code).decode_utf8_lossy();
-    let node = Client::without_login(&client)?;
     let mut answer =
         node.post("/v1/session", &serde_json::json!({ "code": code }), 2 * NETWORK_TIMEOUT).await?;
     let token = node.parse(answer.get_mut("token").map(serde_json::Value::take).unwrap_or_default())?;
@@ -77,7 +76,8 @@ pub(super) async fn logout() -> Result<u8, ClientError> {
     };
     let file = file()?;
     fs::remove_file(&file).map_err(|error| failed(&file, &error))?;
-    match Client::of_login(login)?.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
+    let client = Client::to(&login.admin, Some(login.token), login.ca_file.as_deref())?;
+    match client.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
         Ok(_) | Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
             print_line("signed out");
             Ok(DONE)

@@ -168,13 +168,11 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     }
     let parts = parts(urls);
     if parts.len() <= 1 {
-        let urls = parts.into_iter().next().unwrap_or_default();
-        let body = PurgeBody { urls, ..whole };
-        return if options.dry_run {
-            preview(&client, vec![body], options.client.json).await
-        } else {
-            one(&client, &body, options.client.json).await
-        };
+        let body = PurgeBody { urls: parts.concat(), ..whole };
+        if options.dry_run {
+            return preview(&client, vec![body], options.client.json).await;
+        }
+        return one(&client, &body, options.client.json).await;
     }
     // A long list becomes several purges, and a failure of one does not stop the others.
     let others = PurgeBody { urls: Vec::new(), idempotency_key: None, ..whole.clone() };
@@ -194,17 +192,14 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     }
     let mut code = DONE;
     let mut failed = None;
-    let mut count = 0;
+    let count = parts.len();
     for (number, part) in parts.into_iter().enumerate() {
         let idempotency_key = whole.idempotency_key.as_ref().map(|key| format!("{key}-{number}"));
-        let first = part.urls.first().cloned();
-        let last = part.urls.last().cloned();
-        count += 1;
+        let first = part.urls.first().cloned().unwrap_or_default();
+        let last = part.urls.last().cloned().unwrap_or_default();
         match one(&client, &PurgeBody { idempotency_key, ..part }, options.client.json).await {
             Ok(ended) => code = code.max(ended),
             Err(error) => {
-                let first = first.unwrap_or_default();
-                let last = last.unwrap_or_default();
                 complain(format_args!("starling: the URLs from {first} to {last} were not purged: {error}"));
                 failed = Some((failed.map_or(0, |(failures, _)| failures) + 1, error));
             }

@@ -111,11 +111,6 @@ impl Remote {
         Ok(Self { client: Client::new(options)?, base: format!("/v1/buckets/{service}") })
     }
 
-    pub async fn put_block(&self, id: BlockId, bytes: Bytes) -> Result<u64, ClientError> {
-        let body = Body { kind: "application/octet-stream", bytes };
-        self.client.put(&format!("{}/blocks/{id}", self.base), body, TIMEOUT).await.map(|_| id.bytes())
-    }
-
     async fn release(&self, dir: &Path, options: &PushOptions) -> Result<Value, ClientError> {
         let (files, blocks) = scan::scan(dir, options.hidden, &|_| false)?;
         if files.is_empty() {
@@ -151,7 +146,7 @@ impl Remote {
             {
                 return Err(BucketError::Full(why).into());
             }
-            let bytes: u64 = missing.iter().map(BlockId::bytes).sum();
+            let bytes = bytes_of(&missing);
             // A long upload may meet any number of failures, as long as it advances.
             if bytes < left_bytes {
                 left_bytes = bytes;
@@ -162,7 +157,7 @@ impl Remote {
                 && !missing.is_empty()
             {
                 tokio::select! {
-                    sent = self.upload(blocks, missing, concurrency.into()) => sent?,
+                    sent = self.upload(&missing, concurrency.into(), |id| blocks.read(&id)) => sent?.print(),
                     () = self.renew(blocks.ids(), Duration::from_millis(renew_ms)) => {}
                 }
             }
@@ -195,20 +190,23 @@ impl Remote {
         Ok(all)
     }
 
-    async fn upload(
+    /// Uploads the blocks that `read` gives for these ids, and returns the final progress.
+    pub async fn upload(
         &self,
-        blocks: &Blocks,
-        ids: Vec<BlockId>,
+        ids: &[BlockId],
         concurrency: usize,
-    ) -> Result<(), ClientError> {
-        let mut progress = Progress::new("uploading", ids.iter().map(BlockId::bytes).sum());
-        let uploads = stream::iter(ids).map(async |id| self.put_block(id, blocks.read(&id)?).await);
+        read: impl Fn(BlockId) -> Result<Bytes, ClientError>,
+    ) -> Result<Progress, ClientError> {
+        let mut progress = Progress::new("uploading", bytes_of(ids));
+        let uploads = stream::iter(ids.iter().copied()).map(async |id| {
+            let body = Body { kind: "application/octet-stream", bytes: read(id)? };
+            self.client.put(&format!("{}/blocks/{id}", self.base), body, TIMEOUT).await.map(|_| id.bytes())
+        });
         let mut uploads = uploads.buffer_unordered(concurrency);
         while let Some(bytes) = uploads.try_next().await? {
             progress.add(bytes);
         }
-        progress.print();
-        Ok(())
+        Ok(progress)
     }
 
     /// Keeps uploaded blocks from being collected before the release names them. It never returns.
@@ -237,6 +235,10 @@ pub(super) async fn retrying<T>(
             outcome => return outcome,
         }
     }
+}
+
+pub(super) fn bytes_of(blocks: &[BlockId]) -> u64 {
+    blocks.iter().map(BlockId::bytes).sum()
 }
 
 /// What a release keeps of a message.

@@ -3,8 +3,7 @@
 use clap::Args;
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, logs, show,
-    why::unless_earlier_release,
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, logs, query, show, why::unless_earlier_release,
 };
 
 #[derive(Args, Debug)]
@@ -40,12 +39,10 @@ pub(super) struct RequestsOptions {
 pub(super) async fn run(options: RequestsOptions) -> Result<u8, ClientError> {
     let RequestsOptions { words, filters, service, last, slowest, failing, limit, client } = options;
     let ranking = slowest.then_some("/slowest").or(failing.then_some("/failing"));
-    let mut path = format!("/v1/requests{}?limit={limit}", ranking.unwrap_or_default());
     let search = Some(words.join(" "));
     let filter = Some(logs::all_of(&filters));
-    for (name, value) in [("search", search), ("where", filter), ("service", service), ("last", last)] {
-        path.extend(value.map(|value| format!("&{name}={}", escape(&value))));
-    }
+    let query = query([("search", search), ("where", filter), ("service", service), ("last", last)]);
+    let path = format!("/v1/requests{}?limit={limit}&{query}", ranking.unwrap_or_default());
     let answer = Client::new(&client)?.get(&path, 2 * NETWORK_TIMEOUT).await;
     show::print(&answer.map_err(unless_earlier_release)?, client.json, show::requests);
     Ok(DONE)

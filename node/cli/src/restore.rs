@@ -8,7 +8,6 @@ use std::{
 };
 
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use serde_json::{Value, json};
 use starling_admin::admin::{Backup, Restored};
@@ -17,8 +16,8 @@ use starling_bucket::{FUNCTIONS_SUFFIX, Inventory};
 
 use super::{
     Client, ClientError, ClientOptions, DONE, at,
-    backup::{Archive, Contents, TRANSFERS_MAX, bytes_of, parse, report},
-    push::{Missing, Remote, TIMEOUT, progress::Progress, retrying},
+    backup::{Archive, Contents, TRANSFERS_MAX, parse, report},
+    push::{Missing, Remote, TIMEOUT, retrying},
     show,
 };
 
@@ -190,14 +189,8 @@ impl Restore<'_> {
         let attempt = async || {
             let Missing { missing, renew_ms, .. } = remote.missing(&inventory.blocks).await?;
             let send = async {
-                let mut progress = Progress::new("uploading", bytes_of(&missing));
-                let uploads = stream::iter(missing).map(async |id| {
-                    remote.put_block(id, self.archive.block(id).map_err(at(&self.options.file))?.into()).await
-                });
-                let mut uploads = uploads.buffer_unordered(TRANSFERS_MAX);
-                while let Some(bytes) = uploads.try_next().await? {
-                    progress.add(bytes);
-                }
+                let read = |id| self.archive.block(id).map(Into::into).map_err(at(&self.options.file));
+                remote.upload(&missing, TRANSFERS_MAX, read).await?;
                 while let Some(request) = requests.last() {
                     remote.client.post(&format!("{}/inventory", remote.base), request, TIMEOUT).await?;
                     requests.pop();

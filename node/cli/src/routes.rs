@@ -247,17 +247,8 @@ fn own(end: impl AsFd) -> io::Result<File> {
 
 /// Cancels `stop` at SIGTERM or SIGINT.
 async fn ended(stop: CancellationToken) {
-    use tokio::signal::unix::{SignalKind, signal};
-    let (Ok(mut terminate), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        return;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-        () = stop.cancelled() => {}
-    }
+    let Ok(interruption) = super::interruption() else { return };
+    stop.run_until_cancelled(interruption).await;
     stop.cancel();
 }
 

@@ -13,7 +13,7 @@ use starling_service::rules::ALL;
 
 use super::{
     Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
-    escape, get_and_print, read_file, show,
+    escape, get_and_print, query, read_file, show,
     staged::{self, StageOptions},
     unreadable,
 };
@@ -127,10 +127,8 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
             get_and_print(&client, &(path_of(&name) + "/history"), show::history).await
         }
         ServicesCommand::Diff { name, from, to, client } => {
-            let given = [("from", from), ("to", to)].into_iter();
-            let query: Vec<_> =
-                given.filter_map(|(key, value)| Some(format!("{key}={}", escape(&value?)))).collect();
-            get_and_print(&client, &format!("{}/diff?{}", path_of(&name), query.join("&")), show::diff).await
+            let query = query([("from", from), ("to", to)]);
+            get_and_print(&client, &format!("{}/diff?{query}", path_of(&name)), show::diff).await
         }
         ServicesCommand::Rollback { name, version, options } => {
             let path = path_of(&name) + "/rollback";
@@ -262,10 +260,9 @@ pub(super) fn read_toml(file: &Path) -> Result<String, ClientError> {
 /// The form that nodes of earlier releases read too. The node judges a text that seems invalid, since it may be newer.
 pub(super) fn stored(name: &str, text: String) -> String {
     let Ok(definition) = starling_app::config::definition(name, &text) else { return text };
-    definition
-        .left_out
-        .iter()
-        .for_each(|warning| complain(format_args!("starling: warning: service {name}: {warning}")));
+    for warning in &definition.left_out {
+        complain(format_args!("starling: warning: service {name}: {warning}"));
+    }
     definition.text
 }
 

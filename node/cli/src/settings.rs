@@ -7,8 +7,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{
-    Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, escape, get_and_print,
-    services::read_toml, show,
+    Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, escape, get_and_print, items,
+    services::{body_of, read_toml},
+    show,
 };
 
 /// The node commits each section, and then waits for the others.
@@ -82,12 +83,8 @@ pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
     };
     let (answer, client) = match command {
         SettingsCommand::Show { section, client } => {
-            return get_and_print(
-                &client,
-                &section.as_deref().map_or(ALL.to_owned(), path),
-                show::settings::texts,
-            )
-            .await;
+            let path = section.as_deref().map_or(ALL.to_owned(), path);
+            return get_and_print(&client, &path, show::settings::texts).await;
         }
         SettingsCommand::History { section, client } => {
             return get_and_print(&client, &(path(&section) + "/history"), show::history).await;
@@ -95,11 +92,8 @@ pub(super) async fn run(options: SettingsOptions) -> Result<u8, ClientError> {
         SettingsCommand::Set { section, file, dry_run, options } => {
             let method = if section.is_some() { http::Method::PUT } else { http::Method::POST };
             let path = format!("{}?dry_run={dry_run}", section.as_deref().map_or(ALL.to_owned(), path));
-            let body = Body { kind: "application/toml", bytes: read_toml(&file)?.into() };
-            (
-                Client::conditional(&options)?.ask(method, &path, Some(body), CHANGE_TIMEOUT).await?,
-                options.client,
-            )
+            let body = Some(body_of(read_toml(&file)?));
+            (Client::conditional(&options)?.ask(method, &path, body, CHANGE_TIMEOUT).await?, options.client)
         }
         SettingsCommand::Delete { section, options } => {
             (Client::conditional(&options)?.delete(&path(&section), CHANGE_TIMEOUT).await?, options.client)
@@ -120,6 +114,5 @@ pub(super) fn changed<T: DeserializeOwned>(
     human: fn(T) -> String,
 ) -> u8 {
     show::print(answer, client.json, human);
-    let mut departures = answer["departures"].as_array().into_iter().flatten();
-    if departures.any(|one| one["state"] == "failed") { FAILED } else { DONE }
+    if items(&answer["departures"]).any(|one| one["state"] == "failed") { FAILED } else { DONE }
 }

@@ -58,13 +58,14 @@ pub(super) use self::{
     visitors::{rum, steering},
     why::why,
 };
+use crate::items;
 
 /// Prints `answer` as JSON, or formats it with `human`.
 pub(super) fn print<T: DeserializeOwned>(answer: &Value, json: bool, human: impl FnOnce(T) -> String) {
     if json {
         return print_line(format_args!("{answer:#}"));
     }
-    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    for warning in items(&answer["warnings"]).filter_map(Value::as_str) {
         complain(format_args!("starling: warning: {warning}"));
     }
     print_line(read(answer, human).trim_end());
@@ -81,7 +82,7 @@ pub(super) fn read<T: DeserializeOwned>(answer: &Value, render: impl FnOnce(T) -
 }
 
 pub(super) fn reloaded(answer: Value) -> String {
-    let notes = answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let notes = items(&answer["notes"]).filter_map(Value::as_str);
     std::iter::once("reloaded").chain(notes).collect::<Vec<_>>().join("\n")
 }
 

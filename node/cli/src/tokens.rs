@@ -7,7 +7,7 @@ use starling_base::output::complain;
 use starling_proto::settings::units::parse_duration;
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, get_and_print, show,
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, get_and_print, items, show,
 };
 
 #[derive(Args, Debug)]
@@ -73,7 +73,7 @@ pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
 /// Prints a change of a token, and returns the exit code.
 pub(super) fn report(answer: &serde_json::Value, json: bool) -> u8 {
     show::print(answer, json, show::token_change);
-    for note in answer["notes"].as_array().into_iter().flatten().filter_map(|note| note.as_str()) {
+    for note in items(&answer["notes"]).filter_map(|note| note.as_str()) {
         complain(format_args!("starling: note: {note}"));
     }
     if answer["can_sign"] == false {

@@ -59,11 +59,13 @@ pub(super) fn translate(program: &Command, words: &mut Vec<OsString>) {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]
     fn the_same_verbs_work_after_every_noun() {
-        let program = crate::entry::program();
+        let program = crate::command::Cli::command();
         for (typed, parsed) in [
             ("services list --json", "services --json"),
             ("services remove list", "services delete list"),
@@ -86,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_special_verb_of_one_noun_does_nothing_to_another() {
-        let program = crate::entry::program();
+        let program = crate::command::Cli::command();
         let mut words = ["starling", "services", "revoke", "shop"].map(Into::into).into();
         translate(&program, &mut words);
         assert!(program.try_get_matches_from(words).is_err());

@@ -8,7 +8,9 @@ use starling_admin::admin::{WafChange, WafSuggestions};
 use starling_base::output::complain;
 use starling_firewall::{Exclusion, Files};
 
-use super::{Body, Client, ClientError, ClientOptions, DONE, TIMED_OUT, at, escape, get_and_print, show};
+use super::{
+    Body, Client, ClientError, ClientOptions, DONE, TIMED_OUT, at, escape, get_and_print, query, show,
+};
 
 /// The node compiles a set, and waits for all others.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -176,10 +178,9 @@ pub(super) async fn run(options: WafOptions) -> Result<u8, ClientError> {
 
 impl Selection {
     async fn get(&self, path: &str, (name, number): (&str, Option<usize>)) -> Result<Value, ClientError> {
-        let service = self.service.as_ref().map(|name| format!("service={}", escape(name)));
         let query =
-            Vec::from_iter(number.map(|number| format!("{name}={number}")).into_iter().chain(service));
-        Client::new(&self.client)?.get(&format!("/v1/waf/{path}?{}", query.join("&")), TIMEOUT).await
+            query([(name, number.map(|number| number.to_string())), ("service", self.service.clone())]);
+        Client::new(&self.client)?.get(&format!("/v1/waf/{path}?{query}"), TIMEOUT).await
     }
 }
 

@@ -116,15 +116,13 @@ impl<'a> Server<'a> {
     ) -> Result<Self> {
         let Address { host, listener } = address;
         let found = lookup_host((host.as_str(), 0)).await.with_context(|| format!("{flag} {host}"))?;
-        let addresses = found.map(|one| one.ip()).collect();
-        let next_start = Instant::now().into();
         let server = Self {
             flag,
-            addresses,
+            addresses: found.map(|one| one.ip()).collect(),
             listener: *listener,
             options,
             tls,
-            next_start,
+            next_start: Instant::now().into(),
             failures: RefCell::default(),
         };
         let probe = async |is_tls| timeout(options.timeout, server.dial(is_tls)).await?.map(drop);

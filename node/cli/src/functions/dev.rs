@@ -17,14 +17,13 @@ use starling_base::output::{complain, print_line};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStdout, Command},
-    signal::unix::{SignalKind, signal},
     time::sleep,
 };
 use walkdir::{DirEntry, WalkDir};
 
 use super::{CHANGE_TIMEOUT, Settings, deployment};
 use crate::{
-    Client, ClientError, ClientOptions, DONE, FAILED,
+    Client, ClientError, DONE, FAILED,
     deploy::{Built, is_project},
     logs,
     push::scan::read_optional,
@@ -72,19 +71,16 @@ pub(super) async fn run(options: DevOptions) -> Result<u8, ClientError> {
     if options.build()?.is_none() {
         deployment(Value::Null, Some(&options.file))?;
     }
-    let listen = |kind| signal(kind).map_err(ClientError::Runtime);
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
+    let interruption = crate::interruption()?;
     let scratch = Scratch::create().map_err(ClientError::Runtime)?;
     let (mut node, admin) = start(&options, &scratch.0).map_err(ClientError::Runtime)?;
     let admin = format!("http://{admin}");
-    let client = connect(&admin)?;
+    let client = Client::to(&admin, None, None)?;
     let code = tokio::select! {
         () = follow(&client, &options, &settings, &admin) => FAILED,
         // The node has said why it ended.
         () = print_requests(node.stdout.take()) => FAILED,
-        _ = interrupt.recv() => DONE,
-        _ = terminate.recv() => DONE,
+        () = interruption => DONE,
     };
     node.kill().await.map(|()| code).map_err(ClientError::Runtime)
 }
@@ -127,35 +123,27 @@ async fn follow(client: &Client, options: &DevOptions, settings: &Value, admin: 
             let built = options.build();
             // What the build has written is no change.
             known = Some(fingerprint(options.watched()));
-            let load = async {
-                match built? {
-                    Some(built) => {
-                        built
-                            .deploy(
-                                connect(admin)?,
-                                ("default", "dev"),
-                                with_secrets(settings, options.watched())?,
-                            )
-                            .await
-                    }
-                    None => {
-                        client
-                            .put(
-                                "/v1/functions/default/dev",
-                                deployment(settings.clone(), Some(&options.file))?,
-                                CHANGE_TIMEOUT,
-                            )
-                            .await
-                    }
-                }
-            };
-            match load.await {
+            match load(built, options, settings, admin).await {
                 Ok(_) => print_line(format_args!("loaded {}", options.file.display())),
                 Err(error) => complain(format_args!("starling: {error}")),
             }
         }
         sleep(CHECK_EVERY).await;
     }
+}
+
+async fn load(
+    built: Result<Option<Built>, ClientError>,
+    options: &DevOptions,
+    settings: &Value,
+    admin: &str,
+) -> Result<Value, ClientError> {
+    let client = Client::to(admin, None, None)?;
+    let Some(built) = built? else {
+        let body = deployment(settings.clone(), Some(&options.file))?;
+        return client.put("/v1/functions/default/dev", body, CHANGE_TIMEOUT).await;
+    };
+    built.deploy(client, ("default", "dev"), with_secrets(settings, options.watched())?).await
 }
 
 impl DevOptions {
@@ -171,15 +159,6 @@ impl DevOptions {
             self.file.clone()
         }
     }
-}
-
-fn connect(admin: &str) -> Result<Client, ClientError> {
-    Client::without_login(&ClientOptions {
-        admin: Some(admin.to_owned()),
-        token: None,
-        ca_file: None,
-        json: false,
-    })
 }
 
 /// Changes when a file at or below a path does. A log may hold the output of this command.

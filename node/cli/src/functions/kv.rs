@@ -7,7 +7,7 @@ use starling_base::{output::try_print_line, text::printable};
 use starling_proto::settings::units::parse_duration;
 
 use super::{CHANGE_TIMEOUT, OfService};
-use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape, unreadable};
+use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape, items, unreadable};
 
 #[derive(Debug, Subcommand)]
 pub enum KvCommand {
@@ -92,7 +92,7 @@ async fn list(namespace: &Namespace, prefix: &str) -> Result<(), ClientError> {
                 printable(key["name"].as_str().unwrap_or_default())
             }
         };
-        let is_read = page["keys"].as_array().into_iter().flatten().all(|key| try_print_line(line(key)));
+        let is_read = items(&page["keys"]).all(|key| try_print_line(line(key)));
         cursor = if is_read { page["cursor"].as_str().map(str::to_owned) } else { None };
     }
     Ok(())

@@ -13,12 +13,12 @@ use anyhow::Context;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
-
 use starling_functions::Options;
 use starling_proto::settings::units::{parse_bytes, parse_duration};
 
 use super::{
-    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, read_file, show,
+    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, items, read_file,
+    show,
 };
 
 pub(super) use self::dev::Scratch;
@@ -186,7 +186,7 @@ pub(super) fn report_change(answer: &Value, json: bool) -> u8 {
 async fn show_one(Named { name, service }: &Named) -> Result<u8, ClientError> {
     let (client, wanted) = service.locate().await?;
     let report = client.get("/v1/functions", NETWORK_TIMEOUT).await?;
-    let mut all = report["functions"].as_array().into_iter().flatten();
+    let mut all = items(&report["functions"]);
     let function = all.find(|one| one["service"] == *wanted && one["name"] == **name);
     let function = function.with_context(|| format!("there is no function {wanted}/{name}"))?;
     show::print(function, service.client.json, show::function);
@@ -266,10 +266,7 @@ impl OfService {
             return Ok((client, service.clone()));
         }
         let listed = client.get("/v1/services", NETWORK_TIMEOUT).await?;
-        let names: Vec<_> = listed["services"]
-            .as_array()
-            .into_iter()
-            .flatten()
+        let names: Vec<_> = items(&listed["services"])
             // The published dashboard is never meant.
             .filter(|one| {
                 !one["definition"].as_str().is_some_and(|text| text.contains("starling-admin.invalid"))

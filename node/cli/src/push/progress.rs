@@ -43,10 +43,8 @@ impl Progress {
         let rewrite = if self.is_terminal && self.printed.is_some() { REWRITE } else { "" };
         let rate = size((self.done as f64 / self.began.elapsed().as_secs_f64()) as u64);
         let percent = self.done * 100 / self.total.max(1);
-        let verb = self.verb;
-        let done = size(self.done);
-        let total = size(self.total);
-        complain(format_args!("{rewrite}{verb} {done} of {total} ({percent} %), {rate}/s"));
+        let amount = format!("{} of {}", size(self.done), size(self.total));
+        complain(format_args!("{rewrite}{} {amount} ({percent} %), {rate}/s", self.verb));
         self.printed = Some(Instant::now());
     }
 }

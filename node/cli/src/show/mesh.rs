@@ -7,7 +7,10 @@ use starling_admin::admin::{
 use starling_base::text::size;
 use starling_cluster::roster::{RegionReport, RegionState};
 
-use super::table::{Left, Right, table};
+use super::{
+    doctor::counted,
+    table::{Left, Right, table},
+};
 
 /// Every node, one line each; `*` marks the one that was asked.
 pub(crate) fn peers(report: PeersReport) -> String {
@@ -162,10 +165,7 @@ pub(super) fn line(mesh: &MeshStatus) -> String {
             text.push_str(&format!(", {count} {what}"));
         }
     }
-    let ring = match mesh.ring_nodes {
-        1 => "1 node".to_owned(),
-        nodes => format!("{nodes} nodes"),
-    };
+    let ring = counted(mesh.ring_nodes, "node");
     let open = if mesh.open { "open" } else { "by ticket" };
     format!("{text}; {ring} in the ring; {} ({open})", mesh.address)
 }

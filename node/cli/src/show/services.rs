@@ -83,18 +83,14 @@ pub(crate) fn applied(report: ApplyReport) -> String {
         let diff = if report.dry_run { &change.diff } else { "" };
         let _ = write!(text, "{}: {}{version}\n{diff}", change.name, change.action);
     }
-    let changed = report.changes.len();
-    let unchanged = report.unchanged.len();
+
     let verb = if report.dry_run { "would change" } else { "changed" };
-    format!("{text}{changed} {verb}, {unchanged} unchanged")
+    format!("{text}{} {verb}, {} unchanged", report.changes.len(), report.unchanged.len())
 }
 
 pub(crate) fn staged_list(answer: Value) -> String {
-    let all = answer["staged"].as_array().filter(|all| !all.is_empty());
-    all.map_or_else(
-        || "no change is staged".to_owned(),
-        |all| Vec::from_iter(all.iter().map(|change| read(change, staged))).join("\n"),
-    )
+    let changes = Vec::from_iter(crate::items(&answer["staged"]).map(|change| read(change, staged)));
+    if changes.is_empty() { "no change is staged".to_owned() } else { changes.join("\n") }
 }
 
 pub(crate) fn staged(change: StagedStatus) -> String {

@@ -7,6 +7,7 @@ use super::{
     read,
     table::{Left, table},
 };
+use crate::items;
 
 /// One row for each token.
 pub(crate) fn tokens(answer: Value) -> String {
@@ -41,7 +42,7 @@ pub(crate) fn team(answer: Value) -> String {
     let row = |one: &Value| {
         ["name", "session", "role", "services", "state", "expires_at"].map(|key| cell(&one[key]))
     };
-    let rows = answer["sessions"].as_array().into_iter().flatten().map(row);
+    let rows = items(&answer["sessions"]).map(row);
     table(["NAME", "SESSION", "ROLE", "SERVICES", "STATE", "EXPIRES"].map(Left), rows)
 }
 

@@ -1,12 +1,12 @@
 //! URLs of the files in a service's bucket.
 
 use anyhow::{Context, Result};
-use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Deserialize;
 use starling_bucket::RULE_FILES;
 
 use super::plan::{Candidates, Demand};
-use crate::{Client, NETWORK_TIMEOUT, input::Base};
+use crate::{Client, NETWORK_TIMEOUT, escape, input::Base};
 
 /// Characters of a file name that mean something else in a URL.
 const RESERVED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'?').add(b'#').add(b'\\');
@@ -30,12 +30,11 @@ pub(super) async fn read(
     client: &Client,
     candidates: &mut Candidates,
 ) -> Result<()> {
-    let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let (service, prefix) = name.split_once('/').unwrap_or((name, ""));
-    let listing = format!("/v1/buckets/{}/files?prefix={}", encode(service), encode(prefix));
+    let listing = format!("/v1/buckets/{}/files?prefix={}", escape(service), escape(prefix));
     let mut next = Some(String::new());
     while let Some(after) = next {
-        let answer = client.get(&format!("{listing}&after={}", encode(&after)), 6 * NETWORK_TIMEOUT).await;
+        let answer = client.get(&format!("{listing}&after={}", escape(&after)), 6 * NETWORK_TIMEOUT).await;
         let page = Page::deserialize(answer.with_context(|| format!("the bucket {service}"))?)?;
         for file in page
             .files
