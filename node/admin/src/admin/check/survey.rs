@@ -206,7 +206,7 @@ impl Survey<'_> {
 
     /// With a `shield_region`, the nodes of other regions need not reach the origin, unless they serve a staged change.
     fn depth_at(&self, seen: &Seen, wanted: Depth) -> Depth {
-        let Some(services) = self.state.edge.as_ref().map(Edge::services) else {
+        let Some(services) = self.state.edge.as_ref().map(Edge::current_services) else {
             return wanted;
         };
         let service = services.for_authority(&seen.page.host).filter(|service| service.staged().is_none());
