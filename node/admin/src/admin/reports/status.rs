@@ -135,6 +135,7 @@ pub struct OriginStatus {
 /// The path from a node to one of its peers.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Path")]
+#[non_exhaustive]
 pub struct PathStatus {
     /// The peer's name.
     pub node: String,
