@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::{AdminState, Answer, ApiError};
 
-/// How long a change waits for the roster to tell the release of a live node.
+/// How long a change waits for a live node to enter its level in the roster.
 const ENROLMENT_WAIT: Duration = Duration::from_secs(5);
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
@@ -35,10 +35,13 @@ pub(super) async fn demand_current_release(state: &AdminState, ability: &str) ->
 }
 
 pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
-    // A node that has just joined is about to write its record. After the wait it counts as lacking the level.
+    // A node that has just joined or been upgraded is about to write its record. After the wait it counts as lacking the level.
     let view = (state.view)();
-    let mut catalog = state.records.watch();
-    let _ = timeout(ENROLMENT_WAIT, seen(&mut catalog, |catalog| !awaits_record(&view, catalog))).await;
+    let is_settled = |catalog: &Catalog| {
+        below_level(level, &view, catalog).iter().all(|id| view.members[id].status != Status::Alive)
+    };
+    let _ = timeout(ENROLMENT_WAIT, seen(&mut state.records.watch(), |catalog| is_settled(catalog))).await;
+
     let lacking = below_level(level, &view, &state.records.catalog());
     let names: Vec<_> = lacking.iter().map(|id| view.name_of(id)).collect();
     if names.is_empty() {
@@ -49,14 +52,6 @@ pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -
         names.join(", ")
     );
     Err(ApiError::conflict("earlier-release", message))
-}
-
-/// Whether another live node lacks a record in the roster.
-fn awaits_record(view: &View, catalog: &Catalog) -> bool {
-    let roster = Roster::of(catalog);
-    view.expected().any(|(id, member)| {
-        *id != view.me && member.status == Status::Alive && !roster.nodes.contains_key(id)
-    })
 }
 
 /// The other members of which the roster does not say that they enforce rules.
@@ -70,4 +65,50 @@ fn below_level(level: u8, view: &View, catalog: &Catalog) -> Vec<NodeId> {
         |id: &&NodeId| **id != view.me && roster.nodes.get(*id).is_none_or(|node| node.rules_level < level);
     let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
     view.expected().map(|(id, _)| id).filter(lacks).filter(is_member).copied().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use starling_base::records::Records;
+    use starling_proto::roster::{Expected, NODE};
+    use tokio::time::sleep;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::admin::tests::fake::FakeNode;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_waits_for_the_record_of_a_node_that_has_just_been_upgraded() {
+        let (_, mut state) = FakeNode::start([], &CancellationToken::new());
+        let mut view = View::clone(&(state.view)());
+        let other = NodeId::from_bytes([3; 32]);
+        view.members.remove(&NodeId::from_bytes([2; 32]));
+        view.members.get_mut(&other).unwrap().status = Status::Alive;
+        let profile = view.members[&other].profile.clone();
+        let view = Arc::new(view);
+        state.view = Arc::new(move || Arc::clone(&view));
+        state.records = Records::in_memory();
+        let enrol = async |rules_level| {
+            let record = Expected {
+                claim: profile.ticket.claim.clone(),
+                addresses: profile.addresses,
+                services: 0,
+                has_left: false,
+                rules_level,
+                public: None,
+            };
+            state.records.set(NODE, &other.to_string(), Some(record.to_string()), None).await.unwrap();
+        };
+
+        enrol(2).await;
+        assert_eq!(demand_level(&state, 3, "do it").await.unwrap_err().code, "earlier-release");
+
+        let upgrade = async {
+            sleep(Duration::from_secs(1)).await;
+            enrol(3).await;
+        };
+        tokio::join!(demand_level(&state, 3, "do it"), upgrade).0.unwrap();
+    }
 }
