@@ -9,41 +9,33 @@ use starling_telemetry::recent::Search;
 use super::{
     AdminState, Answer, ExaminationRequest, TrialRequest,
     announce::DrainCall,
-    audit_log::AuditCopies,
+    audit_log,
     calls::{NodeCall, UNKNOWN_REQUEST},
-    check::{listeners::ListenersCall, visit::Order, withdrawal::VerdictCall},
-    functions::FunctionsCall,
-    mesh_settings::DeparturesCall,
-    overview::ReportCall,
-    purge::preview::SurveyCall,
-    roster::RecoverCall,
-    rules::MatchesCall,
-    services::watch::StagedCall,
-    waf::{SettleWaf, matches::WafEvents},
+    check, functions, mesh_settings, overview, purge, roster, rules, services, waf,
 };
 
 /// Begins to answer a message, if it holds one kind of call.
 type Answerer = for<'a> fn(&'a AdminState, &Value) -> Option<BoxFuture<'a, Answer<Value>>>;
 
 const CALLS: &[Answerer] = &[
-    answer::<AuditCopies>,
     answer::<AuditFilter>,
-    answer::<DeparturesCall>,
     answer::<DrainCall>,
     answer::<ExaminationRequest>,
-    answer::<FunctionsCall>,
-    answer::<ListenersCall>,
-    answer::<MatchesCall>,
-    answer::<Order>,
-    answer::<RecoverCall>,
-    answer::<ReportCall>,
     answer::<Search>,
-    answer::<SettleWaf>,
-    answer::<StagedCall>,
-    answer::<SurveyCall>,
     answer::<TrialRequest>,
-    answer::<VerdictCall>,
-    answer::<WafEvents>,
+    answer::<audit_log::AuditCopies>,
+    answer::<check::listeners::ListenersCall>,
+    answer::<check::visit::Order>,
+    answer::<check::withdrawal::VerdictCall>,
+    answer::<functions::FunctionsCall>,
+    answer::<mesh_settings::DeparturesCall>,
+    answer::<overview::ReportCall>,
+    answer::<purge::preview::SurveyCall>,
+    answer::<roster::RecoverCall>,
+    answer::<rules::MatchesCall>,
+    answer::<services::watch::StagedCall>,
+    answer::<waf::SettleWaf>,
+    answer::<waf::matches::WafEvents>,
 ];
 
 impl AdminState {
@@ -88,21 +80,23 @@ mod tests {
         });
         let order =
             json!({ "listeners": listeners, "address": null, "urls": [["http://a.test/", "unstaged"]] });
-        keeps::<ListenersCall>(json!({ "check": { "listeners": { "service": "a", "hosts": ["a.test"] } } }));
-        keeps::<Order>(json!({ "check": { "visit": order } }));
-        keeps::<VerdictCall>(json!({ "check": "withdrawn" }));
-        keeps::<ReportCall>(json!("report"));
-        keeps::<RecoverCall>(json!("recover"));
-        keeps::<MatchesCall>(json!("matches"));
-        keeps::<StagedCall>(json!("staged"));
-        keeps::<SettleWaf>(json!("waf_settle"));
-        keeps::<FunctionsCall>(json!({ "functions": null }));
-        keeps::<FunctionsCall>(json!({ "functions": "shop/a" }));
-        keeps::<DeparturesCall>(json!({ "settings": true }));
+        keeps::<check::listeners::ListenersCall>(
+            json!({ "check": { "listeners": { "service": "a", "hosts": ["a.test"] } } }),
+        );
+        keeps::<check::visit::Order>(json!({ "check": { "visit": order } }));
+        keeps::<check::withdrawal::VerdictCall>(json!({ "check": "withdrawn" }));
+        keeps::<overview::ReportCall>(json!("report"));
+        keeps::<roster::RecoverCall>(json!("recover"));
+        keeps::<rules::MatchesCall>(json!("matches"));
+        keeps::<services::watch::StagedCall>(json!("staged"));
+        keeps::<waf::SettleWaf>(json!("waf_settle"));
+        keeps::<functions::FunctionsCall>(json!({ "functions": null }));
+        keeps::<functions::FunctionsCall>(json!({ "functions": "shop/a" }));
+        keeps::<mesh_settings::DeparturesCall>(json!({ "settings": true }));
         keeps::<DrainCall>(json!({ "drain": { "draining": true, "body": { "pop": true, "force": false } } }));
-        keeps::<WafEvents>(json!({ "waf_events": { "services": ["shop"], "limit": 5 } }));
-        keeps::<SurveyCall>(json!({ "survey": { "service": "shop", "selectors": [] } }));
-        keeps::<AuditCopies>(json!({ "audit_copies": [] }));
+        keeps::<waf::matches::WafEvents>(json!({ "waf_events": { "services": ["shop"], "limit": 5 } }));
+        keeps::<purge::preview::SurveyCall>(json!({ "survey": { "service": "shop", "selectors": [] } }));
+        keeps::<audit_log::AuditCopies>(json!({ "audit_copies": [] }));
         keeps::<AuditFilter>(json!({ "audit": AuditFilter::default() }));
         keeps::<ExaminationRequest>(json!({ "examine": ExaminationRequest::default() }));
         keeps::<TrialRequest>(json!({ "inspect": TrialRequest::default() }));

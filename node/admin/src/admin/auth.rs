@@ -46,15 +46,10 @@ impl Authorizer {
     }
 
     pub fn check(&self, headers: &HeaderMap, scope: Scope) -> Result<Permit, ApiError> {
-        self.check_any(headers, &[scope])
+        self.check_presented(headers, &[scope], bearer(headers))
     }
 
-    /// Any of `scopes` will do.
-    pub fn check_any(&self, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
-        self.check_presented(headers, scopes, bearer(headers))
-    }
-
-    /// Checks a token that arrived in another header than `Authorization`.
+    /// Checks a token that may have arrived in any header. Any of `scopes` will do.
     pub fn check_presented(
         &self,
         headers: &HeaderMap,

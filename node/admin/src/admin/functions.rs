@@ -28,7 +28,7 @@ use super::{
     calls::NodeCall,
     conditions::etag,
     extract::{body_within, demand_type, json_within},
-    levels::{demand_current_release, demand_level},
+    levels::demand_level,
     review::{self, Reviewed},
 };
 
@@ -151,7 +151,8 @@ pub(super) async fn put(
     request: Request,
 ) -> Answer<Json<Reviewed<FunctionChange>>> {
     let deployment: Deployment = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
-    demand_current_release(&api.state, "run functions").await?;
+    // Rules and functions came with one release.
+    demand_level(&api.state, 1, "run functions").await?;
     let warnings = review::function(&api.state, &permit, &name, deployment.when.as_deref())?;
     let Json(result) = settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await?;
     Ok(Json(Reviewed { result, warnings }))

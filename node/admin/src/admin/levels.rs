@@ -24,14 +24,9 @@ pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> 
     match starling_service::level::needed_by(&table) {
         (..=2, _) if only_answers => demand_level(state, 2, "understand a service without `origins`").await,
         (0, _) => Ok(()),
-        (1, _) => demand_current_release(state, "enforce rules").await,
+        (1, _) => demand_level(state, 1, "enforce rules").await,
         (level, what) => demand_level(state, level, &format!("understand `{what}`")).await,
     }
-}
-
-/// Rules and functions came with one release.
-pub(super) async fn demand_current_release(state: &AdminState, ability: &str) -> Answer<()> {
-    demand_level(state, 1, ability).await
 }
 
 pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {

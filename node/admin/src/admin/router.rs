@@ -9,7 +9,7 @@ use axum::{
 };
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
-use starling_base::tokens::Scope;
+use starling_base::tokens::{Scope, bearer};
 use starling_state::audit::{Audit, AuditEntry, AuditKind};
 
 use super::{
@@ -78,13 +78,12 @@ async fn record(
 
 /// Checks the token before the handler reads the query or the body.
 async fn authorise(State((api, access)): State<(Api, Access)>, mut request: Request, next: Next) -> Answer {
-    let permit = match access {
+    let scopes = match access {
         Access::Public | Access::Vendor(..) => return Ok(next.run(request).await),
-        Access::Global(scopes) | Access::PerService(scopes) => {
-            api.authorizer.check_any(request.headers(), scopes)?
-        }
-        Access::Editor => api.authorizer.check_any(request.headers(), &Scope::OF_FILE)?,
+        Access::Global(scopes) | Access::PerService(scopes) => scopes,
+        Access::Editor => &Scope::OF_FILE,
     };
+    let permit = api.authorizer.check_presented(request.headers(), scopes, bearer(request.headers()))?;
     if matches!(access, Access::Global(_)) {
         permit.demand_all()?;
     }

@@ -79,19 +79,14 @@ impl NodeCall for Order {
     type Reply = Vec<Outcome>;
 
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
-        Ok(self.visit_all(&state.service_views()).await)
-    }
-}
-
-impl Order {
-    #[starling_base::boxed]
-    async fn visit_all(&self, services: &ServiceViews) -> Vec<Outcome> {
+        let order = &self;
+        let services = &*state.service_views();
         let began = Instant::now();
         let visit = |(url, depth): (String, Depth)| async move {
             match Url::parse(&url) {
                 Ok(url) if began.elapsed() < START_TIMEOUT => {
                     let (cookies, steps) = Default::default();
-                    Visit { order: self, services, depth, cookies, steps, is_untrusted: false }.run(url).await
+                    Visit { order, services, depth, cookies, steps, is_untrusted: false }.run(url).await
                 }
                 Ok(_) => Outcome::new(Unchecked, "late", ""),
                 Err(error) => Outcome::new(Unchecked, "no-checker", "").because(error),
@@ -101,7 +96,8 @@ impl Order {
         let visits = stream::iter(self.urls.clone())
             .enumerate()
             .map(|(at, url)| async move { (at, visit(url).await) });
-        visits.buffer_unordered(VISITS_MAX).collect::<BTreeMap<_, _>>().await.into_values().collect()
+        let outcomes: BTreeMap<_, _> = visits.buffer_unordered(VISITS_MAX).boxed().collect().await;
+        Ok(outcomes.into_values().collect())
     }
 }
 
