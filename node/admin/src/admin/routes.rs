@@ -370,20 +370,15 @@ fn pushed_content() -> Vec<Route> {
             .named("findMissingBlocks", "Find the blocks that must be uploaded")
             .unaudited()
             .status(200, "The other blocks are kept while the client repeats this call every `renew_ms`."),
-        route(Method::PUT, "/v1/buckets/{service}/blocks/{id}", PerService(&[Upload]), buckets::upload_block)
+        route(Method::PUT, BLOCK, PerService(&[Upload]), buckets::upload_block)
             .named("putBlock", "Upload a block")
             .unaudited()
             .accepts("*/*", opaque)
             .status(200, "The promised copies are on disk."),
-        route(
-            Method::GET,
-            "/v1/buckets/{service}/blocks/{id}",
-            PerService(&[Admin]),
-            buckets::download_block,
-        )
-        .named("getBlock", "Download a block")
-        .produces("application/octet-stream", opaque)
-        .status(200, "Its bytes."),
+        route(Method::GET, BLOCK, PerService(&[Admin]), buckets::download_block)
+            .named("getBlock", "Download a block")
+            .produces("application/octet-stream", opaque)
+            .status(200, "Its bytes."),
         route(Method::GET, "/v1/buckets/{service}/inventory", PerService(&[Admin]), buckets::inventory)
             .named("getInventory", "List the blocks of all kept releases, for a backup")
             .status(200, "The head and its blocks."),
@@ -416,27 +411,17 @@ fn other_cdns() -> Vec<Route> {
         route(Method::GET, "/client/v4/zones/", Vendor(CLOUDFLARE, &[Purge, Read]), cloudflare::zones)
             .named("cloudflareListZonesWithSlash", "Cloudflare: find a zone, as its WordPress plugin does")
             .status(200, "The services, as zones."),
-        route(
-            Method::POST,
-            "/client/v4/zones/{zone}/purge_cache",
-            Vendor(CLOUDFLARE, &[Purge]),
-            cloudflare::purge,
-        )
-        .named("cloudflarePurge", "Cloudflare: purge")
-        .with(zone_purge),
-        route(
-            Method::DELETE,
-            "/client/v4/zones/{zone}/purge_cache",
-            Vendor(CLOUDFLARE, &[Purge]),
-            cloudflare::purge,
-        )
-        .named("cloudflarePurgeByDelete", "Cloudflare: purge, as older clients do")
-        .with(zone_purge),
+        route(Method::POST, ZONE_CACHE, Vendor(CLOUDFLARE, &[Purge]), cloudflare::purge::<false>)
+            .named("cloudflarePurge", "Cloudflare: purge")
+            .with(zone_purge),
+        route(Method::DELETE, ZONE_CACHE, Vendor(CLOUDFLARE, &[Purge]), cloudflare::purge::<false>)
+            .named("cloudflarePurgeByDelete", "Cloudflare: purge, as older clients do")
+            .with(zone_purge),
         route(
             Method::POST,
             "/client/v4/zones/{zone}/invalidate_cache",
             Vendor(CLOUDFLARE, &[Purge]),
-            cloudflare::invalidate,
+            cloudflare::purge::<true>,
         )
         .named("cloudflareInvalidate", "Cloudflare: soft purge")
         .with(zone_purge),
@@ -480,27 +465,17 @@ fn other_cdns() -> Vec<Route> {
             .note("A distribution is a service.")
             .accepts("text/xml", schema::<String>)
             .status(201, "The invalidation. It is `Completed` when every node has applied it."),
-        route(
-            Method::GET,
-            "/2020-05-31/distribution/{distribution}/invalidation/{id}",
-            Vendor(CLOUDFRONT, &[Purge]),
-            cloudfront::show,
-        )
-        .named("cloudfrontGetInvalidation", "CloudFront: GetInvalidation")
-        .note("Every node knows the status. Only the node that accepted the paths knows them.")
-        .status(200, "The invalidation."),
-        route(Method::POST, "/ccu/v3/{action}/{kind}", Vendor(AKAMAI, &[Purge]), akamai::purge_production)
+        route(Method::GET, INVALIDATION, Vendor(CLOUDFRONT, &[Purge]), cloudfront::show)
+            .named("cloudfrontGetInvalidation", "CloudFront: GetInvalidation")
+            .note("Every node knows the status. Only the node that accepted the paths knows them.")
+            .status(200, "The invalidation."),
+        route(Method::POST, "/ccu/v3/{action}/{kind}", Vendor(AKAMAI, &[Purge]), akamai::purge)
             .named("akamaiPurge", "Akamai: Fast Purge")
             .with(fast_purge),
-        route(
-            Method::POST,
-            "/ccu/v3/{action}/{kind}/{network}",
-            Vendor(AKAMAI, &[Purge]),
-            akamai::purge_network,
-        )
-        .named("akamaiPurgeNetwork", "Akamai: Fast Purge")
-        .with(fast_purge)
-        .parameter("network", "The only network is `production`."),
+        route(Method::POST, "/ccu/v3/{action}/{kind}/{network}", Vendor(AKAMAI, &[Purge]), akamai::purge)
+            .named("akamaiPurgeNetwork", "Akamai: Fast Purge")
+            .with(fast_purge)
+            .parameter("network", "The only network is `production`."),
     ]
 }
 
@@ -552,6 +527,9 @@ const BUCKET_WRITE: &[(u16, &str)] = &[
     (504, "The outcome is unknown. After any other error, nothing was changed."),
 ];
 
+const BLOCK: &str = "/v1/buckets/{service}/blocks/{id}";
+const ZONE_CACHE: &str = "/client/v4/zones/{zone}/purge_cache";
+const INVALIDATION: &str = "/2020-05-31/distribution/{distribution}/invalidation/{id}";
 const INVALIDATIONS: &str = "/2020-05-31/distribution/{distribution}/invalidation";
 const CLOUDFLARE: &VendorApi =
     &VendorApi { schemes: &["bearer", "x-auth-key"], errors: "An error in Cloudflare's format." };

@@ -29,32 +29,26 @@ pub(crate) struct Objects {
     hostname: Option<String>,
 }
 
-pub(crate) async fn purge_production(
-    api: Api,
-    Extension(nonces): Extension<Arc<Nonces>>,
-    Path((action, kind)): Path<(String, String)>,
-    request: Request<Body>,
-) -> Answer {
-    purge_objects(&api, &nonces, [&action, &kind, "production"], request).await
+#[derive(Deserialize)]
+pub(crate) struct Captures {
+    action: String,
+    kind: String,
+    network: Option<String>,
 }
 
-pub(crate) async fn purge_network(
+pub(crate) async fn purge(
     api: Api,
     Extension(nonces): Extension<Arc<Nonces>>,
-    Path((action, kind, network)): Path<(String, String, String)>,
+    Path(Captures { action, kind, network }): Path<Captures>,
     request: Request<Body>,
 ) -> Answer {
-    purge_objects(&api, &nonces, [&action, &kind, &network], request).await
-}
-
-async fn purge_objects(api: &Api, nonces: &Nonces, path: [&str; 3], request: Request<Body>) -> Answer {
     let (head, body) = received(request).await?;
-    let permit = edgegrid::permit(api, nonces, &head, &body)?;
+    let permit = edgegrid::permit(&api, &nonces, &head, &body)?;
     if body.len() > BODY_BYTES_MAX {
         let message = format!("the body has more than {BODY_BYTES_MAX} bytes: send several");
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body", message));
     }
-    let body = named(path, &body)?;
+    let body = named([&action, &kind, network.as_deref().unwrap_or("production")], &body)?;
     let services = api.state.service_views();
     let receipt = api.purge(selectors::request(&body, &services, &permit)?).await?;
     let answer = json!({

@@ -19,19 +19,15 @@ use crate::admin::{
     extract::body_of,
 };
 
-pub(crate) async fn purge(api: Api, Path(zone): Path<String>, request: Request<Body>) -> Answer {
-    purge_zone(&api, &zone, request, false).await
-}
-
-pub(crate) async fn invalidate(api: Api, Path(zone): Path<String>, request: Request<Body>) -> Answer {
-    purge_zone(&api, &zone, request, true).await
-}
-
-async fn purge_zone(api: &Api, zone: &str, request: Request<Body>, soft: bool) -> Answer {
-    let permit = permit(api, request.headers(), &[Scope::Purge])?;
-    let service = service(api, &permit, zone)?;
-    let body = PurgeBody { soft, ..named(&body_of(request).await?)? };
-    let receipt = purge_of(api, &permit, &service, body).await?;
+pub(crate) async fn purge<const SOFT: bool>(
+    api: Api,
+    Path(zone): Path<String>,
+    request: Request<Body>,
+) -> Answer {
+    let permit = permit(&api, request.headers(), &[Scope::Purge])?;
+    let service = service(&api, &permit, &zone)?;
+    let body = PurgeBody { soft: SOFT, ..named(&body_of(request).await?)? };
+    let receipt = purge_of(&api, &permit, &service, body).await?;
     Ok(result(json!({ "id": receipt.id })))
 }
 
