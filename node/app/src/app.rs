@@ -9,6 +9,7 @@ mod admin;
 mod applied;
 mod buckets;
 mod calls;
+mod certificates;
 mod clients;
 mod control;
 mod core;
@@ -50,7 +51,6 @@ pub use self::{
     process::{run, run_on},
 };
 use crate::{
-    certificates::{self, Certificates},
     config::{self, Config},
     routing::{Announcers, Routing},
 };
@@ -132,7 +132,7 @@ impl Running {
 
         let congestion = config.machine.tcp_congestion.as_deref();
         crate::congestion::apply(congestion, &listeners.front, core.link().as_ref());
-        let local = core.start_health(&config, Some(announcers.driver()));
+        let local = core.start_health(&config, announcers.driver());
         public::start(&core, &config, &listeners);
         let view = core.view(Arc::clone(&local));
         let routing = core.start_routing(announcers.at(core.public.clone()), &view, &listeners);
@@ -160,11 +160,9 @@ impl Running {
         core.start_followers(Arc::clone(&view));
         let admin_state = deps.admin_state(view);
         core.start_services(reconciler, lifetime_max_ms);
-        core.start_changes(&admin_state);
-        core.start_checks(&admin_state, &routing);
+        core.start_admin_tasks(&admin_state, &routing);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
-            let certificates = Certificates::shared(&acme, &config);
-            let calls = Calls::new(&core, mesh, certificates, analytics.clone(), admin_state.clone());
+            let calls = Calls::new(&core, mesh, &config, &acme, &analytics, &admin_state);
             mesh.start(unstarted, local, core.on_fetch(), calls.into_handler());
             if let Some(roster) = core.roster.clone() {
                 mesh.keep_while_member("roster", roster.run());

@@ -2,7 +2,6 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod app;
-mod certificates;
 pub mod config;
 mod congestion;
 pub mod doctor;

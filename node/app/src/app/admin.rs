@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use futures_util::FutureExt;
 use starling_acme::{Acme, Targets};
 use starling_admin::admin::{
-    AdminState, Certificates, Checker, Getter, HostCertificate, Operations, RecordMetrics, TargetUrl,
+    AdminState, Checker, Getter, HostCertificate, Operations, RecordMetrics, TargetUrl,
 };
 use starling_analytics::Analytics;
 use starling_base::{
@@ -21,13 +21,13 @@ use starling_store::Store;
 use starling_telemetry::Telemetry;
 
 use super::{
+    certificates,
     control::NodeControl,
     core::{Core, ReadView},
     listeners::Listeners,
     reload::Reload,
 };
 use crate::{
-    certificates,
     config::{self, Config},
     doctor::Examiner,
     mesh::MeshSettings,
@@ -60,7 +60,9 @@ impl Deps<'_> {
         acme.point_at(self.dns_targets(Arc::clone(&routes)));
         let mut metrics = self.metrics();
         metrics.register(Arc::clone(&reporter));
-        let certificates = self.start_certificates();
+        let files = self.listeners.front.certificates();
+        let certificates =
+            certificates::start(core, acme, config.front.secret.clone(), reconciler.views(), files);
         super::public::note_start(core, Arc::clone(&reporter));
 
         let control = NodeControl {
@@ -121,19 +123,6 @@ impl Deps<'_> {
         }
     }
 
-    fn start_certificates(&self) -> Arc<dyn Certificates> {
-        let parts = certificates::Parts {
-            acme: self.acme,
-            secret: self.config.front.secret.clone(),
-            services: self.reconciler.views(),
-            files: self.listeners.front.certificates(),
-            mesh: self.core.mesh.as_ref(),
-            tasks: &self.core.tasks,
-            stop: &self.core.stop,
-        };
-        parts.start()
-    }
-
     fn dns_targets(&self, routes: Arc<crate::routing::RoutesReporter>) -> impl Fn() -> Targets + use<> {
         let (zones, own, catalog) =
             (self.routing.zones(), self.core.public.subscribe(), self.core.store.catalog());
@@ -176,7 +165,7 @@ impl Deps<'_> {
                 group: mesh.replication.group.status(),
                 leases: mesh.replication.leases.clone(),
             }),
-            routes: Some(self.routing.driver()),
+            routes: self.routing.driver(),
             settings: self.reload.settings.clone(),
             zones: self.routing.zones(),
             roster: core.roster.clone(),

@@ -2,9 +2,10 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use starling_acme::Acme;
 use starling_admin::admin::AdminState;
 use starling_analytics::Analytics;
-use starling_base::tasks::Tasks;
+use starling_base::{secret::ClusterSecret, tasks::Tasks};
 use starling_cluster::purges::Replication;
 use starling_edge::Edge;
 use starling_link::IncomingCall;
@@ -16,9 +17,9 @@ use starling_telemetry::Telemetry;
 use tokio::{sync::Semaphore, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use super::core::Core;
+use super::{certificates, core::Core};
 use crate::{
-    certificates::Certificates,
+    config::Config,
     mesh::{Mesh, Prober},
 };
 
@@ -52,7 +53,8 @@ pub struct Calls {
     edge: Edge,
     prober: Prober,
     replication: Replication,
-    certificates: Option<Certificates>,
+    acme: Acme,
+    secret: Option<ClusterSecret>,
     telemetry: Telemetry,
     analytics: Analytics,
     admin: AdminState,
@@ -65,18 +67,20 @@ impl Calls {
     pub fn new(
         core: &Core,
         mesh: &Mesh,
-        certificates: Option<Certificates>,
-        analytics: Analytics,
-        admin: AdminState,
+        config: &Config,
+        acme: &Acme,
+        analytics: &Analytics,
+        admin: &AdminState,
     ) -> Self {
         Self {
             edge: core.edge.clone(),
             prober: mesh.prober.clone(),
             replication: mesh.replication.clone(),
-            certificates,
+            acme: acme.clone(),
+            secret: config.front.secret.clone(),
             telemetry: core.telemetry.clone(),
-            analytics,
-            admin,
+            analytics: analytics.clone(),
+            admin: admin.clone(),
             operator_permits: Semaphore::new(OPERATOR_CALLS_MAX),
             stop_operator: core.stop.child_token(),
         }
@@ -127,10 +131,9 @@ impl Calls {
                 replicator.answer(from, call).await
             }
             Call::Receipt { id, wait_ms } => acks.answer(from, id, wait_ms).await,
-            Call::Certificates(sealed) => match &self.certificates {
-                Some(certificates) => certificates.answer(&sealed).await,
-                None => Reply::Refused(Refusal::Failed("it has no mesh.secret_file".to_owned())),
-            },
+            Call::Certificates(sealed) => {
+                certificates::answer(&self.acme, self.secret.as_ref(), &sealed).await
+            }
             Call::Telemetry(request) => {
                 self.telemetry.answer(&request).map_or(Reply::Refused(Refusal::NotServed), Reply::Telemetry)
             }

@@ -262,7 +262,7 @@ impl Core {
         Ok((core, unstarted))
     }
 
-    pub(super) fn start_health(&self, config: &Config, routes: Option<Routes>) -> ReadLocal {
+    pub(super) fn start_health(&self, config: &Config, routes: Routes) -> ReadLocal {
         let queue_delay = QueueDelay::default();
         self.tasks.keep("queue delay", &self.stop, queue_delay.clone().run(self.stop.child_token()));
         let stats = NodeStats {
@@ -351,14 +351,11 @@ impl Core {
         );
     }
 
-    /// Starts the audit log, and the watch over staged changes.
-    pub(super) fn start_changes(&self, admin: &AdminState) {
+    /// Starts the audit log, and the watch over staged changes and failing nodes.
+    pub(super) fn start_admin_tasks(&self, admin: &AdminState, routing: &Routing) {
         self.tasks.keep_until("audit log", &self.stop, self.audit.clone().run());
         self.tasks.keep_until("audit copies", &self.stop, admin.clone().copy_audit());
         self.tasks.keep_until("staged changes", &self.stop, admin.clone().watch_staged());
-    }
-
-    pub(super) fn start_checks(&self, admin: &AdminState, routing: &Routing) {
         self.tasks.keep_until("checks", &self.stop, admin.clone().watch_nodes(Some(routing.driver())));
     }
 

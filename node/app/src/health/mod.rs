@@ -39,7 +39,7 @@ pub struct NodeStats {
     pub clock: Clock,
     pub queue_delay: QueueDelay,
     pub capacity: Capacity,
-    pub routes: Option<Routes>,
+    pub routes: Routes,
     pub sampled: Mutex<Option<Sample>>,
 }
 
@@ -107,12 +107,12 @@ impl NodeStats {
             hot: self.edge.hottest(HOT_KEYS_MAX),
             ..Local::default()
         };
-        let status = RouteStatus {
+        local.routes = RouteStatus {
             capacity: self.capacity.units,
             pressure: Pressure::of(&local.load, &self.capacity.limits),
             ..RouteStatus::default()
         };
-        add_routes(&mut local, status, self.routes.as_ref());
+        add_routes(&mut local, &self.routes);
         local
     }
 
@@ -136,9 +136,8 @@ fn most_have_origins(services: impl Iterator<Item = Vec<OriginHealth>>) -> bool 
 }
 
 /// Adds the latest routing decision to the node's heartbeat.
-fn add_routes(local: &mut Local, status: RouteStatus, routes: Option<&Routes>) {
-    local.routes = status;
-    let Some(news) = routes.and_then(Routes::now) else { return };
+fn add_routes(local: &mut Local, routes: &Routes) {
+    let Some(news) = routes.now() else { return };
     local.routes.is_announced = news.is_told;
     local.routes.pop_decision.clone_from(&news.decision.pop_decision);
     local.routes.notes.clone_from(&news.decision.told_notes);

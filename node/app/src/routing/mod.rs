@@ -259,8 +259,7 @@ impl Routing {
     }
 
     pub fn reporter(&self, name: String, clock: Clock) -> RoutesReporter {
-        let Reloader { pop, view, bgp, .. } = self.reloader();
-        RoutesReporter { name, pop, routes: self.reloader(), view, weights: self.weights.clone(), bgp, clock }
+        RoutesReporter { name, reloader: self.reloader(), weights: self.weights.clone(), clock }
     }
 
     /// The built-in BGP speaker.

@@ -53,7 +53,7 @@ pub struct Reporter {
     pub draining: watch::Receiver<bool>,
     pub trust: Trust,
     pub mesh: Option<MeshReporter>,
-    pub routes: Option<Routes>,
+    pub routes: Routes,
     pub zones: crate::routing::Zones,
     pub forwarder: starling_forward::Forwarder,
     pub roster: Option<RosterManager>,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 
 use starling_acme::CERTIFY;
 use starling_admin::admin::without_rules;
-use starling_anycast::Routes;
 use starling_base::{
     clock::unix_now,
     metrics::{By, Collector, Scrape, expose},
@@ -97,7 +96,7 @@ impl Reporter {
         add("PathBad", lines, "check the network on that path", |one| {
             one.quoting("fetches go around a bad path")
         });
-        let lines = self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()).collect();
+        let lines = self.routes.now().map(|now| now.problems.clone()).unwrap_or_default();
         let remedy = "`starling routes` shows each session and its reason";
         add("RouteFaulty", lines, remedy, |one| one.quoting("the routes have a problem"));
         let remedy = "check the receiver, and its `url` and `headers` in the configuration";

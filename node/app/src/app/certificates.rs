@@ -31,29 +31,18 @@ use starling_proto::{
 };
 use starling_state::services::ServiceViews;
 use tokio::sync::watch;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::task::TaskTracker;
 
-use crate::{config::Config, mesh::Mesh};
+use super::core::Core;
+use crate::config::Config;
 
-/// The known certificates, and the secret that encrypts them between nodes.
-#[derive(Clone)]
-pub struct Certificates {
-    acme: Acme,
-    secret: ClusterSecret,
-}
-
-impl Certificates {
-    /// A node without the cluster secret shares none.
-    pub fn shared(acme: &Acme, config: &Config) -> Option<Self> {
-        Some(Self { acme: acme.clone(), secret: config.front.secret.clone()? })
-    }
-
-    /// Answers another node.
-    pub async fn answer(&self, sealed: &[u8]) -> Reply {
-        match self.acme.answer(&self.secret, sealed).await {
-            Some(answer) => Reply::Certificates(answer.into()),
-            None => Reply::Refused(Refusal::Failed(OTHER_SECRET.to_owned())),
-        }
+/// Answers another node. The cluster secret encrypts the certificates between nodes.
+pub async fn answer(acme: &Acme, secret: Option<&ClusterSecret>, sealed: &[u8]) -> Reply {
+    let refused = |why: &str| Reply::Refused(Refusal::Failed(why.to_owned()));
+    let Some(secret) = secret else { return refused("it has no mesh.secret_file") };
+    match acme.answer(secret, sealed).await {
+        Some(answer) => Reply::Certificates(answer.into()),
+        None => refused(OTHER_SECRET),
     }
 }
 
@@ -65,38 +54,31 @@ pub fn open(config: &Config, clock: Clock, names: dns::Names) -> Result<Acme, Ac
     Ok(acme)
 }
 
-/// What the orderer needs of the node.
-pub struct Parts<'a> {
-    pub acme: &'a Acme,
-    pub secret: Option<ClusterSecret>,
-    pub services: watch::Receiver<Arc<ServiceViews>>,
-    pub files: front::Certificates,
-    pub mesh: Option<&'a Mesh>,
-    pub tasks: &'a TaskTracker,
-    pub stop: &'a CancellationToken,
-}
-
-impl Parts<'_> {
-    /// Orders certificates for the services' hosts that have none from the operator. Returns the admin API's handle.
-    pub fn start(self) -> Arc<dyn admin::Certificates> {
-        let Self { acme, secret, services, files, mesh, tasks, stop } = self;
-        let exchange = mesh.zip(secret).map(|(mesh, secret)| {
-            let standing = mesh.replication.group.status();
-            let peers = ByLink { link: mesh.link.clone(), view: mesh.gossip.view(), standing };
-            Exchange { secret, peers: Arc::new(peers) }
-        });
-        let api = AdminCertificates {
-            uploads: Uploads::new(acme.clone(), exchange.clone(), mesh.is_none()),
-            acme: acme.clone(),
-            shown: files.clone(),
-            tasks: tasks.clone(),
-        };
-        let (hosts, following) = hosts(services);
-        tasks.keep_until("certificate hosts", stop, following);
-        let orderer = Orderer::of(acme.clone()).among(exchange);
-        tasks.keep("certificates", stop, orderer.run(Channels { hosts, files }, stop.child_token()));
-        Arc::new(api)
-    }
+/// Orders certificates for the services' hosts that have none from the operator. Returns the admin API's handle.
+pub fn start(
+    core: &Core,
+    acme: &Acme,
+    secret: Option<ClusterSecret>,
+    services: watch::Receiver<Arc<ServiceViews>>,
+    files: front::Certificates,
+) -> Arc<dyn admin::Certificates> {
+    let Core { mesh, tasks, stop, .. } = core;
+    let exchange = mesh.as_ref().zip(secret).map(|(mesh, secret)| {
+        let standing = mesh.replication.group.status();
+        let peers = ByLink { link: mesh.link.clone(), view: mesh.gossip.view(), standing };
+        Exchange { secret, peers: Arc::new(peers) }
+    });
+    let api = AdminCertificates {
+        uploads: Uploads::new(acme.clone(), exchange.clone(), mesh.is_none()),
+        acme: acme.clone(),
+        shown: files.clone(),
+        tasks: tasks.clone(),
+    };
+    let (hosts, following) = hosts(services);
+    tasks.keep_until("certificate hosts", stop, following);
+    let orderer = Orderer::of(acme.clone()).among(exchange);
+    tasks.keep("certificates", stop, orderer.run(Channels { hosts, files }, stop.child_token()));
+    Arc::new(api)
 }
 
 /// What DNS records can point at now, for the admin API.
