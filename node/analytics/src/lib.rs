@@ -34,8 +34,6 @@ use tokio::{
     time::timeout,
 };
 
-#[doc(hidden)]
-pub use self::cookies::{OriginCookies, SET_COOKIE_DAYS, TopCookie, TopLists};
 use self::{
     collector::Collector,
     database::{Batch, Database},
@@ -43,6 +41,7 @@ use self::{
     replication::Replicas,
 };
 pub use self::{
+    cookies::{OriginCookies, SET_COOKIE_DAYS, TopCookie, TopLists},
     peers::Peers,
     purges::RecentPurge,
     query::Filter,
@@ -154,10 +153,6 @@ impl Analytics {
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
         let _ = timeout(CLOSE_TIMEOUT, self.replicate()).await;
         let _ = timeout(CLOSE_TIMEOUT, spawn_blocking(move || self.0.database.close())).await;
-    }
-
-    pub fn peers(&self) -> &Peers {
-        &self.0.peers
     }
 
     /// Answers the [`rpc::Analytics`] of a peer.

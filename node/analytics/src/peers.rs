@@ -25,11 +25,6 @@ impl Peers {
         Self { me: now.me, source, nodes: Nodes { view, link } }
     }
 
-    #[doc(hidden)]
-    pub fn nodes(&self) -> &Nodes {
-        &self.nodes
-    }
-
     pub(super) fn view(&self) -> Arc<View> {
         (self.nodes.view)()
     }

@@ -11,7 +11,7 @@ use starling_proto::{
     wire::{Call, Reply},
 };
 
-use super::{Error, Peers};
+use super::{Analytics, Error, Peers};
 
 /// Any call, with any reply.
 struct Untyped(Call);
@@ -25,6 +25,12 @@ impl Rpc for Untyped {
 
     fn read(reply: Reply) -> Result<Reply, CallError> {
         Ok(reply)
+    }
+}
+
+impl Analytics {
+    pub fn peers(&self) -> &Peers {
+        &self.0.peers
     }
 }
 

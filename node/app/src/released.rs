@@ -8,6 +8,7 @@ use std::{
     collections::BTreeSet,
     fmt,
     mem::take,
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -30,7 +31,7 @@ use crate::{
     config::{self, ConfigError, Limits, LogSettings, Sources},
     doctor,
     mesh::MeshSettings,
-    routing::{self, Announcers, DnsSettings, Reloader},
+    routing::{self, Announcers, DnsSettings, Reloader, Routing},
     status::Reporter,
 };
 
@@ -318,6 +319,17 @@ impl Announcers {
     /// The handle of the DNS server, which every node has.
     pub fn names(&self) -> Option<dns::Names> {
         Some(self.dns_server())
+    }
+}
+
+impl Routing {
+    /// The addresses of `dns.listen` at the start.
+    pub fn dns_addresses(&self) -> &[SocketAddr] {
+        &self.dns_addresses
+    }
+
+    pub fn dns_counters(&self) -> Option<Arc<dns::Counters>> {
+        self.dns_server().is_serving().then(|| Arc::clone(&self.counters))
     }
 }
 

@@ -87,36 +87,16 @@ pub struct Changed {
 /// What is done to a function.
 #[non_exhaustive]
 pub enum Edit {
+    /// The version is loaded on this node, and committed only if that works.
     Deploy(Box<Deployment>),
     DeployProject(Box<Project>),
+    /// A kept version becomes the current one; by default the one before it.
     RollBack(Option<u64>),
+    /// The key-value data belongs to the service, and stays.
     Delete,
 }
 
 impl Functions {
-    /// Loads the version on this node, and commits it only if that works.
-    #[starling_base::boxed]
-    pub async fn deploy(
-        self,
-        service: String,
-        name: String,
-        deployment: Deployment,
-    ) -> Result<Changed, FunctionError> {
-        self.change(format!("{service}/{name}"), Edit::Deploy(Box::new(deployment)), None).await
-    }
-
-    /// Makes a kept version the current one; by default the one before it.
-    #[starling_base::boxed]
-    pub async fn roll_back(self, key: String, number: Option<u64>) -> Result<Changed, FunctionError> {
-        self.change(key, Edit::RollBack(number), None).await
-    }
-
-    /// Deletes its versions and secrets. The key-value data belongs to the service, and stays.
-    #[starling_base::boxed]
-    pub async fn delete(self, key: String) -> Result<Changed, FunctionError> {
-        self.change(key, Edit::Delete, None).await
-    }
-
     /// Edits the function `SERVICE/NAME`, and begins again if another change overtakes this one. With a `basis` it fails
     /// as stale unless the function is still as in that catalog.
     #[starling_base::boxed]

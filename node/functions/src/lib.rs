@@ -16,14 +16,14 @@ mod program;
 mod project;
 mod record;
 mod registry;
+mod released;
 mod settings;
 mod store;
 mod subrequest;
 mod worker;
 
-#[doc(hidden)]
-pub use self::addresses::is_remote;
 pub use self::{
+    addresses::is_remote,
     assets::{AssetSettings, IgnoredFiles},
     deploy::{Changed, Deployment, Edit, FunctionError},
     metrics::Usage,

@@ -147,12 +147,8 @@ pub struct NodeStatus {
 }
 
 impl Functions {
-    /// The edge knows all functions when this returns, so that no request passes one that would refuse it.
-    pub fn new(parts: Parts, edge: Edge) -> Self {
-        Self::with_dir(parts, edge, None)
-    }
-
-    /// Like [`Self::new`], and keeps compiled code in this directory.
+    /// Keeps compiled code in `compiled_dir`. The edge knows all functions when this returns, so that no request passes one
+    /// that would refuse it.
     pub fn with_dir(parts: Parts, edge: Edge, compiled_dir: Option<PathBuf>) -> Self {
         let follower = Follower::new(Reader::Functions);
         parts.records.register(&follower);

@@ -163,7 +163,7 @@ impl From<AdminState> for admin::AdminState {
     fn from(state: AdminState) -> Self {
         let control = state.control;
         let status = state.status;
-        let link = state.analytics.as_ref().and_then(|analytics| analytics.peers().nodes().link.clone());
+        let link = state.analytics.as_ref().and_then(|analytics| analytics.peers().link().cloned());
         Self {
             edge: state.lists.as_ref().map(|lists| lists.edge().clone()),
             nodes: Nodes { view: Arc::clone(&state.view), link },

@@ -91,8 +91,9 @@ pub struct Deps {
 pub struct Routing {
     reloader: Reloader,
     weights: watch::Receiver<Arc<Weights>>,
-    dns_addresses: Vec<SocketAddr>,
-    counters: Arc<dns::Counters>,
+    /// The addresses of `dns.listen` at the start.
+    pub(crate) dns_addresses: Vec<SocketAddr>,
+    pub(crate) counters: Arc<dns::Counters>,
     graceful_close: GracefulClose,
     edge: Edge,
     stop: CancellationToken,
@@ -271,17 +272,8 @@ impl Routing {
         self.reloader.zones.clone()
     }
 
-    /// The addresses of `dns.listen` at the start.
-    pub fn dns_addresses(&self) -> &[SocketAddr] {
-        &self.dns_addresses
-    }
-
     pub(crate) fn dns_server(&self) -> dns::Names {
         self.reloader.names.clone()
-    }
-
-    pub fn dns_counters(&self) -> Option<Arc<dns::Counters>> {
-        self.reloader.names.is_serving().then(|| Arc::clone(&self.counters))
     }
 
     pub(crate) fn dns_metrics(&self) -> DnsMetrics {
