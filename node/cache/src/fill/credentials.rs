@@ -57,9 +57,12 @@ impl Fill {
         })
     }
 
-    /// Whether the operator lets `old` stay stored with the fields of this reply to its revalidation. The head of the copy would not
+    /// Whether the operator lets `old` stay stored if this reply to its revalidation sets a cookie. The head of the copy would not
     /// show that, since a cookie never enters it.
     pub(super) fn check_update(&self, old: &Object, reply: &Reply) -> Result<(), Cause> {
+        if !reply.headers.has(header::SET_COOKIE) {
+            return Ok(());
+        }
         // A 304 leaves out most fields.
         let unchanged = old.head.headers.iter().filter(|(name, _)| !reply.headers.has(name));
         let fields: FieldList = unchanged.chain(reply.headers.iter()).collect();
