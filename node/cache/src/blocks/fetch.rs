@@ -104,19 +104,6 @@ impl Refill {
         })
     }
 
-    /// Each reader has its own, since the references to it count that reader's fetches.
-    pub fn for_another_reader(&self) -> Arc<Self> {
-        Arc::new(Self {
-            cache: Arc::clone(&self.cache),
-            service: Arc::clone(&self.service),
-            requester: self.requester.clone(),
-            has_failed: AtomicBool::new(false),
-            request: Arc::clone(&self.request),
-            permission: self.permission.clone(),
-            ..*self
-        })
-    }
-
     pub(super) fn pace(&self, range: &Range<u64>) -> Pace {
         Pace::new(self.is_for_blocks || range.end - range.start <= SMALL_BYTES_MAX, Instant::now())
     }

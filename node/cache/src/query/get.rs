@@ -74,14 +74,11 @@ impl Query<'_> {
                 Step::Pass(reason, stored) => Box::pin(self.pass(reason, stored, gate)).await,
                 Step::Complete(object, result) => Box::pin(self.complete(object, result)).await,
                 Step::Await(object, result, last) => Box::pin(self.await_byte(object, result, last)).await,
-                Step::Deliver(object, result) => {
-                    let permission = gate.for_gaps(self.ask);
-                    match Box::pin(self.respond(object, result, permission)).await {
-                        Ok(selection) => return Got::Stored(selection),
-                        Err(_) if self.ask.is_stored_only() => not_stored(),
-                        Err(damaged) => Box::pin(self.drop_damaged(&damaged)).await,
-                    }
-                }
+                Step::Deliver(object, result) => match Box::pin(self.respond(object, result, gate)).await {
+                    Ok(selection) => return Got::Stored(selection),
+                    Err(_) if self.ask.is_stored_only() => not_stored(),
+                    Err(damaged) => Box::pin(self.drop_damaged(&damaged)).await,
+                },
                 Step::Unstored(reply, result) => return Got::Unstored(reply, result),
                 Step::Failed(answer) => return Got::Failed(answer),
             }

@@ -22,7 +22,7 @@ use crate::{
     blocks::{fetch::Refill, reader::FillingReader},
     coding,
     delivery::{Delivery, client_fields},
-    gate::Permission,
+    gate::Gate,
     got::Selection,
     hit,
     selection::{Content, Form, Stored},
@@ -40,7 +40,7 @@ impl Query<'_> {
         &self,
         object: Arc<Object>,
         result: CacheResult,
-        mut permission: Option<Permission>,
+        gate: &mut impl Gate,
     ) -> Result<Selection, Damaged> {
         let exchange = self.exchange();
         let now = self.cache.clock.now_ms();
@@ -50,7 +50,7 @@ impl Query<'_> {
             && object.body.total() != Some(0)
             && exchange.can_read(&response.fields)
         {
-            Box::pin(self.decode(&object, coding, &mut response, permission)).await?;
+            Box::pin(self.decode(&object, coding, &mut response, gate)).await?;
             return Ok(self.personalise(response, object, 0..0));
         }
 
@@ -59,7 +59,7 @@ impl Query<'_> {
         let chosen = match exchange.select(&mut response, stored, form, now, find) {
             Ok(chosen) => chosen,
             Err(Unmade(coding)) => {
-                let refill = self.refill(permission.take());
+                let refill = self.refill(gate.for_gaps(self.ask));
                 let made = Box::pin(siblings::make(self.cache, &object, coding, refill)).await;
                 let Ok(chosen) =
                     exchange.select(&mut response, stored, form, now, |_| Ok::<_, Infallible>(Some(made)));
@@ -73,10 +73,10 @@ impl Query<'_> {
             Content::None => {}
             Content::Part(part) => {
                 sent = part.clone();
-                response.body = self.read(&object, part, permission).await?;
+                response.body = self.read(&object, part, gate).await?;
             }
             Content::Parts(multipart) => {
-                response.body = read_parts(&object, &multipart, &self.refill(permission))
+                response.body = read_parts(&object, &multipart, || self.refill(gate.for_gaps(self.ask)))
             }
         }
         Ok(self.personalise(response, object, sent))
@@ -112,7 +112,7 @@ impl Query<'_> {
         object: &Arc<Object>,
         coding: Coding,
         response: &mut Delivery,
-        permission: Option<Permission>,
+        gate: &mut impl Gate,
     ) -> Result<(), Damaged> {
         let exchange = self.exchange();
         encoding::mark_encoded(&mut response.fields, coding);
@@ -121,7 +121,7 @@ impl Query<'_> {
             && self.ask.request.method != Method::HEAD
             && object.head.status != 204
         {
-            let body = self.read(object, 0..object.body.total().unwrap_or(u64::MAX), permission).await?;
+            let body = self.read(object, 0..object.body.total().unwrap_or(u64::MAX), gate).await?;
             let body = coding::decoded(Some(coding.as_str().as_bytes()), coding::chunks(body));
             let body = ClientBody::stream(body.expect("the coding is known"), None);
             response.body = exchange.encode(response.status, &mut response.fields, body);
@@ -135,7 +135,7 @@ impl Query<'_> {
         &self,
         object: &Arc<Object>,
         part: Range<u64>,
-        permission: Option<Permission>,
+        gate: &mut impl Gate,
     ) -> Result<ClientBody, Damaged> {
         let bytes = (part.end != u64::MAX).then(|| part.end - part.start);
         if bytes.is_some()
@@ -143,7 +143,8 @@ impl Query<'_> {
         {
             return Ok(body);
         }
-        let refill = if self.ask.is_stored_only() { None } else { Some(self.refill(permission)) };
+        let refill =
+            if self.ask.is_stored_only() { None } else { Some(self.refill(gate.for_gaps(self.ask))) };
         let reader = FillingReader::new(Arc::clone(object), part, refill);
         Box::pin(reader.start_body(bytes, self.ask.request.takes_file)).await.map_err(|error| {
             let request_id = self.ask.requester.request_id;
@@ -153,14 +154,13 @@ impl Query<'_> {
     }
 }
 
-fn read_parts(object: &Arc<Object>, multipart: &Multipart, refill: &Refill) -> ClientBody {
+/// Each reader gets its own `refill`, since the references to that count the reader's fetches.
+fn read_parts(object: &Arc<Object>, multipart: &Multipart, refill: impl Fn() -> Arc<Refill>) -> ClientBody {
     let pieces: Vec<_> = multipart
         .pieces()
         .map(|piece| match piece {
             Piece::Frame(bytes) => Either::Left(bytes),
-            Piece::Body(part) => {
-                Either::Right(FillingReader::new(Arc::clone(object), part, Some(refill.for_another_reader())))
-            }
+            Piece::Body(part) => Either::Right(FillingReader::new(Arc::clone(object), part, Some(refill()))),
         })
         .collect();
     let begin = |piece: Either<Bytes, FillingReader>| match piece {
