@@ -35,7 +35,10 @@ use starling_service::{
     service::Service,
 };
 use starling_store::Admission;
-use tokio::sync::mpsc;
+use tokio::{
+    sync::mpsc,
+    time::{error::Elapsed, timeout},
+};
 
 use crate::{
     ask::{Requester, Sent, request_for_peers},
@@ -89,12 +92,23 @@ pub struct UpstreamRequest<'a> {
     pub interim: Option<mpsc::Sender<Interim>>,
 }
 
+/// The request to one peer.
+#[derive(Clone, Copy)]
+struct PeerFetch<'a> {
+    upstream: &'a Upstream,
+    mesh: &'a Mesh,
+    view: &'a View,
+    asked: &'a UpstreamRequest<'a>,
+    kind: UpstreamKind,
+    node: NodeId,
+}
+
 #[derive(Debug, thiserror::Error)]
 enum UpstreamError {
     #[error(transparent)]
     Ask(#[from] AskError),
     #[error("the response head timed out")]
-    TooSlow,
+    TooSlow(#[from] Elapsed),
     #[error("the node is not known any more")]
     Unknown,
     #[error("the peer's response predates a purge or a service change")]
@@ -104,7 +118,7 @@ enum UpstreamError {
     #[error("the peer runs a release without derived objects")]
     Underived,
     #[error("the peer's response is invalid: {0}")]
-    Invalid(wire::HeadError),
+    Invalid(#[from] wire::HeadError),
 }
 
 impl UpstreamError {
@@ -115,14 +129,15 @@ impl UpstreamError {
 }
 
 impl Upstream {
-    /// Plans the candidates for the byte at `at` of an object.
+    /// Plans the candidates for the shard that has the byte at `at` of an object.
     pub fn new(
         cache: &Arc<Cache>,
         service: &Arc<Service>,
         requester: &Requester,
-        wanted: Target<'_>,
+        key: Key,
+        url: &str,
+        at: u64,
     ) -> Self {
-        let Target { key, url, at } = wanted;
         let mut upstream = Self {
             cache: Arc::clone(cache),
             service: Arc::clone(service),
@@ -168,12 +183,8 @@ impl Upstream {
             if self.shard_end >= until {
                 return;
             }
-            let next = mesh.plan(
-                view,
-                &self.service,
-                ring::shard_key(key, self.shard_end / shard_bytes),
-                self.requester.hop,
-            );
+            let shard = ring::shard_key(key, self.shard_end / shard_bytes);
+            let next = mesh.plan(view, &self.service, shard, self.requester.hop);
             if (next.hop, next.candidates.first()) != (self.hop, self.candidates.first()) {
                 return;
             }
@@ -261,60 +272,67 @@ impl Upstream {
 
     /// Tries the candidates in order. The next call starts with the one that responded, unless it is
     /// [skipped](Self::skip).
-    pub async fn ask(&mut self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
-        match self.ask_peers(upstream_request).await {
+    pub async fn ask(&mut self, asked: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+        match self.ask_peers(asked).await {
             Some(result) => result,
-            None => self.ask_origin(upstream_request).await,
+            None => self.ask_origin(asked).await,
         }
     }
 
     /// Tries the candidates before the origin in order. Returns `None` when it is the origin's turn.
-    pub async fn ask_peers(
-        &mut self,
-        upstream_request: &UpstreamRequest<'_>,
-    ) -> Option<Result<Reply, FetchError>> {
-        let cache = Arc::clone(&self.cache);
-        if let Some(mesh) = &cache.mesh {
-            let mut pauses = PURGE_SPREADS.into_iter();
-            while let Some(candidate) =
-                self.candidates.first().copied().filter(|candidate| *candidate != Candidate::Origin)
-            {
-                self.count_failover(mesh);
-                // The box keeps the future of a request to the origin small.
-                match Box::pin(self.ask_peer(mesh, candidate, upstream_request)).await {
-                    Ok(reply) => return Some(Ok(reply)),
-                    // Skipping this peer would cost an extra origin request.
-                    Err(UpstreamError::Outdated) if hop_of(candidate) != Hop::Origin && pauses.len() > 0 => {
-                        tokio::time::sleep(pauses.next().unwrap_or_default()).await;
-                    }
-                    Err(failure) => {
-                        tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "an upstream request failed");
-                        self.skip();
-                        match candidate {
-                            // The shield may be there though the owner cannot reach it.
-                            Candidate::Owner(_) if failure.is_of_origin() => {
-                                self.candidates.retain(|candidate| !matches!(candidate, Candidate::Owner(_)));
-                            }
-                            // Another one would ask the same origin.
-                            _ if failure.is_of_origin() => self.go_to_origin(),
-                            // This node stays with the release that it knows, for all paths.
-                            _ if matches!(failure, UpstreamError::Ahead) => self.go_to_origin(),
-                            _ => {}
-                        }
-                    }
-                }
-            }
-            if self.is_copy {
-                // This kind is not recorded as a failure of the origin.
-                return Some(Err(FetchError {
-                    kind: FetchErrorKind::BadRequest,
-                    origin: Arc::default(),
-                    source: None,
-                }));
-            }
+    pub async fn ask_peers(&mut self, asked: &UpstreamRequest<'_>) -> Option<Result<Reply, FetchError>> {
+        let mesh = &Arc::clone(self.cache.mesh.as_ref()?);
+        let mut pauses = PURGE_SPREADS.into_iter();
+        while let Some((kind, node)) = self.next_peer() {
+            let candidate = self.candidates[0];
             self.count_failover(mesh);
+            let fetch = PeerFetch { upstream: self, mesh, view: self.view.as_deref()?, asked, kind, node };
+            // The box keeps the future of a request to the origin small.
+            let failure = match Box::pin(fetch.run()).await {
+                Ok(reply) => return Some(Ok(reply)),
+                Err(failure) => failure,
+            };
+            // Skipping this peer would cost an extra origin request.
+            if matches!(failure, UpstreamError::Outdated)
+                && hop_of(candidate) != Hop::Origin
+                && let Some(pause) = pauses.next()
+            {
+                tokio::time::sleep(pause).await;
+                continue;
+            }
+
+            tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "an upstream request failed");
+            self.skip();
+            match candidate {
+                // The shield may be there though the owner cannot reach it.
+                Candidate::Owner(_) if failure.is_of_origin() => {
+                    self.candidates.retain(|candidate| !matches!(candidate, Candidate::Owner(_)));
+                }
+                // Another one would ask the same origin.
+                _ if failure.is_of_origin() => self.go_to_origin(),
+                // This node stays with the release that it knows, for all paths.
+                _ if matches!(failure, UpstreamError::Ahead) => self.go_to_origin(),
+                _ => {}
+            }
         }
+        if self.is_copy {
+            // This kind is not recorded as a failure of the origin.
+            let kind = FetchErrorKind::BadRequest;
+            return Some(Err(FetchError { kind, origin: Arc::default(), source: None }));
+        }
+        self.count_failover(mesh);
         None
+    }
+
+    /// The best candidate, unless that is the origin.
+    fn next_peer(&self) -> Option<(UpstreamKind, NodeId)> {
+        match *self.candidates.first()? {
+            Candidate::Owner(node) => Some((UpstreamKind::Owner, node)),
+            Candidate::Shield(node) => Some((UpstreamKind::Shield, node)),
+            Candidate::Previous(node) if self.is_copy => Some((UpstreamKind::Copy, node)),
+            Candidate::Previous(node) => Some((UpstreamKind::Previous, node)),
+            Candidate::Origin => None,
+        }
     }
 
     fn count_failover(&mut self, mesh: &Mesh) {
@@ -336,170 +354,114 @@ impl Upstream {
             errand: Errand::Cacheable,
         })
     }
+}
 
-    async fn ask_peer(
-        &self,
-        mesh: &Mesh,
-        candidate: Candidate,
-        upstream_request: &UpstreamRequest<'_>,
-    ) -> Result<Reply, UpstreamError> {
-        match candidate {
-            Candidate::Owner(node) => self.ask_first(mesh, UpstreamKind::Owner, node, upstream_request).await,
-            Candidate::Shield(node) => {
-                self.ask_first(mesh, UpstreamKind::Shield, node, upstream_request).await
-            }
-            Candidate::Previous(node) => {
-                let kind = if self.is_copy { UpstreamKind::Copy } else { UpstreamKind::Previous };
-                self.ask_stored(mesh, kind, node, upstream_request).await
-            }
-            Candidate::Origin => Err(UpstreamError::Unknown),
-        }
+impl PeerFetch<'_> {
+    async fn run(self) -> Result<Reply, UpstreamError> {
+        if self.is_stored_only() { self.ask_stored().await } else { self.ask_with_hedge().await }
+    }
+
+    fn is_stored_only(self) -> bool {
+        !matches!(self.kind, UpstreamKind::Owner | UpstreamKind::Shield)
     }
 
     /// Asks an owner or shield. If it is slow to accept, hedges with a stored-only fetch to the next one.
-    async fn ask_first(
-        &self,
-        mesh: &Mesh,
-        kind: UpstreamKind,
-        node: NodeId,
-        upstream_request: &UpstreamRequest<'_>,
-    ) -> Result<Reply, UpstreamError> {
-        let sent_ms = self.cache.clock.now_ms();
-        mesh.counters.to(kind).asked.increment();
-        let mut asked = pin!(self.send(mesh, kind, node, upstream_request));
-        let taken = match self.candidates.get(1) {
+    async fn ask_with_hedge(self) -> Result<Reply, UpstreamError> {
+        let sent_ms = self.upstream.cache.clock.now_ms();
+        let mut sent = pin!(self.send());
+        let taken = match self.upstream.candidates.get(1) {
             Some(Candidate::Owner(other) | Candidate::Shield(other)) => tokio::select! {
                 biased;
-                taken = &mut asked => taken,
-                () = tokio::time::sleep(self.hedge_delay(mesh, node)) => {
-                    return self.hedge(mesh, kind, node, *other, upstream_request, async {
-                        let taken = asked.await?;
-                        self.answer(mesh, kind, node, sent_ms, taken, upstream_request).await
-                    }).await;
+                taken = &mut sent => taken,
+                () = tokio::time::sleep(self.mesh.hedge_delay(self.view, self.node)) => {
+                    return self.hedge(*other, async { self.answer(sent_ms, sent.await?).await }).await;
                 }
             },
-            _ => asked.await,
+            _ => sent.await,
         };
-        let answered = match taken {
-            Ok(taken) => self.answer(mesh, kind, node, sent_ms, taken, upstream_request).await,
-            Err(failure) => Err(failure),
-        };
-        self.count(mesh, kind, answered)
+        self.count(async { self.answer(sent_ms, taken?).await }.await)
     }
 
     /// Returns the first of the two responses.
     async fn hedge(
-        &self,
-        mesh: &Mesh,
-        kind: UpstreamKind,
-        node: NodeId,
+        self,
         other: NodeId,
-        upstream_request: &UpstreamRequest<'_>,
         first: impl Future<Output = Result<Reply, UpstreamError>>,
     ) -> Result<Reply, UpstreamError> {
-        tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a peer is slow to accept a request");
+        let Self { upstream, node, .. } = self;
+        tracing::debug!(?node, ?other, url = %upstream.url, request_id = upstream.request_id(), "a peer is slow to accept a request");
         let mut first = pin!(first);
-        let mut second = pin!(self.ask_stored(mesh, UpstreamKind::Hedge, other, upstream_request));
+        let mut second = pin!(Self { kind: UpstreamKind::Hedge, node: other, ..self }.ask_stored());
         tokio::select! {
             biased;
-            answered = &mut first => match self.count(mesh, kind, answered) {
+            answered = &mut first => match self.count(answered) {
                 Ok(reply) => Ok(reply),
                 Err(failure) => second.await.map_err(|_| failure),
             },
             answered = &mut second => match answered {
                 Ok(reply) => Ok(reply),
-                Err(_) => self.count(mesh, kind, first.await),
+                Err(_) => self.count(first.await),
             },
         }
     }
 
     /// Sends a stored-only fetch, which the peer answers without fetching or waiting.
-    async fn ask_stored(
-        &self,
-        mesh: &Mesh,
-        kind: UpstreamKind,
-        node: NodeId,
-        upstream_request: &UpstreamRequest<'_>,
-    ) -> Result<Reply, UpstreamError> {
-        mesh.counters.to(kind).asked.increment();
-        let sent_ms = self.cache.clock.now_ms();
-        let ack_timeout = match kind {
-            UpstreamKind::Previous => self.hedge_delay(mesh, node),
-            _ => STORED_ANSWER_TIMEOUT,
-        };
+    async fn ask_stored(self) -> Result<Reply, UpstreamError> {
+        let Self { upstream, mesh, view, node, .. } = self;
+        let sent_ms = upstream.cache.clock.now_ms();
+        let is_previous = matches!(self.kind, UpstreamKind::Previous);
+        let ack_timeout = if is_previous { mesh.hedge_delay(view, node) } else { STORED_ANSWER_TIMEOUT };
         let answered = async {
-            let asked = self.send(mesh, kind, node, upstream_request);
-            let taken =
-                tokio::time::timeout(ack_timeout, asked).await.map_err(|_| UpstreamError::TooSlow)??;
-            let answer = self.answer(mesh, kind, node, sent_ms, taken, upstream_request);
-            tokio::time::timeout(STORED_ANSWER_TIMEOUT, answer).await.map_err(|_| UpstreamError::TooSlow)?
+            let taken = timeout(ack_timeout, self.send()).await??;
+            timeout(STORED_ANSWER_TIMEOUT, self.answer(sent_ms, taken)).await?
         };
         let answered = answered.await;
         let is_absent = matches!(
             answered,
             Err(UpstreamError::Ask(AskError { kind: AskErrorKind::Refused(Refusal::NotStored), .. }))
         );
-        if let (UpstreamKind::Previous, Some(view)) = (kind, &self.view)
-            && (is_absent || answered.is_ok())
-        {
+        if is_previous && (is_absent || answered.is_ok()) {
             mesh.previous(view, node).note(!is_absent);
         }
-        self.count(mesh, kind, answered)
+        self.count(answered)
     }
 
-    fn count(
-        &self,
-        mesh: &Mesh,
-        kind: UpstreamKind,
-        answered: Result<Reply, UpstreamError>,
-    ) -> Result<Reply, UpstreamError> {
+    fn count(self, answered: Result<Reply, UpstreamError>) -> Result<Reply, UpstreamError> {
+        let counters = self.mesh.counters.to(self.kind);
         match &answered {
-            Ok(_) | Err(UpstreamError::Outdated | UpstreamError::Ahead) => {
-                mesh.counters.to(kind).answered.increment()
-            }
-            Err(_) => mesh.counters.to(kind).failed.increment(),
+            Ok(_) | Err(UpstreamError::Outdated | UpstreamError::Ahead) => counters.answered.increment(),
+            Err(_) => counters.failed.increment(),
         }
         answered
     }
 
-    fn hedge_delay(&self, mesh: &Mesh, node: NodeId) -> Duration {
-        self.view.as_ref().map_or(mesh.settings.hedge_max, |view| mesh.hedge_delay(view, node))
-    }
-
     /// Sends the client's request with this node's conditions.
-    async fn send(
-        &self,
-        mesh: &Mesh,
-        kind: UpstreamKind,
-        node: NodeId,
-        asked: &UpstreamRequest<'_>,
-    ) -> Result<Accepted, UpstreamError> {
-        let peer = self.view.as_ref().and_then(|view| Peer::of(view, node)).ok_or(UpstreamError::Unknown)?;
-        let ends_with_shard = asked.purpose == Purpose::Object && self.shard_end != u64::MAX;
+    async fn send(self) -> Result<Accepted, UpstreamError> {
+        let Self { upstream, mesh, asked, .. } = self;
+        mesh.counters.to(self.kind).asked.increment();
+        let peer = Peer::of(self.view, self.node).ok_or(UpstreamError::Unknown)?;
+        let ends_with_shard = asked.purpose == Purpose::Object && upstream.shard_end != u64::MAX;
         let fetch = wire::Fetch {
-            request: request_for_peers(
-                asked.request,
-                asked.forward.method.clone(),
-                self.fields_for_peers(asked),
-            ),
-            hop: kind.hop(),
-            stored_only: !matches!(kind, UpstreamKind::Owner | UpstreamKind::Shield),
-            until: ends_with_shard.then_some(self.shard_end),
+            request: request_for_peers(asked.request, asked.forward.method.clone(), self.fields()),
+            hop: self.kind.hop(),
+            stored_only: self.is_stored_only(),
+            until: ends_with_shard.then_some(upstream.shard_end),
             // The upstream stamp must also cover the purges known to this node's requester.
-            versions: Versions::clone(&self.requester.stamped(self.cache.store.stamp())),
+            versions: Versions::clone(&upstream.requester.stamped(upstream.cache.store.stamp())),
             deadline_ms: u32::try_from(mesh.settings.answer_timeout.as_millis()).unwrap_or(u32::MAX),
-            trace: self.request_id(),
+            trace: upstream.request_id(),
         };
         let facts = ObjectFacts {
-            routing: asked.request.routing(&self.service),
+            routing: asked.request.routing(&upstream.service),
             purpose: asked.purpose,
-            sent: self.sent.as_deref().map(Sent::for_peers),
-            is_prefill: self.requester.is_prefill,
+            sent: upstream.sent.as_deref().map(Sent::for_peers),
+            is_prefill: upstream.requester.is_prefill,
         };
         Ok(mesh.peers.ask(peer, fetch, Some(Facts::Object(Box::new(facts)))).await?)
     }
 
-    fn fields_for_peers(&self, asked: &UpstreamRequest<'_>) -> FieldList {
+    fn fields(self) -> FieldList {
+        let Self { upstream, asked, .. } = self;
         let mut fields = asked.request.fields.clone();
         for name in CONDITIONS {
             match asked.forward.headers.get(name) {
@@ -507,8 +469,8 @@ impl Upstream {
                 None => fields.remove(name),
             }
         }
-        self.cache.marks.add_to(asked.request.version, &mut fields);
-        if let Some(span) = self.requester.span {
+        upstream.cache.marks.add_to(asked.request.version, &mut fields);
+        if let Some(span) = upstream.requester.span {
             let mut headers = fields.to_map();
             span.inject(&mut headers);
             fields = FieldList::from(&headers);
@@ -517,43 +479,31 @@ impl Upstream {
     }
 
     /// Waits for the response to an accepted request, and checks that it is usable.
-    async fn answer(
-        &self,
-        mesh: &Mesh,
-        kind: UpstreamKind,
-        node: NodeId,
-        sent_ms: u64,
-        taken: Accepted,
-        upstream_request: &UpstreamRequest<'_>,
-    ) -> Result<Reply, UpstreamError> {
-        let answered = tokio::time::timeout(mesh.settings.answer_timeout, taken).await;
-        let answer = answered.map_err(|_| UpstreamError::TooSlow)??;
-        let name = self.view.as_ref().map_or_else(|| "".into(), |view| view.name_of(&node).into());
-        let received_ms = self.cache.clock.now_ms();
-        let mut reply =
-            Reply::of_peer(answer, name, kind.hop(), sent_ms, received_ms).map_err(UpstreamError::Invalid)?;
-        if upstream_request.request.notes.is_derived() && !reply.headers.has(DERIVED) {
+    async fn answer(self, sent_ms: u64, taken: Accepted) -> Result<Reply, UpstreamError> {
+        let Self { upstream, mesh, view, asked, kind, node } = self;
+        let answer = timeout(mesh.settings.answer_timeout, taken).await??;
+        let received_ms = upstream.cache.clock.now_ms();
+        let mut reply = Reply::of_peer(answer, view.name_of(&node).into(), kind.hop(), sent_ms, received_ms)?;
+        if asked.request.notes.is_derived() && !reply.headers.has(DERIVED) {
             return Err(UpstreamError::Underived);
         }
-        let is_bodiless = upstream_request.forward.method == http::Method::HEAD
-            || (reply.asked == Asked::AsSent && self.sent.as_ref().is_some_and(|sent| sent.is_head));
+        let is_bodiless = asked.forward.method == http::Method::HEAD
+            || (reply.asked == Asked::AsSent && upstream.sent.as_ref().is_some_and(|sent| sent.is_head));
         // A body of unknown length may be a stream, and one from another PoP takes round trips. Their first piece must not wait.
-        let is_near = self.view.as_ref().is_some_and(|view| view.is_in_ring(&node));
-        if is_near
+        if view.is_in_ring(&node)
             && !is_bodiless
-            && upstream_request.purpose != Purpose::Blocks
+            && asked.purpose != Purpose::Blocks
             && !reply.is_resumable()
             && reply.headers.has(http::header::CONTENT_LENGTH)
         {
             mesh.counters.buffered.increment();
-            let settings = &mesh.settings;
-            reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;
+            reply.body.hold_back(mesh.settings.held_back_bytes, mesh.settings.held_back_for).await?;
         }
-        if self.service.settings.bucket.is_some() && !self.cache.applies_soon(&reply.stamp).await {
+        if upstream.service.settings.bucket.is_some() && !upstream.cache.applies_soon(&reply.stamp).await {
             return Err(UpstreamError::Ahead);
         }
         // Check this last, so that there is no await between the check and the reply's use.
-        if self.is_outdated(upstream_request, &reply) {
+        if self.is_outdated(&reply) {
             mesh.counters.stale_responses.increment();
             return Err(UpstreamError::Outdated);
         }
@@ -561,17 +511,18 @@ impl Upstream {
     }
 
     /// Whether the reply predates a purge or an unsafe request known to this node.
-    fn is_outdated(&self, asked: &UpstreamRequest<'_>, reply: &Reply) -> bool {
+    fn is_outdated(self, reply: &Reply) -> bool {
+        let Upstream { cache, service, url, .. } = self.upstream;
         let Some(peers) = reply.shared() else { return false };
-        let Ok(tags) = tags::tags(&reply.headers, &self.service.settings.policy.tag_headers) else {
+        let Ok(tags) = tags::tags(&reply.headers, &service.settings.policy.tag_headers) else {
             // Purges cannot be matched against this reply. Only older releases share such replies.
             return true;
         };
-        let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
+        let subject = Subject { service: &service.name, url, tags: &tags };
         // The origin answered after this request, so a write since then is concurrent with it.
         let asked_ms = if peers.fetched { u64::MAX } else { reply.request_ms };
         let times = PeerTimes { asked_ms, sent_ms: peers.sent_ms };
-        self.cache.is_outdated(&self.service, asked.request, subject, &reply.stamp, times)
+        cache.is_outdated(service, self.asked.request, subject, &reply.stamp, times)
     }
 }
 
@@ -582,13 +533,4 @@ fn hop_of(candidate: Candidate) -> Hop {
         Candidate::Shield(_) => Hop::Shield,
         Candidate::Previous(_) | Candidate::Origin => Hop::Origin,
     }
-}
-
-/// The object and offset to fetch.
-pub struct Target<'a> {
-    pub key: Key,
-    /// The URL that purges match against.
-    pub url: &'a str,
-    /// The first requested byte, which selects the shard.
-    pub at: u64,
 }

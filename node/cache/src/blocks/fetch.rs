@@ -40,7 +40,7 @@ use crate::{
     reply::{Reply, content_length},
     sharing::check_sharing,
     state::Cache,
-    upstream::{Target, Upstream, UpstreamRequest},
+    upstream::{Upstream, UpstreamRequest},
 };
 
 /// Each server of an origin may have its own validator for a file. A fetch is repeated this often to find the right one.
@@ -135,8 +135,8 @@ impl Refill {
         range: Range<u64>,
         failures: u32,
     ) -> Option<Started> {
-        let wanted = Target { key: object.key, url: &object.url, at: range.start };
-        let mut upstream = Upstream::new(&self.cache, &self.service, &self.requester, wanted);
+        let mut upstream =
+            Upstream::new(&self.cache, &self.service, &self.requester, object.key, &object.url, range.start);
         // The previous candidate accepts requests but delivers nothing.
         match failures {
             0..=2 => {}

@@ -19,10 +19,11 @@ use tokio::sync::{oneshot, watch};
 
 use super::state::{LOOKUPS_MAX, Query, Step};
 use crate::{
+    ask::Ask,
     blocks::joining,
     collapse::{self, CollapseKey, FetchOutcome, InFlightFetch, Joined, Part, Selecting, UpstreamStatus},
     fill::state::{Fill, FillResult, LeaderOnly},
-    upstream::{Target, Upstream},
+    upstream::Upstream,
 };
 
 /// A follower waits for this many further fetches after one that was not stored.
@@ -381,11 +382,11 @@ impl Query<'_> {
 
     /// The upstream candidates for the byte at `at`. Peers are skipped if the key is known to be unshareable.
     pub fn upstream(&self, at: u64) -> Upstream {
-        let wanted = Target { key: self.ask.key.key, url: &self.ask.key.url, at };
-        let mut upstream = Upstream::new(self.cache, &self.ask.service, &self.ask.requester, wanted);
-        upstream.span_shards(self.ask.key.key, self.ask.until());
+        let Ask { service, request, requester, key, .. } = &*self.ask;
+        let mut upstream = Upstream::new(self.cache, service, requester, key.key, &key.url, at);
+        upstream.span_shards(key.key, self.ask.until());
         if at == 0
-            && let Some(former) = starling_service::key::former(&self.ask.service, &self.ask.request)
+            && let Some(former) = starling_service::key::former(service, request)
         {
             upstream.try_holder_of(former.key);
         }
