@@ -8,12 +8,16 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
-    future::{BoxFuture, FutureExt, ready},
+    future::{BoxFuture, FutureExt},
     stream::{self, BoxStream, StreamExt},
 };
 use starling_link::{AskError, AskErrorKind, Link, Peer};
 use starling_origin::{FetchError, parsed};
-use starling_proto::{NodeId, members::View, wire};
+use starling_proto::{
+    NodeId,
+    members::View,
+    wire::{self, Call, Reply},
+};
 use starling_service::service::Service;
 
 /// Asks peers for objects.
@@ -27,24 +31,10 @@ pub trait Peers: Send + Sync + 'static {
         facts: Option<wire::Facts>,
     ) -> BoxFuture<'static, Result<Accepted, AskError>>;
 
-    /// Sends lookups to their owner. It resolves within the time that a peer has to accept a request.
-    fn look_up_fully(
-        &self,
-        _to: Peer,
-        _lookups: wire::FullLookups,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
-    }
-
-    /// Sends the counts of rate limits to their owner.
-    fn count(
-        &self,
-        _to: Peer,
-        _counts: Bytes,
-        _timeout: Duration,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
-    }
+    /// Sends lookups or the counts of rate limits to their owner. Without a `timeout`, the call has the time that a peer has to
+    /// accept a request.
+    fn call(&self, to: Peer, call: Call, timeout: Option<Duration>)
+    -> BoxFuture<'_, Result<Reply, AskError>>;
 
     /// The view in which shields count as alive if a relay reaches them; `None` if none needs a relay.
     fn with_relays(&self) -> Option<Arc<View>> {
@@ -89,34 +79,23 @@ impl Peers for Link {
                 Some(facts) => link.ask_fully(to, &wire::FullFetch::new(fetch, facts)).await?,
                 None => link.ask(to, &fetch).await?,
             };
-            let answer =
-                async move {
-                    let (head, body) = asked.full_answer().await?;
-                    let body = stream::unfold(body, |mut body| async move {
-                        body.next().await.map(|chunk| (chunk, body))
-                    });
-                    Ok(PeerAnswer { head, body: body.boxed() })
-                };
+            let answer = async move {
+                let (head, body) = asked.full_answer().await?;
+                let body = stream::unfold(body, |mut body| async move { Some((body.next().await?, body)) });
+                Ok(PeerAnswer { head, body: body.boxed() })
+            };
             Ok(answer.boxed())
         }
         .boxed()
     }
 
-    fn look_up_fully(
+    fn call(
         &self,
         to: Peer,
-        lookups: wire::FullLookups,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        self.call(to, wire::Call::FullLookups(lookups), self.accept_timeout()).boxed()
-    }
-
-    fn count(
-        &self,
-        to: Peer,
-        counts: Bytes,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        self.call(to, wire::Call::Counts(counts), timeout).boxed()
+        call: Call,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'_, Result<Reply, AskError>> {
+        Self::call(self, to, call, timeout.unwrap_or_else(|| self.accept_timeout())).boxed()
     }
 
     fn usual_ack(&self, peer: NodeId) -> Option<Duration> {

@@ -153,7 +153,8 @@ impl Edge {
         const NO_COUNTS: Bytes = Bytes::from_static(&[1, 0]);
         let Some(mesh) = &self.0.node.cache.mesh else { return false };
         let Some(peer) = Peer::of(&mesh.view(), node) else { return false };
-        matches!(mesh.peers.count(peer, NO_COUNTS, Duration::from_secs(1)).await, Ok(wire::Reply::Counts(_)))
+        let reply = mesh.peers.call(peer, wire::Call::Counts(NO_COUNTS), Some(Duration::from_secs(1))).await;
+        matches!(reply, Ok(wire::Reply::Counts(_)))
     }
 
     /// How often this node's clients request which objects.
@@ -405,7 +406,7 @@ impl Peers for Link {
         to: Peer,
         lookups: wire::FullLookups,
     ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        cache::Peers::look_up_fully(self, to, lookups)
+        cache::Peers::call(self, to, wire::Call::FullLookups(lookups), None)
     }
 
     fn count(
@@ -414,7 +415,7 @@ impl Peers for Link {
         counts: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        cache::Peers::count(self, to, counts, timeout)
+        cache::Peers::call(self, to, wire::Call::Counts(counts), Some(timeout))
     }
 
     fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
@@ -449,21 +450,17 @@ impl cache::Peers for ReleasedPeers {
         self.0.ask(to, fetch).map_ok(move |accepted| accepted.map_ok(convert).boxed()).boxed()
     }
 
-    fn look_up_fully(
+    fn call(
         &self,
         to: Peer,
-        lookups: wire::FullLookups,
+        call: wire::Call,
+        timeout: Option<Duration>,
     ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        self.0.look_up_fully(to, lookups)
-    }
-
-    fn count(
-        &self,
-        to: Peer,
-        counts: Bytes,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        self.0.count(to, counts, timeout)
+        match (call, timeout) {
+            (wire::Call::FullLookups(lookups), _) => self.0.look_up_fully(to, lookups),
+            (wire::Call::Counts(counts), Some(timeout)) => self.0.count(to, counts, timeout),
+            _ => not_served(),
+        }
     }
 
     fn with_relays(&self) -> Option<Arc<View>> {

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
-use bytes::Bytes;
 use futures_util::{
     FutureExt, TryFutureExt, TryStreamExt,
     future::{BoxFuture, Either, select},
@@ -28,7 +27,7 @@ use starling_proto::{
     NodeId,
     members::{Status, View},
     ring::ShieldRings,
-    wire::{self, Fetch, HttpRequest, Refusal, RequestParts},
+    wire::{self, Call, Fetch, HttpRequest, Refusal, Reply, RequestParts},
 };
 use tokio::{
     sync::{Semaphore, watch},
@@ -184,21 +183,13 @@ impl Peers for Relays {
         }
     }
 
-    fn look_up_fully(
+    fn call(
         &self,
         to: Peer,
-        lookups: wire::FullLookups,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        self.0.parts.link.look_up_fully(to, lookups)
-    }
-
-    fn count(
-        &self,
-        to: Peer,
-        counts: Bytes,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        Peers::count(&self.0.parts.link, to, counts, timeout)
+        call: Call,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'_, Result<Reply, AskError>> {
+        Peers::call(&self.0.parts.link, to, call, timeout)
     }
 
     fn usual_ack(&self, peer: NodeId) -> Option<Duration> {

@@ -23,7 +23,7 @@ impl Peers for Relays {
         to: Peer,
         lookups: wire::FullLookups,
     ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        cache::Peers::look_up_fully(self, to, lookups)
+        cache::Peers::call(self, to, wire::Call::FullLookups(lookups), None)
     }
 
     fn count(
@@ -32,7 +32,7 @@ impl Peers for Relays {
         counts: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        cache::Peers::count(self, to, counts, timeout)
+        cache::Peers::call(self, to, wire::Call::Counts(counts), Some(timeout))
     }
 
     fn with_relays(&self) -> Option<Arc<View>> {

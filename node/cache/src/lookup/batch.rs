@@ -18,7 +18,7 @@ use starling_proto::{
     Key, NodeId,
     members::View,
     purge::Versions,
-    wire::{Facts, Found, FullLookup, FullLookups, LOOKUPS_MAX, Message, Reply, Routing, former},
+    wire::{Call, Facts, Found, FullLookup, FullLookups, LOOKUPS_MAX, Message, Reply, Routing, former},
 };
 use starling_store::Store;
 use tokio::{sync::oneshot, time::timeout};
@@ -56,12 +56,17 @@ pub struct Owner {
 type Waiting = Vec<Option<oneshot::Sender<Found>>>;
 
 #[derive(Default)]
-struct Queue {
+struct Batch {
     waiting: Waiting,
-    /// What each of them asks for.
-    keys: Vec<Key>,
     requests: Vec<FullLookup>,
     routings: Vec<Routing>,
+}
+
+#[derive(Default)]
+struct Queue {
+    batch: Batch,
+    /// What the requests of the batch ask for.
+    keys: Vec<Key>,
     has_task: bool,
     pause: Option<Pause>,
     /// Batches go as calls until then.
@@ -109,14 +114,14 @@ impl Owner {
     ) -> Option<oneshot::Receiver<Found>> {
         let mut queue = self.queue.lock();
         queue.pause.take_if(|pause| matches!(pause, Pause::Until(end) if *end <= Instant::now()));
-        if queue.keys.contains(&key) || queue.pause.is_some() || queue.waiting.len() == LOOKUPS_MAX {
+        if queue.keys.contains(&key) || queue.pause.is_some() || queue.keys.len() == LOOKUPS_MAX {
             return None;
         }
         let (sender, found) = oneshot::channel();
-        queue.waiting.push(Some(sender));
+        queue.batch.waiting.push(Some(sender));
         queue.keys.push(key);
-        queue.requests.push(lookup);
-        queue.routings.push(routing);
+        queue.batch.requests.push(lookup);
+        queue.batch.routings.push(routing);
         let has_task = std::mem::replace(&mut queue.has_task, true);
         drop(queue);
         if !has_task {
@@ -130,33 +135,24 @@ impl Owner {
         loop {
             // The other requests that are ready join this batch.
             tokio::task::yield_now().await;
-            let (requests, routings, waiting) = {
+            let batch = {
                 let mut queue = self.queue.lock();
-                if queue.waiting.is_empty() {
+                if queue.keys.is_empty() {
                     queue.has_task = false;
                     return;
                 }
                 queue.keys.clear();
-                (
-                    std::mem::take(&mut queue.requests),
-                    std::mem::take(&mut queue.routings),
-                    std::mem::take(&mut queue.waiting),
-                )
+                std::mem::take(&mut queue.batch)
             };
-            let versions = Versions::clone(&self.node.store.stamp());
-            if self.send(FullLookups { versions, requests }, routings, waiting).await.is_none() {
+            if self.send(batch).await.is_none() {
                 self.pause(Pause::Until(Instant::now() + PAUSE));
             }
         }
     }
 
     /// Returns `None` if the owner refuses or fails.
-    async fn send(
-        self: &Arc<Self>,
-        lookups: FullLookups,
-        routings: Vec<Routing>,
-        mut waiting: Waiting,
-    ) -> Option<()> {
+    async fn send(self: &Arc<Self>, Batch { mut waiting, requests, routings }: Batch) -> Option<()> {
+        let lookups = FullLookups { versions: Versions::clone(&self.node.store.stamp()), requests };
         let mesh = &self.node.mesh;
         let view = mesh.view();
         let peer = Peer::of(&view, self.id)?;
@@ -206,8 +202,8 @@ impl Owner {
                 Err(_) => return None,
             }
         }
-        let lookups = former::write_lookups(lookups, &routings);
-        let Ok(Reply::Found(all)) = peers.look_up_fully(peer, lookups).await else { return None };
+        let call = Call::FullLookups(former::write_lookups(lookups, &routings));
+        let Ok(Reply::Found(all)) = peers.call(peer, call, None).await else { return None };
         let part = Part { results: all.into_iter().enumerate().collect(), is_continued: false };
         Some((part, PartReader::new(stream::empty().boxed())))
     }
@@ -242,10 +238,8 @@ impl Owner {
 
     fn pause(&self, pause: Pause) {
         let mut queue = self.queue.lock();
-        queue.waiting.clear();
+        queue.batch = Batch::default();
         queue.keys.clear();
-        queue.requests.clear();
-        queue.routings.clear();
         queue.pause = Some(pause);
     }
 }

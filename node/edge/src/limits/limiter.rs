@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use starling_cache::Cache;
@@ -21,7 +20,7 @@ use starling_proto::{
     codec::{Codec, Trailing},
     members::View,
     roster::RULES_LEVEL,
-    wire::{Refusal, Reply},
+    wire::{Call, Refusal, Reply},
 };
 use starling_rules::rate::{Rate, State, Table, Window, mix};
 use starling_service::rules::{Limit, Scope};
@@ -218,9 +217,7 @@ impl Limiter {
             batch.iter_mut().for_each(|pending| self.complete(cache, pending));
             let is_awaited = batch.iter().any(|pending| pending.waiter.is_some());
             let counts: Vec<Count> = batch.iter().map(|pending| pending.count).collect();
-            let answers: Option<Vec<Counted>> =
-                call(cache, owner, &counts).await.ok().and_then(|reply| CODEC.decode(&reply).ok());
-            match answers.filter(|answers| answers.len() == batch.len()) {
+            match ask_owner(cache, owner, &counts).await.filter(|answers| answers.len() == batch.len()) {
                 Some(answers) => {
                     let settle = |(pending, counted)| self.settle(cache, pending, &counted);
                     let again: Vec<_> = batch.into_iter().zip(answers).filter_map(settle).collect();
@@ -288,14 +285,12 @@ impl Limiter {
     }
 }
 
-async fn call(cache: &Cache, owner: NodeId, counts: &[Count]) -> Result<Bytes, ()> {
-    let mesh = cache.mesh.as_ref().ok_or(())?;
-    let (peer, request) =
-        (Peer::of(&mesh.view(), owner).ok_or(())?, Bytes::from(CODEC.encode(&counts).map_err(drop)?));
-    match mesh.peers.count(peer, request, CALL_TIMEOUT).await {
-        Ok(Reply::Counts(reply)) => Ok(reply),
-        _ => Err(()),
-    }
+async fn ask_owner(cache: &Cache, owner: NodeId, counts: &[Count]) -> Option<Vec<Counted>> {
+    let mesh = cache.mesh.as_ref()?;
+    let peer = Peer::of(&mesh.view(), owner)?;
+    let call = Call::Counts(CODEC.encode(&counts).ok()?.into());
+    let Ok(Reply::Counts(reply)) = mesh.peers.call(peer, call, Some(CALL_TIMEOUT)).await else { return None };
+    CODEC.decode(&reply).ok()
 }
 
 /// The PoP's ring chooses the owner. In the whole mesh it is the live node with the highest hash for the key.

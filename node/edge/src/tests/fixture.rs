@@ -32,7 +32,7 @@ use starling_proto::{
     purge::{Catalog, Change, Entry, Mode, Purge, Region, Selector, Shield, Shields},
     ring::{Hop, Ring, ShieldRings},
     ticket::{Claim, Ticket},
-    wire::{Facts, Fetch, FullLookups, HttpRequest, Refusal, Reply, former},
+    wire::{Call, Facts, Fetch, FullLookups, HttpRequest, Refusal, Reply, former},
 };
 use starling_service::{service::Services, settings::ServiceSettings};
 use starling_store::{Settings, Store};
@@ -167,8 +167,12 @@ impl Peers for TestPeers {
         .boxed()
     }
 
-    fn look_up_fully(&self, to: Peer, lookups: FullLookups) -> BoxFuture<'_, Result<Reply, AskError>> {
-        std::future::ready(Ok(self.0.edges.lock()[number(to.id)].look_up_fully(lookups))).boxed()
+    fn call(&self, to: Peer, call: Call, _: Option<Duration>) -> BoxFuture<'_, Result<Reply, AskError>> {
+        let reply = match call {
+            Call::FullLookups(lookups) => self.0.edges.lock()[number(to.id)].look_up_fully(lookups),
+            _ => Reply::Refused(Refusal::NotServed),
+        };
+        std::future::ready(Ok(reply)).boxed()
     }
 
     fn usual_ack(&self, _: NodeId) -> Option<Duration> {
