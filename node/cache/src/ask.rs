@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, Method};
 use starling_base::{
     handler::{Interim, Request, Scheme},
     tracer::SpanContext,
@@ -11,6 +10,7 @@ use starling_base::{
 use starling_proto::{
     FieldList, NodeId,
     cache::key::PrimaryKey,
+    field_list::is_value,
     purge::{Stamp, Versions},
     ring::Hop,
     wire::{self, HttpRequest, Purpose, RequestParts},
@@ -86,7 +86,7 @@ pub struct Requester {
 /// The method and conditions of a client's request, which a fetch for the cache replaces by its own.
 pub struct Sent {
     pub(crate) is_head: bool,
-    pub(crate) conditions: HeaderMap,
+    pub(crate) conditions: FieldList,
 }
 
 impl Ask {
@@ -149,28 +149,19 @@ impl Sent {
     pub(crate) fn of(forward: &Forward) -> Self {
         let lines =
             CONDITIONS.iter().flat_map(|name| forward.headers.all(name).map(move |value| (name, value)));
-        Self { is_head: forward.method == Method::HEAD, conditions: FieldList::from_iter(lines).to_map() }
+        Self { is_head: forward.method == Method::HEAD, conditions: lines.collect() }
     }
 
     pub(crate) fn for_peers(&self) -> wire::Sent {
-        let lines = self.conditions.iter();
-        let lines = lines.map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
-        wire::Sent { is_head: self.is_head, conditions: lines.collect() }
+        wire::Sent { is_head: self.is_head, conditions: wire::to_pairs(self.conditions.clone()) }
     }
 }
 
 impl From<wire::Sent> for Sent {
     /// The lines go to the origin, so all but valid conditions are dropped.
-    fn from(sent: wire::Sent) -> Self {
-        let mut conditions = HeaderMap::new();
-        for (name, value) in sent.conditions {
-            if let Some(name) = CONDITIONS.into_iter().find(|known| *known == name)
-                && let Ok(value) = HeaderValue::from_maybe_shared(value)
-            {
-                conditions.append(name, value);
-            }
-        }
-        Self { is_head: sent.is_head, conditions }
+    fn from(mut sent: wire::Sent) -> Self {
+        sent.conditions.retain(|(name, value)| CONDITIONS.contains(&name.as_str()) && is_value(value));
+        Self { is_head: sent.is_head, conditions: sent.conditions.into_iter().collect() }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Content codings of bodies that stream.
 
 use async_compression::{
-    Level,
+    Level::Precise,
     tokio::{
         bufread::{BrotliDecoder, GzipDecoder, ZstdDecoder},
         write::{BrotliEncoder, GzipEncoder, ZstdEncoder},
@@ -82,9 +82,15 @@ pub fn leased(body: Stream, lease: Lease) -> Stream {
 pub fn encoded(source: Stream, coding: Coding) -> Stream {
     let encoded = match coding {
         Coding::Identity => return source,
-        Coding::Gzip => encode_with(source, GzipEncoder::with_quality(Vec::new(), Level::Precise(6))),
-        Coding::Brotli => encode_with(source, BrotliEncoder::with_quality(Vec::new(), Level::Precise(5))),
-        Coding::Zstd => encode_with(source, ZstdEncoder::with_quality(Vec::new(), Level::Precise(3))),
+        Coding::Gzip => {
+            encode_with(source, GzipEncoder::with_quality(vec![], Precise(6)), GzipEncoder::get_mut)
+        }
+        Coding::Brotli => {
+            encode_with(source, BrotliEncoder::with_quality(vec![], Precise(5)), BrotliEncoder::get_mut)
+        }
+        Coding::Zstd => {
+            encode_with(source, ZstdEncoder::with_quality(vec![], Precise(3)), ZstdEncoder::get_mut)
+        }
     };
     leased(encoded, budget().charge(Use::Bodies, encoder_bytes(coding)))
 }
@@ -112,37 +118,22 @@ pub(crate) fn has_room_for(coding: Coding) -> bool {
     fits
 }
 
-/// An encoder into memory.
-trait Encoder: AsyncWrite + Unpin + Send + 'static {
-    fn output(&mut self) -> &mut Vec<u8>;
-}
-
-impl Encoder for GzipEncoder<Vec<u8>> {
-    fn output(&mut self) -> &mut Vec<u8> {
-        self.get_mut()
-    }
-}
-
-impl Encoder for BrotliEncoder<Vec<u8>> {
-    fn output(&mut self) -> &mut Vec<u8> {
-        self.get_mut()
-    }
-}
-
-impl Encoder for ZstdEncoder<Vec<u8>> {
-    fn output(&mut self) -> &mut Vec<u8> {
-        self.get_mut()
-    }
-}
-
 struct Encoding<E> {
     /// Fused: safe to poll after its end.
     source: Stream,
     encoder: E,
+    output: Output<E>,
 }
 
-fn encode_with<E: Encoder>(source: Stream, encoder: E) -> Stream {
-    let encoding = Encoding { source: source.fuse().boxed(), encoder };
+/// Gives the memory into which an encoder writes.
+type Output<E> = fn(&mut E) -> &mut Vec<u8>;
+
+fn encode_with<E: AsyncWrite + Unpin + Send + 'static>(
+    source: Stream,
+    encoder: E,
+    output: Output<E>,
+) -> Stream {
+    let encoding = Encoding { source: source.fuse().boxed(), encoder, output };
     stream::unfold(Some(encoding), |encoding| async move {
         let mut encoding = encoding?;
         match encoding.step().await {
@@ -154,7 +145,7 @@ fn encode_with<E: Encoder>(source: Stream, encoder: E) -> Stream {
     .boxed()
 }
 
-impl<E: Encoder> Encoding<E> {
+impl<E: AsyncWrite + Unpin> Encoding<E> {
     /// The next encoded bytes; `None` when the source has ended.
     async fn step(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
@@ -163,7 +154,7 @@ impl<E: Encoder> Encoding<E> {
             while let Some(next) = self.source.next().now_or_never() {
                 let Some(chunk) = next else { return Ok(self.take()) };
                 self.write(&chunk?).await?;
-                if self.encoder.output().len() >= FLUSH_BYTES {
+                if (self.output)(&mut self.encoder).len() >= FLUSH_BYTES {
                     return Ok(self.take());
                 }
             }
@@ -186,7 +177,7 @@ impl<E: Encoder> Encoding<E> {
     }
 
     fn take(&mut self) -> Option<Bytes> {
-        let bytes = std::mem::take(self.encoder.output());
+        let bytes = std::mem::take((self.output)(&mut self.encoder));
         (!bytes.is_empty()).then(|| Bytes::from(bytes))
     }
 }

@@ -35,25 +35,15 @@ impl Delivery {
     pub(crate) fn stored(head: &StoredHead, mut fields: FieldList, result: CacheResult, now: UnixMs) -> Self {
         // RFC 9111 section 5.1.
         fields.set_number("age", head.age_ms(now) / 1_000);
-        Self::without_age(head, fields, result, now)
+        Self::ageless(head, fields, result, now)
     }
 
     /// Begins the response for another cache, which works out the age itself.
     #[inline]
-    pub(crate) fn without_age(
-        head: &StoredHead,
-        fields: FieldList,
-        result: CacheResult,
-        now: UnixMs,
-    ) -> Self {
+    pub(crate) fn ageless(head: &StoredHead, fields: FieldList, result: CacheResult, now: UnixMs) -> Self {
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
-        Self {
-            status,
-            fields,
-            body: ClientBody::empty(),
-            result,
-            ttl_s: Some(head.ttl_ms(now).div_euclid(1_000)),
-        }
+        let ttl_s = Some(head.ttl_ms(now).div_euclid(1_000));
+        Self { status, fields, body: ClientBody::empty(), result, ttl_s }
     }
 
     /// Replaces the stored fields by those of a compressed sibling.

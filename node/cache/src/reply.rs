@@ -104,56 +104,23 @@ pub enum ReplyBody {
 }
 
 impl Reply {
-    pub fn of_origin(response: Response, stamp: Stamp, request_ms: UnixMs, clock: &Clock) -> Self {
-        Self {
-            status: response.status,
-            headers: response.headers,
-            body: ReplyBody::Origin(response.body),
-            source: response.origin,
-            upper: None,
-            stamp,
-            request_ms,
-            response_ms: clock.now_ms(),
-            fed_by: Hop::Origin,
-            asked: Asked::Plainly,
-            was_partial: false,
-            given: ReplySource::Origin(clock.step_ms()),
-        }
-    }
-
-    /// A bucket response counts as an origin response.
-    pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
-        Self {
-            status: response.status,
-            headers: FieldList::from(&response.headers),
-            body: ReplyBody::Bucket(Mutex::new(response.body)),
-            source: BUCKET.into(),
-            upper: None,
-            stamp,
-            request_ms,
-            response_ms,
-            fed_by: Hop::Origin,
-            asked: Asked::Plainly,
-            was_partial: false,
-            given: ReplySource::Origin(0),
-        }
-    }
-
-    /// A response of the node `name` for one request.
-    pub(crate) fn of_node(
-        name: &str,
-        now: UnixMs,
+    /// A response for one request, which was made at `now`.
+    #[inline]
+    pub(crate) fn new(
         status: StatusCode,
         headers: FieldList,
-        body: Stream,
+        body: ReplyBody,
+        source: Arc<str>,
+        stamp: Stamp,
+        now: UnixMs,
     ) -> Self {
         Self {
             status,
             headers,
-            body: ReplyBody::made(body),
-            source: name.into(),
+            body,
+            source,
             upper: None,
-            stamp: Stamp::default(),
+            stamp,
             request_ms: now,
             response_ms: now,
             fed_by: Hop::Origin,
@@ -161,6 +128,20 @@ impl Reply {
             was_partial: false,
             given: ReplySource::ThisNode(None),
         }
+    }
+
+    pub fn of_origin(response: Response, stamp: Stamp, request_ms: UnixMs, clock: &Clock) -> Self {
+        let body = ReplyBody::Origin(response.body);
+        let reply =
+            Self::new(response.status, response.headers, body, response.origin, stamp, clock.now_ms());
+        Self { request_ms, given: ReplySource::Origin(clock.step_ms()), ..reply }
+    }
+
+    /// A bucket response counts as an origin response.
+    pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, now: UnixMs) -> Self {
+        let body = ReplyBody::Bucket(Mutex::new(response.body));
+        let reply = Self::new(response.status, (&response.headers).into(), body, BUCKET.into(), stamp, now);
+        Self { request_ms, given: ReplySource::Origin(0), ..reply }
     }
 
     /// Lets a response of this node count as the one that brought `object` from the origin.
@@ -314,11 +295,6 @@ impl Reply {
         }
     }
 
-    /// The age on arrival from the origin.
-    pub fn initial_age_ms(&self) -> u64 {
-        self.given_age_ms().unwrap_or_else(|| self.age_by_clock_ms(0))
-    }
-
     /// The age on arrival from the origin, unless it follows from the fields and the two times alone.
     pub fn given_age_ms(&self) -> Option<u64> {
         match &self.given {
@@ -336,7 +312,8 @@ impl Reply {
     }
 
     pub fn age_ms(&self, now: UnixMs) -> u64 {
-        self.initial_age_ms().saturating_add(now.saturating_sub(self.response_ms))
+        let initial_age_ms = self.given_age_ms().unwrap_or_else(|| self.age_by_clock_ms(0));
+        initial_age_ms.saturating_add(now.saturating_sub(self.response_ms))
     }
 
     /// The length of the whole body.
@@ -391,12 +368,9 @@ impl ReplyBody {
                     return Some(Ok(chunk));
                 }
                 let chunk = rest.get_mut().next().await?;
-                Some(
-                    chunk.map_err(|error| Truncated {
-                        why: error_label(&error.kind),
-                        text: error.to_string(),
-                    }),
-                )
+                let truncated =
+                    |error: AskError| Truncated { why: error_label(&error.kind), text: error.to_string() };
+                Some(chunk.map_err(truncated))
             }
         }
     }
@@ -409,6 +383,8 @@ impl ReplyBody {
                 Some(Ok(chunk)) => Some((Ok(chunk), Some((body, sender)))),
                 Some(Err(error)) => Some((Err(BodyError(error.to_string().into())), None)),
                 None => {
+                    // Peers send no trailers.
+                    let Self::Origin(body) = &mut *body else { return None };
                     let (sender, mut trailers) = sender.zip(body.trailers())?;
                     fields::strip_trailers(&mut trailers);
                     // The client may have left.
@@ -425,14 +401,6 @@ impl ReplyBody {
         if let Self::Origin(body) = self { body.take_whole() } else { None }
     }
 
-    /// Available once the body has ended. Peers send no trailers.
-    pub fn trailers(&mut self) -> Option<HeaderMap> {
-        match self {
-            Self::Origin(body) => body.trailers(),
-            Self::Peer(..) | Self::Bucket(_) | Self::Made(_) => None,
-        }
-    }
-
     /// Whether the origin's head ended the stream.
     pub fn is_over(&self) -> bool {
         matches!(self, Self::Origin(body) if body.is_over())
@@ -440,10 +408,7 @@ impl ReplyBody {
 
     /// The tunnel after a 101.
     pub fn take_tunnel(&mut self) -> Option<Tunnel> {
-        match self {
-            Self::Origin(body) => body.take_tunnel(),
-            Self::Peer(..) | Self::Bucket(_) | Self::Made(_) => None,
-        }
+        if let Self::Origin(body) = self { body.take_tunnel() } else { None }
     }
 
     /// Buffers a peer's body until it ends or reaches the size or time limit. If the peer fails meanwhile, failover is

@@ -6,18 +6,18 @@
 
 use std::sync::Arc;
 
-use futures_util::StreamExt;
 use http::Method;
 use starling_proto::{
     cache::encoding::{self, Coding},
     ring::Hop,
 };
-use starling_store::{Admission, BodyWriter, NewObject, Object, Variants};
+use starling_store::{Admission, NewObject, Object, Variants};
 
 use crate::{
-    blocks::{fetch::Refill, reader::FillingReader},
-    coding::{Stream, encoded, has_room_for},
+    blocks::{fetch::Refill, pump::pump, reader::FillingReader},
+    coding::{encoded, has_room_for},
     exchange::Exchange,
+    reply::ReplyBody,
     state::Cache,
 };
 
@@ -83,24 +83,8 @@ pub async fn make(cache: &Cache, object: &Arc<Object>, coding: Coding, refill: A
     if variants.is_some_and(|variants| variants.objects.iter().any(|stored| stored.is(object))) {
         cache.store.commit(&sibling).await;
     }
+    let request_id = refill.requester.request_id;
     let source = FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(refill)).into_stream();
-    cache.background.spawn(fill(encoded(source, coding), writer));
+    cache.background.spawn(pump(ReplyBody::made(encoded(source, coding)), writer, request_id));
     sibling
-}
-
-async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
-    while let Some(chunk) = encoded.next().await {
-        match chunk {
-            Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
-            Ok(chunk) => {
-                if writer.push(chunk).await.is_err() {
-                    return;
-                }
-            }
-            Err(_) => return writer.abort("source-failed"),
-        }
-    }
-    if let Err(error) = writer.finish().await {
-        tracing::debug!(%error, "an encoded body could not be completed");
-    }
 }

@@ -8,7 +8,7 @@ use starling_base::{clock::Clock, trust::Trust, turns::Turns};
 use starling_cluster::purges::Purges;
 use starling_origin::{FetchError, FetchErrorKind};
 use starling_outcomes::{cause::Cause, fetch_history::FetchHistory};
-use starling_proto::{FieldList, Key};
+use starling_proto::{FieldList, Key, purge::Stamp};
 use starling_service::{RoutedRequest, forward::Marks, service::Service};
 use starling_store::Store;
 use tokio::sync::Semaphore;
@@ -20,7 +20,7 @@ use crate::{
     collapse::InFlightFetches,
     lookup::batch::Batches,
     mesh::{Mesh, MeshParts},
-    reply::Reply,
+    reply::{Reply, ReplyBody},
     source::{Source, SourceRequest},
     writes::spread::Writes,
 };
@@ -115,7 +115,8 @@ impl Cache {
 
     /// A response of this node for one request.
     pub fn reply(&self, status: StatusCode, fields: FieldList, body: Stream) -> Reply {
-        Reply::of_node(&self.name, self.clock.now_ms(), status, fields, body)
+        let name = self.name.as_str().into();
+        Reply::new(status, fields, ReplyBody::made(body), name, Stamp::default(), self.clock.now_ms())
     }
 
     pub(crate) fn ask_source<'a>(

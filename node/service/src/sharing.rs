@@ -144,10 +144,6 @@ impl Service {
         Some(key::of(self, request))
     }
 
-    pub fn forbids_sharing(&self, request: &RoutedRequest, status: u16, headers: &FieldList) -> bool {
-        self.cause_against_sharing(request, status, headers).is_some()
-    }
-
     /// A response is not shared if it may be a refusal of its visitor, or is another than the one that the origin has admitted it
     /// to. A 304 brings no body, and a derived object is judged by its original.
     pub fn cause_against_sharing(

@@ -79,7 +79,7 @@ pub struct Started {
 pub struct Refill {
     pub(super) cache: Arc<Cache>,
     pub(super) service: Arc<Service>,
-    pub(super) requester: Requester,
+    pub requester: Requester,
     /// The reader is a peer's fetch of blocks.
     pub(super) is_for_blocks: bool,
     /// A fetch has failed or got no range, so the next one waits until its bytes are needed.

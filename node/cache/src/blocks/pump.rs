@@ -1,4 +1,4 @@
-//! Writes a response into a body as far as readers claim it.
+//! Writes a response into a body: all of it, or as far as readers claim it.
 //!
 //! The first response stays open while it is useful: it has a grown congestion window, and outlasts a change of the
 //! file. It gives way to another fetch only once that has brought bytes.
@@ -123,5 +123,32 @@ impl Pump {
                 return is_claimed;
             }
         }
+    }
+}
+
+/// Copies all of a body into the store, with back-pressure.
+pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, request_id: u64) {
+    while let Some(chunk) = body.next().await {
+        let pushed = match chunk {
+            Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
+            Ok(chunk) => writer.push(chunk).await,
+            Err(error) => {
+                tracing::debug!(%error, request_id, "a fill ended early");
+                // Only readers that have begun learn the reason.
+                tokio::task::yield_now().await;
+                if error.why == BAD_RESPONSE {
+                    writer.mark_corrupt();
+                }
+                writer.abort(error.why);
+                return;
+            }
+        };
+        if let Err(error) = pushed {
+            tracing::debug!(%error, request_id, "a fill was aborted");
+            return;
+        }
+    }
+    if let Err(error) = writer.finish().await {
+        tracing::debug!(%error, request_id, "a fill could not be completed");
     }
 }

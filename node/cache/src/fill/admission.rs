@@ -47,7 +47,7 @@ impl Fill {
         let is_keyed =
             sent.is_none_or(|sent| !sent.is_head && self.forward.other_target(&self.request).is_none());
         let range = sent.and_then(|sent| sent.conditions.get(header::RANGE));
-        let wants_all = self.part == Part::Whole && range.is_some_and(|range| range == "bytes=0-");
+        let wants_all = self.part == Part::Whole && range == Some(b"bytes=0-");
         // Some applications call any range the whole body. The claim holds if all was asked for, or a peer has stored it.
         if is_keyed && reply.is_whole_range() && (wants_all || reply.shared().is_some()) {
             reply.make_whole();
@@ -154,7 +154,7 @@ impl Fill {
             return true;
         }
         let has_range = self.request.fields.has("range")
-            || self.upstream.sent.as_ref().is_some_and(|sent| sent.conditions.contains_key(header::RANGE));
+            || self.upstream.sent.as_ref().is_some_and(|sent| sent.conditions.has(header::RANGE));
         has_range && (reply.status == StatusCode::PARTIAL_CONTENT || self.may_stop(head, total, reply))
     }
 }

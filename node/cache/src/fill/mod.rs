@@ -33,4 +33,4 @@ mod receive;
 mod run;
 pub mod state;
 mod withdrawal;
-pub mod write;
+mod write;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderValue, Method, header};
+use http::Method;
 use starling_origin::FetchError;
 use starling_proto::wire::Asked;
 use starling_service::forward::Forward;
@@ -49,16 +49,14 @@ impl Fill {
     fn as_sent(&self, fetch: &Forward) -> Option<Forward> {
         let sent = self.upstream.sent.as_ref()?;
         let target = self.forward.other_target(&self.request);
-        let is_kept = |(name, value): (_, &HeaderValue)| {
-            name == header::RANGE && fetch.headers.get("range") == Some(value.as_bytes())
-        };
+        let is_kept = |(name, value)| name == b"range" && fetch.headers.get("range") == Some(value);
         if !sent.is_head && target.is_none() && sent.conditions.iter().all(is_kept) {
             return None;
         }
         let mut forward = Forward::clone(&self.forward);
         forward.method = if sent.is_head { Method::HEAD } else { Method::GET };
         forward.path_and_query = target.unwrap_or(forward.path_and_query);
-        forward.headers.extend(&sent.conditions);
+        forward.headers.extend(sent.conditions.iter());
         Some(forward)
     }
 

@@ -2,10 +2,11 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_outcomes::cause::Cause;
 use starling_proto::{
+    FieldList,
     cache::{
         NoStoreReason,
         key::PrimaryKey,
@@ -251,9 +252,7 @@ impl Fill {
 
 /// Truncates a `Range` that crosses `end`; `None` if it needs no change.
 fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
-    let mut headers = HeaderMap::new();
-    headers.insert(header::RANGE, range.clone());
-    let (first, last) = match range::asked(&headers) {
+    let (first, last) = match range::asked(&FieldList::from_iter([("range", range)])) {
         RangeRequest::One(ByteRange::FromTo(first, last)) => (first, last),
         RangeRequest::One(ByteRange::From(first)) => (first, u64::MAX),
         _ => return None,

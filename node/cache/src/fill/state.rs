@@ -135,7 +135,7 @@ impl Fill {
         let was_asked = match self.upstream.sent.as_ref().filter(|_| reply.asked == Asked::AsSent) {
             Some(sent) => {
                 matches!(range::asked(&sent.conditions), RangeRequest::One(_))
-                    && !sent.conditions.contains_key(header::IF_RANGE)
+                    && !sent.conditions.has(header::IF_RANGE)
             }
             None => self.part != Part::Whole,
         };

@@ -14,9 +14,10 @@ use super::{admission::Admitted, state::Fill};
 use crate::{
     blocks::{
         joining::{self, SMALL_BYTES_MAX},
-        pump::{BAD_RESPONSE, Pump},
+        pump::{Pump, pump},
     },
     collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
+    exchange::Exchange,
     reply::{Reply, ReplyBody},
     upstream::Upstream,
 };
@@ -53,7 +54,7 @@ impl Fill {
             let fits_memory = claim.is_some() || total.is_some_and(|total| total <= SMALL_BYTES_MAX);
             let object = NewObject {
                 transient: !is_kept && fits_memory,
-                ..self.new_object(head, &part, total, &reply)
+                ..self.exchange().new_object(head, &part, total, &reply)
             };
             self.cache.store.begin(object)
         });
@@ -163,8 +164,11 @@ impl Fill {
         };
         variants.objects.iter().find(is_same).cloned()
     }
+}
 
-    fn new_object(
+impl Exchange<'_> {
+    /// The object for the response to this request, of whose body `reply` brings this `part`.
+    pub(crate) fn new_object(
         &self,
         head: StoredHead,
         part: &Range<u64>,
@@ -192,31 +196,4 @@ impl Fill {
 fn join(known: &Arc<Object>, claim: &Claim, reply: &Reply) -> Option<(Arc<Object>, BodyWriter)> {
     let writer = known.body.writer(claim.first.clone(), reply.fed_by)?;
     (writer.range() == claim.first).then(|| (Arc::clone(known), writer))
-}
-
-/// Copies all of a body into the store, with back-pressure.
-pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, request_id: u64) {
-    while let Some(chunk) = body.next().await {
-        let pushed = match chunk {
-            Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
-            Ok(chunk) => writer.push(chunk).await,
-            Err(error) => {
-                tracing::debug!(%error, request_id, "a fill ended early");
-                // Only readers that have begun learn the reason.
-                tokio::task::yield_now().await;
-                if error.why == BAD_RESPONSE {
-                    writer.mark_corrupt();
-                }
-                writer.abort(error.why);
-                return;
-            }
-        };
-        if let Err(error) = pushed {
-            tracing::debug!(%error, request_id, "a fill was aborted");
-            return;
-        }
-    }
-    if let Err(error) = writer.finish().await {
-        tracing::debug!(%error, request_id, "a fill could not be completed");
-    }
 }

@@ -92,19 +92,18 @@ impl Query<'_> {
                 }
                 self.serve(object, Some(reason))
             }
+            Decision::Revalidate(_) if let Some(refusal) = self.only_if_cached() => refusal,
             Decision::Revalidate(reason) if self.ask.request.method == Method::HEAD => {
-                self.only_if_cached().unwrap_or(Step::Pass(reason.as_fwd(), Some(object)))
+                Step::Pass(reason.as_fwd(), Some(object))
             }
             Decision::Revalidate(reason @ FetchReason::Unconfirmed) if self.may_share_confirmation() => {
-                self.only_if_cached().unwrap_or(Step::Fetch(Some(object), reason))
+                Step::Fetch(Some(object), reason)
             }
             // Every request must revalidate, so collapsing gains nothing.
             Decision::Revalidate(reason) if object.head.rules.no_cache || object.head.lifetime.ms == 0 => {
-                self.only_if_cached().unwrap_or(Step::FetchAlone(Some(object), reason))
+                Step::FetchAlone(Some(object), reason)
             }
-            Decision::Revalidate(reason) => {
-                self.only_if_cached().unwrap_or(Step::Fetch(Some(object), reason))
-            }
+            Decision::Revalidate(reason) => Step::Fetch(Some(object), reason),
             Decision::Fetch(reason) => self.missing(reason),
         }
     }

@@ -111,7 +111,7 @@ impl Query<'_> {
             match outcome {
                 Some(FetchOutcome::Object(object, answered)) => self.filled(object, &answered, reason, false),
                 Some(FetchOutcome::Stale(object, stale, upper)) => {
-                    self.filled_stale(object, stale_if_error(reason, stale, false, upper), reason)
+                    self.filled_stale(object, stale_if_error(reason, stale, upper), reason)
                 }
                 Some(FetchOutcome::Failed(error)) => Step::Failed(Synthetic::of_failure(&error)),
                 Some(FetchOutcome::Unshareable(_) | FetchOutcome::Pending) | None => lost(),
@@ -246,7 +246,8 @@ impl Query<'_> {
                 if object.head.rules.no_cache {
                     return Step::FetchAlone(Some(object), reason);
                 }
-                self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
+                let result = CacheResult { collapsed: true, ..stale_if_error(reason, stale, upper) };
+                self.filled_stale(object, result, reason)
             }
             Some(FetchOutcome::Unshareable(why))
                 if (why.may_store_next || (self.lookups == 1 && self.other_variant().is_some()))
@@ -337,7 +338,7 @@ impl Query<'_> {
                 self.filled(object, &answered, reason, false)
             }
             FetchOutcome::Stale(object, stale, upper) if self.exchange().purged(&object) != Purged::Hard => {
-                Step::Deliver(object, stale_if_error(reason, stale, false, upper))
+                Step::Deliver(object, stale_if_error(reason, stale, upper))
             }
             FetchOutcome::Failed(error) => Step::Failed(Synthetic::of_failure(&error)),
             _ => {
@@ -430,18 +431,9 @@ fn is_for_waiters(object: &Object) -> bool {
     !object.head.rules.no_cache && object.head.lifetime.ms > 0
 }
 
-fn stale_if_error(
-    reason: FetchReason,
-    stale: StaleReason,
-    collapsed: bool,
-    upper: UpstreamCacheStatus,
-) -> CacheResult {
-    let mut result = CacheResult::new(Outcome::Stale);
-    result.fwd = Some(reason.as_fwd());
-    result.collapsed = collapsed;
-    result.detail = Some(stale.as_str());
-    result.upper = upper;
-    result
+fn stale_if_error(reason: FetchReason, stale: StaleReason, upper: UpstreamCacheStatus) -> CacheResult {
+    let detail = Some(stale.as_str());
+    CacheResult { fwd: Some(reason.as_fwd()), detail, upper, ..CacheResult::new(Outcome::Stale) }
 }
 
 fn lost() -> Step {

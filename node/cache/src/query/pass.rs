@@ -12,24 +12,21 @@ use starling_outcomes::cache_result::{CacheResult, Outcome};
 use starling_proto::{
     FieldList,
     cache::{
-        StoredHead, credentials,
-        encoding::Coding,
-        key, personal,
+        StoredHead, credentials, key, personal,
         storing::{self, Fetched},
         validate,
     },
     purge::Purged,
-    ring::Hop,
     wire::Purpose,
 };
 use starling_service::{forward::Forward, synthetic::Synthetic};
-use starling_store::{Admission, NewObject, Object};
+use starling_store::{Admission, Object};
 
 use super::state::{Query, Step};
 use crate::{
     ask::{Ask, ForVisitor, Want},
+    blocks::pump::pump,
     collapse::UpstreamStatus,
-    fill::write::pump,
     gate::Gate,
     reply::{Reply, content_length},
     source::{Errand, SourceRequest},
@@ -96,7 +93,7 @@ impl Query<'_> {
             && !overrides_method(&request.fields);
         let status = reply.status.as_u16();
         let is_allowed = matches!(want, Want::Response(ForVisitor { may_store: true, .. }))
-            && !service.forbids_sharing(request, status, &reply.headers)
+            && service.cause_against_sharing(request, status, &reply.headers).is_none()
             && self.cache.check_storing(service, request, status, &reply.headers).is_ok()
             && !reply.changes_key(service, request);
         if !is_keyed || !is_allowed {
@@ -110,20 +107,8 @@ impl Query<'_> {
     async fn store_post(&mut self, head: StoredHead, reply: Reply, result: CacheResult) -> Step {
         self.own = personal::fields_of(&head, &reply.headers);
         let result = UpstreamStatus::of(&reply, true).describe(result);
-        let (object, mut writer) = self.cache.store.begin(NewObject {
-            key: self.ask.key.key,
-            key_text: self.ask.key.text.clone(),
-            service: Arc::clone(&self.ask.service.name),
-            url: self.ask.key.url.clone(),
-            head,
-            stamp: reply.stamp,
-            total: content_length(&reply.headers),
-            from: 0,
-            until: None,
-            coding: Coding::Identity,
-            fed_by: Hop::Origin,
-            transient: false,
-        });
+        let new = self.exchange().new_object(head, &(0..u64::MAX), content_length(&reply.headers), &reply);
+        let (object, mut writer) = self.cache.store.begin(new);
         writer.pace_by_first_reader();
         writer.set_admission(Admission::Popular, false);
         self.cache.store.commit(&object).await;

@@ -92,7 +92,7 @@ impl Query<'_> {
         // Older releases stored cookies.
         let fields = lines.filter(|(name, _)| *name != b"set-cookie").collect();
         let end_max = object.body.total().map_or(u64::MAX, |total| self.end_of_whole(object, total));
-        (Delivery::without_age(&object.head, fields, result, now), Form::Stored { end_max })
+        (Delivery::ageless(&object.head, fields, result, now), Form::Stored { end_max })
     }
 
     /// Adds the fields that are for this client only. An original has none, since what is made from it is shared.

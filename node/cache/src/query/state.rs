@@ -97,9 +97,7 @@ impl<'a> Query<'a> {
             lookups: 0,
         }
     }
-}
 
-impl Query<'_> {
     #[inline]
     pub fn exchange(&self) -> Exchange<'_> {
         self.cache.exchange(self.ask)
@@ -114,7 +112,7 @@ impl Query<'_> {
         })
     }
 
-    pub fn reuse<'a>(&'a self, object: &'a Object, purged: Purged, trust: Trust) -> Reuse<'a> {
+    pub fn reuse<'r>(&'r self, object: &'r Object, purged: Purged, trust: Trust) -> Reuse<'r> {
         Reuse {
             method: &self.ask.request.method,
             request_headers: &self.directives,

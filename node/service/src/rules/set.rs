@@ -321,7 +321,7 @@ impl Service {
         status: u16,
         headers: &FieldList,
     ) -> bool {
-        self.forbids_sharing(request, status, headers)
+        self.cause_against_sharing(request, status, headers).is_some()
             || self.is_unstored(protection, request, status, headers)
     }
 
