@@ -18,7 +18,7 @@ impl Collector for Edge {
     fn collect(&self, out: &mut Scrape) {
         let counters = self.counters();
         counters.expose(out);
-        self.0.node.derived.expose(out);
+        self.0.node.derived.counters.expose(out);
         self.0.node.pacer.counters.expose(out);
         self.0.node.cache.writes.counters.expose(out);
         let requests = Outcome::ALL.map(|outcome| (outcome.as_str(), counters.requests_with(&[outcome])));

@@ -21,6 +21,7 @@ impl Trial {
     pub async fn run(pipeline: &Pipeline, request: Request, caller: Caller) -> Option<Self> {
         let node = &pipeline.node;
         let current = pipeline.current.load_full();
+        let protection = &current.protection;
         let services = node.services.load_full();
         let service = services.for_authority(&request.authority)?;
         let cx = Context { node, ..Context::new(&current, caller) };
@@ -31,15 +32,8 @@ impl Trial {
             for check in &mut decision.checks {
                 check.is_passed |= matches!(check.kind, rules::Kind::Limit(_) | rules::Kind::Bandwidth(_));
             }
-            let mut checks = Checks {
-                node,
-                protection: &current.protection,
-                service,
-                decision: &mut decision,
-                is_miss: false,
-            };
-            let progress = checks.start(&request, 0);
-            if let Err(refusal) = checks.finish(&request, progress).await {
+            let checks = Checks { node, protection, service, decision: &mut decision, is_miss: false };
+            if let Err(refusal) = checks.run(&request).await {
                 (routed.action, decision.answered_by) = (Action::Answer(refusal), decision.logged);
             }
             if matches!(routed.action, Action::Cache | Action::Pass(_))

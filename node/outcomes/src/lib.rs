@@ -4,7 +4,6 @@
 pub mod advice;
 pub mod cache_result;
 pub mod cause;
-#[doc(hidden)]
 pub mod cookies;
 pub mod demand;
 pub mod fetch_history;

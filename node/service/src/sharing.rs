@@ -79,7 +79,6 @@ impl Decision {
     }
 }
 
-#[doc(hidden)]
 impl Service {
     pub fn shares_authorized(&self) -> bool {
         self.fetching.sharing.is_some()

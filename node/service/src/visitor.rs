@@ -59,14 +59,12 @@ impl Visitor {
     }
 
     /// The rules to which it has shown a password, a login or a signature.
-    #[doc(hidden)]
     pub fn proven_guards(&self) -> impl Iterator<Item = u32> {
         let logins = self.checks.iter().filter(|check| check.authenticates());
         logins.map(|check| check.position).chain(self.verified.iter().copied())
     }
 
     /// The same visitor, as if it had come by no URL. Rules then judge an inner request by its own names alone.
-    #[doc(hidden)]
     pub fn without_names(&self) -> Self {
         Self { names: Vec::new(), ..self.clone() }
     }

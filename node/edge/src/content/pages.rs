@@ -12,7 +12,7 @@ use starling_base::{
 };
 use starling_cache::{
     Delivery, Reply, ReplyBody, TEMPLATE,
-    coding::{Stream, decoded, leased},
+    coding::{Stream, chunks, decoded, leased},
 };
 use starling_markup::{
     esi::has_markup,
@@ -155,7 +155,11 @@ impl PageRequest {
                 };
                 body = match marked(body, &mut head).await.map_err(failed)? {
                     Ok(body) => body,
-                    Err(answer) => refusal(*answer, &mut reply.status, &mut head),
+                    Err(answer) => {
+                        let Delivery { status, fields, body, .. } = (*answer).into();
+                        (reply.status, head) = (status, fields);
+                        chunks(body)
+                    }
                 };
             }
             reply.body = ReplyBody::made(body);
@@ -306,10 +310,4 @@ async fn marked(mut body: Stream, head: &mut FieldList) -> Result<Result<Stream,
     page.shrink_to_fit();
     lease.set(page.len() as u64);
     Ok(Ok(leased(stream::iter((!page.is_empty()).then(|| Ok(Bytes::from(page)))).chain(body).boxed(), lease)))
-}
-
-fn refusal(answer: Synthetic, status: &mut StatusCode, head: &mut FieldList) -> Stream {
-    let mut answer = Delivery::from(answer);
-    (*status, *head) = (answer.status, answer.fields);
-    stream::iter(answer.body.take_full().map(Ok)).boxed()
 }

@@ -4,7 +4,7 @@ use std::{hash::Hash, sync::Arc};
 
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use starling_base::metrics::{Scrape, counters};
+use starling_base::metrics::counters;
 use starling_rules::rate::mix;
 
 /// The variants of so many originals are remembered.
@@ -36,10 +36,6 @@ impl Default for Variants {
 }
 
 impl Variants {
-    pub fn expose(&self, out: &mut Scrape) {
-        self.counters.expose(out);
-    }
-
     /// Whether the recipe is among the first `count_max` for this original.
     pub fn admits(&self, original: impl Hash, recipe: &[u8], count_max: usize) -> bool {
         let original = std::hash::BuildHasher::hash_one(&self.seed, original);

@@ -10,12 +10,11 @@ use futures_util::{
     stream::FuturesOrdered,
 };
 use http::{StatusCode, uri};
-use http_body_util::{BodyExt, Empty};
 use memchr::memmem;
 use parking_lot::Mutex;
 use percent_encoding::{CONTROLS, percent_encode};
 use starling_base::{
-    handler::{Begun, BodyError, ClientBody, Request, Response},
+    handler::{Begun, BodyError, ClientBody, Request, RequestBody, Response},
     memory::{Lease, Use, budget},
 };
 use starling_cache::{
@@ -250,8 +249,7 @@ impl Page {
             Begun::Waits(resume) => {
                 self.state.lock().has_waited = true;
                 let turn = self.turns.acquire().await.ok();
-                let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
-                (resume(body, mpsc::channel(1).0).await, turn)
+                (resume(RequestBody::default(), mpsc::channel(1).0).await, turn)
             }
         };
         let parts = if fields.has(TEMPLATE) {
@@ -352,12 +350,8 @@ impl Visitor for Page {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        self.parent
-            .service
-            .counted
-            .counters
-            .savings
-            .count(Feature::Esi, self.parent.gathered.lock().cached_bytes);
+        let cached_bytes = self.parent.gathered.lock().cached_bytes;
+        self.parent.service.counted.counters.savings.count(Feature::Esi, cached_bytes);
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the steps of the exit read.
 
-use starling_cache::{Ask, Requester};
+use starling_cache::{Exchange, Requester};
 use starling_proto::cache::key::PrimaryKey;
 use starling_service::{RoutedRequest, rules::Protection, service::Service};
 
@@ -18,8 +18,13 @@ pub struct Exit<'a> {
 
 impl<'a> Exit<'a> {
     #[inline]
-    pub fn of(node: &'a Node, protection: &'a Protection, ask: &'a Ask) -> Self {
-        let Ask { service, request, requester, key, .. } = ask;
+    pub fn of(
+        node: &'a Node,
+        protection: &'a Protection,
+        exchange: Exchange<'a>,
+        requester: &'a Requester,
+    ) -> Self {
+        let Exchange { service, request, key, .. } = exchange;
         Self { node, protection, service: Some(service), request, requester, key: Some(key) }
     }
 }

@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 
 use starling_base::handler::Request;
-use starling_outcomes::{
-    cache_result::{CacheResult, Outcome},
-    cookies::shown_names,
-};
+use starling_outcomes::{cache_result::CacheResult, cookies::shown_names};
 use starling_proto::{
     FieldList,
     cache::cookies::{all_in, unknown_in},
@@ -17,7 +14,7 @@ use starling_service::{
     service::Service,
 };
 
-use crate::node::Node;
+use super::context::Exit;
 
 /// The cookies that are to blame for a miss.
 #[derive(Clone, Copy)]
@@ -27,27 +24,11 @@ pub enum Blamed {
     All,
 }
 
-/// A client's request whose response begins.
-pub struct CookieExchange<'a> {
-    pub service: &'a Service,
-    pub request: &'a Request,
-    pub decision: &'a Decision,
-    pub response: &'a FieldList,
-    pub result: &'a CacheResult,
-}
-
-impl CookieExchange<'_> {
-    /// Notes its cookies for the analytics.
-    #[inline]
-    pub fn observe(self, node: &Node) {
-        if !matches!(self.result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
-            self.observe_miss(node);
-        }
-    }
-
+impl Exit<'_> {
+    /// Notes the cookies of a request that has reached a source, for the analytics.
     #[inline(never)]
-    fn observe_miss(self, node: &Node) {
-        let Self { service, request, decision, response, result } = self;
+    pub fn observe_cookies(&self, decision: &Decision, response: &FieldList, result: &CacheResult) {
+        let Self { node, service: Some(service), request, .. } = *self else { return };
         let sampler = node.request_log.sampler();
         for line in response.all("set-cookie") {
             sampler.set_cookies.note(&service.name, line);

@@ -17,7 +17,6 @@ use starling_service::{
 
 use super::{
     context::Exit,
-    cookies::CookieExchange,
     debug::{STARLING_DEBUG, debug_ids, is_debugged},
 };
 use crate::{
@@ -40,7 +39,7 @@ impl Exit<'_> {
             recipe::finish(service, request, delivery.status, &mut delivery.fields);
             // An original may stand in for its variant.
             decision.dependence.is_transient |= delivery.ttl_s.is_none()
-                && recipe::is_derived(request)
+                && request.notes.is_derived()
                 && has_directive(&delivery.fields, "no-store");
         }
         if let Some(inspected) = decision.inspected.take() {
@@ -101,9 +100,9 @@ impl Exit<'_> {
             if let Some(expires_s) = decision.link_expires_s {
                 cap_lifetime(&mut fields, expires_s, unix_ms());
             }
-            if !entry.is_of_check() {
-                CookieExchange { service, request, decision, response: &fields, result: &result }
-                    .observe(node);
+            let is_fetched = !matches!(result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered);
+            if is_fetched && !entry.is_of_check() {
+                self.observe_cookies(decision, &fields, &result);
             }
             decision.dependence.limit(service, &mut fields);
             // It is never sent over cleartext (RFC 6797 section 7.2).

@@ -59,7 +59,7 @@ impl Call {
         } else {
             // No rule knows this URL, so it is shared only by visitors who have passed the same rules alike.
             let passed = parent.visitor.depends_on.clone();
-            request.notes = Notes { urls: parent.visitor.urls.clone(), ..self.key.notes.clone() };
+            request.notes = Notes { urls: parent.visitor.urls.clone(), ..self.notes.clone() };
             request
                 .notes
                 .named_parts
@@ -73,7 +73,7 @@ impl Call {
                 rules: passed,
             }
         };
-        slot.is_open &= !self.key.is_bypassed;
+        slot.is_open &= !self.is_bypassed;
         // The script may read the parts of the query that the service ignores.
         let target = rules.unsigned(&asked.target);
         slot.key
@@ -107,12 +107,8 @@ impl Call {
 
     /// Whether the visitor may get an object of this slot.
     pub fn may_read(&self, slot: &CacheSlot, object: &Object) -> bool {
-        let exchange = Exchange {
-            cache: &self.parent.node().cache,
-            service: &slot.service,
-            request: &slot.request,
-            key: &slot.key,
-        };
+        let CacheSlot { service, request, key, .. } = slot;
+        let exchange = Exchange { cache: &self.parent.node().cache, service, request, key };
         self.parent.gathered.lock().ingredients.is_guarded |=
             slot.rules.iter().any(|rule| !self.parent.visitor.depends_on.contains(rule));
         slot.is_open && exchange.invalidated(|| &object.stamp, object.head.request_ms) == Purged::No

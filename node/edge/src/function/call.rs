@@ -15,7 +15,7 @@ use starling_proto::{
     },
 };
 use starling_rules::Condition;
-use starling_service::{Caller, RoutedRequest, request::Notes, rules::Decision, service::Service};
+use starling_service::{Caller, request::Notes, rules::Decision, service::Service};
 use starling_store::Object;
 use tokio::sync::mpsc;
 
@@ -62,24 +62,10 @@ pub struct Call {
     pub service: Arc<Service>,
     pub(crate) function: Arc<dyn Function>,
     pub(crate) parent: Arc<Parent>,
-    pub(crate) key: VisitorsKey,
+    /// What sets the visitor apart from others with the same URL.
+    pub(crate) notes: Notes,
+    pub(crate) is_bypassed: bool,
     pub(crate) began_ms: u64,
-}
-
-/// What sets the visitor of a call apart from others with the same URL.
-pub(crate) struct VisitorsKey {
-    pub notes: Notes,
-    pub is_bypassed: bool,
-}
-
-impl VisitorsKey {
-    pub fn new(request: &RoutedRequest, decision: &Decision) -> Self {
-        let Notes { bare_parts, mut named_parts, recipe, .. } = request.notes.clone();
-        let edited = Some(request.origin_target()).filter(|target| *target != decision.asked_target(request));
-        named_parts.extend(edited.map(|target| format!("target={target}").into()));
-        let notes = Notes { is_for_function: true, bare_parts, named_parts, recipe, ..Notes::default() };
-        Self { notes, is_bypassed: decision.bypassed_by.is_some() }
-    }
 }
 
 impl Call {
@@ -98,12 +84,19 @@ impl Call {
             Parent::new(pipeline, exchange, Arc::clone(service), requester, decision, sender, caller);
         parent.visitor.functions.push(function.name().to_owned());
         parent.visitor.has_missed = sender.is_none();
+
+        let request = exchange.request;
+        let Notes { bare_parts, mut named_parts, recipe, .. } = request.notes.clone();
+        if request.origin_target() != decision.asked_target(request) {
+            named_parts.push(format!("target={}", request.origin_target()).into());
+        }
         Self {
             request: parent.visitor.request.clone(),
             service: Arc::clone(service),
             function,
             parent: Arc::new(parent),
-            key: VisitorsKey::new(exchange.request, decision),
+            notes: Notes { is_for_function: true, bare_parts, named_parts, recipe, ..Notes::default() },
+            is_bypassed: decision.bypassed_by.is_some(),
             began_ms: exchange.cache.clock.now_ms(),
         }
     }
@@ -117,14 +110,10 @@ impl Call {
         let (result, ttl_s) = match last {
             // The function has passed on the response to its latest request, as far as one can tell.
             Some((fetched, result, ttl_s)) if fetched == status => (result, ttl_s),
-            _ => (
-                CacheResult {
-                    detail: Some(FUNCTION),
-                    has_own_body: true,
-                    ..CacheResult::new(Outcome::Answered)
-                },
-                None,
-            ),
+            _ => {
+                let answered = CacheResult::new(Outcome::Answered);
+                (CacheResult { detail: Some(FUNCTION), has_own_body: true, ..answered }, None)
+            }
         };
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return Delivery { status, fields, body, result, ttl_s };
@@ -189,15 +178,12 @@ impl Call {
         let trust = cache.trust(&self.service);
         let asked_ms = object.head.request_ms;
         let written = cache.writes.written(&object.service, &object.url, asked_ms);
+        let parts_written = cache.writes.parts_written(object.subject(), asked_ms);
         let reuse = Reuse {
             method: &Method::GET,
             request_headers: &HeaderMap::new(),
             stored: &object.head,
-            purged: cache
-                .store
-                .purged(object)
-                .max(written)
-                .max(cache.writes.parts_written(object.subject(), asked_ms)),
+            purged: cache.store.purged(object).max(written).max(parts_written),
             trust,
             policy: &self.service.settings.policy,
             now: cache.clock.now_ms(),

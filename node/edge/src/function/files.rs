@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, future::BoxFuture};
 use http::StatusCode;
-use http_body_util::{BodyExt, Empty};
-use starling_base::handler::{Request, Response};
+use starling_base::handler::{Request, RequestBody, Response};
+use starling_cache::Exchange;
 use starling_outcomes::cache_result::CacheResult;
 use starling_service::{Action, Caller, Context, RoutedRequest, route, rules::Decision};
 
@@ -49,9 +49,8 @@ impl Call {
                 decision.add_alias(&named.target);
             }
             let routed = route(service, &cx, &mut request, &mut decision);
-            let mut checks = Checks { node, protection, service, decision: &mut decision, is_miss: false };
-            let progress = checks.start(&parent.visitor.request, 0);
-            if let Err(refusal) = checks.finish(&parent.visitor.request, progress).await {
+            let checks = Checks { node, protection, service, decision: &mut decision, is_miss: false };
+            if let Err(refusal) = checks.run(&parent.visitor.request).await {
                 break (refusal, routed.key);
             }
             match routed.action {
@@ -60,11 +59,7 @@ impl Call {
                     break (answer, routed.key);
                 }
                 // That function may protect the name.
-                Action::Function(_) => {
-                    return Some(
-                        self.fetch(named, Empty::new().map_err(|never| match never {}).boxed_unsync()).await,
-                    );
-                }
+                Action::Function(_) => return Some(self.fetch(named, RequestBody::default()).await),
                 _ => {
                     parent.note_guards(&decision);
                     return None;
@@ -73,14 +68,8 @@ impl Call {
         };
         let recipient = Recipient::Parent(Arc::clone(parent));
         let mut sender = Sender { caller: parent.caller, recipient, has_shortcuts: false };
-        let exit = Exit {
-            node,
-            protection,
-            service: Some(service),
-            request: &request,
-            requester: &parent.requester,
-            key: Some(&key),
-        };
+        let exchange = Exchange { cache: &node.cache, service, request: &request, key: &key };
+        let exit = Exit::of(node, protection, exchange, &parent.requester);
         Some(exit.finish((*refusal).into(), &mut decision, &mut sender))
     }
 }

@@ -142,7 +142,8 @@ pub struct PeerRecord {
     open: Option<(Arc<Recorder>, Box<Record>, Instant)>,
     /// Body bytes handed to the link.
     pub sent_bytes: u64,
-    whole: bool,
+    /// Whether the response is complete.
+    pub is_whole: bool,
 }
 
 impl PeerRecord {
@@ -160,11 +161,6 @@ impl PeerRecord {
             &CacheResult { detail: Some("client-left"), ..CacheResult::new(Outcome::Answered) },
             labels,
         );
-    }
-
-    /// Notes whether the response is complete.
-    pub fn end_if(&mut self, is_complete: bool) {
-        self.whole = is_complete;
     }
 
     /// Notes what the cache decided.
@@ -186,7 +182,7 @@ impl PeerRecord {
 impl Drop for PeerRecord {
     fn drop(&mut self) {
         if let Some((recorder, record, arrived)) = self.open.take() {
-            recorder.finish(record, arrived.elapsed(), self.sent_bytes, self.whole);
+            recorder.finish(record, arrived.elapsed(), self.sent_bytes, self.is_whole);
         }
     }
 }

@@ -99,13 +99,13 @@ async fn serve_object(
         Ok(_) => peers.misses.increment(),
         Err(_) => peers.refused.increment(),
     }
-    record.end_if(served.is_err());
+    record.is_whole = served.is_err();
 
     let (PeerResponse { head, body }, _) = served?;
     record.answered(head.answer.status, None);
     let counted = stream::unfold((body, work, record), |(mut body, work, mut record)| async move {
         let chunk = body.next().await;
-        record.end_if(chunk.is_none());
+        record.is_whole = chunk.is_none();
         let chunk = chunk?;
         if let Ok(chunk) = &chunk {
             work.pipeline.node.request_log.counters().peers.body_bytes.add(chunk.len() as u64);

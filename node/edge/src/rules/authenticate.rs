@@ -82,22 +82,15 @@ pub(crate) fn by_password(service: &Arc<Service>, position: u32, request: &Reque
     }))
 }
 
-pub(crate) fn by_server(
-    marks: &Marks,
-    service: Arc<Service>,
-    position: u32,
-    request: Request,
-) -> impl Future<Output = Checked> + use<> {
-    let auth = service.rules.get(position).rule.forward_auth.as_ref();
-    let subrequest = auth.map(|auth| subrequest(marks, auth, request));
-    await_server(service, position, subrequest)
+pub(crate) fn by_server(marks: &Marks, service: &Arc<Service>, position: u32, request: &Request) -> Step {
+    let Some(auth) = &service.rules.get(position).rule.forward_auth else { return Step::Passed };
+    let subrequest = subrequest(marks, auth, request.clone());
+    Step::Waits(Box::pin(await_server(Arc::clone(service), position, subrequest)))
 }
 
-async fn await_server(service: Arc<Service>, position: u32, subrequest: Option<Forward>) -> Checked {
+async fn await_server(service: Arc<Service>, position: u32, subrequest: Forward) -> Checked {
     let compiled = service.rules.get(position);
-    let (Some(auth), Some(pool), Some(subrequest)) =
-        (&compiled.rule.forward_auth, &compiled.authenticator, subrequest)
-    else {
+    let (Some(auth), Some(pool)) = (&compiled.rule.forward_auth, &compiled.authenticator) else {
         return Ok(FieldList::default());
     };
     let asked = tokio::time::timeout(auth.timeout, ask(auth, pool, subrequest)).await;

@@ -58,11 +58,7 @@ impl Checks<'_> {
                 Step::Holds(download) => self.decision.hold(*download),
                 Step::Waits(future) => return Progress::Waits(index, future),
                 Step::Refused(refusal) => {
-                    let rule = &self.service.rules.get(check.position).rule;
-                    self.decision.logged = Some(check.position);
-                    if !rule.log_only {
-                        self.decision.lacks_credentials =
-                            authenticate::lacks_credentials(&check.kind, request);
+                    if self.note_refusal(index, request) {
                         return Progress::Refused(refusal);
                     }
                 }
@@ -79,27 +75,39 @@ impl Checks<'_> {
                 Progress::Refused(refusal) => return Err(refusal),
                 Progress::Waits(index, future) => (index, future.await),
             };
-            let position = self.decision.checks[index].position;
+            let check = &self.decision.checks[index];
+            let rule = &self.service.rules.get(check.position).rule;
             match checked {
                 Ok(fields) => {
-                    if let (Kind::Forward(_), Some(auth)) = (
-                        &self.decision.checks[index].kind,
-                        &self.service.rules.get(position).rule.forward_auth,
-                    ) {
+                    if let (Kind::Forward(_), Some(auth)) = (&check.kind, &rule.forward_auth) {
                         self.decision.learn_identity(auth, fields);
                     }
                 }
                 Err(refusal) => {
-                    self.decision.logged = Some(position);
-                    if !self.service.rules.get(position).rule.log_only {
-                        self.decision.lacks_credentials =
-                            authenticate::lacks_credentials(&self.decision.checks[index].kind, request);
+                    if self.note_refusal(index, request) {
                         return Err(refusal);
                     }
                 }
             }
             progress = self.start(request, index + 1);
         }
+    }
+
+    /// Runs all checks to their end.
+    pub async fn run(mut self, request: &Request) -> Result<(), Box<Synthetic>> {
+        let progress = self.start(request, 0);
+        self.finish(request, progress).await
+    }
+
+    /// Names the rule of a check that has failed for the log. Returns whether that rule refuses the request.
+    fn note_refusal(&mut self, index: usize, request: &Request) -> bool {
+        let check = &self.decision.checks[index];
+        self.decision.logged = Some(check.position);
+        let refuses = !self.service.rules.get(check.position).rule.log_only;
+        if refuses {
+            self.decision.lacks_credentials = authenticate::lacks_credentials(&check.kind, request);
+        }
+        refuses
     }
 
     fn step(&self, check: &Check, request: &Request) -> Step {
@@ -115,14 +123,7 @@ impl Checks<'_> {
             }
             (Kind::Password, _) => authenticate::by_password(self.service, check.position, request),
             (Kind::Forward(request), _) => {
-                let service = Arc::clone(self.service);
-                let asked = authenticate::by_server(
-                    &node.cache.marks,
-                    service,
-                    check.position,
-                    Request::clone(request),
-                );
-                Step::Waits(asked.boxed())
+                authenticate::by_server(&node.cache.marks, self.service, check.position, request)
             }
             (Kind::Challenge(shown), _) => {
                 if compiled.rule.challenge == Some(Challenge::Pressure)

@@ -20,12 +20,11 @@ impl Source for Pipeline {
         if let Some(recipe) = Recipe::of(request)
             && (bypass.is_none() || matches!(recipe, Recipe::Image(..)))
         {
-            return async move {
-                Derivation { pipeline: &self, service, requester, request, forward, bypass }
-                    .answer(recipe)
-                    .await
-            }
-            .boxed();
+            let derived = async move {
+                let derivation = Derivation { pipeline: &self, service, requester, request, forward, bypass };
+                derivation.answer(recipe).await
+            };
+            return derived.boxed();
         }
         if request.notes.is_rendered() && bypass.is_none() {
             return async move { render(&self, requester, service, request, forward).await }.boxed();

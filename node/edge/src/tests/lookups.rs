@@ -79,7 +79,8 @@ async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> 
     assert_eq!(found.result.path, Path::Owner);
 
     let mut entry = node.request_log.open(&ask.request, &ask.requester, std::time::Instant::now());
-    let mut response = Exit::of(node, &protection, &ask).send(found, &mut Default::default(), &mut entry);
+    let exit = Exit::of(node, &protection, node.cache.exchange(&ask), &ask.requester);
+    let mut response = exit.send(found, &mut Default::default(), &mut entry);
     Some((response.fields.to_map(), response.body.take_full().expect("the body is whole")))
 }
 

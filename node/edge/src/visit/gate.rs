@@ -49,10 +49,9 @@ impl<'a> VisitorGate<'a> {
         let node = &self.pipeline.node;
         if self.decision.checks.iter().any(|check| check.is_of_miss) {
             let protection = &Arc::clone(&self.pipeline.current.load().protection);
-            let mut checks =
+            let checks =
                 Checks { node, protection, service: &ask.service, decision: self.decision, is_miss: true };
-            let progress = checks.start(&ask.request, 0);
-            Box::pin(checks.finish(&ask.request, progress)).await?;
+            Box::pin(checks.run(&ask.request)).await?;
         }
         if self.passed == Passed::Nothing {
             Box::pin(self.inspect(ask)).await?;

@@ -3,8 +3,7 @@
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use http_body_util::{BodyExt, Empty};
-use starling_base::handler::{Begun, Request, Response};
+use starling_base::handler::{Begun, Request, RequestBody, Response};
 use starling_cache::{Ask, Delivery, Exchange, ForVisitor, Requester, Want, is_template};
 use starling_outcomes::cache_result::{Outcome, Path};
 use starling_service::{
@@ -106,11 +105,8 @@ fn begin_check(pipeline: &Arc<Pipeline>, request: Request, depth: Depth) -> Begu
         Some(service) if depth == Depth::Node => check::reached(service),
         Some(service) => {
             let unstaged = if depth == Depth::Unstaged { service.unstaged.as_ref() } else { None };
-            return received.begin(Site {
-                pipeline,
-                current: &current,
-                service: unstaged.unwrap_or(service),
-            });
+            let service = unstaged.unwrap_or(service);
+            return received.begin(Site { pipeline, current: &current, service });
         }
     };
     Begun::Answered(received.answer(&pipeline.node, &current, None, answer.into()))
@@ -247,15 +243,7 @@ impl Received {
         if let Some(page) = sender.parent() {
             page.note_part(exchange, &hit.fields);
         }
-        let exit = Exit {
-            node,
-            protection: site.current,
-            service: Some(service),
-            request,
-            requester,
-            key: Some(key),
-        };
-        Some(exit.finish(hit, decision, sender))
+        Some(Exit::of(node, site.current, exchange, requester).finish(hit, decision, sender))
     }
 
     #[inline(always)]
@@ -383,5 +371,5 @@ fn route_again(visit: Visit, delivery: Delivery) -> BoxFuture<'static, Response>
         Received { request, requester: ask.requester, decision, sender, held: Some(Box::new(delivery)) };
     let begun =
         received.begin(Site { pipeline: &pipeline, current: &pipeline.current.load(), service: &service });
-    complete(begun, Empty::new().map_err(|never| match never {}).boxed_unsync(), mpsc::channel(1).0)
+    complete(begun, RequestBody::default(), mpsc::channel(1).0)
 }

@@ -109,11 +109,9 @@ impl Visit {
     }
 
     pub fn exit(&mut self, delivery: Delivery) -> Response {
-        let current = self.pipeline.current.load();
-        Exit::of(&self.pipeline.node, &current, &self.ask).finish(
-            delivery,
-            &mut self.decision,
-            &mut self.sender,
-        )
+        let Self { pipeline, ask, decision, sender, .. } = self;
+        let node = &pipeline.node;
+        Exit::of(node, &pipeline.current.load(), node.cache.exchange(ask), &ask.requester)
+            .finish(delivery, decision, sender)
     }
 }

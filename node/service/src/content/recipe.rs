@@ -101,12 +101,6 @@ pub struct Remarks {
     is_by_screen: bool,
 }
 
-/// Whether the request is for a derived object.
-#[inline]
-pub fn is_derived(request: &RoutedRequest) -> bool {
-    request.notes.recipe.is_some()
-}
-
 /// Turns a client's request for a derived object into one for its original, with a recipe. Returns the client's target,
 /// if it has options.
 #[inline]
@@ -120,7 +114,7 @@ pub(crate) fn apply(
     }
     let image = settings.images.as_ref().map(|images| for_image(service, images, request));
     let replaced = image.transpose()?.flatten();
-    if !is_derived(request)
+    if !request.notes.is_derived()
         && let Some(dictionary) = Dictionary::offered(settings, request)
     {
         request.notes.recipe = Some(Recipe::Delta(dictionary).to_string().into());
@@ -348,7 +342,7 @@ pub(crate) fn can_make(settings: &ServiceSettings, request: &RoutedRequest) -> b
     match Recipe::of(request) {
         Some(Recipe::Image(..)) => settings.images.is_some(),
         Some(Recipe::Delta(_)) => !settings.dictionaries.is_empty(),
-        None => !is_derived(request),
+        None => !request.notes.is_derived(),
     }
 }
 
