@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::{AdminState, Answer, ApiError};
 
 /// How long a change waits for a live node to enter its level in the roster.
-const ENROLMENT_WAIT: Duration = Duration::from_secs(5);
+const ENROLMENT_WAIT: Duration = Duration::from_secs(3);
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
