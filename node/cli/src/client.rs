@@ -207,10 +207,12 @@ impl Client {
     }
 
     pub async fn is_ready(&self) -> Result<bool, ClientError> {
-        match self.get_bytes("/readyz", super::NETWORK_TIMEOUT).await {
-            Err(ClientError::NoNode { status: StatusCode::SERVICE_UNAVAILABLE, .. }) => Ok(false),
-            answer => answer.map(|_| true),
+        let response =
+            self.within(super::NETWORK_TIMEOUT, self.request(Method::GET, "/readyz", None)).await?;
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            return Ok(false);
         }
+        self.within(super::NETWORK_TIMEOUT, self.body_of_success(response)).await.map(|_| true)
     }
 
     /// Sends a request to another server, with the same trust in certificates.
@@ -271,6 +273,15 @@ impl Client {
 
     /// The body of a successful response.
     async fn send(&self, method: Method, path: &str, body: Option<Body>) -> Result<Incoming, ClientError> {
+        self.body_of_success(self.request(method, path, body).await?).await
+    }
+
+    async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Body>,
+    ) -> Result<http::Response<Incoming>, ClientError> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
@@ -286,7 +297,7 @@ impl Client {
         }
         let bytes = body.map(|body| body.bytes).unwrap_or_default();
         let request = request.body(Full::new(bytes)).map_err(|error| self.malformed(error))?;
-        let response = self.http.request(request).await.map_err(|error| {
+        self.http.request(request).await.map_err(|error| {
             let reason = root_cause(&error).to_string();
             let base = self.base.clone();
             if error.is_connect() {
@@ -294,7 +305,10 @@ impl Client {
             } else {
                 ClientError::Lost { base, reason }
             }
-        })?;
+        })
+    }
+
+    async fn body_of_success(&self, response: http::Response<Incoming>) -> Result<Incoming, ClientError> {
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());

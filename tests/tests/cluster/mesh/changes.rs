@@ -175,6 +175,8 @@ async fn a_draining_node_is_passed_over_until_it_is_ready_again() {
     for (command, wanted) in [("drain", true), ("undrain", false)] {
         assert_eq!(starling(&[command, "--admin", &admin]).await.code, Some(0), "{command}");
         passed_over(wanted).await;
+        let ready = starling(&["ready", "--admin", &admin]).await;
+        assert_eq!(ready.stdout.starts_with("not ready"), wanted, "{ready:?}");
         for number in 0..20 {
             let target = format!("/1k/{number}{}", u8::from(wanted));
             let response = get(&mesh, "lon-1", &target).await.expect_status(200);
