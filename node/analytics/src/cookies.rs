@@ -36,11 +36,13 @@ pub(super) struct Cookies {
 }
 
 /// The top lists of a time range.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TopLists {
     #[serde(flatten)]
     pub report: TopReport,
     /// The cookies that kept the most requests from a hit.
+    #[serde(default)]
+    #[schemars(!default)]
     pub cookies: Vec<TopCookie>,
 }
 
@@ -106,7 +108,7 @@ impl Analytics {
     }
 
     pub fn cookie_source(&self, service: &str, name: &str, set_by_origin: Option<bool>) -> CookieSource {
-        let services = self.0.edge.services();
+        let services = self.0.edge.current_services();
         let further = services.by_name(service).map(|service| &service.settings.policy.harmless_cookies[..]);
         match set_by_origin {
             Some(true) => CookieSource::Origin,

@@ -87,36 +87,16 @@ pub struct Changed {
 /// What is done to a function.
 #[non_exhaustive]
 pub enum Edit {
+    /// The version is loaded on this node, and committed only if that works.
     Deploy(Box<Deployment>),
     DeployProject(Box<Project>),
+    /// A kept version becomes the current one; by default the one before it.
     RollBack(Option<u64>),
+    /// The key-value data belongs to the service, and stays.
     Delete,
 }
 
 impl Functions {
-    /// Loads the version on this node, and commits it only if that works.
-    #[starling_base::boxed]
-    pub async fn deploy(
-        self,
-        service: String,
-        name: String,
-        deployment: Deployment,
-    ) -> Result<Changed, FunctionError> {
-        self.change(format!("{service}/{name}"), Edit::Deploy(Box::new(deployment)), None).await
-    }
-
-    /// Makes a kept version the current one; by default the one before it.
-    #[starling_base::boxed]
-    pub async fn roll_back(self, key: String, number: Option<u64>) -> Result<Changed, FunctionError> {
-        self.change(key, Edit::RollBack(number), None).await
-    }
-
-    /// Deletes its versions and secrets. The key-value data belongs to the service, and stays.
-    #[starling_base::boxed]
-    pub async fn delete(self, key: String) -> Result<Changed, FunctionError> {
-        self.change(key, Edit::Delete, None).await
-    }
-
     /// Edits the function `SERVICE/NAME`, and begins again if another change overtakes this one. With a `basis` it fails
     /// as stale unless the function is still as in that catalog.
     #[starling_base::boxed]
@@ -129,7 +109,7 @@ impl Functions {
         let (host, (service, name)) = (&self.0.host, key.split_once('/').unwrap_or_default());
         if edit.deployment().is_some() {
             ensure(is_name(name), "name", NAME_RULE)?;
-            if self.0.edge.services().by_name(service).is_none() {
+            if self.0.edge.current_services().by_name(service).is_none() {
                 return Err(FunctionError::NotFound(format!("there is no service {service:?}")));
             }
         }
@@ -169,13 +149,13 @@ impl Functions {
             });
             let dropped = host.code_files(service, dropped).await;
             let value = definition.as_ref().map(|definition| serde_json::json!(definition).to_string());
-            match host.parts.records.replace(&catalog, KIND, &key, value).await {
+            match host.parts.records.compare_and_set(&catalog, KIND, &key, value).await {
                 Ok(id) => {
                     host.delete_code(service, dropped).await;
                     return Ok(Changed { id, version: definition.map(|new| new.current), _checked: checked });
                 }
-                Err(error) if basis.is_some() => return Err(error.into()),
-                Err(error) => retries.after(error).await?,
+                Err(error) if basis.is_some() => return Err(CommitError::from(error).into()),
+                Err(error) => retries.after(error).await.map_err(CommitError::from)?,
             }
         }
     }

@@ -147,12 +147,8 @@ pub struct NodeStatus {
 }
 
 impl Functions {
-    /// The edge knows all functions when this returns, so that no request passes one that would refuse it.
-    pub fn new(parts: Parts, edge: Edge) -> Self {
-        Self::with_dir(parts, edge, None)
-    }
-
-    /// Like [`Self::new`], and keeps compiled code in this directory.
+    /// Keeps compiled code in `compiled_dir`. The edge knows all functions when this returns, so that no request passes one
+    /// that would refuse it.
     pub fn with_dir(parts: Parts, edge: Edge, compiled_dir: Option<PathBuf>) -> Self {
         let follower = Follower::new(Reader::Functions);
         parts.records.register(&follower);
@@ -200,7 +196,7 @@ impl Functions {
             tracing::warn!(calls = self.0.host.calls.len(), "the shutdown cancelled running functions");
         }
         // The edge and the functions refer to each other.
-        self.0.edge.set_functions(function::Functions::new());
+        self.0.edge.replace_functions(function::Functions::new());
     }
 
     /// Whether requests see all functions that the catalog has.
@@ -366,7 +362,7 @@ impl Functions {
                 selected.entry(program.parts.service.clone()).or_default().push((when, program));
             }
             selected.values_mut().for_each(|functions| functions.sort_by_key(|(when, _)| when.is_none()));
-            self.0.edge.set_functions(selected);
+            self.0.edge.replace_functions(selected);
         }
         self.0.follower.settle(Arc::clone(catalog));
     }

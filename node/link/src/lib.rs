@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`settings`] | peer addresses, settings and limits |
 //! | [`client`] | sends requests and reads responses |
+//! | [`rpc`] | typed calls to one node or to many |
 //! | [`server`] | sends keep-alives and responses |
 //! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
@@ -41,6 +42,7 @@ mod path;
 mod peers;
 mod pool;
 mod quic;
+pub mod rpc;
 mod server;
 mod settings;
 mod slots;
@@ -235,7 +237,14 @@ impl Link {
     /// error. Dropping the future cancels the request.
     #[starling_base::boxed]
     pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<PendingResponse, AskError> {
-        self.0.ask(to, fetch).await
+        self.0.ask(to, fetch, None).await
+    }
+
+    /// Like [`Self::ask`], with the facts of a cache. A peer of an earlier release gets them in the form that it knows.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn ask_fully(&self, to: Peer, full: &wire::FullFetch) -> Result<PendingResponse, AskError> {
+        self.0.ask(to, &full.fetch, Some(full)).await
     }
 
     /// The time that a peer has to accept a connection and a request on it.

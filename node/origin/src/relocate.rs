@@ -1,8 +1,15 @@
 //! Takes the origin's own name and base path, which clients cannot use, out of redirects and cookies.
 
-use starling_proto::{Authority, FieldList, field_list::is_value};
+use starling_proto::{Authority, FieldList, UrlParts, field_list::is_value};
 
 use super::target::{OriginUrl, Outgoing};
+
+/// An entry of `origin.replace_location`: a location that begins with `from` gets `to` instead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocationPair {
+    pub from: String,
+    pub to: String,
+}
 
 /// The names under which one request knows its origin.
 pub(super) struct Names<'a> {
@@ -22,7 +29,7 @@ impl<'a> Names<'a> {
     }
 
     /// The operator's `pairs` go first.
-    pub(super) fn relocate(&self, headers: &mut FieldList, pairs: &[(String, String)]) {
+    pub(super) fn relocate(&self, headers: &mut FieldList, pairs: &[LocationPair]) {
         for name in ["location", "content-location"] {
             replace(headers, name, |location| {
                 paired(location, pairs).or_else(|| self.public_location(location))
@@ -34,22 +41,11 @@ impl<'a> Names<'a> {
     /// `None` if the location is relative, points elsewhere, or lies outside the base path.
     fn public_location(&self, location: &str) -> Option<String> {
         let base = self.place.base.as_str();
-        let (start, path) = match location.split_once("://") {
-            _ if location.starts_with('/') => (String::new(), location),
-            Some((scheme @ ("http" | "https"), rest)) => {
-                let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-                let (authority, is_tls) = (Authority::split(authority), scheme == "https");
-                let is_public =
-                    authority.without_default_port().as_str().eq_ignore_ascii_case(self.public.as_str());
-                (is_public || self.is_origin(authority, is_tls)).then_some(())?;
-                // A path alone would lose a change of scheme, and the client would come back for ever.
-                let keeps_scheme = is_public || is_tls != self.place.tls;
-                (
-                    if keeps_scheme { format!("{scheme}://{}", self.public.as_str()) } else { String::new() },
-                    path,
-                )
-            }
-            _ => return None,
+        let (start, path) = if location.starts_with('/') {
+            (String::new(), location)
+        } else {
+            let url = UrlParts::split(location).filter(|url| url.is_http())?;
+            (self.public_start(url)?, url.target)
         };
         let rest = match path.strip_prefix(base)? {
             rest if base.is_empty() && start.is_empty() && !rest.starts_with('/') => format!("/{rest}"),
@@ -57,6 +53,19 @@ impl<'a> Names<'a> {
         };
         // Browsers read a second slash or a backslash as the start of a host.
         (!rest.strip_prefix('/')?.starts_with(['/', '\\'])).then(|| start + &rest)
+    }
+
+    /// What clients get instead of the scheme and authority of a URL, unless it points elsewhere.
+    fn public_start(&self, url: UrlParts<'_>) -> Option<String> {
+        let authority = Authority::split(url.authority);
+        let is_tls = url.scheme == "https";
+        let is_public = authority.without_default_port().as_str().eq_ignore_ascii_case(self.public.as_str());
+        if !is_public && !self.is_origin(authority, is_tls) {
+            return None;
+        }
+        // A path alone would lose a change of scheme, and the client would come back for ever.
+        let keeps_scheme = is_public || is_tls != self.place.tls;
+        Some(if keeps_scheme { format!("{}://{}", url.scheme, self.public.as_str()) } else { String::new() })
     }
 
     /// Servers build a URL from `Host` or their own name, and add the port at which they listen or none.
@@ -91,16 +100,17 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Reads an entry of `origin.replace_location`.
-pub(super) fn pair(text: &str) -> Result<(String, String), String> {
-    let is_url = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
-    let parts = text.split_once(' ').filter(|(from, to)| is_url(from) && is_url(to));
-    let (from, to) = parts.ok_or("write two beginnings of URLs, with one space between them")?;
-    Ok((from.to_owned(), to.to_owned()))
+impl LocationPair {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let is_url = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
+        let parts = text.split_once(' ').filter(|(from, to)| is_url(from) && is_url(to));
+        let (from, to) = parts.ok_or("write two beginnings of URLs, with one space between them")?;
+        Ok(Self { from: from.to_owned(), to: to.to_owned() })
+    }
 }
 
-fn paired(location: &str, pairs: &[(String, String)]) -> Option<String> {
-    let (to, rest) = pairs.iter().find_map(|(from, to)| Some((to, location.strip_prefix(from)?)))?;
+fn paired(location: &str, pairs: &[LocationPair]) -> Option<String> {
+    let (to, rest) = pairs.iter().find_map(|pair| Some((&pair.to, location.strip_prefix(&pair.from)?)))?;
     // A path must not turn into the name of a host.
     (to != "/" || !rest.starts_with(['/', '\\'])).then(|| [to, rest].concat())
 }
@@ -131,7 +141,8 @@ mod tests {
         Names { place: &place, sent: Authority::split(sent), public: Authority::split("www.example.org") }
             .relocate(
                 &mut headers,
-                &["http://paired/v2/ /app/", "http://paired/ /"].map(|text| pair(text).unwrap()),
+                &["http://paired/v2/ /app/", "http://paired/ /"]
+                    .map(|text| LocationPair::parse(text).unwrap()),
             );
         str::from_utf8(headers.get(name).expect("it stays")).expect("it is text").to_owned()
     }
@@ -185,7 +196,7 @@ mod tests {
         ] {
             assert_eq!(seen("http://10.0.0.1:8080", "paired", header::LOCATION, location), public);
         }
-        assert!(["/a", "/a  /b", " /b"].iter().all(|text| pair(text).is_err()));
+        assert!(["/a", "/a  /b", " /b"].iter().all(|text| LocationPair::parse(text).is_err()));
     }
 
     #[test]

@@ -5,10 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use http::Uri;
 use starling_proto::settings::{Format, Section, formats};
 
-use super::{
-    redirects, relocate,
-    s3::{S3Credentials, S3Keys},
-};
+use super::{redirects, relocate::LocationPair, s3::S3Credentials};
 
 const ORIGIN: &str =
     "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
@@ -66,26 +63,22 @@ starling_proto::settings! {
         /// origin's URL, and `"host"` is the name sent as `Host`. If that is the client's, the node also accepts a
         /// certificate for the name in the URL, and sends that name when the origin refuses the other.
         sni as "origin.sni": Sni = Format::new("`host`, `origin`, or a name", Sni::parse).default("host"),
+        /// With `"1.1"`, the node [speaks only HTTP/1.1](origins.md#the-http-version) to `https://` origins, also if they
+        /// offer HTTP/2.
+        http_version as "origin.http_version": HttpVersion =
+            choice(&[("auto", HttpVersion::Auto), ("1.1", HttpVersion::Http1)]).default("auto").since(3),
         /// The node refuses a larger response head.
         head_bytes_max as "origin.head_bytes_max": usize = bytes(1 << 10..16 << 20).default("64KiB"),
-        /// It has the entries of `origin.replace_location` too, which differ from hosts by their space.
-        follow_redirects: Vec<String> =
-            flatten().convert(|keys: RedirectKeys, _| [keys.follow_redirects, keys.replace_location].concat()),
-        s3 as "origin.s3": Option<S3Credentials> = optional_table().convert(|keys: Option<S3Keys>, _| keys.map(S3Keys::build)),
-        health: Option<HealthSettings> = optional_table(),
-    }
-    then Self::check;
-
-    /// The released [`PoolSettings`] has one field for both keys.
-    #[derive(Clone, Debug)]
-    struct RedirectKeys {
         /// The node follows the origin's redirects to these hosts, such as `"*.s3.amazonaws.com"` or
         /// `"storage.internal:9000"`, and [stores the result](origins.md#redirects-to-storage) under the first URL.
         follow_redirects as "origin.follow_redirects": Vec<String> = text().try_map(redirects::host_pattern).list(),
         /// Each entry is two texts with a space between them, as in `"http://app.internal/ /app/"`. A `Location` that begins
         /// with the first [gets the second instead](origins.md#the-origins-name).
-        replace_location as "origin.replace_location": Vec<String> = text().try_map(|pair| relocate::pair(&pair).map(|_| pair)).list(),
+        replace_location as "origin.replace_location": Vec<LocationPair> = text().try_map(|pair| LocationPair::parse(&pair)).list().since(2),
+        s3 as "origin.s3": Option<S3Credentials> = optional_table(),
+        health: Option<HealthSettings> = optional_table(),
     }
+    then Self::check;
 
     /// A service without a `bucket` needs origins. A URL alone is short for a table: `origins =
     /// ["https://origin.example.org"]`.
@@ -129,20 +122,22 @@ pub enum Sni {
     Name(String),
 }
 
+/// The versions of HTTP that the node offers to an origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpVersion {
+    /// The scheme of the origin's URL decides, and with TLS the origin does.
+    Auto,
+    Http1,
+}
+
 impl PoolSettings {
     /// Whether a service or route has any of these keys.
     pub fn is_set(section: &Section<'_>) -> bool {
         ["origins", "origin", "health"].into_iter().any(|key| section.is_set(key))
     }
 
-    /// Whether `origin.follow_redirects` names a host.
-    #[doc(hidden)]
     pub fn follows_redirects(&self) -> bool {
-        self.follow_redirects.iter().any(|entry| !entry.contains(' '))
-    }
-
-    pub(super) fn location_pairs(&self) -> Vec<(String, String)> {
-        self.follow_redirects.iter().filter_map(|entry| relocate::pair(entry).ok()).collect()
+        !self.follow_redirects.is_empty()
     }
 
     pub fn require_origins(&self, section: &Section<'_>) {
@@ -159,6 +154,11 @@ impl PoolSettings {
                 .problem("health.status_min", "the status is larger than `status_max`, so none is healthy");
         }
         section.needs("origin.client_key_file", "origin.client_cert_file", "`client_cert_file` is missing");
+        let has_h2c = self.origins.iter().any(|origin| origin.url.starts_with("h2c:"));
+        if has_h2c && self.http_version == HttpVersion::Http1 {
+            section
+                .problem("origin.http_version", "found \"1.1\", but `h2c://` means HTTP/2: write `http://`");
+        }
         let is_local = |origin: &OriginSettings| origin.url.starts_with(UNIX);
         if !section.allows_files() && self.origins.iter().any(is_local) {
             section.problem(

@@ -3,7 +3,7 @@
 
 pub mod advice;
 pub mod cache_result;
-#[doc(hidden)]
+pub mod cause;
 pub mod cookies;
 pub mod demand;
 pub mod fetch_history;

@@ -12,10 +12,12 @@ pub mod content {
 }
 mod devices;
 pub mod error_page;
+pub mod forward;
 pub mod key;
+pub mod level;
 mod origin_request;
 pub mod purge;
-mod released;
+pub mod released;
 pub mod request;
 pub mod route;
 pub mod routes;

@@ -64,11 +64,12 @@ starling_proto::settings! {
         /// `"/assets/app.*.js"`.
         dictionaries: Vec<VersionedPath> = VersionedPath::format().list(),
         routes: Vec<Route> = tables(),
-        rules: Arc<[Arc<Rule>]> = Rule::list(),
+        rules: Arc<[Arc<Rule>]> = Rule::list().since(1),
         /// The service gets the [rules for this application](rules.md#presets), after its own. `"auto"` suits one that has none.
-        preset: Option<&'static str> = choice(&Vec::from_iter(ALL_PRESETS.iter().map(|(name, _)| (*name, *name)))).optional(),
+        preset: Option<&'static str> = choice(&Vec::from_iter(ALL_PRESETS.iter().map(|preset| (preset.name, preset.name))))
+            .optional().values_since(ALL_PRESETS.iter().map(|preset| (preset.name, preset.level))),
         waf: Option<Arc<starling_firewall::Settings>> =
-            optional_table::<starling_firewall::Settings>().convert(|waf, _| waf.map(Arc::new)),
+            optional_table::<starling_firewall::Settings>().convert(|waf, _| waf.map(Arc::new)).since(1),
         error_pages: Vec<ErrorPage> = tables(),
         /// The node answers all visitors with 503 and its error page. Purges and certificate orders still work.
         maintenance: bool = boolean().default(false),
@@ -99,7 +100,7 @@ starling_proto::settings! {
         debug: bool = boolean().default(false),
         /// The service comes from `--origin`. The mesh may then redefine it, but not delete it.
         is_given: bool = internal(|| false),
-        /// Only the released [`Route::settings`] sets this.
+        /// Only the released `Route::settings` sets this.
         redirect: Option<Redirect> = internal(|| None),
         /// The rules of `preset`, which the reader of the configuration fills in.
         preset_rules: Arc<[Arc<Rule>]> = internal(Arc::default),
@@ -192,7 +193,6 @@ impl ServiceSettings {
         Self { name: ALL.to_owned(), rules, ..Self::default() }
     }
 
-    #[doc(hidden)]
     pub fn rum_script(&self) -> Option<&'static str> {
         self.rum.as_ref().is_some_and(|rum| rum.inject).then_some(starling_rum::SCRIPT)
     }
@@ -215,7 +215,6 @@ impl ServiceSettings {
     }
 }
 
-#[doc(hidden)]
 impl ServiceSettings {
     /// Whether it has no source, and its rules or routes answer in the place of one.
     pub fn only_answers(&self) -> bool {

@@ -5,12 +5,8 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    Json,
-    extract::{Request, State},
-};
+use axum::{Json, extract::Request};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
@@ -20,9 +16,12 @@ use starling_proto::{
         kinds::{self, Reader},
     },
 };
+use starling_state::services::FROM_FILE;
 
-use super::{Answer, Api, ApiError, audit, conditions::IfMatch, extract::json_within, services};
-use crate::services::FROM_FILE;
+use super::{
+    Answer, Api, ApiError, IfMatch, Permit, audit, extract::json_within, levels::demand_enforcement,
+    services::change,
+};
 
 const BODY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -99,10 +98,10 @@ impl SavedRecord {
     }
 }
 
-pub(super) async fn backup(State(api): State<Api>) -> Answer<Json<Backup>> {
+pub(super) async fn backup(api: Api) -> Answer<Json<Backup>> {
     // An empty backup must not replace a good one.
     if api.state.records.catalog().encoded().next().is_none() {
-        demand_caught_up(&api)?;
+        api.state.demand_caught_up()?;
     }
     api.state.certificates.hand_over().await;
     let saved = |ServiceChange { name, at, definition }| SavedRecord {
@@ -125,16 +124,16 @@ pub(super) async fn backup(State(api): State<Api>) -> Answer<Json<Backup>> {
     }))
 }
 
-pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<Json<Restored>> {
+pub(super) async fn restore(api: Api, request: Request) -> Answer<Json<Restored>> {
     let mut backup: Backup = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
-    demand_caught_up(&api)?;
+    api.state.demand_caught_up()?;
     let changes = backup.changes()?;
     for definition in changes
         .iter()
         .filter(|change| !change.name.contains('/'))
         .filter_map(|change| change.definition.as_ref())
     {
-        super::rules::demand_enforcement(&api.state, definition).await?;
+        demand_enforcement(&api.state, definition).await?;
     }
     let certificates = api.state.certificates.import(backup.certificates).await?;
     let restore = |change: ServiceChange| {
@@ -151,9 +150,9 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
     Ok(Json(Restored { records, certificates }))
 }
 
-pub(super) async fn overwrite(State(api): State<Api>, request: Request) -> Answer<Json<Restored>> {
+pub(super) async fn overwrite(api: Api, permit: Permit, request: Request) -> Answer<Json<Restored>> {
     let mut backup: Backup = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
-    demand_caught_up(&api)?;
+    api.state.demand_caught_up()?;
     let names = backup.names();
     backup = backup.only(&names);
     let mut changes = backup.changes()?;
@@ -173,15 +172,11 @@ pub(super) async fn overwrite(State(api): State<Api>, request: Request) -> Answe
                 last = Some(api.state.records.set(&kind, &key, value, None).await?);
             }
             Change::Service(ServiceChange { name, definition: Some(definition), .. }) => {
-                drop(match definition == FROM_FILE {
-                    true => {
-                        services::change(&api, name, Some(definition), IfMatch::default(), StatusCode::OK)
-                            .await?
-                    }
-                    false => {
-                        services::set(&api, name, definition, IfMatch::default(), StatusCode::OK).await?
-                    }
-                });
+                if definition == FROM_FILE {
+                    change::unset(&api, name, Some(definition), IfMatch::default()).await?;
+                } else {
+                    change::set(&api, &permit, name, definition, IfMatch::default()).await?;
+                }
             }
             _ => {}
         }
@@ -237,11 +232,4 @@ fn upload<'a>(name: &'a str, text: &'a str) -> Option<(&'a str, &'a str)> {
 
 fn upload_name(name: &str, text: &str) -> Option<String> {
     upload(name, text).map(|(name, _)| format!("certificate/{name}"))
-}
-
-fn demand_caught_up(api: &Api) -> Answer<()> {
-    let is_caught_up = (api.state.status)().caught_up;
-    is_caught_up
-        .then_some(())
-        .ok_or_else(|| ApiError::unavailable("this node has not caught up with the mesh"))
 }

@@ -20,10 +20,7 @@ use starling_bucket::{
 use tokio::sync::Semaphore;
 
 use super::{
-    Answer, Api, ApiError,
-    auth::Permit,
-    extract::{Empty, JsonBody, Params, json_within},
-    openapi::Describe,
+    Answer, Api, ApiError, Empty, JsonBody, Params, Permit, describe::Describe, extract::json_within,
 };
 
 const LIST_MAX: usize = 10_000;
@@ -56,8 +53,7 @@ impl FromRequestParts<Api> for Authorised {
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
         let captures = Path::<Vec<String>>::from_request_parts(parts, api).await;
-        let Path(captures) =
-            captures.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "path", error.body_text()))?;
+        let Path(captures) = captures.map_err(|error| ApiError::bad_request("path", error.body_text()))?;
         let mut captures = captures.into_iter();
         let service = captures.next().unwrap_or_default();
         let permit = parts.extensions.get::<Permit>().expect("bucket routes need a token");
@@ -186,11 +182,7 @@ pub(super) async fn upload(
     check_key(&key)?;
     if headers.contains_key(header::CONTENT_RANGE) {
         // RFC 9110 section 14.5: the part must not be taken for the whole.
-        return Err(ApiError::new(
-            StatusCode::BAD_REQUEST,
-            "invalid",
-            "a PUT replaces the whole file: send no Content-Range",
-        ));
+        return Err(ApiError::bad_request("invalid", "a PUT replaces the whole file: send no Content-Range"));
     }
     let condition = condition(&headers)?;
     let length = body.size_hint().exact();
@@ -324,21 +316,4 @@ fn stored_fields(headers: &HeaderMap) -> Vec<(String, String)> {
     stored
         .map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
         .collect()
-}
-
-impl From<BucketError> for ApiError {
-    fn from(error: BucketError) -> Self {
-        let (status, code) = match &error {
-            BucketError::NoBucket(_) | BucketError::NotFound(_) => (StatusCode::NOT_FOUND, "not-found"),
-            BucketError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
-            BucketError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too-large"),
-            BucketError::Body(_) => (StatusCode::BAD_REQUEST, "body"),
-            BucketError::Precondition(_) => (StatusCode::PRECONDITION_FAILED, "precondition"),
-            BucketError::Missing(_) => (StatusCode::CONFLICT, "missing-blocks"),
-            BucketError::Full(_) => (StatusCode::INSUFFICIENT_STORAGE, "disk-full"),
-            BucketError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-            BucketError::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
-        };
-        Self::new(status, code, error.to_string())
-    }
 }

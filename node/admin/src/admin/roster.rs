@@ -2,23 +2,18 @@
 
 use std::time::Duration;
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use futures_util::FutureExt;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_cluster::roster::{CommandError, RegionReport, RosterManager};
+use starling_state::invites::{Invites, SHARE_KEY};
 
-use super::{
-    AdminState, Answer, Api, ApiError, REMOVE_TIMEOUT,
-    extract::{Empty, JsonBody},
-    overview::Relayed,
-};
-use crate::invites::{Invites, SHARE_KEY};
+use super::{AdminState, Answer, Api, ApiError, Empty, JsonBody, calls::NodeCall};
 
+/// The time that a region's Raft group has to remove a member.
+pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change of the roster is one commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,19 +40,27 @@ impl AdminState {
     fn roster(&self) -> Answer<RosterManager> {
         self.roster.clone().ok_or_else(|| ApiError::not_found("this node is not part of a mesh"))
     }
+}
 
-    pub(super) async fn recover(&self) -> Answer<Recovery> {
-        let roster = self.roster()?;
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct RecoverCall {}
+
+impl NodeCall for RecoverCall {
+    const PATH: &[&str] = &["recover"];
+    type Reply = Recovery;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        let roster = state.roster()?;
         let recover = async move { roster.recover(RECOVER_TIMEOUT).await }.boxed();
-        Ok(Recovery { before: self.operations.run(RECOVER_TIMEOUT + COMMIT_TIMEOUT, recover).await? })
+        Ok(Recovery { before: state.operations.run(RECOVER_TIMEOUT + COMMIT_TIMEOUT, recover).await? })
     }
 }
 
-pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>) -> Answer<Json<Empty>> {
+pub(super) async fn remove_peer(api: Api, Path(node): Path<String>) -> Answer<Json<Empty>> {
     let view = (api.state.view)();
     if view.named(&node).next().is_some() && view.named(&node).all(|(_, member)| member.status.is_in_ring()) {
         let message = format!("{node} is alive: stop it first");
-        return Err(ApiError::new(StatusCode::CONFLICT, "alive", message));
+        return Err(ApiError::conflict("alive", message));
     }
     let unknown = ApiError::not_found(format!(
         "no node {node:?} is known here, and the region's group has no such member"
@@ -68,45 +71,39 @@ pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>
     was_known.then_some(Json(Empty {})).ok_or(unknown)
 }
 
-pub(super) async fn revoke(
-    State(api): State<Api>,
-    Path(node): Path<String>,
-    _: JsonBody<Empty>,
-) -> Answer<Json<Revoked>> {
+pub(super) async fn revoke(api: Api, Path(node): Path<String>, _: JsonBody<Empty>) -> Answer<Json<Revoked>> {
     let roster = api.state.roster()?;
     let id = api.state.operations.run(COMMIT_TIMEOUT, async move { roster.revoke(&node).await }).await?;
     Ok(Json(Revoked { id: id.to_string() }))
 }
 
-pub(super) async fn regions(State(api): State<Api>) -> Json<Regions> {
+pub(super) async fn regions(api: Api) -> Json<Regions> {
     Json(Regions { regions: api.state.roster.iter().flat_map(RosterManager::regions).collect() })
 }
 
-pub(super) async fn retire(State(api): State<Api>, Path(region): Path<String>) -> Answer<Json<Empty>> {
+pub(super) async fn retire(api: Api, Path(region): Path<String>) -> Answer<Json<Empty>> {
     let roster = api.state.roster()?;
     api.state.operations.run(COMMIT_TIMEOUT, async move { roster.retire(&region).await }).await?;
     Ok(Json(Empty {}))
 }
 
 pub(super) async fn recover(
-    State(api): State<Api>,
+    api: Api,
     Path(region): Path<String>,
     _: JsonBody<Empty>,
 ) -> Answer<Json<Recovery>> {
     let view = (api.state.view)();
     if view.members.get(&view.me).is_some_and(|me| me.profile.ticket.claim.region == region) {
-        return api.state.recover().await.map(Json);
+        return RecoverCall {}.run(&api.state).await.map(Json);
     }
     let nodes = view.nearest(|claim| claim.region == region);
     let node =
         nodes.first().ok_or_else(|| ApiError::not_found(format!("region {region:?} has no live node")))?;
-    let relayed = api.state.relay(&view, *node, Relayed::Recover, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;
-    let recovery =
-        relayed.and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()));
-    recovery.map(Json).map_err(|why| ApiError::new(StatusCode::CONFLICT, "conflict", why))
+    let recovery = api.state.relay(*node, RecoverCall {}, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;
+    recovery.map(Json).map_err(|why| ApiError::conflict("conflict", why.to_string()))
 }
 
-pub(super) async fn removable(State(api): State<Api>) -> Answer<Json<Empty>> {
+pub(super) async fn removable(api: Api) -> Answer<Json<Empty>> {
     let Some(roster) = &api.state.roster else { return Ok(Json(Empty {})) };
     let (mut needs, of_buckets, has_handed_over) = tokio::join!(
         roster.needs().boxed(),

@@ -3,10 +3,13 @@
 //! A new route is a row here and a handler. The S3 API has no rows, because [`super::s3`] recognises its requests by their
 //! signatures.
 
+mod access;
 mod changes;
-mod doctor;
+mod functions;
 mod inspection;
+mod mesh_wide;
 mod protection;
+pub(super) mod row;
 mod waf;
 
 use http::Method;
@@ -14,15 +17,14 @@ use serde_json::{Map, Value};
 use starling_base::tokens::Scope::{Admin, Purge, Read, Upload};
 use starling_bucket::Manifest;
 
+use self::row::{
+    Access::{Editor, Global, PerService, Public, Vendor},
+    COMMIT_ERRORS, Route, VendorApi, route,
+};
 use super::{
-    analytics, announce, backup, buckets, certificates, dashboard, mesh, node,
-    openapi::{self, BODY_ERRORS, JSON, opaque, schema},
-    overview, purge, roster,
-    router::{
-        Access::{Editor, Global, PerService, Public, Vendor},
-        Route, VendorApi, route,
-    },
-    services, telemetry, tokens,
+    analytics, announce, backup, buckets, certificates, dashboard,
+    describe::{BODY_ERRORS, JSON, opaque, schema},
+    mesh, node, overview, purge, roster, services, telemetry, tokens,
     vendors::{akamai, cloudflare, cloudfront, fastly},
 };
 
@@ -32,22 +34,22 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         cache(),
         inspection::routes(),
         membership(),
-        super::invites::routes(),
+        access::invites(),
         traffic(),
-        super::blackholes::routes(),
-        super::dns::routes(),
+        mesh_wide::blackholes(),
+        mesh_wide::dns(),
         catalog(),
-        super::team::routes(),
-        super::records::routes(),
-        super::mesh_settings::routes(),
-        super::zones::routes(),
+        access::team(),
+        mesh_wide::records(),
+        mesh_wide::settings(),
+        mesh_wide::zones(),
         changes::routes(),
         protection::routes(),
         waf::routes(),
-        super::functions::routes(),
+        functions::routes(),
         observability(),
-        doctor::routes(),
-        super::plan::routes(),
+        inspection::checks(),
+        mesh_wide::plans(),
         pushed_content(),
         other_cdns(),
     ]
@@ -95,7 +97,7 @@ fn this_node() -> Vec<Route> {
             .produces("application/openmetrics-text", schema::<String>)
             .produces("text/plain", schema::<String>)
             .status(200, "All metrics."),
-        route(Method::GET, "/v1/openapi.json", PerService(&[Read]), openapi::serve)
+        route(Method::GET, "/v1/openapi.json", PerService(&[Read]), node::openapi)
             .named("getOpenApi", "Get this document")
             .status(200, "The document."),
         route(Method::GET, "/v1/status", PerService(&[Read]), node::status)
@@ -368,20 +370,15 @@ fn pushed_content() -> Vec<Route> {
             .named("findMissingBlocks", "Find the blocks that must be uploaded")
             .unaudited()
             .status(200, "The other blocks are kept while the client repeats this call every `renew_ms`."),
-        route(Method::PUT, "/v1/buckets/{service}/blocks/{id}", PerService(&[Upload]), buckets::upload_block)
+        route(Method::PUT, BLOCK, PerService(&[Upload]), buckets::upload_block)
             .named("putBlock", "Upload a block")
             .unaudited()
             .accepts("*/*", opaque)
             .status(200, "The promised copies are on disk."),
-        route(
-            Method::GET,
-            "/v1/buckets/{service}/blocks/{id}",
-            PerService(&[Admin]),
-            buckets::download_block,
-        )
-        .named("getBlock", "Download a block")
-        .produces("application/octet-stream", opaque)
-        .status(200, "Its bytes."),
+        route(Method::GET, BLOCK, PerService(&[Admin]), buckets::download_block)
+            .named("getBlock", "Download a block")
+            .produces("application/octet-stream", opaque)
+            .status(200, "Its bytes."),
         route(Method::GET, "/v1/buckets/{service}/inventory", PerService(&[Admin]), buckets::inventory)
             .named("getInventory", "List the blocks of all kept releases, for a backup")
             .status(200, "The head and its blocks."),
@@ -414,27 +411,17 @@ fn other_cdns() -> Vec<Route> {
         route(Method::GET, "/client/v4/zones/", Vendor(CLOUDFLARE, &[Purge, Read]), cloudflare::zones)
             .named("cloudflareListZonesWithSlash", "Cloudflare: find a zone, as its WordPress plugin does")
             .status(200, "The services, as zones."),
-        route(
-            Method::POST,
-            "/client/v4/zones/{zone}/purge_cache",
-            Vendor(CLOUDFLARE, &[Purge]),
-            cloudflare::purge,
-        )
-        .named("cloudflarePurge", "Cloudflare: purge")
-        .with(zone_purge),
-        route(
-            Method::DELETE,
-            "/client/v4/zones/{zone}/purge_cache",
-            Vendor(CLOUDFLARE, &[Purge]),
-            cloudflare::purge,
-        )
-        .named("cloudflarePurgeByDelete", "Cloudflare: purge, as older clients do")
-        .with(zone_purge),
+        route(Method::POST, ZONE_CACHE, Vendor(CLOUDFLARE, &[Purge]), cloudflare::purge::<false>)
+            .named("cloudflarePurge", "Cloudflare: purge")
+            .with(zone_purge),
+        route(Method::DELETE, ZONE_CACHE, Vendor(CLOUDFLARE, &[Purge]), cloudflare::purge::<false>)
+            .named("cloudflarePurgeByDelete", "Cloudflare: purge, as older clients do")
+            .with(zone_purge),
         route(
             Method::POST,
             "/client/v4/zones/{zone}/invalidate_cache",
             Vendor(CLOUDFLARE, &[Purge]),
-            cloudflare::invalidate,
+            cloudflare::purge::<true>,
         )
         .named("cloudflareInvalidate", "Cloudflare: soft purge")
         .with(zone_purge),
@@ -478,27 +465,17 @@ fn other_cdns() -> Vec<Route> {
             .note("A distribution is a service.")
             .accepts("text/xml", schema::<String>)
             .status(201, "The invalidation. It is `Completed` when every node has applied it."),
-        route(
-            Method::GET,
-            "/2020-05-31/distribution/{distribution}/invalidation/{id}",
-            Vendor(CLOUDFRONT, &[Purge]),
-            cloudfront::show,
-        )
-        .named("cloudfrontGetInvalidation", "CloudFront: GetInvalidation")
-        .note("Every node knows the status. Only the node that accepted the paths knows them.")
-        .status(200, "The invalidation."),
-        route(Method::POST, "/ccu/v3/{action}/{kind}", Vendor(AKAMAI, &[Purge]), akamai::purge_production)
+        route(Method::GET, INVALIDATION, Vendor(CLOUDFRONT, &[Purge]), cloudfront::show)
+            .named("cloudfrontGetInvalidation", "CloudFront: GetInvalidation")
+            .note("Every node knows the status. Only the node that accepted the paths knows them.")
+            .status(200, "The invalidation."),
+        route(Method::POST, "/ccu/v3/{action}/{kind}", Vendor(AKAMAI, &[Purge]), akamai::purge)
             .named("akamaiPurge", "Akamai: Fast Purge")
             .with(fast_purge),
-        route(
-            Method::POST,
-            "/ccu/v3/{action}/{kind}/{network}",
-            Vendor(AKAMAI, &[Purge]),
-            akamai::purge_network,
-        )
-        .named("akamaiPurgeNetwork", "Akamai: Fast Purge")
-        .with(fast_purge)
-        .parameter("network", "The only network is `production`."),
+        route(Method::POST, "/ccu/v3/{action}/{kind}/{network}", Vendor(AKAMAI, &[Purge]), akamai::purge)
+            .named("akamaiPurgeNetwork", "Akamai: Fast Purge")
+            .with(fast_purge)
+            .parameter("network", "The only network is `production`."),
     ]
 }
 
@@ -539,15 +516,6 @@ const ROSTER_ERRORS: &[(u16, &str)] = &[
     (409, "The command does not fit the state of the mesh. The message says why."),
     (503, "The change is not known to be committed. A retry does no harm."),
 ];
-pub(super) const COMMIT_ERRORS: &[(u16, &str)] = &[
-    (500, "The change cannot be committed, and nothing was changed."),
-    (
-        503,
-        "The change is not known to be committed, and `code` says why. `no-quorum`: no region has a leader \
-         with a quorum. `not-durable`: a disk failed. `unknown`: the change may be committed now, later or \
-         never. `unavailable`: the node is busy or stopping, and did nothing.",
-    ),
-];
 const CERTIFICATE_CHANGE: &[(u16, &str)] = &[
     (200, "All nodes except those in `missed` apply the change to new connections."),
     (409, "The change cannot reach other nodes, because `mesh.secret_file` is not set."),
@@ -559,6 +527,9 @@ const BUCKET_WRITE: &[(u16, &str)] = &[
     (504, "The outcome is unknown. After any other error, nothing was changed."),
 ];
 
+const BLOCK: &str = "/v1/buckets/{service}/blocks/{id}";
+const ZONE_CACHE: &str = "/client/v4/zones/{zone}/purge_cache";
+const INVALIDATION: &str = "/2020-05-31/distribution/{distribution}/invalidation/{id}";
 const INVALIDATIONS: &str = "/2020-05-31/distribution/{distribution}/invalidation";
 const CLOUDFLARE: &VendorApi =
     &VendorApi { schemes: &["bearer", "x-auth-key"], errors: "An error in Cloudflare's format." };

@@ -6,7 +6,7 @@ mod openapi;
 mod purge;
 mod vendors;
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
@@ -19,14 +19,16 @@ use starling_base::{
     records::CommitError,
     tokens::{Scope, Token, TokenSecret},
 };
-
 use starling_proto::{
-    NodeId,
-    members::{Addresses, Health, Load, Member, Profile, Status},
+    Key, NodeId,
+    members::{Addresses, Health, Load, Member, Profile, Status, View},
     purge::{Mode, Region, Selector, Version, Versions},
     ring::Ring,
     ticket::{Claim, Ticket},
 };
+
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 
@@ -402,7 +404,7 @@ async fn an_invalid_ring_query_names_its_error() {
 
 #[tokio::test]
 async fn a_taken_address_is_named() {
-    let taken = StdListener::bind("127.0.0.1:0").unwrap();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = vec![taken.local_addr().unwrap()];
     let error =
         Admin::bind(Settings { listen: listen.clone(), hosts: vec![], tokens: vec![] }).err().unwrap();

@@ -1,16 +1,13 @@
 //! `/v1/tokens`: lists tokens, and issues and revokes them for the whole mesh.
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
-    tokens::{IssueError, IssuedTokens, Scope, Token},
+    tokens::{IssueError, IssuedTokens, Scope, Token, person_of},
 };
 use starling_proto::{
     UnixMs,
@@ -19,13 +16,10 @@ use starling_proto::{
 };
 
 use super::{
-    Answer, Api, ApiError, ServiceSource, audit,
-    auth::Permit,
-    extract::JsonBody,
-    team::grant::{EDIT, Grant, Role, person_of},
+    Answer, Api, ApiError, JsonBody, Permit, ServiceSource, audit,
+    auth::grant::{Grant, Role},
 };
 
-const SCOPES: [&str; 5] = ["purge", "read", "upload", EDIT, "admin"];
 const SERVICES_MAX: usize = 1_000;
 const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
@@ -35,7 +29,7 @@ const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 pub struct TokenStatus {
     /// Its name, which is also its access key id.
     pub name: String,
-    #[schemars(extend("items" = { "type": "string", "enum": SCOPES }))]
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     pub scopes: Vec<String>,
     /// The services that it is limited to; all if absent.
     pub services: Option<Vec<String>>,
@@ -51,7 +45,7 @@ pub struct TokenStatus {
 }
 
 /// The result of issuing or revoking a token.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TokenChange {
     /// The name is also the access key id.
     pub name: String,
@@ -80,7 +74,7 @@ pub struct TokenChange {
 pub(super) struct NewToken {
     /// The name is also the access key id.
     pub name: String,
-    #[schemars(extend("items" = { "type": "string", "enum": SCOPES }))]
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     pub scopes: Vec<String>,
     /// The services that the token is limited to. The default is all.
     pub services: Option<Vec<String>>,
@@ -94,18 +88,18 @@ pub(super) struct TokenList {
     tokens: Vec<TokenStatus>,
 }
 
-pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
+pub(super) async fn list(api: Api) -> Answer<Json<TokenList>> {
     let issued = issued(&api)?;
     let mut all: Vec<_> =
-        api.authorizer.tokens.configured().iter().map(|token| status(&api, token, None)).collect();
-    all.extend(issued.list().iter().map(|(token, at_ms)| status(&api, token, Some(*at_ms))));
+        api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
+    all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
     all.retain(|token| person_of(&token.name).is_none());
     all.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(TokenList { tokens: all }))
 }
 
 pub(super) async fn create(
-    State(api): State<Api>,
+    api: Api,
     headers: HeaderMap,
     JsonBody(new): JsonBody<NewToken>,
 ) -> Answer<(StatusCode, Json<TokenChange>)> {
@@ -116,11 +110,15 @@ pub(super) async fn create(
     if !is_name(&new.name) {
         return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
     }
-    let scopes = new.check()?;
+    let mut scopes = new.check()?;
     refuse_configured(&api, &new.name)?;
     let expires_ms = new.expires_in_ms.map(|lifetime_ms| unix_ms() + lifetime_ms);
     let notes = new.describe(&api, expires_ms);
-    let is_editor = new.scopes.iter().any(|scope| scope == EDIT) && !scopes.contains(&Scope::Admin);
+    if scopes.contains(&Scope::Admin) {
+        // An administrator may edit anyway, and unlike an editor can sign.
+        scopes.retain(|scope| *scope != Scope::Edit);
+    }
+    let is_editor = scopes.contains(&Scope::Edit);
     let outcome = if is_editor {
         let (token, value) = Grant::new(Role::Edit, new.services, expires_ms).mint(&new.name);
         let take = |catalog: &Catalog| {
@@ -133,7 +131,7 @@ pub(super) async fn create(
         issued.issue_until(&new.name, &scopes, new.services, expires_ms).await
     };
     let (token, id) = outcome.map_err(|error| match error {
-        IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
+        IssueError::Exists => ApiError::conflict("exists", error.to_string()),
         IssueError::Record(error) => error.into(),
     })?;
     tracing::info!(token = new.name, by = permit.holder, scopes = ?new.scopes, "a token was issued");
@@ -141,18 +139,14 @@ pub(super) async fn create(
     let hash = blake3::hash(token.as_bytes());
     let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
         let message = "another request created or revoked a token of this name at the same time";
-        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+        return Err(ApiError::conflict("exists", message));
     };
     let (can_sign, expires_at) = ((!is_editor).then_some(valid.secret.is_some()), expires_ms.map(timestamp));
     let change = TokenChange { token: Some(token), can_sign, expires_at, notes, ..change };
     Ok((StatusCode::CREATED, Json(change)))
 }
 
-pub(super) async fn revoke(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<TokenChange>> {
+pub(super) async fn revoke(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<TokenChange>> {
     let issued = issued(&api)?;
     if issued.get(&name).is_none() {
         refuse_configured(&api, &name)?;
@@ -168,10 +162,11 @@ pub(super) async fn revoke(
 impl NewToken {
     /// Returns its scopes if they and its limits are valid.
     pub fn check(&self) -> Result<Vec<Scope>, ApiError> {
-        if self.scopes.is_empty() || !self.scopes.iter().all(|scope| SCOPES.contains(&scope.as_str())) {
-            return Err(ApiError::field("scopes", format!("give one or more of {}", SCOPES.join(", "))));
-        }
         let named: Vec<_> = self.scopes.iter().filter_map(|scope| Scope::parse(scope)).collect();
+        if named.is_empty() || named.len() < self.scopes.len() {
+            let all = Scope::ALL.map(Scope::as_str).join(", ");
+            return Err(ApiError::field("scopes", format!("give one or more of {all}")));
+        }
         if let Some(services) = &self.services {
             if !(1..=SERVICES_MAX).contains(&services.len()) || !services.iter().all(|name| is_name(name)) {
                 let message = format!("give 1 to {SERVICES_MAX} names of services, or leave it out for all");
@@ -221,27 +216,18 @@ fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
     }
     let message =
         format!("the token {name:?} is in this node's [[admin.tokens]], and can only be changed there");
-    Err(ApiError::new(StatusCode::CONFLICT, "exists", message))
+    Err(ApiError::conflict("exists", message))
 }
 
 pub(super) async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
     let (complete, missing) = api.applied(id.clone()).await;
-    TokenChange {
-        name,
-        token: None,
-        can_sign: None,
-        expires_at: None,
-        notes: Vec::new(),
-        id: id.to_string(),
-        complete,
-        missing,
-    }
+    TokenChange { name, id: id.to_string(), complete, missing, ..TokenChange::default() }
 }
 
-fn status(api: &Api, token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
+fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
     TokenStatus {
         name: token.name.clone(),
-        scopes: api.authorizer.permit(token).scopes,
+        scopes: token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
         services: token.services.clone(),
         source: if issued_ms.is_some() { ServiceSource::Mesh } else { ServiceSource::File },
         created_at: issued_ms.map(timestamp),

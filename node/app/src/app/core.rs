@@ -2,43 +2,50 @@
 
 use std::sync::Arc;
 
-use starling_base::tasks::Tasks;
+use starling_admin::admin::AdminState;
+use starling_analytics::{self as analytics, Analytics};
+use starling_anycast::Routes;
+use starling_base::{
+    access_log::AccessLog,
+    clock::Clock,
+    identity::Identity,
+    records::Records,
+    tasks::Tasks,
+    tokens::{IssuedTokens, Tokens},
+    tracer::Tracer,
+    trust::Trust,
+};
+use starling_bucket::{self as bucket, Buckets};
+use starling_cluster::{
+    gossip::ReadLocal,
+    purges::{self, Purges},
+    region,
+    roster::{self, RosterManager},
+};
+use starling_edge::{Edge, EdgeParts, MeshParts};
+use starling_forward::{self as forward, Forwarder};
+use starling_functions::{self as functions, Functions};
+use starling_link::{Incoming, Link};
+use starling_prefetch::{self as prefetch, Prefetcher};
 use starling_proto::{members::View, purge::Region, roster::Public, traffic::PopName};
+use starling_relay::{self as relay, Relays};
+use starling_service::service::Services;
+use starling_state::{
+    audit::Audit,
+    lists::Lists,
+    services::{Reconciler, ServiceViews, limits},
+};
+use starling_store::Store;
+use starling_telemetry::{self as telemetry, NodeLabels, Telemetry};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{buckets, listeners::Listeners, tokens};
 use crate::{
-    access_log::AccessLog,
-    admin::AdminState,
-    analytics::{self, Analytics},
-    anycast::Routes,
-    audit::Audit,
-    bucket::{self, Buckets},
-    clock::Clock,
     config::Config,
-    edge::{Edge, EdgeParts, MeshParts, Services},
-    forward::{self, Forwarder},
-    functions::{self, Functions},
-    gossip::ReadLocal,
     health::{NodeStats, QueueDelay},
-    identity::Identity,
-    link::{Incoming, Link},
-    lists::Lists,
     mesh::{self, Mesh, Unstarted},
-    prefetch::{self, Prefetcher},
-    purges::{self, Purges},
-    records::Records,
-    region,
-    relay::{self, Relays},
-    roster::{self, RosterManager},
     routing::{Announcers, Deps, Routing},
-    services::{Reconciler, ServiceViews, limits},
-    store::Store,
-    telemetry::{self, NodeLabels, Telemetry},
-    tokens::{IssuedTokens, Tokens},
-    tracer::Tracer,
-    trust::Trust,
 };
 
 /// Returns the current view of the mesh. A standalone node sees only itself.
@@ -172,7 +179,7 @@ impl Core {
             settings: settings.edge.clone(),
         });
         let managed = Arc::clone(&config.front.managed);
-        let edge = Edge::new(EdgeParts {
+        let edge = Edge::build(EdgeParts {
             node: node.name.clone(),
             store: store.clone(),
             services,
@@ -186,8 +193,8 @@ impl Core {
             mesh: parts_of_mesh,
             buckets: Some(buckets.clone()),
         });
-        edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.overload);
-        edge.cap_output(config.outline.added.output_rate_max.unwrap_or(0));
+        edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.limits.overload);
+        edge.cap_output(config.limits.output_rate_max.unwrap_or(0));
         edge.monitor().set_pop(&node.pop);
         let prefetcher = Prefetcher::start(prefetch::Parts {
             settings: config.prefetch.clone(),
@@ -204,9 +211,9 @@ impl Core {
             stop: stop.child_token(),
         });
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
-        edge.observe_purges(audit.purge_observer(tokens.clone()));
+        edge.observe_purges(audit.observe_purges(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
-        let sets = edge.services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
+        let sets = edge.current_services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
         edge.firewall().require(sets, records.watch()).await;
         edge.firewall().catch_up(&records).await;
         tasks.keep_until("WAF sets", &stop, edge.firewall().clone().follow(records.clone()));
@@ -255,7 +262,7 @@ impl Core {
         Ok((core, unstarted))
     }
 
-    pub(super) fn start_health(&self, config: &Config, routes: Option<Routes>) -> ReadLocal {
+    pub(super) fn start_health(&self, config: &Config, routes: Routes) -> ReadLocal {
         let queue_delay = QueueDelay::default();
         self.tasks.keep("queue delay", &self.stop, queue_delay.clone().run(self.stop.child_token()));
         let stats = NodeStats {
@@ -344,14 +351,11 @@ impl Core {
         );
     }
 
-    /// Starts the audit log, and the watch over staged changes.
-    pub(super) fn start_changes(&self, admin: &AdminState) {
+    /// Starts the audit log, and the watch over staged changes and failing nodes.
+    pub(super) fn start_admin_tasks(&self, admin: &AdminState, routing: &Routing) {
         self.tasks.keep_until("audit log", &self.stop, self.audit.clone().run());
         self.tasks.keep_until("audit copies", &self.stop, admin.clone().copy_audit());
         self.tasks.keep_until("staged changes", &self.stop, admin.clone().watch_staged());
-    }
-
-    pub(super) fn start_checks(&self, admin: &AdminState, routing: &Routing) {
         self.tasks.keep_until("checks", &self.stop, admin.clone().watch_nodes(Some(routing.driver())));
     }
 

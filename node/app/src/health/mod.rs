@@ -5,22 +5,19 @@ mod queue_delay;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use starling_anycast::{Capacity, Routes};
+use starling_base::{clock::Clock, trust::Trust};
+use starling_cluster::gossip::Local;
+use starling_edge::Edge;
+use starling_origin::OriginHealth;
 use starling_proto::{
     members::{HOT_KEYS_MAX, Health, Load},
     traffic::{Pressure, RouteStatus},
 };
+use starling_store::Store;
 use tokio::sync::watch;
 
 pub use self::queue_delay::QueueDelay;
-use crate::{
-    anycast::{Capacity, Routes},
-    clock::Clock,
-    edge::Edge,
-    gossip::Local,
-    origin::OriginHealth,
-    store::Store,
-    trust::Trust,
-};
 
 /// The shortest interval between samples. More frequent calls get the previous one.
 const SAMPLE_MIN: Duration = Duration::from_millis(250);
@@ -42,7 +39,7 @@ pub struct NodeStats {
     pub clock: Clock,
     pub queue_delay: QueueDelay,
     pub capacity: Capacity,
-    pub routes: Option<Routes>,
+    pub routes: Routes,
     pub sampled: Mutex<Option<Sample>>,
 }
 
@@ -110,17 +107,17 @@ impl NodeStats {
             hot: self.edge.hottest(HOT_KEYS_MAX),
             ..Local::default()
         };
-        let status = RouteStatus {
+        local.routes = RouteStatus {
             capacity: self.capacity.units,
             pressure: Pressure::of(&local.load, &self.capacity.limits),
             ..RouteStatus::default()
         };
-        add_routes(&mut local, status, self.routes.as_ref());
+        add_routes(&mut local, &self.routes);
         local
     }
 
     fn origins_ok(&self) -> bool {
-        most_have_origins(self.edge.services().iter().map(|service| service.pool.health()))
+        most_have_origins(self.edge.current_services().iter().map(|service| service.pool.health()))
     }
 }
 
@@ -139,9 +136,8 @@ fn most_have_origins(services: impl Iterator<Item = Vec<OriginHealth>>) -> bool 
 }
 
 /// Adds the latest routing decision to the node's heartbeat.
-fn add_routes(local: &mut Local, status: RouteStatus, routes: Option<&Routes>) {
-    local.routes = status;
-    let Some(news) = routes.and_then(Routes::now) else { return };
+fn add_routes(local: &mut Local, routes: &Routes) {
+    let Some(news) = routes.now() else { return };
     local.routes.is_announced = news.is_told;
     local.routes.pop_decision.clone_from(&news.decision.pop_decision);
     local.routes.notes.clone_from(&news.decision.told_notes);

@@ -2,32 +2,30 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use starling_base::problem::Problem;
+use starling_acme::CERTIFY;
+use starling_admin::admin::without_rules;
+use starling_base::{
+    clock::unix_now,
+    metrics::{By, Collector, Scrape, expose},
+    problem::Problem,
+};
+use starling_cluster::roster::RosterManager;
+use starling_front::{CertificateValidity, Certificates};
 use starling_proto::{NodeId, members::View};
+use starling_relay::Relays;
+use starling_state::services::{ServiceView, limits};
+use starling_store::Stats;
 
 use super::{Reporter, purge_senders};
-use crate::{
-    admin::{ServiceView, without_rules},
-    anycast::Routes,
-    clock::unix_now,
-    front::{CertificateValidity, Certificates},
-    metrics::{By, Collector, Scrape, expose},
-    relay::Relays,
-    roster::RosterManager,
-    services::limits,
-    store::Stats,
-};
-
-pub const CERTIFY: &str = "add [acme] or [[certificates]], or upload one with `starling certificates set`";
 
 impl Reporter {
     /// The problems that modules report.
     fn of_modules(&self) -> Vec<Problem> {
         let mut problems = self.tasks.diagnosis();
-        problems.extend(crate::admin::RecordsReport::diagnosis(&self.records.catalog()));
+        problems.extend(starling_admin::admin::RecordsReport::diagnosis(&self.records.catalog()));
         problems.extend(self.edge.firewall().kept_sets());
         let refused = self.front_counters.clients_of_refused_connects();
-        problems.extend(purge_senders::diagnosis(&self.edge.services(), &refused));
+        problems.extend(purge_senders::diagnosis(&self.edge.current_services(), &refused));
         problems.extend(self.buckets.diagnosis());
         problems.extend(self.checker.diagnosis());
         problems.extend(self.settings.diagnosis());
@@ -70,7 +68,7 @@ impl Reporter {
             Problem::failure("GroupFailed", text, remedy).terse().about("node", &self.labels.node)
         }));
         problems.extend(shared_name(&view));
-        if self.edge.services().has_written_rules() || !self.functions.is_empty() {
+        if self.edge.current_services().has_written_rules() || !self.functions.is_empty() {
             let lacking = without_rules(&view, &self.store.catalog().borrow().clone());
             for id in lacking.iter().filter(|id| view.members[*id].status.is_in_ring()) {
                 let text = format!("{} is not known to enforce rules", view.name_of(id));
@@ -98,7 +96,7 @@ impl Reporter {
         add("PathBad", lines, "check the network on that path", |one| {
             one.quoting("fetches go around a bad path")
         });
-        let lines = self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()).collect();
+        let lines = self.routes.now().map(|now| now.problems.clone()).unwrap_or_default();
         let remedy = "`starling routes` shows each session and its reason";
         add("RouteFaulty", lines, remedy, |one| one.quoting("the routes have a problem"));
         let remedy = "check the receiver, and its `url` and `headers` in the configuration";
@@ -133,10 +131,10 @@ impl Reporter {
         };
         let services = self.services.borrow().clone();
         let lacks_dns = std::cell::LazyCell::new(|| {
-            self.zones.all().is_empty() && !crate::admin::mesh_serves_dns(&self.records.catalog())
+            self.zones.all().is_empty() && !starling_admin::admin::mesh_serves_dns(&self.records.catalog())
         });
         let mut problems = self.edge.steering().diagnosis(|name| *lacks_dns || self.zones.cannot_steer(name));
-        problems.extend(self.edge.firewall().diagnosis(self.edge.services().firewalls()));
+        problems.extend(self.edge.firewall().diagnosis(self.edge.current_services().firewalls()));
         let shared = services.shared.iter().flat_map(|shared| &shared.problem);
         problems.extend(shared.map(|text| invalid(format!("the rules for all services: {text}"))));
         for service in services.iter() {

@@ -14,7 +14,7 @@ use starling_images::{Format, Options, Reading, Screen, Skipped};
 use starling_markup::esi::vary_by;
 use starling_outcomes::savings::Feature;
 use starling_proto::{
-    Authority, FieldList,
+    Authority, FieldList, HostPattern,
     cache::{fields, key::split_query},
 };
 
@@ -101,12 +101,6 @@ pub struct Remarks {
     is_by_screen: bool,
 }
 
-/// Whether the request is for a derived object.
-#[inline]
-pub fn is_derived(request: &RoutedRequest) -> bool {
-    request.notes.recipe.is_some()
-}
-
 /// Turns a client's request for a derived object into one for its original, with a recipe. Returns the client's target,
 /// if it has options.
 #[inline]
@@ -120,7 +114,7 @@ pub(crate) fn apply(
     }
     let image = settings.images.as_ref().map(|images| for_image(service, images, request));
     let replaced = image.transpose()?.flatten();
-    if !is_derived(request)
+    if !request.notes.is_derived()
         && let Some(dictionary) = Dictionary::offered(settings, request)
     {
         request.notes.recipe = Some(Recipe::Delta(dictionary).to_string().into());
@@ -232,11 +226,9 @@ fn of_service(settings: &ServiceSettings, other: &str, request: &Request) -> Res
     let is_plain = other.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte))
         && other.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
     let host = Authority::split(&other).name();
-    let covers =
-        |own: &String| own.strip_prefix('*').is_some_and(|end| !end.is_empty() && host.ends_with(end));
     if is_plain && settings.hosts.iter().any(|own| own == host) {
         Ok(other)
-    } else if is_plain && settings.hosts.iter().any(covers) {
+    } else if is_plain && settings.hosts.iter().any(|own| HostPattern(own).names(host)) {
         let location = format!("{}://{other}{}", request.scheme.as_str(), request.target);
         Err(Box::new(Synthetic::redirect(StatusCode::TEMPORARY_REDIRECT, &location)))
     } else {
@@ -350,7 +342,7 @@ pub(crate) fn can_make(settings: &ServiceSettings, request: &RoutedRequest) -> b
     match Recipe::of(request) {
         Some(Recipe::Image(..)) => settings.images.is_some(),
         Some(Recipe::Delta(_)) => !settings.dictionaries.is_empty(),
-        None => !is_derived(request),
+        None => !request.notes.is_derived(),
     }
 }
 
@@ -400,7 +392,6 @@ pub fn name_skipped(request: &RoutedRequest, fields: &mut FieldList) {
 impl ServiceSettings {
     /// Whether the service has derived objects.
     #[inline]
-    #[doc(hidden)]
     pub fn derives(&self) -> bool {
         self.images.is_some() || !self.dictionaries.is_empty()
     }

@@ -2,11 +2,12 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `settings`, `actions` | the keys of a rule |
+//! | `settings`, `actions` | the keys of a rule, and the effect of each action |
 //! | `implied` | the rules that other keys of a service stand for |
 //! | `compiled`, `set` | compiled rules, their index and their counters |
 //! | `decide` | what the rules decide about a request |
-//! | `pass`, `edit`, `query` | one pass over the rules, and its changes to the request |
+//! | `pass` | one pass over the rules, which finds those that match |
+//! | `apply`, `edit`, `query` | what a matched rule decides, and its changes to the request |
 //! | `challenge`, `signed` | whom a challenge applies to, and what a signature covers |
 //! | `readings`, `names` | the readings of a path, and the other names of a request |
 //! | `audience` | who may reuse the response |
@@ -14,6 +15,7 @@
 //! | `explain`, `internal` | a routed request in words, and warnings |
 
 mod actions;
+mod apply;
 mod audience;
 mod challenge;
 mod compiled;
@@ -26,6 +28,7 @@ mod loops;
 mod names;
 pub(crate) mod overrides;
 mod pass;
+mod presets;
 mod query;
 pub mod readings;
 mod set;
@@ -37,13 +40,14 @@ use std::{collections::HashMap, sync::Arc};
 use starling_rules::{challenge::Passes, facts::Environment, geo};
 
 pub use self::{
-    actions::{BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
+    actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
+    apply::field_value,
     audience::{Dependence, has_directive, varies_by},
     decide::{Check, Decision, Kind},
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
-    pass::field_value,
+    presets::{ALL_PRESETS, Preset},
     set::{RuleSet, Rules},
-    settings::{ALL_PRESETS, PRESETS, Rule, Source},
+    settings::{Rule, Source},
 };
 use crate::{
     request::{ESI_DEPTH, remove_notes},

@@ -314,7 +314,6 @@ impl Rules {
 
 impl Service {
     /// Whether a rule keeps this response out of the cache. Each node that could store it asks.
-    #[doc(hidden)]
     pub fn forbids_storing(
         &self,
         protection: &Protection,
@@ -322,12 +321,11 @@ impl Service {
         status: u16,
         headers: &FieldList,
     ) -> bool {
-        self.forbids_sharing(request, status, headers)
+        self.cause_against_sharing(request, status, headers).is_some()
             || self.is_unstored(protection, request, status, headers)
     }
 
     /// Whether a rule with `store = false` matches.
-    #[doc(hidden)]
     pub fn is_unstored(
         &self,
         protection: &Protection,

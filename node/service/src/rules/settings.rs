@@ -25,67 +25,74 @@ use starling_rules::{
 use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys};
 use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
-/// The name and the rules of each preset. New ones go at the end, since [`PRESETS`] takes the first rows.
-#[doc(hidden)]
-pub const ALL_PRESETS: &[(&str, &str)] = &[
-    ("drupal", include_str!("presets/drupal.toml")),
-    ("magento", include_str!("presets/magento.toml")),
-    ("mediawiki", include_str!("presets/mediawiki.toml")),
-    ("nextjs", include_str!("presets/nextjs.toml")),
-    ("wordpress", include_str!("presets/wordpress.toml")),
-    ("debian", include_str!("presets/debian.toml")),
-    ("huggingface", include_str!("presets/huggingface.toml")),
-    ("pypi", include_str!("presets/pypi.toml")),
-    ("registry", include_str!("presets/registry.toml")),
-    ("tiles", include_str!("presets/tiles.toml")),
-    ("video", include_str!("presets/video.toml")),
-    ("auto", include_str!("presets/auto.toml")),
-    ("forge", include_str!("presets/forge.toml")),
-];
+/// What an action changes, which says where it is carried out. A compiled rule has its flags from this.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// `Pass::protect` adds a check, which the edge makes.
+    Check,
+    /// `Pass::answer_of` makes the response.
+    Answer,
+    /// `Pass::apply` changes the bypass, the key or the protection.
+    Routing,
+    /// `Service::derive` changes whether and how long responses are stored.
+    Lifetime,
+    /// `Service::derive` changes how the object is fetched.
+    Fetch,
+    /// `Pass::edit` changes the path or the query.
+    Target,
+    /// `Pass::edit` removes cookies or a signature.
+    Fields,
+    /// The edge edits the response.
+    Response,
+    /// The action has a step of its own.
+    Other,
+}
 
-/// The name and the rules of the first eleven presets. The length is a part of the released type, so later presets are missing.
-pub const PRESETS: [(&str, &str); 11] = *ALL_PRESETS.first_chunk().expect("no preset is removed");
+/// The key of an action, its effect, and whether a rule has it.
+type Action = (&'static str, Effect, fn(&Rule) -> bool);
 
 /// The keys that do something, in the order in which a rule does it.
-const ACTIONS: [&str; 35] = [
-    "limit",
-    "bandwidth",
-    "basic_auth",
-    "forward_auth",
-    "challenge",
-    "waf",
-    "respond",
-    "redirect",
-    "origins",
-    "bypass",
-    "store",
-    "ttl_ms",
-    "default_ttl_ms",
-    "ttl_max_ms",
-    "grace_ms",
-    "immutable",
-    "key",
-    "query_allow",
-    "query_deny",
-    "tags",
-    "shared",
-    "keep_from_redirect",
-    "replace",
-    "request_headers",
-    "response_headers",
-    "browser_ttl_ms",
-    "signed",
-    "keep_cookies",
-    "drop_cookies",
-    "drop_harmless_cookies",
-    "keep_query",
-    "drop_query",
-    "rewrite",
-    "skip_protection",
-    "last",
+const ACTIONS: &[Action] = &[
+    ("limit", Effect::Check, |rule| rule.limit.is_some()),
+    ("bandwidth", Effect::Check, |rule| rule.bandwidth.is_some()),
+    ("basic_auth", Effect::Check, |rule| rule.basic_auth.is_some()),
+    ("forward_auth", Effect::Check, |rule| rule.forward_auth.is_some()),
+    ("challenge", Effect::Check, |rule| rule.challenge.is_some()),
+    ("waf", Effect::Routing, |rule| rule.waf.is_some()),
+    ("respond", Effect::Answer, |rule| rule.respond.is_some()),
+    ("redirect", Effect::Answer, |rule| rule.redirect.is_some()),
+    ("origins", Effect::Fetch, |rule| rule.pool.is_some()),
+    ("bypass", Effect::Routing, |rule| rule.bypass),
+    ("store", Effect::Other, |rule| !rule.store),
+    ("ttl_ms", Effect::Lifetime, |rule| rule.lifetime.is_some()),
+    ("default_ttl_ms", Effect::Lifetime, |rule| rule.default_ttl_ms.is_some()),
+    ("ttl_max_ms", Effect::Lifetime, |rule| rule.ttl_max_ms.is_some()),
+    ("grace_ms", Effect::Lifetime, |rule| rule.grace_ms.is_some()),
+    ("immutable", Effect::Lifetime, |rule| rule.immutable),
+    ("key", Effect::Routing, |rule| !rule.key.is_empty()),
+    ("query_allow", Effect::Routing, |rule| rule.key_rules.is_some()),
+    ("query_deny", Effect::Routing, |rule| rule.key_rules.is_some()),
+    ("tags", Effect::Fetch, |rule| !rule.tags.is_empty()),
+    ("shared", Effect::Lifetime, |rule| rule.shared.is_some()),
+    ("keep_from_redirect", Effect::Fetch, |rule| !rule.keep_from_redirect.is_empty()),
+    ("replace", Effect::Fetch, |rule| !rule.replace.is_empty()),
+    ("request_headers", Effect::Fetch, |rule| !rule.request_headers.is_empty()),
+    ("response_headers", Effect::Response, |rule| !rule.response_headers.is_empty()),
+    ("browser_ttl_ms", Effect::Response, |rule| rule.browser_ttl_ms.is_some()),
+    ("urgency", Effect::Response, |rule| rule.urgency.is_some()),
+    ("signed", Effect::Fields, |rule| rule.signed.is_some()),
+    ("keep_cookies", Effect::Fields, |rule| rule.keep_cookies.is_some()),
+    ("drop_cookies", Effect::Fields, |rule| rule.drop_cookies.is_some()),
+    ("drop_harmless_cookies", Effect::Fields, |rule| rule.drop_harmless_cookies),
+    ("keep_query", Effect::Target, |rule| rule.keep_query.is_some()),
+    ("drop_query", Effect::Target, |rule| rule.drop_query.is_some()),
+    ("rewrite", Effect::Target, |rule| rule.rewrite.is_some()),
+    ("skip_protection", Effect::Routing, |rule| rule.skip_protection),
+    ("last", Effect::Other, |rule| rule.last),
 ];
 /// Those of them that can wait for the response.
-const OF_RESPONSE: [&str; 5] = ["respond", "redirect", "response_headers", "browser_ttl_ms", "store"];
+const OF_RESPONSE: [&str; 6] =
+    ["respond", "redirect", "response_headers", "browser_ttl_ms", "store", "urgency"];
 const BODY_BYTES_MAX: usize = 256 << 10;
 
 starling_proto::settings! {
@@ -111,31 +118,33 @@ starling_proto::settings! {
         /// The request bypasses the cache. `false` undoes the bypass of an earlier rule in the same list.
         bypass: bool = boolean().default(false),
         /// `false` keeps the response out of the cache. The condition may read the response.
-        store: bool = boolean().default(true),
+        store: bool = boolean().default(true).since(2),
         /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
         ttl_ms: Option<u64> = millis(..).optional(),
         /// This is the lifetime of a response for which the origin states none.
-        default_ttl_ms: Option<u64> = millis(..).optional(),
+        default_ttl_ms: Option<u64> = millis(..).optional().since(2),
         /// No lifetime that the origin states, or that the node guesses, is longer than this.
-        ttl_max_ms: Option<u64> = millis(..).optional(),
+        ttl_max_ms: Option<u64> = millis(..).optional().since(3),
         /// An expired response is served for this long while it is revalidated or the origin fails, unless the origin
         /// states such times or forbids it.
-        grace_ms: Option<u64> = millis(..).optional(),
+        grace_ms: Option<u64> = millis(..).optional().since(2),
         /// The bytes of a URL never change, so its [blocks](large-files.md#versions) are joined whatever their validators
         /// say. This sets no lifetime.
-        immutable: bool = boolean().default(false),
+        immutable: bool = boolean().default(false).since(2),
         /// `ttl` and `default_ttl` apply to these statuses.
         ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl = 0`"),
         /// `ttl` also holds for responses with `no-cache`.
         ignore_no_cache: bool = boolean().default(false),
         /// Browsers get this lifetime in `Cache-Control`, except for errors and for `private` or `no-store` responses.
         browser_ttl_ms: Option<u64> = millis(..).optional(),
+        /// The response has this [urgency](priorities.md), whatever the client and the origin name. 0 is sent first.
+        urgency: Option<u8> = number(0..=7).optional().since(3),
         /// The values of these expressions are part of the cache key.
         key: Vec<Expression> = expression().list(),
         /// Only these parameters are part of the key, but the origin gets all. A trailing `*` is a wildcard.
-        query_allow: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
+        query_allow: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).since(2),
         /// These parameters are no part of the key, but the origin gets them.
-        query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)),
+        query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).since(2),
         /// Responses that are fetched from now on can be purged by these tags.
         tags: Vec<String> = text().rule("a tag has no spaces or commas", is_tag).list(),
         /// A response to a request with [credentials](caching.md#credentials) is shared once a stranger's request has got the
@@ -145,11 +154,11 @@ starling_proto::settings! {
         shared: Option<Sharing> = choice(&[
             ("confirmed", Sharing::Confirmed), ("stated", Sharing::Stated),
             ("everybody", Sharing::Everybody), ("checked", Sharing::Checked),
-        ]).optional(),
+        ]).optional().since(2).values_since([("stated", 3), ("confirmed", 3)]),
         /// A response keeps these fields of the [redirect that the node has followed](mirrors.md#redirects).
         /// `"cache-control"` stands for its lifetime.
-        keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list(),
-        replace: Vec<Replacement> = tables(),
+        keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list().since(2),
+        replace: Vec<Replacement> = tables().since(2),
         /// The node applies these edits, in order, to the request to the origin.
         request_headers: Vec<Edit> = tables_of(RuleEditKeys::build),
         /// The node applies these edits, in order, to the response to the client.
@@ -159,13 +168,13 @@ starling_proto::settings! {
         /// The request loses these cookies.
         drop_cookies: Option<Vec<Wildcard>> = names(),
         /// The request loses the [harmless cookies](rules.md#harmless-cookies), except those that are part of the key.
-        drop_harmless_cookies: bool = boolean().default(false),
+        drop_harmless_cookies: bool = boolean().default(false).since(3),
         /// The request loses all query parameters but these. `*` is a wildcard.
         keep_query: Option<Vec<Wildcard>> = names(),
         /// The request loses these query parameters.
         drop_query: Option<Vec<Wildcard>> = names(),
         limit: Option<Limit> = optional_table(),
-        bandwidth: Option<Bandwidth> = optional_table(),
+        bandwidth: Option<Bandwidth> = optional_table().since(2),
         /// Clients must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
         /// `"pressure"` (or `true`), for all `"misses"`, or `"always"`.
         challenge: Option<Challenge> = choice(&[
@@ -174,7 +183,7 @@ starling_proto::settings! {
         ]).default(false),
         /// These requests are [exempt](protection.md#exemptions) from the rule's challenge. With `[]`, none is.
         challenge_exempt: Option<Vec<Exemption>> = choice(&Exemption::ALL.map(|exemption| (exemption.as_str(), exemption)))
-            .list().convert(|exemptions, _| Some(exemptions)).shown("depends on `challenge`"),
+            .list().convert(|exemptions, _| Some(exemptions)).shown("depends on `challenge`").since(3),
         /// The service's [firewall](waf.md#rules) is `"off"` for the request, or only set to `"detect"`.
         waf: Option<Mode> = choice(&[("off", Mode::Off), ("detect", Mode::Detect)]).optional(),
         signed: Option<Signatures> = optional_table(),
@@ -182,10 +191,10 @@ starling_proto::settings! {
         forward_auth: Option<ForwardAuth> = optional_table(),
         /// The firewall is skipped, and so are the refusals, limits, authentications, signatures and challenges of the later
         /// rules in the same list.
-        skip_protection: bool = boolean().default(false),
+        skip_protection: bool = boolean().default(false).since(2),
         /// With `false`, a guard or bypass judges only the path that reaches its rule, and a rewrite gives the request no
         /// [further name](guards.md).
-        every_name: bool = boolean().default(true),
+        every_name: bool = boolean().default(true).since(2),
         /// The later rules of the same list are skipped.
         last: bool = boolean().default(false),
         /// The rule only counts its matches and names itself in the access log.
@@ -229,6 +238,11 @@ impl Rule {
         self.name.as_deref().unwrap_or_default()
     }
 
+    /// Whether one of its actions has this effect.
+    pub(super) fn has(&self, wanted: Effect) -> bool {
+        ACTIONS.iter().any(|(_, effect, is_used)| *effect == wanted && is_used(self))
+    }
+
     /// Whether its condition reads the response.
     pub fn is_of_response(&self) -> bool {
         self.when.uses().fields.iter().any(|fact| fact.is_of_response())
@@ -240,7 +254,6 @@ impl Rule {
     }
 
     /// What its condition and its actions on the request read.
-    #[doc(hidden)]
     pub fn uses(&self) -> impl Iterator<Item = &Uses<Fact>> {
         self.request_expressions().map(|expression| expression.uses()).chain([self.when.uses()])
     }
@@ -258,10 +271,11 @@ impl Rule {
     }
 
     fn check(&mut self, section: &Section<'_>) {
-        self.actions = ACTIONS.into_iter().filter(|key| section.is_set(key)).collect();
+        let keys: Vec<_> = ACTIONS.iter().map(|(key, ..)| *key).collect();
+        self.actions = keys.iter().copied().filter(|key| section.is_set(key)).collect();
         let message = format!(
             "the rule has no action: set `log_only`, or one of {}",
-            ACTIONS.join(", ").replace("_ms", "")
+            keys.join(", ").replace("_ms", "")
         );
         section.ensure(!self.actions.is_empty() || section.is_set("log_only"), "when", message);
         section.needs("body", "respond", "`respond` is missing: it names the status");

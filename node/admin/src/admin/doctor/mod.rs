@@ -1,43 +1,36 @@
 //! `/v1/doctor`: every node examines itself, and the node that was asked compares and merges the results.
 
 mod clocks;
-pub(super) mod hosts;
-mod report;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
-use axum::{Json, extract::State};
-use futures_util::future::BoxFuture;
+use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use starling_base::clock::unix_ms;
+use starling_link::rpc::{CallError, ask_each};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
 };
 use tokio::time::{Instant, timeout_at};
 
-pub use self::report::{Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding, Severity};
-use self::{clocks::Offset, hosts::Hosts};
+use self::clocks::Offset;
 use super::{
-    AdminState, Answer, Api, ApiError, StatusReport,
-    extract::Params,
-    overview::{Relayed, UNKNOWN_REQUEST},
+    AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
+    Params, StatusReport,
+    calls::NodeCall,
+    hosts::Hosts,
+    overview::{AnyReport, ReportCall},
 };
-use crate::analytics::{EARLIER_RELEASE, Peers};
 
 /// A whole diagnosis ends within this time, however many nodes are silent.
 pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(25);
 /// The time that one node has, with the way there and back.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// Runs this node's checks. The error is a message for the operator.
-pub type Examine =
-    Arc<dyn Fn(ExaminationRequest) -> BoxFuture<'static, Result<Examination, String>> + Send + Sync>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -59,7 +52,7 @@ enum Outcome {
 }
 
 pub(super) async fn diagnose(
-    State(api): State<Api>,
+    api: Api,
     Params(Parameters { service, details }): Params<Parameters>,
 ) -> Answer<Json<Diagnosis>> {
     let state = &api.state;
@@ -76,12 +69,12 @@ pub(super) async fn diagnose(
 
 async fn examine_all(state: &AdminState, service: Option<String>, details: bool) -> Diagnosis {
     let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
-    let (view, services) = ((state.view)(), Arc::clone(&state.services.borrow()));
+    let (view, services) = ((state.view)(), state.service_views());
     let chosen = services.sorted().filter(|one| service.as_ref().is_none_or(|name| *name == one.name));
     let hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
     let request = ExaminationRequest { service, addresses: hosts.addresses(), details };
     let (view, request) = (&*view, &request);
-    let mut outcomes = Peers::each(view.expected().map(|(id, _)| *id).collect(), |id| async move {
+    let mut outcomes = ask_each(view.expected().map(|(id, _)| *id).collect(), |id| async move {
         let late = |_| Outcome::Failed("the time for all nodes ran out".to_owned());
         (&view.members[&id], timeout_at(deadline, ask(state, view, id, request)).await.unwrap_or_else(late))
     })
@@ -98,21 +91,26 @@ async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationR
         return Outcome::Absent;
     }
     let sent_ms = unix_ms();
-    match state.relay(view, id, Relayed::Examine(request.clone()), NODE_TIMEOUT).await {
-        Ok(answer) => match serde_json::from_value::<Examination>(answer) {
-            Ok(examination) => {
-                let offset = Offset::of((sent_ms, unix_ms()), examination.times_ms);
-                Outcome::Examined(examination, offset)
-            }
-            Err(error) => Outcome::Failed(format!("its answer is not understood: {error}")),
-        },
-        Err(why) if why == UNKNOWN_REQUEST || why == EARLIER_RELEASE => {
-            let mut report = state.relay(view, id, Relayed::Report, NODE_TIMEOUT).await.unwrap_or_default();
-            Outcome::Older(
-                report.get_mut("status").and_then(|status| serde_json::from_value(status.take()).ok()),
-            )
+    match state.relay(id, request.clone(), NODE_TIMEOUT).await {
+        Ok(examination) => {
+            let offset = Offset::of((sent_ms, unix_ms()), examination.times_ms);
+            Outcome::Examined(examination, offset)
         }
-        Err(why) => Outcome::Failed(why),
+        Err(CallError::EarlierRelease) => {
+            let report = state.relay(id, ReportCall {}, NODE_TIMEOUT).await;
+            Outcome::Older(report.ok().and_then(AnyReport::status).map(Box::new))
+        }
+        Err(CallError::Unreadable(why)) => Outcome::Failed(format!("its answer is not understood: {why}")),
+        Err(why) => Outcome::Failed(why.to_string()),
+    }
+}
+
+impl NodeCall for ExaminationRequest {
+    const PATH: &[&str] = &["examine"];
+    type Reply = Examination;
+
+    async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
+        (state.examine)(self).await.map_err(ApiError::unavailable)
     }
 }
 

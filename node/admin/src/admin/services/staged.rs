@@ -1,29 +1,16 @@
 //! Stages a change on one PoP, shows how it fares, and ends it by command.
 
-use std::{cmp::Reverse, collections::BTreeSet, ops::Range};
+use std::{cmp::Reverse, collections::BTreeSet};
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
+use starling_analytics::Group;
+use starling_base::{access_log::timestamp, clock::unix_ms, records::EditError};
 use starling_edge::ALL;
 use starling_proto::purge::Catalog;
-
-use super::{Reviewed, check, invalid, watch::PopReport};
-use crate::{
-    admin::{
-        AdminState, Answer, Api, ApiError, audit,
-        auth::Permit,
-        conditions::IfMatch,
-        extract::{Empty, JsonBody},
-        operations::SET_TIMEOUT,
-        rules::without_rules,
-    },
-    analytics::{Filter, Group, Window},
+use starling_state::{
     audit::Author,
     services::{
         history::change_id,
@@ -32,9 +19,14 @@ use crate::{
     },
 };
 
+use super::{change::check, trial::BASELINE_MS, watch::PopReport};
+use crate::admin::{
+    Answer, Api, ApiError, Empty, IfMatch, JsonBody, Permit, Reviewed, audit, operations::SET_TIMEOUT,
+    without_rules,
+};
+
 const DURATION_MS: u64 = 300_000;
 const DURATION_MS_MAX: u64 = 7 * 86_400_000;
-pub(super) const BASELINE_MS: u64 = 600_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "StagedChange")]
@@ -61,14 +53,14 @@ pub struct StagedStatus {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin) struct StagedList {
+pub(crate) struct StagedList {
     /// The newest first.
     staged: Vec<StagedStatus>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct NewStagedChange {
+pub(crate) struct NewStagedChange {
     /// One `[[services]]` table, as TOML.
     definition: String,
     /// `pop` or `region/pop`.
@@ -83,7 +75,7 @@ pub(in crate::admin) struct NewStagedChange {
 /// Where changes are staged, and for how long.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct Staging {
+pub(crate) struct Staging {
     /// `pop` or `region/pop`.
     pop: String,
     /// A change is promoted after this time. The default is five minutes.
@@ -93,10 +85,7 @@ pub(in crate::admin) struct Staging {
     manual: bool,
 }
 
-pub(in crate::admin) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-) -> Json<StagedList> {
+pub(crate) async fn list(api: Api, permit: Permit) -> Json<StagedList> {
     let mut all: Vec<_> = StagedRecord::all(&api.state.records.catalog())
         .filter(|record| permit.covers(&record.name))
         .collect();
@@ -104,22 +93,19 @@ pub(in crate::admin) async fn list(
     Json(StagedList { staged: statuses(&api, all).await })
 }
 
-pub(in crate::admin) async fn show(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<StagedStatus>> {
+pub(crate) async fn show(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<StagedStatus>> {
     permit.demand(&name)?;
     status(&api, &name).await.map(Json)
 }
 
-pub(in crate::admin) async fn create(
-    State(api): State<Api>,
+pub(crate) async fn create(
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(NewStagedChange { definition, pop, duration_ms, manual }): JsonBody<NewStagedChange>,
 ) -> Answer<(StatusCode, Json<Reviewed<StagedStatus>>)> {
-    let (definition, warnings) = check(&api, &name, &definition).await?;
+    let (definition, warnings) = check(&api, &permit, &name, &definition).await?;
     let template = Staging { pop, duration_ms, manual }.template(&api).await?;
     let record = prepare(&api, &template, name.clone(), definition)?;
     condition.check(&api.state.service_tag(&api.state.records.catalog(), &name))?;
@@ -131,8 +117,8 @@ pub(in crate::admin) async fn create(
 }
 
 /// Promotes or aborts.
-pub(in crate::admin) async fn end<const PROMOTES: bool>(
-    State(api): State<Api>,
+pub(crate) async fn end<const PROMOTES: bool>(
+    api: Api,
     Path(name): Path<String>,
     _: JsonBody<Empty>,
 ) -> Answer<Json<StagedStatus>> {
@@ -150,13 +136,13 @@ pub(in crate::admin) async fn end<const PROMOTES: bool>(
     let status = status(&api, &name).await?;
     if status.state != wanted {
         let message = format!("the staged change of {name} was {} at the same moment", status.state.as_str());
-        return Err(ApiError::new(StatusCode::CONFLICT, "not-staged", message));
+        return Err(ApiError::conflict("not-staged", message));
     }
     Ok(Json(status))
 }
 
 pub(super) fn not_running(name: &str) -> ApiError {
-    ApiError::new(StatusCode::CONFLICT, "not-staged", format!("no change of {name:?} is staged"))
+    ApiError::conflict("not-staged", format!("no change of {name:?} is staged"))
 }
 
 impl Staging {
@@ -191,7 +177,7 @@ impl Staging {
                 "these nodes of {pop} do not answer, or run a release without staged changes: {}",
                 silent.join(", ")
             );
-            return Err(ApiError::new(StatusCode::CONFLICT, "earlier-release", message));
+            return Err(ApiError::conflict("earlier-release", message));
         }
         Ok(StagedRecord {
             region: (*region).clone(),
@@ -211,7 +197,7 @@ pub(super) fn prepare(
     definition: String,
 ) -> Answer<Option<StagedRecord>> {
     if name == ALL {
-        return Err(invalid("the rules for all services cannot be staged".to_owned()));
+        return Err(ApiError::invalid("the rules for all services cannot be staged"));
     }
     let (catalog, definition) = (api.state.records.catalog(), Some(definition));
     if let Some(running) = StagedRecord::running(&catalog, &name) {
@@ -220,29 +206,14 @@ pub(super) fn prepare(
         }
         let message =
             format!("another change of {name} is staged on {}: promote or abort it first", running.pop);
-        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+        return Err(ApiError::conflict("exists", message));
     }
-    api.state.editor.check_staged(&name, definition.as_deref().unwrap_or_default()).map_err(invalid)?;
+    api.state
+        .editor
+        .check_staged(&name, definition.as_deref().unwrap_or_default())
+        .map_err(ApiError::invalid)?;
     let base = catalog.service(&name).map(|change| change_id(change.at));
     Ok(Some(StagedRecord { name, base, definition, ..template.clone() }))
-}
-
-impl AdminState {
-    /// The requests of these services at their one PoP.
-    pub(super) async fn traffic_at_pop(
-        &self,
-        records: &[StagedRecord],
-        time_ms: Range<u64>,
-    ) -> Answer<Vec<Group>> {
-        let Some(pop) = records.first().map(|record| format!("{}/{}", record.region, record.pop)) else {
-            return Ok(Vec::new());
-        };
-        let time = time_ms.start / 1_000..time_ms.end / 1_000 + 1;
-        let window =
-            Window::of_traffic(time, None, self.clock.now_ms() / 1_000).map_err(ApiError::unavailable)?;
-        let services = Some(records.iter().map(|record| record.name.clone()).collect());
-        Ok(self.analytics()?.traffic(window, Filter { services, pop: Some(pop), node: None }).await.services)
-    }
 }
 
 /// Fills in the recent outcomes of these services at their one PoP.
@@ -278,7 +249,7 @@ pub(super) async fn begin(api: &Api, record: StagedRecord) -> Answer<()> {
             let base = catalog.service(&record.name).map(|change| change_id(change.at));
             match base == record.base && StagedRecord::running(catalog, &record.name).is_none() {
                 true => Ok(Some(record.encode())),
-                false => Err(CommitError::Refused(Catalog::stale("service", &record.name))),
+                false => Err(EditError::Stale(Catalog::stale("service", &record.name))),
             }
         };
         let id = state.records.edit(STAGED, &record.name, stage).await;

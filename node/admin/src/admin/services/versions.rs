@@ -1,29 +1,26 @@
 //! The history of a service, the difference of two versions, and the return to one.
 
-use axum::{
-    Extension, Json,
-    extract::{Path, State},
-};
+use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
-
-use super::{Reviewed, ServiceSet, as_written, check, commit, file_definition, none};
-use crate::{
-    admin::{
-        Answer, Api, ApiError, audit,
-        auth::Permit,
-        conditions::IfMatch,
-        extract::{JsonBody, Params},
-    },
+use starling_state::{
     audit::Author,
     services::{
-        FROM_FILE, diff,
+        FROM_FILE,
+        definition::as_written,
+        diff,
         history::{self, Cause, VersionAction},
         staging::StagedRecord,
     },
 };
+
+use super::{
+    change::{ServiceSet, check, commit},
+    staged::not_running,
+};
+use crate::admin::{Answer, Api, ApiError, IfMatch, JsonBody, Params, Permit, Reviewed, audit, confinement};
 
 const STAGED: &str = "staged";
 
@@ -61,7 +58,7 @@ pub struct ServiceDiff {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct Compared {
+pub(crate) struct Compared {
     /// A version, or `staged`. The default is the version before `to`.
     from: Option<String>,
     /// A version, or `staged`. The default is the staged change if there is one, and otherwise the current version.
@@ -70,16 +67,12 @@ pub(in crate::admin) struct Compared {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(in crate::admin) struct ServiceRollback {
+pub(crate) struct ServiceRollback {
     /// The default is the last version that differs from the current one.
     pub version: Option<u64>,
 }
 
-pub(in crate::admin) async fn list(
-    State(api): State<Api>,
-    Extension(permit): Extension<Permit>,
-    Path(name): Path<String>,
-) -> Answer<Json<ServiceHistory>> {
+pub(crate) async fn list(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<ServiceHistory>> {
     permit.demand(&name)?;
     let (with_definition, mut versions) = (permit.may_edit(&name), versions(&api, &name)?);
     for version in &mut versions {
@@ -88,8 +81,8 @@ pub(in crate::admin) async fn list(
     Ok(Json(ServiceHistory { name, versions }))
 }
 
-pub(in crate::admin) async fn compare(
-    State(api): State<Api>,
+pub(crate) async fn compare(
+    api: Api,
     Path(name): Path<String>,
     Params(Compared { from, to }): Params<Compared>,
 ) -> Answer<Json<ServiceDiff>> {
@@ -99,7 +92,7 @@ pub(in crate::admin) async fn compare(
     let current = versions.iter().find(|version| version.current).unwrap_or(&versions[0]).version;
     let to = to.unwrap_or_else(|| if staged.is_some() { STAGED.to_owned() } else { current.to_string() });
     let definition = |wanted: &str| match wanted {
-        STAGED => staged.clone().map(Some).ok_or_else(|| super::staged::not_running(&name)),
+        STAGED => staged.clone().map(Some).ok_or_else(|| not_running(&name)),
         _ => find(&versions, wanted).map(|version| version.definition.clone()),
     };
     let new = definition(&to)?;
@@ -114,8 +107,9 @@ pub(in crate::admin) async fn compare(
     Ok(Json(ServiceDiff { name, from: from.unwrap_or_else(|| "nothing".to_owned()), to, diff }))
 }
 
-pub(in crate::admin) async fn roll_back(
-    State(api): State<Api>,
+pub(crate) async fn roll_back(
+    api: Api,
+    permit: Permit,
     Path(name): Path<String>,
     condition: IfMatch,
     JsonBody(ServiceRollback { version }): JsonBody<ServiceRollback>,
@@ -123,7 +117,7 @@ pub(in crate::admin) async fn roll_back(
     let tag = api.state.service_tag(&api.state.records.catalog(), &name);
     condition.check(&tag)?;
     let versions = versions(&api, &name)?;
-    let conflict = |message: String| ApiError::new(StatusCode::CONFLICT, "no-version", message);
+    let conflict = |message: String| ApiError::conflict("no-version", message);
     let wanted = match version {
         Some(number) => find(&versions, &number.to_string())?,
         // The operator may mean the staged change, and would get an older version on all PoPs.
@@ -145,10 +139,10 @@ pub(in crate::admin) async fn roll_back(
         )));
     };
     let warnings = if definition == FROM_FILE {
-        crate::admin::confinement::check(&api, &name, FROM_FILE).await?;
+        confinement::check(&api, &permit, &name, FROM_FILE).await?;
         Vec::new()
     } else {
-        check(&api, &name, &definition).await?.1
+        check(&api, &permit, &name, &definition).await?.1
     };
     let cause = Cause {
         author: audit::current().author,
@@ -183,7 +177,7 @@ fn shown(api: &Api, name: &str, definition: Option<String>) -> Option<String> {
 /// At least one version, the newest first, with the definitions as the catalog has them.
 fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
     let of_mesh = listed(history::of(&api.state.records.catalog(), name));
-    let of_file = api.state.editor.of_file(name).map(|_| ServiceVersion {
+    let of_file = api.state.editor.file_settings(name).map(|_| ServiceVersion {
         version: 0,
         time: None,
         author: Author::default(),
@@ -194,13 +188,11 @@ fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
     });
     Some(Vec::from_iter(of_mesh.into_iter().chain(of_file)))
         .filter(|all| !all.is_empty())
-        .ok_or_else(|| none(name))
+        .ok_or_else(|| ApiError::no_service(name))
 }
 
 /// A history with the newest version first.
-pub(in crate::admin) fn listed(
-    (stored, current): (Vec<history::Version>, Option<u64>),
-) -> Vec<ServiceVersion> {
+pub(crate) fn listed((stored, current): (Vec<history::Version>, Option<u64>)) -> Vec<ServiceVersion> {
     let versions = stored.into_iter().rev().map(|version| ServiceVersion {
         version: version.number,
         time: Some(timestamp(version.time_ms)),
@@ -213,7 +205,7 @@ pub(in crate::admin) fn listed(
     versions.collect()
 }
 
-pub(in crate::admin) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
+pub(crate) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
     versions.iter().find(|version| wanted.parse() == Ok(version.version)).ok_or_else(|| {
         let kept =
             Vec::from_iter(versions.iter().rev().map(|version| version.version.to_string())).join(", ");
@@ -223,4 +215,8 @@ pub(in crate::admin) fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -
             format!("there is no version {wanted:?}; the history has {kept}"),
         )
     })
+}
+
+pub(super) fn file_definition(api: &Api, name: &str) -> Option<String> {
+    api.state.editor.file_settings(name)?.shown.as_deref().map(str::to_owned)
 }

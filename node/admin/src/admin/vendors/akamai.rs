@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{
     Extension, Json,
     body::Body,
-    extract::{Path, State},
+    extract::Path,
     response::{IntoResponse, Response},
 };
 use http::{Request, StatusCode, header};
@@ -15,48 +15,42 @@ use serde_json::json;
 
 use super::{
     edgegrid::{self, Nonces},
-    received,
+    purging::received,
 };
-use crate::admin::{Answer, Api, ApiError, PurgeBody, purge};
+use crate::admin::{Answer, Api, ApiError, PurgeBody, purge::selectors};
 
 const BODY_BYTES_MAX: usize = 50_000;
 
 #[derive(Deserialize, JsonSchema)]
 #[schemars(rename = "AkamaiPurge")]
-pub(in crate::admin) struct Objects {
+pub(crate) struct Objects {
     objects: Vec<String>,
     /// The host of objects that are paths.
     hostname: Option<String>,
 }
 
-pub(in crate::admin) async fn purge_production(
-    State(api): State<Api>,
-    Extension(nonces): Extension<Arc<Nonces>>,
-    Path((action, kind)): Path<(String, String)>,
-    request: Request<Body>,
-) -> Answer {
-    purge_objects(&api, &nonces, [&action, &kind, "production"], request).await
+#[derive(Deserialize)]
+pub(crate) struct Captures {
+    action: String,
+    kind: String,
+    network: Option<String>,
 }
 
-pub(in crate::admin) async fn purge_network(
-    State(api): State<Api>,
+pub(crate) async fn purge(
+    api: Api,
     Extension(nonces): Extension<Arc<Nonces>>,
-    Path((action, kind, network)): Path<(String, String, String)>,
+    Path(Captures { action, kind, network }): Path<Captures>,
     request: Request<Body>,
 ) -> Answer {
-    purge_objects(&api, &nonces, [&action, &kind, &network], request).await
-}
-
-async fn purge_objects(api: &Api, nonces: &Nonces, path: [&str; 3], request: Request<Body>) -> Answer {
     let (head, body) = received(request).await?;
-    let permit = edgegrid::permit(api, nonces, &head, &body)?;
+    let permit = edgegrid::permit(&api, &nonces, &head, &body)?;
     if body.len() > BODY_BYTES_MAX {
         let message = format!("the body has more than {BODY_BYTES_MAX} bytes: send several");
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body", message));
     }
-    let body = named(path, &body)?;
-    let services = Arc::clone(&api.state.services.borrow());
-    let receipt = api.purge(purge::request(&body, &services, &permit)?).await?;
+    let body = named([&action, &kind, network.as_deref().unwrap_or("production")], &body)?;
+    let services = api.state.service_views();
+    let receipt = api.purge(selectors::request(&body, &services, &permit)?).await?;
     let answer = json!({
         "httpStatus": 201,
         "detail": "Request accepted",
@@ -69,7 +63,7 @@ async fn purge_objects(api: &Api, nonces: &Nonces, path: [&str; 3], request: Req
 
 /// The purge that `/ccu/v3/{action}/{kind}/{network}` means.
 fn named([action, kind, network]: [&str; 3], body: &[u8]) -> Result<PurgeBody, ApiError> {
-    let wrong = |message: String| ApiError::new(StatusCode::BAD_REQUEST, "invalid", message);
+    let wrong = |message: String| ApiError::bad_request("invalid", message);
     let soft = match action {
         "invalidate" => true,
         "delete" => false,

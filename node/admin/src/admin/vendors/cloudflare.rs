@@ -1,11 +1,9 @@
 //! Cloudflare's API v4: purges of a zone, and what clients look up before. A zone is a service.
 
-use std::sync::Arc;
-
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Query, State},
+    extract::{Path, Query},
     response::{IntoResponse, Response},
 };
 use http::{HeaderMap, Request, StatusCode};
@@ -13,38 +11,28 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use starling_base::tokens::{Scope, bearer};
+use starling_state::services::id_of;
 
-use super::{id_of, purge_of, service};
+use super::purging::{purge_of, service};
 use crate::admin::{
-    Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, auth::Permit, extract::body_of,
+    Answer, Api, ApiError, Permit, PurgeBody, ServiceView, ServiceViews, dashboard_service::is_dashboard,
+    extract::body_of,
 };
 
-pub(in crate::admin) async fn purge(
-    State(api): State<Api>,
+pub(crate) async fn purge<const SOFT: bool>(
+    api: Api,
     Path(zone): Path<String>,
     request: Request<Body>,
 ) -> Answer {
-    purge_zone(&api, &zone, request, false).await
-}
-
-pub(in crate::admin) async fn invalidate(
-    State(api): State<Api>,
-    Path(zone): Path<String>,
-    request: Request<Body>,
-) -> Answer {
-    purge_zone(&api, &zone, request, true).await
-}
-
-async fn purge_zone(api: &Api, zone: &str, request: Request<Body>, soft: bool) -> Answer {
-    let permit = permit(api, request.headers(), &[Scope::Purge])?;
-    let service = service(api, &permit, zone)?;
-    let body = PurgeBody { soft, ..named(&body_of(request).await?)? };
-    let receipt = purge_of(api, &permit, &service, body).await?;
+    let permit = permit(&api, request.headers(), &[Scope::Purge])?;
+    let service = service(&api, &permit, &zone)?;
+    let body = PurgeBody { soft: SOFT, ..named(&body_of(request).await?)? };
+    let receipt = purge_of(&api, &permit, &service, body).await?;
     Ok(result(json!({ "id": receipt.id })))
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub(in crate::admin) struct ZonesQuery {
+pub(crate) struct ZonesQuery {
     name: Option<String>,
     #[serde(default = "first_page")]
     page: u64,
@@ -54,14 +42,10 @@ fn first_page() -> u64 {
     1
 }
 
-pub(in crate::admin) async fn zones(
-    State(api): State<Api>,
-    Query(query): Query<ZonesQuery>,
-    headers: HeaderMap,
-) -> Answer {
+pub(crate) async fn zones(api: Api, Query(query): Query<ZonesQuery>, headers: HeaderMap) -> Answer {
     // A client looks a zone up before it purges.
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
-    let services = Arc::clone(&api.state.services.borrow());
+    let services = api.state.service_views();
     let zones: Vec<Value> = match &query.name {
         Some(name) => zone_called(name, &services, &permit).into_iter().collect(),
         None => services.sorted().filter(|service| permit.covers(&service.name)).map(own_zone).collect(),
@@ -77,7 +61,7 @@ pub(in crate::admin) async fn zones(
     Ok(Json(answer).into_response())
 }
 
-pub(in crate::admin) async fn verify(State(api): State<Api>, headers: HeaderMap) -> Answer {
+pub(crate) async fn verify(api: Api, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let holder = permit.holder.unwrap_or_default();
     Ok(result(json!({ "id": id_of(&holder), "status": "active" })))
@@ -90,7 +74,7 @@ fn zone_called(name: &str, services: &ServiceViews, permit: &Permit) -> Option<V
     let covered = || services.iter().filter(|service| permit.covers(&service.name));
     let mut under = covered()
         .filter(|service| service.hosts.iter().any(|host| host.ends_with(&below)))
-        .filter(|service| !crate::admin::dashboard::is_served_by(service));
+        .filter(|service| !is_dashboard(service));
     let only = under.next().filter(|_| under.next().is_none());
     let service = covered().find(|service| service.hosts.contains(&name)).or(only);
     let service = service.or_else(|| services.for_host(&name));
@@ -113,7 +97,7 @@ fn permit(api: &Api, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, Ap
 }
 
 /// The body that [`named`] reads. It has no Rust type, because each mistake in it has its own error code.
-pub(in crate::admin) fn body_schema(_: &mut SchemaGenerator) -> Schema {
+pub(crate) fn body_schema(_: &mut SchemaGenerator) -> Schema {
     let list = |items: Value| json!({ "type": "array", "items": items });
     let text = json!({ "type": "string" });
     let variant = json!({ "type": "object", "properties": { "url": text }, "required": ["url"] });
@@ -125,7 +109,7 @@ pub(in crate::admin) fn body_schema(_: &mut SchemaGenerator) -> Schema {
 
 /// Parses the selectors of a purge.
 fn named(body: &[u8]) -> Result<PurgeBody, ApiError> {
-    let wrong = |code, message: String| ApiError::new(StatusCode::BAD_REQUEST, code, message);
+    let wrong = |code, message: String| ApiError::bad_request(code, message);
     let body: Value = match body {
         // Some proxies and clients lose the body of a DELETE.
         [] => Value::Null,

@@ -1,0 +1,98 @@
+//! Tests of when certificates are renewed, in virtual time.
+
+use starling_base::clock::Clock;
+use starling_front::Managed;
+use tempfile::TempDir;
+use tokio::time::advance;
+
+use super::*;
+use crate::{Settings, records::Record};
+
+const NAME: &str = "www.example.org";
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// A node of this rank, with a new certificate.
+async fn node(place: usize) -> (Acme, TempDir) {
+    let (data, front) = (tempfile::tempdir().expect("a directory"), Arc::new(Managed::new(true)));
+    let acme = Acme::load(data.path(), Clock::start(), front, None).expect("it opens");
+    acme.configure(Some(Settings::default()), None).expect("the roots are there");
+    acme.expect(&BTreeSet::from([NAME.to_owned()]));
+    acme.take_place(Some(place));
+    issue(&acme).await;
+    (acme, data)
+}
+
+/// Ends an order with a certificate for 90 days, from an authority that suggests no renewal window.
+async fn issue(acme: &Acme) {
+    let now = acme.0.clock.now_ms();
+    let mut params = rcgen::CertificateParams::new([NAME.to_owned()]).expect("it is a name");
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now);
+    params.not_after = params.not_before + 90 * DAY;
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let secret = key.serialize_pem() + &params.self_signed(&key).expect("a certificate").pem();
+    assert!(
+        acme.take_in(NAME, Record { directory: Settings::default().directory, at_ms: now, secret }).await
+    );
+    acme.set_window(NAME, None, UnixMs::MAX);
+    acme.end(NAME, None);
+}
+
+/// Advances time in these steps until an order begins, and returns their number.
+async fn steps_until_order(acme: &Acme, step: Duration) -> u32 {
+    for steps in 0..1_000 {
+        if acme.begin_due(ORDERS_MAX) == [NAME] {
+            return steps;
+        }
+        advance(step).await;
+    }
+    panic!("no order began");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_certificate_of_a_year_is_renewed_once_after_two_thirds_of_its_life() {
+    let (acme, _data) = node(0).await;
+    for _ in 0..6 {
+        let days = steps_until_order(&acme, DAY).await;
+        assert!((60..=63).contains(&days), "{days}");
+        assert!(acme.has_valid(NAME) && acme.begin_due(ORDERS_MAX).is_empty());
+        issue(&acme).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_renewal_backs_off_and_keeps_the_old_certificate() {
+    let (acme, _data) = node(0).await;
+    steps_until_order(&acme, DAY).await;
+    for minutes in [1, 2, 4, 8, 16, 32, 64, 128, 256, 360, 360] {
+        let failure = Failure { why: "refused".to_owned(), kind: FailureKind::Other };
+        acme.end(NAME, Some(failure));
+        let tenths = steps_until_order(&acme, minutes * MINUTE / 10).await;
+        assert!((8..=12).contains(&tenths), "{tenths} tenths of {minutes} minutes");
+        assert!(acme.has_valid(NAME) && acme.problems().len() == 1);
+    }
+    issue(&acme).await;
+    assert_eq!(acme.problems(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_second_region_renews_ten_minutes_after_the_window_of_the_authority() {
+    let (acme, _data) = node(1).await;
+    let due = acme.0.clock.now_ms() + 3_600_000;
+    acme.set_window(NAME, Some(due..due), UnixMs::MAX);
+    assert_eq!(steps_until_order(&acme, MINUTE).await, 70);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_paces_all_names_and_its_own_rests_as_long_as_asked() {
+    let (acme, _data) = node(0).await;
+    acme.expect(&(10..50).map(|number| format!("{number}.example.org")).collect());
+    assert_eq!(acme.begin_due(1), ["10.example.org"]);
+    let kind = FailureKind::Limited(Some(Duration::from_secs(100)));
+    acme.end("10.example.org", Some(Failure { why: "too many new orders".to_owned(), kind }));
+    assert_eq!(acme.begin_due(ORDERS_MAX), [""; 0]);
+    for next in ["11.example.org", "12.example.org", "10.example.org"] {
+        advance(Duration::from_secs(36)).await;
+        assert_eq!(acme.begin_due(ORDERS_MAX), [next]);
+    }
+}

@@ -1,0 +1,98 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod access_logs;
+mod analytics;
+mod apply;
+mod audit;
+mod backup;
+mod blackhole;
+mod certificates;
+mod check;
+mod client;
+mod cluster;
+mod command;
+mod compare;
+mod deploy;
+mod dns;
+mod doctor;
+mod entry;
+mod events;
+mod functions;
+mod help;
+mod import;
+mod input;
+mod invites;
+mod join;
+mod lists;
+mod login;
+mod logs;
+mod manual;
+mod node;
+mod peers;
+mod plan;
+mod purge;
+mod push;
+mod receipts;
+mod records;
+mod regions;
+pub mod released;
+mod requests;
+mod restore;
+mod ring;
+mod routes;
+mod rules;
+mod services;
+mod settings;
+mod show;
+mod sign;
+mod staged;
+mod team;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod verbs;
+mod verdict;
+mod waf;
+mod warm;
+mod watch;
+mod why;
+
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::client::{
+    Body, Client, ClientError, ClientOptions, ConditionalOptions, at, escape, items, query, read_file,
+    unreadable,
+};
+pub use self::entry::main;
+
+const DONE: u8 = 0;
+const FAILED: u8 = 1;
+const USAGE: u8 = 2;
+const TIMED_OUT: u8 = 3;
+/// The allowance for the network, on top of the time that the node may take.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
+
+async fn get_and_print<T: serde::de::DeserializeOwned>(
+    options: &ClientOptions,
+    path: &str,
+    human: fn(T) -> String,
+) -> Result<u8, ClientError> {
+    let answer = Client::new(options)?.get(path, NETWORK_TIMEOUT).await?;
+    show::print(&answer, options.json, human);
+    Ok(DONE)
+}
+
+/// Takes over SIGINT and SIGTERM at once. The future ends at the first of them.
+fn interruption() -> Result<impl Future<Output = ()>, ClientError> {
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(ClientError::Runtime)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(ClientError::Runtime)?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}
