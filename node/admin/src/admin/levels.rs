@@ -13,8 +13,10 @@ use tokio::time::timeout;
 
 use super::{AdminState, Answer, ApiError};
 
-/// How long a change waits for a live node to enter its level in the roster.
-const ENROLMENT_WAIT: Duration = Duration::from_secs(3);
+/// How long a change waits for the first record of a live node, whose region may have yet to form its group.
+const ENROLMENT_WAIT: Duration = Duration::from_secs(20);
+/// How long it waits for an upgraded node to raise the level in its record.
+const UPGRADE_WAIT: Duration = Duration::from_secs(3);
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
 pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
@@ -32,10 +34,14 @@ pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> 
 pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -> Answer<()> {
     // A node that has just joined or been upgraded is about to write its record. After the wait it counts as lacking the level.
     let view = (state.view)();
-    let is_settled = |catalog: &Catalog| {
-        below_level(level, &view, catalog).iter().all(|id| view.members[id].status != Status::Alive)
+    let awaited = |catalog: &Catalog| {
+        below_level(level, &view, catalog).into_iter().filter(|id| view.members[id].status == Status::Alive)
     };
-    let _ = timeout(ENROLMENT_WAIT, seen(&mut state.records.watch(), |catalog| is_settled(catalog))).await;
+    let are_enrolled =
+        |catalog: &Catalog| awaited(catalog).all(|id| Roster::of(catalog).nodes.contains_key(&id));
+    let mut catalogs = state.records.watch();
+    let _ = timeout(ENROLMENT_WAIT, seen(&mut catalogs, |catalog| are_enrolled(catalog))).await;
+    let _ = timeout(UPGRADE_WAIT, seen(&mut catalogs, |catalog| awaited(catalog).next().is_none())).await;
 
     let lacking = below_level(level, &view, &state.records.catalog());
     let names: Vec<_> = lacking.iter().map(|id| view.name_of(id)).collect();
@@ -75,7 +81,7 @@ mod tests {
     use crate::admin::tests::fake::FakeNode;
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_waits_for_the_record_of_a_node_that_has_just_been_upgraded() {
+    async fn a_change_waits_for_the_record_of_a_node_that_has_just_joined_or_been_upgraded() {
         let (_, mut state) = FakeNode::start([], &CancellationToken::new());
         let mut view = View::clone(&(state.view)());
         let other = NodeId::from_bytes([3; 32]);
@@ -97,7 +103,11 @@ mod tests {
             state.records.set(NODE, &other.to_string(), Some(record.to_string()), None).await.unwrap();
         };
 
-        enrol(2).await;
+        let join = async {
+            sleep(Duration::from_secs(10)).await;
+            enrol(2).await;
+        };
+        tokio::join!(demand_level(&state, 2, "do it"), join).0.unwrap();
         assert_eq!(demand_level(&state, 3, "do it").await.unwrap_err().code, "earlier-release");
 
         let upgrade = async {
