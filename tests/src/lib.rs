@@ -38,7 +38,7 @@ pub mod readers;
 mod router;
 
 pub use client::{
-    CertFiles, Closed, CutShort, End, H2Client, H3Client, Head, RawConn, Request, Response, TestCa,
+    CertFiles, Closed, CutShort, End, H2Client, H3Client, H3Stream, Head, RawConn, Request, Response, TestCa,
     connect_tls, get, send, try_send,
 };
 pub use content::{Check, content};

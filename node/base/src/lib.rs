@@ -7,6 +7,7 @@ pub mod buffer;
 pub mod channels;
 pub mod clock;
 pub mod congestion;
+pub mod dns;
 pub mod handler;
 pub mod http_client;
 pub mod identity;
@@ -31,6 +32,7 @@ pub mod tracer;
 pub mod trust;
 mod tunnel;
 pub mod turns;
+pub mod watched;
 #[doc(hidden)]
 pub mod writes;
 

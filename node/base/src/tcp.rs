@@ -38,10 +38,14 @@ pub struct Info {
     /// Segments with data, including the repeated ones.
     pub sent: u32,
     pub repeated: u32,
+    /// The repetitions or probes in a row that the other side has not answered.
+    pub unanswered: u8,
+    pub since_acknowledgement: Duration,
 }
 
 pub fn info(socket: &TcpStream) -> Option<Info> {
     let words = getsockopt(socket, options::TcpInfo).ok()?;
+    let [_state, _congestion, repetitions, probes] = words[0].to_ne_bytes();
     Some(Info {
         segment_bytes: words[4],
         stalled: Duration::from_millis(words[11].max(words[14]).into()),
@@ -49,6 +53,8 @@ pub fn info(socket: &TcpStream) -> Option<Info> {
         repeated: words[25],
         rtt_min: Duration::from_micros(words[37].into()),
         sent: words[39],
+        unanswered: repetitions.max(probes),
+        since_acknowledgement: Duration::from_millis(words[14].into()),
     })
 }
 

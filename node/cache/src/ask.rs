@@ -22,6 +22,8 @@ use starling_service::{
 };
 use tokio::sync::mpsc;
 
+use crate::whereabouts::Known;
+
 /// Why a request bypasses the cache, as an RFC 9211 `fwd` token.
 pub type Bypass = Option<&'static str>;
 
@@ -64,6 +66,8 @@ pub struct ForPeer {
     pub sent: Option<Arc<Sent>>,
     /// Nothing is fetched or waited for, because this node may be waiting for the peer at the same time.
     pub is_stored_only: bool,
+    /// Where the peer's own part of the object has come from.
+    pub known: Option<Known>,
 }
 
 /// The client or peer on whose behalf a fetch is made.

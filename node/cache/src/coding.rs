@@ -12,12 +12,14 @@ use futures_util::{
     FutureExt, TryStreamExt,
     stream::{self, BoxStream, StreamExt},
 };
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use starling_base::{
     handler::{BodyError, ClientBody},
     memory::{Lease, Use, budget},
 };
 use starling_proto::cache::{
     encoding::{self, Coding, CompressionRules},
+    key::split_query,
     packed::Lines,
 };
 use starling_service::{service::Service, settings::CompressionSettings};
@@ -44,6 +46,31 @@ pub fn is_compressible(service: &Service, status: u16, headers: &impl Lines, byt
     enabled
         && encoding::compressible(status, headers, bytes, &CompressionRules { bytes_min, bytes_max, types })
         && !is_template(headers)
+}
+
+/// Whether a response is a file that is saved, so that its checksum covers its coding.
+pub(crate) fn is_download(target: &str, fields: &impl Lines) -> bool {
+    const ENDINGS: [&str; 6] = ["gz", "tgz", "svgz", "br", "zst", "tzst"];
+    const SUBTYPES: [&str; 9] = [
+        "octet-stream",
+        "gzip",
+        "x-gzip",
+        "x-tar",
+        "x-gtar",
+        "x-compressed-tar",
+        "x-tgz",
+        "zstd",
+        "x-brotli",
+    ];
+    let first_word = |name| {
+        let value = fields.first(name).unwrap_or_default();
+        value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii().to_ascii_lowercase()
+    };
+    let ending = split_query(target).0.rsplit_once('.').unwrap_or_default().1;
+    let media_type = first_word(&CONTENT_TYPE);
+    ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known))
+        || SUBTYPES.iter().any(|known| media_type.strip_prefix(b"application/") == Some(known.as_bytes()))
+        || first_word(&CONTENT_DISPOSITION) == b"attachment"
 }
 
 /// Undoes the `Content-Encoding` of a body. `None` if the node cannot.

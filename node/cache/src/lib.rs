@@ -27,6 +27,7 @@ mod source;
 mod state;
 mod trust;
 mod upstream;
+pub mod whereabouts;
 pub mod writes;
 
 pub use self::{

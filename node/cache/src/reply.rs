@@ -12,7 +12,7 @@ use starling_base::{
 };
 use starling_bucket::{ByteStream, SiteResponse};
 use starling_link::AskError;
-use starling_origin::{ResponseBody, Tunnel, parsed::Response};
+use starling_origin::{ResponseBody, Tunnel, Whereabouts, parsed::Response};
 use starling_outcomes::cache_result::UpstreamCacheStatus;
 use starling_proto::{
     FieldList, UnixMs,
@@ -34,6 +34,7 @@ use tokio::sync::oneshot;
 use crate::{
     coding::Stream,
     peers::{PeerAnswer, PeerBody, error_label},
+    whereabouts,
 };
 
 /// An answer of the origin, or of a peer.
@@ -58,6 +59,8 @@ pub struct Reply {
     pub asked: Asked,
     /// It came as a 206 with all bytes.
     pub was_partial: bool,
+    /// It is set if redirects were followed, or a peer has named them.
+    whereabouts: Option<Arc<Whereabouts>>,
     given: ReplySource,
 }
 
@@ -126,6 +129,7 @@ impl Reply {
             fed_by: Hop::Origin,
             asked: Asked::Plainly,
             was_partial: false,
+            whereabouts: None,
             given: ReplySource::ThisNode(None),
         }
     }
@@ -134,7 +138,12 @@ impl Reply {
         let body = ReplyBody::Origin(response.body);
         let reply =
             Self::new(response.status, response.headers, body, response.origin, stamp, clock.now_ms());
-        Self { request_ms, given: ReplySource::Origin(clock.step_ms()), ..reply }
+        Self {
+            request_ms,
+            whereabouts: response.whereabouts,
+            given: ReplySource::Origin(clock.step_ms()),
+            ..reply
+        }
     }
 
     /// A bucket response counts as an origin response.
@@ -189,7 +198,7 @@ impl Reply {
         sent_ms: UnixMs,
         received_ms: UnixMs,
     ) -> Result<Self, HeadError> {
-        let PeerAnswer { head: wire::FullAnswer { answer: mut head, asked, .. }, body } = answer;
+        let PeerAnswer { head: wire::FullAnswer { answer: mut head, asked, whereabouts, .. }, body } = answer;
         let mut headers = wire::from_pairs(std::mem::take(&mut head.headers))?;
         let head = head.into_parts()?;
 
@@ -223,8 +232,29 @@ impl Reply {
             fed_by,
             asked,
             was_partial: false,
+            whereabouts: whereabouts.and_then(whereabouts::from_wire).map(Arc::new),
             given: ReplySource::Peer(shared),
         })
+    }
+
+    /// Where more of its body is, if the service has a choice.
+    pub(crate) fn whereabouts(&self, service: &Service) -> Option<Whereabouts> {
+        self.whereabouts.as_deref().cloned().or_else(|| {
+            let origin = self.body.server().filter(|_| service.settings.pool.origins.len() > 1)?;
+            Some(Whereabouts { origin: Some(Arc::clone(origin)), ..Whereabouts::default() })
+        })
+    }
+
+    /// How long its `Retry-After` says to wait.
+    pub(crate) fn retry_after(&self) -> Option<Duration> {
+        let until_date = || {
+            let [date, made] = [header::RETRY_AFTER, header::DATE]
+                .map(|name| fields::date(&self.headers, &name, self.response_ms));
+            Some(Duration::from_millis(date?.saturating_sub(made.unwrap_or(self.response_ms))))
+        };
+        fields::delta_seconds(self.headers.get(header::RETRY_AFTER)?)
+            .map(Duration::from_secs)
+            .or_else(until_date)
     }
 
     /// Makes an origin's body fail at its end if it differs from the digest in the head.
@@ -269,8 +299,8 @@ impl Reply {
 
     /// Whether a peer ends the body at a shard's boundary, although the head announces more.
     pub fn is_cut(&self) -> bool {
-        let lengths = self.shared().zip(content_length(&self.headers));
-        lengths.is_some_and(|(shared, bytes)| shared.range.end - shared.range.start < bytes)
+        self.shared()
+            .is_some_and(|shared| content_length(&self.headers) > Some(shared.range.end - shared.range.start))
     }
 
     /// Whether it comes from an object of this node or another.
@@ -346,6 +376,11 @@ impl Reply {
 impl ReplyBody {
     pub fn made(body: Stream) -> Self {
         Self::Made(Mutex::new(body))
+    }
+
+    /// The URL of the origin or the storage that sends it.
+    pub(crate) fn server(&self) -> Option<&Arc<str>> {
+        if let Self::Origin(body) = self { Some(body.origin()) } else { None }
     }
 
     /// The next bytes; `None` once the body is whole. After an error, `None` too.

@@ -19,7 +19,7 @@ use starling_proto::{
 use starling_store::{Body, Object};
 
 use crate::{
-    coding::{OFFERED, is_compressible},
+    coding::{OFFERED, is_compressible, is_download},
     delivery::{Delivery, is_template},
     exchange::Exchange,
 };
@@ -27,10 +27,21 @@ use crate::{
 #[derive(Clone, Copy, PartialEq)]
 pub enum Form {
     Client,
-    /// As it is stored, for another cache. A whole body ends at `end_max` at the latest.
+    /// As it is stored, for another cache. The bytes stop at `end_max`, although the head announces more.
     Stored {
         end_max: u64,
     },
+}
+
+impl Form {
+    fn cut(self, part: Range<u64>) -> Range<u64> {
+        if let Self::Stored { end_max } = self { cut_at(part, end_max) } else { part }
+    }
+}
+
+/// Shortens a part that crosses `end`.
+pub fn cut_at(part: Range<u64>, end: u64) -> Range<u64> {
+    if part.start < end { part.start..part.end.min(end) } else { part }
 }
 
 /// A stored response, whether it is packed or not.
@@ -104,7 +115,16 @@ impl Exchange<'_> {
     /// The origin's coding of a stored response, if the client needs the body without it.
     #[inline]
     pub fn coding_to_undo(&self, stored: &impl Lines) -> Option<Coding> {
-        encoding::encoded_as(stored).filter(|coding| !self.accepted().takes(*coding))
+        encoding::encoded_as(stored)
+            .filter(|coding| !self.accepted().takes(*coding) && !self.keeps_coding(stored))
+    }
+
+    /// Whether the origin's coding of this response belongs to the file, so that every client gets it.
+    #[inline(never)]
+    pub(crate) fn keeps_coding(&self, fields: &impl Lines) -> bool {
+        self.service
+            .decodes
+            .map_or_else(|| is_download(self.request.origin_target(), fields), |decodes| !decodes)
     }
 
     /// Whether the client accepts the origin's coding, or the node may undo it.
@@ -183,7 +203,7 @@ impl Exchange<'_> {
         match (self.ranges(response.status, fields, total), total) {
             (Selected::One(part), Some(total)) => {
                 response.status = partial_head(fields, &part, Some(total));
-                return Content::Part(part);
+                return Content::Part(form.cut(part));
             }
             // Another cache gets the whole, and cuts several ranges from it itself.
             (Selected::Many(parts), Some(total)) if form == Form::Client => {
@@ -205,14 +225,10 @@ impl Exchange<'_> {
             (_, Some(total)) => fields.set_number("content-length", total),
             (_, None) => fields.remove("content-length"),
         }
-        let end = total.unwrap_or(u64::MAX);
-        match form {
-            _ if self.request.method == Method::HEAD || response.status == StatusCode::NO_CONTENT => {
-                Content::None
-            }
-            Form::Client => Content::Part(0..end),
-            Form::Stored { end_max } => Content::Part(0..end.min(end_max)),
+        if self.request.method == Method::HEAD || response.status == StatusCode::NO_CONTENT {
+            return Content::None;
         }
+        Content::Part(form.cut(0..total.unwrap_or(u64::MAX)))
     }
 
     /// The requested range of a body whose length is still unknown, if all of the range has arrived.

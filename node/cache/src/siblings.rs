@@ -85,6 +85,6 @@ pub async fn make(cache: &Cache, object: &Arc<Object>, coding: Coding, refill: A
     }
     let request_id = refill.requester.request_id;
     let source = FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(refill)).into_stream();
-    cache.background.spawn(pump(ReplyBody::made(encoded(source, coding)), writer, request_id));
+    cache.background.spawn(pump(ReplyBody::made(encoded(source, coding)), writer, request_id, |_| ()));
     sibling
 }

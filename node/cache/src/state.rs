@@ -22,6 +22,7 @@ use crate::{
     mesh::{Mesh, MeshParts},
     reply::{Reply, ReplyBody},
     source::{Source, SourceRequest},
+    whereabouts,
     writes::spread::Writes,
 };
 
@@ -55,6 +56,7 @@ pub struct Cache {
     pub fetches: FetchHistory,
     pub turns: Arc<Turns>,
     pub background: Background,
+    pub whereabouts: whereabouts::Table,
     pub(crate) changes: Changes,
     pub(crate) fills: InFlightFetches,
     pub(crate) lookups: Option<Batches>,
@@ -84,6 +86,7 @@ impl Cache {
             fetches: FetchHistory::default(),
             turns: Turns::new(clock, background.tasks.clone()),
             background,
+            whereabouts: whereabouts::Table::default(),
             changes: Changes::default(),
             fills: InFlightFetches::default(),
             first_bytes: Arc::new(Semaphore::new(FIRST_BYTES_MAX)),

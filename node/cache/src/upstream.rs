@@ -16,6 +16,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use futures_util::TryFutureExt;
 use starling_base::handler::Interim;
 use starling_link::{AskError, AskErrorKind, Peer};
 use starling_origin::{FetchError, FetchErrorKind};
@@ -47,6 +48,7 @@ use crate::{
     reply::Reply,
     source::{Errand, SourceRequest},
     state::Cache,
+    whereabouts::Known,
     writes::spread::PeerTimes,
 };
 
@@ -75,11 +77,15 @@ pub struct Upstream {
     candidates: Vec<Candidate>,
     /// The end of the requested shard; `u64::MAX` without sharding.
     shard_end: u64,
+    /// The candidate that has begun the object, and whose first response may have brought this shard too.
+    beginner: Option<NodeId>,
     failed: bool,
     /// The fetch copies from one node, and never reaches the origin.
     pub is_copy: bool,
     /// Set if a client waits, and may have asked for something else than the fetch does.
     pub sent: Option<Arc<Sent>>,
+    /// Set if the fetch is for more of an object.
+    pub known: Option<Known>,
 }
 
 pub struct UpstreamRequest<'a> {
@@ -147,9 +153,11 @@ impl Upstream {
             hop: requester.hop.max(Hop::Owner),
             candidates: Vec::new(),
             shard_end: u64::MAX,
+            beginner: None,
             failed: false,
             is_copy: false,
             sent: None,
+            known: None,
         };
         if let Some(mesh) = &cache.mesh {
             let view = mesh.view();
@@ -168,9 +176,28 @@ impl Upstream {
             }
             upstream.hop = plan.hop;
             upstream.candidates = plan.candidates;
+            if shard > 0 && upstream.fed_by() == Hop::Origin {
+                upstream.try_beginner(mesh, &view, key);
+            }
             upstream.view = Some(view);
         }
         upstream
+    }
+
+    /// Asks the cache of the node that gets the first shard from the origin, before the origin.
+    fn try_beginner(&mut self, mesh: &Mesh, view: &View, key: Key) {
+        let first = ring::shard_key(key, 0);
+        let plan = mesh.plan(view, &self.service, first, Hop::Owner);
+        let shield = plan.candidates.iter().find_map(|candidate| match candidate {
+            Candidate::Shield(node) => Some(*node),
+            _ => None,
+        });
+        let is_other = |node: &NodeId| *node != view.me && self.requester.node != Some(*node);
+        let owner = || view.ring.owner(&first).filter(|_| plan.hop < Hop::Shield);
+        self.beginner = shield.or_else(owner).filter(is_other);
+        let beginner = self.beginner.map(Candidate::Previous);
+        self.candidates.retain(|candidate| Some(*candidate) != beginner);
+        self.candidates.splice(..0, beginner);
     }
 
     /// Lets the fetch span the next shards that come from the same node, as with a single shield. A fetch over another connection
@@ -304,6 +331,8 @@ impl Upstream {
             tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "an upstream request failed");
             self.skip();
             match candidate {
+                // It was only worth a try.
+                Candidate::Previous(node) if self.beginner == Some(node) => self.failed = false,
                 // The shield may be there though the owner cannot reach it.
                 Candidate::Owner(_) if failure.is_of_origin() => {
                     self.candidates.retain(|candidate| !matches!(candidate, Candidate::Owner(_)));
@@ -345,13 +374,20 @@ impl Upstream {
         &'a self,
         asked: &UpstreamRequest<'a>,
     ) -> impl Future<Output = Result<Reply, FetchError>> + use<'a> {
-        self.cache.ask_source(SourceRequest {
+        let asked = self.cache.ask_source(SourceRequest {
             requester: &self.requester,
             service: &self.service,
             request: asked.request,
             forward: asked.forward,
             interim: asked.interim.clone(),
-            errand: Errand::Cacheable,
+            errand: Errand::Cacheable(self.known.as_ref().map(|known| Arc::clone(&known.whereabouts))),
+        });
+        asked.map_ok(|mut reply| {
+            // Guarantee P1: a purge since the redirect covers what its target sends now.
+            if let Some(known) = self.known.as_ref().filter(|known| !known.whereabouts.redirects.is_empty()) {
+                (reply.stamp, reply.request_ms) = (Arc::clone(&known.stamp), known.request_ms);
+            }
+            reply
         })
     }
 }
@@ -409,7 +445,7 @@ impl PeerFetch<'_> {
     async fn ask_stored(self) -> Result<Reply, UpstreamError> {
         let Self { upstream, mesh, view, node, .. } = self;
         let sent_ms = upstream.cache.clock.now_ms();
-        let is_previous = matches!(self.kind, UpstreamKind::Previous);
+        let is_previous = matches!(self.kind, UpstreamKind::Previous) && upstream.beginner != Some(node);
         let ack_timeout = if is_previous { mesh.hedge_delay(view, node) } else { STORED_ANSWER_TIMEOUT };
         let answered = async {
             let taken = timeout(ack_timeout, self.send()).await??;
@@ -456,6 +492,7 @@ impl PeerFetch<'_> {
             purpose: asked.purpose,
             sent: upstream.sent.as_deref().map(Sent::for_peers),
             is_prefill: upstream.requester.is_prefill,
+            known: upstream.known.as_ref().and_then(|known| known.for_peers(upstream.cache.clock.now_ms())),
         };
         Ok(mesh.peers.ask(peer, fetch, Some(Facts::Object(Box::new(facts)))).await?)
     }

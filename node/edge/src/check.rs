@@ -13,6 +13,7 @@ use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use starling_base::handler::Request;
+use starling_cache::{Ask, Delivery};
 use starling_outcomes::cache_result::{CacheResult, Outcome};
 use starling_proto::{Authority, FieldList, cache::key::split_query, field_list::is_value};
 use starling_service::{
@@ -121,6 +122,16 @@ pub(crate) fn reached(service: &Service) -> Synthetic {
     let origins = service.pool.health();
     let is_failing = !origins.is_empty() && origins.iter().all(|origin| origin.problem.is_some());
     Synthetic::new(StatusCode::NO_CONTENT, if is_failing { "origin-suspect" } else { "reached" }, "")
+}
+
+/// A gRPC server resets or refuses a plain GET. If it answers a call, that takes the place of its refusal.
+pub(crate) async fn try_grpc(ask: &Ask, delivery: &mut Delivery) {
+    let may_be_grpc = delivery.status == StatusCode::UNSUPPORTED_MEDIA_TYPE
+        || matches!(delivery.result.detail, Some("reset" | "bad-response"));
+    if may_be_grpc && ask.service.pool.speaks_grpc(&ask.request.authority).await {
+        *delivery = Synthetic::new(StatusCode::NO_CONTENT, "grpc", "").into();
+        delivery.result = CacheResult::new(Outcome::Pass);
+    }
 }
 
 /// Tells the checking node who made the response.

@@ -285,6 +285,13 @@ fn describe_fetch(end: &FetchEnd, exchange: Exchange<'_>, is_purged: bool) -> Fi
              its body broke off.",
             Some("If the cache is full, raise `store.disk_bytes_max` or `store.memory_bytes_max`."),
         ),
+        FetchEnd::NotStored(508, _) => Finding::new(
+            "loop",
+            "The request came back to a node that it had passed, so the origin is this CDN itself (508).",
+            Some(
+                "Name the server behind the CDN in `origins`, and not a host whose DNS records lead to a node.",
+            ),
+        ),
         FetchEnd::NotStored(status, cause) => {
             let response = match exchange.request.notes.renderer_name() {
                 Some(function) => format!("The {status} of the function {function}"),
@@ -293,7 +300,7 @@ fn describe_fetch(end: &FetchEnd, exchange: Exchange<'_>, is_purged: bool) -> Fi
             let Advice { meaning, remedy } = Advice::of_cause(*cause);
             let mut summary = format!("{response} was not stored. {meaning}");
             summary.extend(name_rules(exchange.service, *cause));
-            Finding::new(cause.reason().as_str(), summary, Some(remedy))
+            Finding::new(cause.as_str(), summary, Some(remedy))
         }
         FetchEnd::Failed(detail) => Finding::new(
             "origin-failed",

@@ -9,7 +9,7 @@ use starling_cache::{Reply, Requester};
 use starling_origin::{FetchError, FetchErrorKind, parsed::Request};
 use starling_proto::{
     FieldList,
-    cache::{fields::SURROGATE_KEY, tags::tags},
+    cache::{fields::SURROGATE_KEY, key::split_query, tags::tags},
     purge::{Purged, Stamp, Subject},
 };
 use starling_service::{
@@ -70,10 +70,15 @@ impl Node {
         }
         service.complete_origin_request(&mut request.headers, is_cacheable);
         let is_head = request.method == Method::HEAD;
+        let named =
+            (service.is_immutable && request.method == Method::GET).then(|| request.path_and_query.clone());
         let mut response = self
             .recorder
             .fetch_origin(requester, service, request, self.cache.mesh.as_deref(), is_cacheable)
             .await?;
+        if let Some(target) = named.filter(|_| response.status == StatusCode::OK) {
+            response.body.verify_name(split_query(&target).0, &response.headers);
+        }
         for tags in tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
             let is_update = response.status == StatusCode::NOT_MODIFIED || is_head;

@@ -24,6 +24,7 @@
 mod accept;
 mod alt_svc;
 mod client;
+mod cookies;
 mod forwarded;
 #[doc(hidden)]
 pub mod fuzz;
@@ -31,6 +32,7 @@ mod h1;
 mod h2;
 mod h3;
 pub mod metrics;
+mod progress;
 mod proxy_protocol;
 pub mod refusal;
 mod refused_connects;
@@ -108,7 +110,7 @@ impl Front {
         let tls = match settings.https.is_empty() {
             true => None,
             false => {
-                let protocols: &[&[u8]] = &[b"h2", b"http/1.1"];
+                let protocols: &[&[u8]] = &[b"h2", b"http/1.1", b"http/1.0"];
                 let tls = tls::Tls::new(
                     settings.certificates.clone(),
                     Some(Arc::clone(&settings.managed)),

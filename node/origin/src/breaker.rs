@@ -97,6 +97,13 @@ impl Breaker {
         }
     }
 
+    /// The head of a response has come, and its body is yet to be judged. After a probe, one more failure opens the circuit again.
+    pub(super) fn began(&mut self, admission: Admission) {
+        if self.circuit == Circuit::HalfOpen && admission == Admission::Probe {
+            self.circuit = Circuit::Closed { failures: self.failures_max - 1 };
+        }
+    }
+
     /// The origin could not be reached, was silent too long, or broke off.
     pub(super) fn failed(&mut self, admission: Admission, now: Instant) {
         match self.circuit {

@@ -24,6 +24,10 @@ impl Budget {
         self.tokens = (self.tokens + self.percent).min(RETRIES_MAX * RETRY_COST);
     }
 
+    pub(super) fn has_retry(&self) -> bool {
+        self.tokens >= RETRY_COST
+    }
+
     /// Takes one retry, if there is one.
     pub(super) fn spend(&mut self) -> bool {
         let left = self.tokens.checked_sub(RETRY_COST);

@@ -4,6 +4,7 @@
 
 use super::{
     BoxError,
+    addresses::Addresses,
     dial::Dialer,
     error::FetchErrorKind,
     exchange::Connection,
@@ -73,13 +74,15 @@ pub(super) struct Connections {
     pub(super) connecting: tokio::sync::Notify,
     speaks_http1: AtomicBool,
     warm_connections: usize,
+    /// Only the operator can ask for that, because many servers give a thread to a connection that has sent nothing.
+    warms_http1: bool,
     /// The last sign that the origin keeps connections open: when it came, for which name, and how long they may idle.
     last_kept: Mutex<Option<(Instant, Name, Duration)>>,
     keep_alive: Duration,
     age_max: Duration,
     connect_timeout: Duration,
     head_bytes_max: usize,
-    tasks: TaskTracker,
+    pub(super) tasks: TaskTracker,
     counters: Arc<Counters>,
 }
 
@@ -93,11 +96,13 @@ impl Connections {
         tasks: TaskTracker,
         counters: Arc<Counters>,
     ) -> Self {
+        let addresses = Addresses::new(&place.host, place.port, settings.connection_age_max, tasks.clone());
         Self {
+            warms_http1: settings.warm_connections.is_some(),
             warm_connections: settings.warm_connections.unwrap_or(usize::from(!place.is_local())),
             last_kept: Mutex::default(),
             place,
-            dialer: Dialer::default(),
+            dialer: Dialer::new(addresses),
             tls,
             idle: Mutex::default(),
             shared: Mutex::default(),
@@ -156,7 +161,9 @@ impl Connections {
         let now = Instant::now();
         let until = (now + idle_max.min(self.age_max)).min(connection.made + self.age_max);
         let Some(connection) = connection.rest(until, now) else { return };
-        self.keep_warm(now, &connection.name, idle_max);
+        if self.warms_http1 {
+            self.keep_warm(now, &connection.name, idle_max);
+        }
         let mut idle = self.idle.lock();
         idle.push_back(connection);
         if idle.len() > IDLE_MAX {
@@ -164,8 +171,15 @@ impl Connections {
         }
     }
 
-    /// Drops expired, closed and surplus connections. Called periodically.
+    /// Drops all kept connections, after one has turned out to be dead. Requests under way end on theirs.
+    pub(super) fn drop_kept(&self) {
+        self.idle.lock().clear();
+        self.shared.lock().clear();
+    }
+
+    /// Drops expired, closed and surplus connections, and renews the addresses. Called periodically.
     pub(super) fn prune(&self, now: Instant) {
+        self.dialer.addresses.renew_if_due();
         self.idle.lock().retain_mut(|connection| !connection.is_over(now));
         let is_over = |since: Instant| now.saturating_duration_since(since) >= self.keep_alive;
         let (mut all, mut idle) = (self.shared.lock(), 0);
@@ -181,6 +195,9 @@ impl Connections {
     pub(super) async fn warm(&self) {
         let recent = self.last_kept.lock().clone().filter(|(at, ..)| at.elapsed() < WARM_FOR);
         let Some((_, name, idle_max)) = recent else { return };
+        if self.is_http1() && !self.warms_http1 {
+            return;
+        }
         let idle = self.idle.lock().iter().filter(|connection| connection.name == name).count();
         let is_ready = |shared: &&Arc<Shared>| {
             // While requests share, a connection in use serves as well as an idle one.
@@ -191,11 +208,11 @@ impl Connections {
             return;
         }
         match timeout(self.connect_timeout, self.make(name, None, Need::Own)).await {
-            Ok(Ok(Connection::Http1(mut connection))) => {
+            Ok(Ok(Connection::Http1(mut connection))) if self.warms_http1 => {
                 connection.idle_until(connection.made + idle_max.min(self.age_max));
                 self.idle.lock().push_front(connection);
             }
-            Ok(Ok(Connection::Http2(_))) => {}
+            Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(_) => *self.last_kept.lock() = None,
         }
     }
@@ -305,12 +322,12 @@ impl Connections {
     }
 
     /// Whether it is known to speak no HTTP/2.
-    fn is_http1(&self) -> bool {
+    pub(super) fn is_http1(&self) -> bool {
         (self.tls.is_none() && !self.place.is_h2c) || self.speaks_http1.load(Relaxed)
     }
 
     pub(super) async fn dial(&self) -> Result<TcpStream, ConnectError> {
-        let dialed = self.dialer.dial(&self.place.host, self.place.port).await;
+        let dialed = self.dialer.dial().await;
         dialed.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))
     }
 
@@ -321,7 +338,7 @@ impl Connections {
         name: &ServerName<'static>,
         is_alone: bool,
     ) -> Result<TlsStream<TcpStream>, ConnectError> {
-        let connector = tls.connector(is_alone);
+        let connector = tls.connector(is_alone).map_err(|error| (FetchErrorKind::Tls, Some(error.into())))?;
         let error = match connector.connect(name.clone(), self.dial().await?).await {
             Ok(stream) => return Ok(stream),
             Err(error) => (FetchErrorKind::Tls, Some(tls::explain(error))),

@@ -1,59 +1,64 @@
-//! Opens TCP connections with Happy Eyeballs (RFC 8305). The name is resolved for each connection, so DNS changes take
-//! effect. Connections begin at each of its addresses in turn, which spreads them over replicas.
+//! Opens TCP connections with Happy Eyeballs (RFC 8305). Connections begin at each address of a name in turn, which spreads them
+//! over replicas.
 
-use parking_lot::Mutex;
 use std::{
     io,
     net::SocketAddr,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
-use tokio::{
-    net::{TcpStream, lookup_host},
-    task::JoinSet,
-    time::timeout,
-};
+use tokio::{net::TcpStream, task::JoinSet, time::timeout};
+
+use super::addresses::Addresses;
 
 /// The connection attempt delay (RFC 8305 section 5).
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Addresses tried for one connection.
 const ADDRESSES_MAX: usize = 16;
-/// Addresses among which connections are spread.
-const RESOLVED_MAX: usize = 256;
+/// If no address has answered after this time, the origin may have moved.
+const DOUBT_AFTER: Duration = Duration::from_secs(1);
 
-/// Connects to one name, and remembers its addresses.
-#[derive(Default)]
+/// Connects to one name.
 pub(super) struct Dialer {
-    /// The last resolved addresses. They are used while resolution fails (RFC 8767), so that a resolver outage does not
-    /// cut off the origin.
-    known: Mutex<Vec<SocketAddr>>,
+    pub(super) addresses: Arc<Addresses>,
     dialed: AtomicUsize,
 }
 
 impl Dialer {
+    pub(super) fn new(addresses: Arc<Addresses>) -> Self {
+        Self { addresses, dialed: AtomicUsize::new(0) }
+    }
+
     /// Connects to the first address that answers. The caller bounds the time.
-    pub(super) async fn dial(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let addresses = match lookup_host((host, port)).await {
-            Ok(found) => found.take(RESOLVED_MAX).collect(),
-            Err(error) => {
-                let known = self.known.lock().clone();
-                if known.is_empty() {
-                    return Err(io::Error::new(error.kind(), format!("`{host}` is not found: {error}")));
-                }
-                known
-            }
+    pub(super) async fn dial(&self) -> io::Result<TcpStream> {
+        let known = self.addresses.get().await?;
+        let mut first = pin!(self.connect_to(&known));
+        // A container that restarts gets another address long before its TTL is over.
+        let moved = async { Some(self.addresses.doubt().await).filter(|now| *now != known) };
+        let now = match timeout(DOUBT_AFTER, &mut first).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => moved.await.ok_or(error)?,
+            Err(_) => tokio::select! {
+                connected = &mut first => return connected,
+                Some(now) = moved => now,
+            },
         };
-        self.known.lock().clone_from(&addresses);
+        self.connect_to(&now).await
+    }
+
+    async fn connect_to(&self, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
         let turn = self.dialed.fetch_add(1, Relaxed);
-        connect(alternate(rotate(addresses, turn).take(ADDRESSES_MAX))).await
+        connect(alternate(rotate(addresses.to_vec(), turn).take(ADDRESSES_MAX))).await
     }
 }
 
-/// The family that the resolver prefers comes first, and begins at another address in each turn.
+/// The first family begins at another address in each turn.
 fn rotate(mut addresses: Vec<SocketAddr>, turn: usize) -> impl Iterator<Item = SocketAddr> {
     let prefers_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
-    // A resolver that rotates too would cancel the turns.
-    addresses.sort_unstable_by_key(|address| (address.is_ipv6() != prefers_v6, *address));
     let preferred = addresses.partition_point(|address| address.is_ipv6() == prefers_v6);
     addresses[..preferred].rotate_left(turn.checked_rem(preferred).unwrap_or(0));
     addresses.into_iter()
@@ -124,11 +129,10 @@ mod tests {
     async fn connections_are_spread_over_the_addresses_of_a_name() {
         let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("bound"));
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("bound"));
-        let dialer = Dialer { known: Mutex::new(addresses.to_vec()), ..Dialer::default() };
+        let dialer = Dialer::new(Addresses::with_known("replicas", 0, &addresses));
         let mut reached = Vec::new();
         for _ in addresses {
-            reached
-                .push(dialer.dial("no\0name", 0).await.expect("connected").peer_addr().expect("connected"));
+            reached.push(dialer.dial().await.expect("connected").peer_addr().expect("connected"));
         }
         assert!(addresses.iter().all(|address| reached.contains(address)), "{reached:?}");
     }
@@ -138,25 +142,35 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let port = listener.local_addr().expect("bound").port();
         // `localhost` may resolve to both families; only one listens.
-        Dialer::default().dial("localhost", port).await.expect("connected");
+        Dialer::new(Addresses::with_known("localhost", port, &[])).dial().await.expect("connected");
     }
 
     #[tokio::test]
     async fn the_last_addresses_serve_while_a_name_cannot_be_resolved() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("bound");
-        let dialer = Dialer { known: Mutex::new(vec![address]), ..Dialer::default() };
         // This name fails without a DNS query.
-        dialer.dial("no\0name", address.port()).await.expect("connected");
+        let dialer = Dialer::new(Addresses::with_known("no\0name", address.port(), &[address]));
+        dialer.addresses.doubt().await;
+        dialer.dial().await.expect("connected");
+    }
+
+    #[tokio::test]
+    async fn an_origin_that_has_moved_is_found_before_the_ttl_is_over() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let port = listener.local_addr().expect("bound").port();
+        let former = SocketAddr::from(([127, 0, 0, 2], port));
+        Dialer::new(Addresses::with_known("localhost", port, &[former])).dial().await.expect("connected");
     }
 
     #[tokio::test]
     async fn nobody_there_is_an_error() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
-        let port = listener.local_addr().expect("bound").port();
+        let address = listener.local_addr().expect("bound");
+        let dialer = Dialer::new(Addresses::with_known("127.0.0.1", address.port(), &[address]));
         drop(listener);
         assert_eq!(
-            Dialer::default().dial("127.0.0.1", port).await.map(drop).map_err(|e| e.kind()),
+            dialer.dial().await.map(drop).map_err(|e| e.kind()),
             Err(io::ErrorKind::ConnectionRefused)
         );
     }

@@ -1,6 +1,6 @@
-//! Checks a body against `Content-Digest` or `Repr-Digest` (RFC 9530).
+//! Checks a body against `Content-Digest` or `Repr-Digest` (RFC 9530), or against a hash in its URL.
 
-use aws_lc_rs::digest::{Context, SHA256, SHA512};
+use aws_lc_rs::digest::{Algorithm, Context, SHA256, SHA512};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderName, StatusCode, header};
 use starling_proto::cache::packed::Lines;
@@ -27,11 +27,35 @@ impl DigestCheck {
                 _ => return None,
             };
             let expected = BASE64_STANDARD.decode(value.split_once(':')?.0).ok()?;
-            let left = headers
-                .first(&header::CONTENT_LENGTH)
-                .and_then(|length| str::from_utf8(length).ok()?.parse().ok());
-            Some(Self { context: Context::new(algorithm), expected, left })
+            Some(Self::new(algorithm, expected, headers))
         })
+    }
+
+    /// The check of a blob or manifest of a registry, or of a file in a Debian archive's `by-hash`.
+    pub(super) fn named_by(path: &str, headers: &impl Lines) -> Option<Self> {
+        let (prefix, hash) = path.rsplit_once(['/', ':'])?;
+        let is_named = |places: [&str; 3]| places.iter().any(|place| prefix.ends_with(place));
+        let algorithm = if is_named(["/blobs/sha256", "/manifests/sha256", "/by-hash/SHA256"]) {
+            &SHA256
+        } else if is_named(["/blobs/sha512", "/manifests/sha512", "/by-hash/SHA512"]) {
+            &SHA512
+        } else {
+            return None;
+        };
+        // The hash is that of the decoded bytes. That of Docker's first manifests leaves out their signature.
+        let is_signed =
+            headers.first(&header::CONTENT_TYPE).is_some_and(|kind| kind.ends_with(b"+prettyjws"));
+        if headers.has_field(&header::CONTENT_ENCODING) || is_signed {
+            return None;
+        }
+        let expected = hex::decode(hash).ok().filter(|hash| hash.len() == algorithm.output_len())?;
+        Some(Self::new(algorithm, expected, headers))
+    }
+
+    fn new(algorithm: &'static Algorithm, expected: Vec<u8>, headers: &impl Lines) -> Self {
+        let length = headers.first(&header::CONTENT_LENGTH);
+        let left = length.and_then(|length| str::from_utf8(length).ok()?.parse().ok());
+        Self { context: Context::new(algorithm), expected, left }
     }
 
     /// Takes the next bytes. Returns false if the body ends with them and is wrong.

@@ -5,7 +5,8 @@ use super::{
     error::{BadResponse, FetchErrorKind},
     http1::{BodyDecoder, Failure, Http1},
     http2::{FailureKind, Http2},
-    request::TrackedBody,
+    request::{Progress, TrackedBody},
+    stream::Meter,
     target::Outgoing,
     window::Reader,
 };
@@ -14,7 +15,10 @@ use http::{HeaderMap, StatusCode, Version};
 use http_body::Frame;
 use starling_base::timer::Timer;
 use starling_proto::FieldList;
-use std::task::{Context, Poll};
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
 use tokio::sync::mpsc;
 
 /// A connection or stream for one request.
@@ -74,6 +78,29 @@ impl Connection {
         }
     }
 
+    pub(super) fn meter(&self) -> Arc<Meter> {
+        match self {
+            Self::Http1(connection) => connection.meter(),
+            Self::Http2(stream) => stream.meter(),
+        }
+    }
+
+    /// Whether the origin still takes the rest of the request's body.
+    pub(super) fn is_uploading(&self) -> bool {
+        match self {
+            Self::Http1(connection) => connection.is_uploading(),
+            Self::Http2(stream) => stream.is_uploading(),
+        }
+    }
+
+    /// Sends that rest after the response has ended.
+    pub(super) fn poll_upload(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match self {
+            Self::Http1(connection) => connection.poll_upload(cx),
+            Self::Http2(stream) => stream.poll_upload(cx),
+        }
+    }
+
     /// It lasts as long as the connection, so most requests need not register one with the runtime.
     pub(super) fn timer(&mut self) -> &mut Timer {
         match self {
@@ -87,11 +114,13 @@ impl Connection {
         &mut self,
         outgoing: &Outgoing,
         body: TrackedBody,
+        progress: &Progress,
         interim: Option<&mpsc::Sender<Interim>>,
     ) -> Result<(Head, Incoming), ExchangeError> {
         let inform = move |status: StatusCode, headers: HeaderMap| {
+            progress.note_interim(status);
             if let Some(interim) = interim
-                && status != StatusCode::CONTINUE
+                && (status != StatusCode::CONTINUE || outgoing.expects_continue)
             {
                 // An interim response that does not fit may be dropped (RFC 9110 section 15.2).
                 drop(interim.try_send(Interim { status, headers }));
@@ -103,7 +132,6 @@ impl Connection {
                 Ok((head, Incoming::Http1(body)))
             }
             Self::Http2(stream) => {
-                let progress = body.progress();
                 let lost = match Box::pin(stream.send(outgoing.http2(body, stream.is_tls()), inform)).await {
                     Ok(response) => {
                         let (status, version, headers) =

@@ -64,7 +64,8 @@ pub(super) async fn check(
             .await
             .map_err(|(kind, source)| failed(kind, source))?;
         let body = TrackedBody::new(empty(), Some(0));
-        let answered = connection.send(outgoing, body, None).await;
+        let progress = body.progress();
+        let answered = connection.send(outgoing, body, &progress, None).await;
         answered.map(|(head, _)| head.status).map_err(|lost| failed(lost.kind, lost.source))
     };
     let (low, high) = (settings.status_min, settings.status_max);

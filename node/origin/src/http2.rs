@@ -38,7 +38,7 @@ use tokio::{
     task::AbortHandle,
     time::{Instant, timeout},
 };
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// Streams given to one connection, if the origin allows as many.
 const STREAMS_MAX: usize = 64;
@@ -61,6 +61,7 @@ impl Drop for Driver {
 pub(super) struct Shared {
     sender: client::SendRequest<Bytes>,
     driver: Driver,
+    meter: Arc<Meter>,
     tasks: TaskTracker,
     readers: Arc<Readers>,
     sharing: Arc<Sharing>,
@@ -81,7 +82,7 @@ pub(super) struct Http2 {
     pub(super) reused: bool,
     pub(super) timer: Timer,
     /// Sends what was left of the request when the head came.
-    upload: Option<Driver>,
+    upload: Option<AbortOnDropHandle<()>>,
     size: Size,
 }
 
@@ -153,10 +154,12 @@ impl Shared {
         Readers::prepare(&mut builder);
         let (sender, connection) = builder.handshake(io).await?;
         let readers = Arc::<Readers>::default();
-        let task = tasks.spawn(drive(connection, meter.clone(), Windows::new(readers.clone(), meter)));
+        let task =
+            tasks.spawn(drive(connection, meter.clone(), Windows::new(readers.clone(), meter.clone())));
         Ok(Arc::new(Self {
             sender,
             driver: Driver(task.abort_handle()),
+            meter,
             tasks: tasks.clone(),
             readers,
             sharing,
@@ -237,6 +240,18 @@ impl Http2 {
         self.shared.sharing.note_large();
     }
 
+    pub(super) fn meter(&self) -> Arc<Meter> {
+        self.shared.meter.clone()
+    }
+
+    pub(super) fn is_uploading(&self) -> bool {
+        self.upload.as_ref().is_some_and(|upload| !upload.is_finished())
+    }
+
+    pub(super) fn poll_upload(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.upload.as_mut().map_or(Poll::Ready(()), |upload| Pin::new(upload).poll(cx).map(drop))
+    }
+
     pub(super) fn is_tls(&self) -> bool {
         self.shared.name.sni.is_some()
     }
@@ -291,7 +306,7 @@ impl Http2 {
                         // Errors surface through the response.
                         drop(upload(&mut body, &mut stream).await);
                     });
-                    self.upload = Some(Driver(task.abort_handle()));
+                    self.upload = Some(AbortOnDropHandle::new(task));
                 }
                 let field = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
                 // An upload needs the origin's window updates, and a gRPC server expects answers to its pings.

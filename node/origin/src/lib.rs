@@ -5,10 +5,11 @@
 //! A request takes these steps:
 //!
 //! 1. [`Pool::send`] picks an origin: the lowest priority with a healthy member, by weight and load
-//!    (`selection`), among those whose circuit lets it through (`breaker`).
+//!    (`selection`), among those whose circuit lets it through (`breaker`). Further bytes of an object come from the origin that had
+//!    it (`whereabouts`).
 //! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded. A download
 //!    loses its permit when its reader pauses (`paused`).
-//! 3. It is sent on a usable pooled connection or a new one (`connections`, `dial`, `tls`), as HTTP/1.1 or HTTP/2
+//! 3. It is sent on a usable pooled connection or a new one (`connections`, `addresses`, `dial`, `tls`), as HTTP/1.1 or HTTP/2
 //!    (`exchange`, `http1`, `http2`, `sharing`).
 //! 4. The head is accepted only if its framing is unambiguous (`framing`). The body is streamed, and truncation is an
 //!    error ([`ResponseBody`]).
@@ -26,11 +27,12 @@
 //! - *The origin refused it* (REFUSED_STREAM, RFC 9113 section 8.7): once more, while the retry budget lasts.
 //! - *A reused connection closed before any response byte*: a safe method without a body is retried once on a new
 //!   connection (RFC 9110 section 9.2.2). Others fail, without counting against the circuit.
-//! - *The same on a new connection*: that is a failure. A safe method goes on to another origin, while the retry
-//!   budget lasts.
+//! - *A reused connection acknowledges nothing* (`stream`): the same, after three seconds.
+//! - *A new connection closed, a head broke off, or none came in time*: that is a failure. A safe method goes on to another
+//!   origin, while the retry budget lasts. Only a failover that fails too draws on that.
 //! - *The origin answered 502, 503 or 504*: the same. That counts against its circuit only while another origin could take
 //!   over, so visitors still get the maintenance page of the last one.
-//! - After a timeout, or after the first byte of any other answer: never.
+//! - After any other head: never. The cache asks for the rest of a broken body, and names the origin to avoid.
 //!
 //! To make failures on reused connections rare, an idle connection is retired shortly before the origin's `Keep-Alive:
 //! timeout=N`, or when its close is seen.
@@ -43,6 +45,7 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod addresses;
 mod breaker;
 mod budget;
 mod connections;
@@ -78,6 +81,7 @@ mod target;
 mod tests;
 mod tls;
 pub mod visitor;
+mod whereabouts;
 mod window;
 
 pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};
@@ -87,8 +91,9 @@ pub use pool::{OriginHealth, Pool};
 pub use relocate::LocationPair;
 pub use response::ResponseBody;
 pub use s3::S3Credentials;
-pub use settings::{HealthSettings, HttpVersion, OriginSettings, PoolSettings, Sni};
+pub use settings::{HealthSettings, HttpVersion, OriginSettings, PoolSettings, PrivateKey, Sni, Sticky};
 pub use starling_base::handler::{BoxError, Interim, RequestBody, Tunnel};
+pub use whereabouts::Whereabouts;
 
 /// Requests and responses with their fields as they were parsed.
 pub mod parsed {

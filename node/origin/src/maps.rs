@@ -59,6 +59,7 @@ impl From<Box<parsed::Request>> for Request {
             client,
             upgrade,
             interim,
+            ..
         } = *request;
         let headers = headers.to_map();
         Self { method, path_and_query, host, headers, body, body_bytes, client, upgrade, interim }
@@ -66,13 +67,23 @@ impl From<Box<parsed::Request>> for Request {
 }
 
 impl From<parsed::Response> for Response {
-    fn from(parsed::Response { status, headers, body, origin, complete_by_close }: parsed::Response) -> Self {
+    fn from(
+        parsed::Response { status, headers, body, origin, complete_by_close, .. }: parsed::Response,
+    ) -> Self {
         Self { status, headers: headers.to_map(), body, origin, complete_by_close }
     }
 }
 
 impl From<Response> for parsed::Response {
     fn from(Response { status, headers, body, origin, complete_by_close }: Response) -> Self {
-        Self { status, headers: (&headers).into(), body, origin, complete_by_close }
+        Self {
+            status,
+            headers: (&headers).into(),
+            body,
+            origin,
+            complete_by_close,
+            whereabouts: None,
+            destination: None,
+        }
     }
 }

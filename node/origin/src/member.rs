@@ -16,13 +16,17 @@ use super::{
     queue::{FairQueue, Permit},
     relocate::{LocationPair, Names},
     request::{Progress, TrackedBody, empty},
-    response::{Open, Response, ResponseBody},
-    s3::{self, S3Credentials},
+    response::{Open, Response, ResponseBody, Upload},
+    s3::{self, Signer},
+    stream::{DEAD_AFTER, Meter},
     target::Outgoing,
 };
 use http::{HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
-use starling_base::{handler::login, timer::Timer};
+use starling_base::{
+    handler::{is_grpc, login},
+    timer::Timer,
+};
 use std::{
     borrow::Cow,
     future::poll_fn,
@@ -33,9 +37,12 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::mpsc, time::Instant};
+use tokio_util::task::TaskTracker;
 
 /// How often an unprocessed request is resent to an origin. The last try uses a new connection.
 const UNSENT_MAX: u32 = 4;
+/// The front ends a quiet gRPC call like a quiet WebSocket. This bounds those that it does not see.
+const QUIET_CALL_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) struct Member {
     pub(super) url: Arc<str>,
@@ -51,7 +58,7 @@ pub(super) struct Member {
     pub(super) head_timeout: Duration,
     pub(super) body_idle_timeout: Duration,
     pub(super) keep_alive: Duration,
-    pub(super) s3: Option<S3Credentials>,
+    pub(super) s3: Option<Arc<Signer>>,
     pub(super) has_host_header: bool,
     pub(super) replace_location: Vec<LocationPair>,
 }
@@ -61,7 +68,6 @@ pub(super) struct Attempt<'a> {
     pub(super) outgoing: &'a Outgoing,
     /// Taken when the request is sent. Put back if it was unprocessed and the body can be replayed.
     pub(super) body: Option<RequestBody>,
-    pub(super) body_bytes: Option<u64>,
     pub(super) client: IpAddr,
     pub(super) interim: Option<mpsc::Sender<Interim>>,
     pub(super) budget: &'a Mutex<Budget>,
@@ -76,11 +82,37 @@ pub(super) struct Failed {
     pub(super) reach: SendState,
 }
 
+/// What a head says about its origin.
+enum Verdict {
+    Good,
+    Bad,
+    /// The end of the body decides.
+    Open,
+}
+
+/// A head, with what its body needs.
+struct Answered {
+    head: Head,
+    incoming: Incoming,
+    progress: Arc<Progress>,
+}
+
+/// The timeouts of a request that waits for its head.
+struct HeadClock<'a> {
+    progress: &'a Progress,
+    timer: Timer,
+    timeout: Duration,
+    /// A kept connection that is yet to be doubted.
+    kept: Option<&'a Meter>,
+}
+
 /// Holds a request's permit, and reports its result to the circuit breaker.
 pub(super) struct ActiveRequest {
     member: Arc<Member>,
     admission: Admission,
     reported: bool,
+    /// The origin is judged by the whole response.
+    awaits_end: bool,
     /// It moves to `download` when the body turns out to be long.
     place: Option<Permit>,
     download: Option<Arc<Download>>,
@@ -106,6 +138,17 @@ impl ActiveRequest {
         self.download.clone().map(Download::waiting)
     }
 
+    pub(super) fn tasks(&self) -> &TaskTracker {
+        &self.member.connections.tasks
+    }
+
+    /// Records that the response has come whole.
+    pub(super) fn completed(&self) {
+        if self.awaits_end {
+            self.member.breaker.lock().succeeded(Admission::Pass);
+        }
+    }
+
     /// Returns the connection and releases the permit after a complete response.
     pub(super) fn put_back(self, connection: Box<Http1>, idle_max: Duration) {
         self.member.connections.put_back(connection, idle_max);
@@ -126,13 +169,16 @@ impl ActiveRequest {
     }
 
     /// Records a response head, which completes a probe.
-    fn answered(&mut self, after: Duration, is_failure: bool) {
+    fn answered(&mut self, after: Duration, verdict: Verdict) {
         self.member.counters.answered(after);
         self.member.last_error.over();
-        match is_failure {
-            true => self.member.breaker.lock().failed(self.admission, Instant::now()),
-            false => self.member.breaker.lock().succeeded(self.admission),
+        let mut breaker = self.member.breaker.lock();
+        match verdict {
+            Verdict::Good => breaker.succeeded(self.admission),
+            Verdict::Bad => breaker.failed(self.admission, Instant::now()),
+            Verdict::Open => breaker.began(self.admission),
         }
+        self.awaits_end = matches!(verdict, Verdict::Open);
         self.admission = Admission::Pass;
     }
 }
@@ -161,7 +207,7 @@ impl Member {
     pub(super) fn address<'a>(&self, outgoing: &'a Outgoing) -> Result<Cow<'a, Outgoing>, FetchErrorKind> {
         let place = &self.connections.place;
         let mut outgoing = outgoing.below(&place.base)?;
-        let Some(credentials) = &self.s3 else { return Ok(outgoing) };
+        let Some(signer) = &self.s3 else { return Ok(outgoing) };
         if s3::names_version(&outgoing) {
             return Err(FetchErrorKind::BadRequest);
         }
@@ -170,7 +216,7 @@ impl Member {
             outgoing.to_mut().authority = place.authority.to_string();
         }
         let unix_s = starling_base::clock::unix_now().as_secs().cast_signed();
-        Ok(credentials.sign(&outgoing, unix_s).map_or(outgoing, Cow::Owned))
+        Ok(signer.sign(&outgoing, unix_s).map_or(outgoing, Cow::Owned))
     }
 
     /// Sends the request to this origin and waits for the response head.
@@ -208,16 +254,19 @@ impl Member {
             };
             let started = Instant::now();
             let lost = match self.ask(&mut connection, &outgoing, attempt).await {
-                Ok(response) if upgrades && response.0.status == StatusCode::SWITCHING_PROTOCOLS => {
-                    visit.answered(started.elapsed(), false);
-                    return self.switch(response.0, connection, visit);
+                Ok(Answered { head, .. }) if upgrades && head.status == StatusCode::SWITCHING_PROTOCOLS => {
+                    visit.answered(started.elapsed(), Verdict::Good);
+                    return self.switch(head, connection, visit);
                 }
-                Ok(response) => {
-                    visit.answered(
-                        started.elapsed(),
-                        attempt.has_alternative && is_unavailable(response.0.status),
-                    );
-                    return self.accept(response, &outgoing, connection, visit);
+                Ok(answered) => {
+                    // One broken URL must not close the way to the last origin.
+                    let verdict = match answered.head.status {
+                        _ if !attempt.has_alternative => Verdict::Good,
+                        status if is_unavailable(status) => Verdict::Bad,
+                        _ => Verdict::Open,
+                    };
+                    visit.answered(started.elapsed(), verdict);
+                    return self.accept(answered, &outgoing, connection, visit);
                 }
                 Err(lost) => lost,
             };
@@ -268,6 +317,7 @@ impl Member {
                 member: self.clone(),
                 admission,
                 reported: false,
+                awaits_end: false,
                 place: Some(place),
                 download: None,
                 bytes: 0,
@@ -281,37 +331,33 @@ impl Member {
         connection: &mut Connection,
         outgoing: &Outgoing,
         attempt: &mut Attempt<'_>,
-    ) -> Result<(Head, Incoming), ExchangeError> {
-        let body = TrackedBody::new(attempt.body.take().unwrap_or_else(empty), attempt.body_bytes);
+    ) -> Result<Answered, ExchangeError> {
+        let mut body = TrackedBody::new(attempt.body.take().unwrap_or_else(empty), outgoing.body_bytes);
+        if outgoing.expects_continue {
+            body.hold();
+        }
         let progress = body.progress();
-        let mut timer = std::mem::take(connection.timer());
+        let kept = connection.is_reused().then(|| connection.meter());
+        let mut clock = HeadClock {
+            progress: &progress,
+            timer: std::mem::take(connection.timer()),
+            timeout: if is_call(connection, outgoing) { QUIET_CALL_MAX } else { self.head_timeout },
+            kept: kept.as_deref(),
+        };
         let answered = {
-            let mut sent = pin!(connection.send(outgoing, body, attempt.interim.as_ref()));
+            let mut sent = pin!(connection.send(outgoing, body, &progress, attempt.interim.as_ref()));
             poll_fn(|cx| match sent.as_mut().poll(cx) {
-                Poll::Pending => self.poll_timeout(cx, &mut timer, &progress).map(Err),
+                Poll::Pending => clock.poll_expired(cx).map(Err),
                 answered => answered,
             })
             .await
         };
-        *connection.timer() = timer;
-        answered
-    }
-
-    /// `head_timeout` counts from the origin's last progress.
-    fn poll_timeout(
-        &self,
-        cx: &mut Context<'_>,
-        timer: &mut Timer,
-        progress: &Progress,
-    ) -> Poll<ExchangeError> {
-        timer.set_at(progress.moved() + self.head_timeout);
-        ready!(timer.poll_expired(cx));
-        let kind = if progress.waits_for_client() {
-            FetchErrorKind::RequestBody
-        } else {
-            FetchErrorKind::HeadTimeout
-        };
-        Poll::Ready(ExchangeError { kind, source: None, reach: SendState::Sent, body: None })
+        *connection.timer() = clock.timer;
+        // The others lead to the same machine, and each would cost a request its seconds.
+        if answered.is_err() && kept.is_some_and(|kept| kept.is_dead()) {
+            self.connections.drop_kept();
+        }
+        answered.map(|(head, incoming)| Answered { head, incoming, progress })
     }
 
     /// Switches to the agreed protocol, which ends the request.
@@ -324,6 +370,8 @@ impl Member {
                 body: ResponseBody::switched(self.url.clone(), connection.into_tunnel(protocol)),
                 origin: self.url.clone(),
                 complete_by_close: false,
+                whereabouts: None,
+                destination: None,
             }),
             // The response does not name the new protocol (RFC 9110 section 7.8).
             _ => {
@@ -337,7 +385,7 @@ impl Member {
     /// Validates a response head.
     fn accept(
         &self,
-        (mut head, mut incoming): (Head, Incoming),
+        Answered { mut head, mut incoming, progress }: Answered,
         outgoing: &Outgoing,
         connection: Connection,
         visit: ActiveRequest,
@@ -354,21 +402,62 @@ impl Member {
         if let Incoming::Http1(body) = &mut incoming {
             body.frame(framing);
         }
-        Names::of(&self.connections.place, outgoing).relocate(&mut head.headers, &self.replace_location);
+        let names = Names::of(&self.connections.place, outgoing);
+        let is_redirect = matches!(head.status.as_u16(), 301..=303 | 307 | 308);
+        let destination =
+            if is_redirect { names.destination(&head.headers, outgoing.target.as_str()) } else { None };
+        names.relocate(&mut head.headers, &self.replace_location);
         outgoing.owner.restrict(&mut head.headers);
         let idle_max = match outgoing.owner.must_close(&head.headers) {
             true => Duration::ZERO,
             false => framing::keep_alive(&head.headers, self.keep_alive),
         };
-        let open = Open { incoming, idle_timeout: self.body_idle_timeout, connection, idle_max, visit };
+        let is_call = is_call(&connection, outgoing);
+        // An origin that refuses a request does not want its body (RFC 9112 section 9.5), nor one that ends a call.
+        let outlasts_response = head.status.is_success() && !is_call;
+        let open = Open {
+            incoming,
+            idle_timeout: if is_call { QUIET_CALL_MAX } else { self.body_idle_timeout },
+            upload: connection.is_uploading().then_some(Upload { progress, outlasts_response }),
+            connection,
+            idle_max,
+            visit,
+        };
         Ok(Response {
             status: head.status,
             body: ResponseBody::new(open, &head.headers),
             headers: head.headers,
             origin: self.url.clone(),
             complete_by_close: framing == Framing::Close,
+            whereabouts: None,
+            destination,
         })
     }
+}
+
+impl HeadClock<'_> {
+    /// The timeout counts from the last progress of either side.
+    fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<ExchangeError> {
+        let deadline = self.progress.moved() + self.timeout;
+        if let Some(kept) = self.kept {
+            self.timer.set_at(deadline.min(self.progress.began() + DEAD_AFTER));
+            ready!(self.timer.poll_expired(cx));
+            self.kept = None;
+            kept.doubt();
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        self.timer.set_at(deadline);
+        ready!(self.timer.poll_expired(cx));
+        let waits_for_client = self.progress.waits_for_client();
+        let kind = if waits_for_client { FetchErrorKind::RequestBody } else { FetchErrorKind::HeadTimeout };
+        Poll::Ready(ExchangeError { kind, source: None, reach: SendState::Sent, body: None })
+    }
+}
+
+/// Whether a request is a gRPC call, which needs HTTP/2.
+fn is_call(connection: &Connection, outgoing: &Outgoing) -> bool {
+    matches!(connection, Connection::Http2(_)) && is_grpc(&outgoing.headers)
 }
 
 /// Whether a web server says that the application behind it does not work.

@@ -16,25 +16,40 @@ use super::{
     redirects::Redirects,
     request::{Request, empty, take_in},
     response::Response,
+    s3::Signer,
     selection::{self, Candidate},
-    settings::{HealthSettings, PoolSettings},
+    settings::{HealthSettings, PoolSettings, Sticky},
     target::{self, OriginUrl, Outgoing},
     tls::{Tls, Trust},
+    whereabouts::Whereabouts,
 };
+use bytes::Bytes;
 use http::{Method, uri::Authority};
 use parking_lot::Mutex;
 use rand::Rng;
-use starling_base::{handler::CDN_ID, listen, tasks::Tasks};
-use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+use starling_base::{
+    handler::{CDN_ID, is_grpc},
+    listen,
+    tasks::Tasks,
+};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The interval between checks for expired connections.
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
+/// The frame of a gRPC message without fields.
+const EMPTY_MESSAGE: [u8; 5] = [0; 5];
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The origins of one service. Cheap to clone; the connections end with the last clone.
 #[derive(Clone)]
@@ -46,6 +61,9 @@ struct Inner {
     budget: Mutex<Budget>,
     host_header: Option<Authority>,
     health: Option<HealthSettings>,
+    /// A host of the service, for checks of origins that have no name.
+    public_host: Mutex<Option<String>>,
+    sticky: Option<Sticky>,
     redirects: Option<Redirects>,
 }
 
@@ -82,7 +100,8 @@ impl Pool {
                 .ok_or_else(|| PoolError::HealthPath(health.path.clone()))?;
         }
         let any_tls = settings.origins.iter().any(|o| o.url.starts_with("https:"));
-        let trust = if any_tls { Some(Trust::new(&settings)?) } else { None };
+        let trust = if any_tls { Some(Arc::new(Trust::new(&settings)?)) } else { None };
+        let s3 = settings.s3.clone().map(|credentials| Arc::new(Signer::new(credentials)));
         let tasks = TaskTracker::new();
         let mut members = Vec::with_capacity(settings.origins.len());
         for origin in &settings.origins {
@@ -106,7 +125,7 @@ impl Pool {
                 head_timeout: settings.head_timeout,
                 body_idle_timeout: settings.body_idle_timeout,
                 keep_alive: settings.keep_alive,
-                s3: settings.s3.clone(),
+                s3: s3.clone(),
                 has_host_header: host_header.is_some(),
                 replace_location: settings.replace_location.clone(),
             }));
@@ -121,6 +140,8 @@ impl Pool {
             budget,
             host_header,
             health: settings.health,
+            public_host: Mutex::default(),
+            sticky: settings.sticky,
             redirects,
         })))
     }
@@ -129,35 +150,37 @@ impl Pool {
     /// the future cancels the request.
     #[starling_base::boxed]
     pub async fn send(&self, mut request: Box<Request>) -> Result<Response, FetchError> {
-        let (client, kept) = (request.client, request.headers.take(crate::redirects::KEEP));
+        let kept = request.headers.take(crate::redirects::KEEP);
+        let may_follow =
+            || matches!(request.method, Method::GET | Method::HEAD) && request.body_bytes == Some(0);
+        match &self.0.redirects {
+            Some(redirects) if may_follow() => Box::pin(redirects.fetch(self, request, kept)).await,
+            _ => self.send_once(request).await,
+        }
+    }
+
+    /// Tries the origins in turn, and follows no redirect.
+    pub(super) async fn send_once(&self, mut request: Box<Request>) -> Result<Response, FetchError> {
+        let (inner, nobody) = (&*self.0, Arc::<str>::default);
         // Whatever was edited or left out, a server that trusts this machine must see that the request is not its own.
         if !request.headers.has("via") && !request.headers.has("cdn-loop") {
             request.headers.add("cdn-loop", CDN_ID);
         }
-        let mut outgoing = Outgoing::new(&mut request, self.0.host_header.as_ref())
-            .map_err(|kind| FetchError::new(kind, &Arc::default()))?;
-        outgoing.owner = Owner::take(&mut outgoing.headers, |owner| self.0.logged_in_at(owner).is_some());
-        let response = self.ask(&outgoing, request).await?;
-        match self.0.redirects.as_ref().filter(|_| response.status.is_redirection()) {
-            Some(redirects) => {
-                Ok(Box::pin(redirects.follow(response.into(), &outgoing, client, kept)).await?.into())
-            }
-            None => Ok(response),
-        }
-    }
-
-    /// Tries the origins in turn.
-    async fn ask(&self, outgoing: &Outgoing, request: Box<Request>) -> Result<Response, FetchError> {
-        let (inner, nobody) = (&*self.0, Arc::<str>::default);
+        let mut outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
+            .map_err(|kind| FetchError::new(kind, &nobody()))?;
+        outgoing.owner = Owner::take(&mut outgoing.headers, |owner| inner.logged_in_at(owner).is_some());
+        let outgoing = &outgoing;
         let mut logged_in_at = inner.logged_in_at(&outgoing.owner);
-        let body = take_in(request.body, request.body_bytes).await.map_err(|source| {
+        let whereabouts = request.whereabouts.as_deref();
+        // Reading the body would invite it.
+        let ahead_bytes = if outgoing.expects_continue { None } else { request.body_bytes };
+        let body = take_in(request.body, ahead_bytes).await.map_err(|source| {
             let kind = FetchErrorKind::RequestBody;
             FetchError { kind, origin: nobody(), source: Some(source) }
         })?;
         let mut attempt = Attempt {
             outgoing,
             body: Some(body),
-            body_bytes: request.body_bytes,
             client: listen::client(request.client),
             interim: request.interim,
             budget: &inner.budget,
@@ -166,9 +189,11 @@ impl Pool {
         inner.budget.lock().earn();
         let mut tried = Vec::new();
         let mut last: Option<Result<Response, Failed>> = None;
-        while let Some(chosen) = logged_in_at.take().or_else(|| inner.choose(&tried)) {
+        while let Some(chosen) =
+            logged_in_at.take().or_else(|| inner.choose(&tried, attempt.client, whereabouts))
+        {
             if let Some(last) = &last {
-                if !may_go_on(last, &attempt) {
+                if !may_go_on(last, &attempt, tried.len()) {
                     break;
                 }
                 if attempt.body.is_none() {
@@ -185,6 +210,10 @@ impl Pool {
                 visited => last = Some(visited),
             }
             tried.push(chosen);
+        }
+        // Only a failover that has not helped was a needless load.
+        if tried.len() > 1 {
+            inner.budget.lock().spend();
         }
         match last {
             Some(Ok(response)) => Ok(response),
@@ -252,6 +281,26 @@ impl Pool {
         member.connections.take(&request, Some(Instant::now()), false).await.map(drop).map_err(failed)
     }
 
+    /// Whether an origin answers a call of gRPC's health service as a gRPC server does, even if it lacks that service.
+    #[starling_base::boxed]
+    pub async fn speaks_grpc(&self, host: &str) -> bool {
+        if self.0.members.iter().all(|member| member.connections.is_http1()) {
+            return false;
+        }
+        let headers = [("content-type", "application/grpc"), ("te", "trailers")].into_iter().collect();
+        let target = "/grpc.health.v1.Health/Check".to_owned();
+        let mut call =
+            Request::new(Method::POST, target, host.to_owned(), headers, Ipv4Addr::UNSPECIFIED.into());
+        call.set_body(Bytes::from_static(&EMPTY_MESSAGE));
+        matches!(timeout(CALL_TIMEOUT, self.send(call)).await, Ok(Ok(response)) if is_grpc(&response.headers))
+    }
+
+    /// Names a host of the service. Health checks use it for an `https://` origin that is given by its address, whose certificate
+    /// is for the visitors' names.
+    pub fn set_public_host(&self, host: Option<String>) {
+        *self.0.public_host.lock() = host;
+    }
+
     /// Whether it has origins, and none on this machine.
     pub fn is_remote(&self) -> bool {
         self.0.is_remote
@@ -285,8 +334,7 @@ impl Pool {
         for member in &self.0.members {
             tracker.keep_until("origin connections", &stop, prune(member.clone()));
             if let Some(health) = self.0.health.clone() {
-                let host = self.0.host_header.as_ref().map(|h| h.as_str().to_owned());
-                tracker.keep_until("health checks", &stop, watch(member.clone(), host, health));
+                tracker.keep_until("health checks", &stop, watch(self.clone(), member.clone(), health));
             }
         }
     }
@@ -308,7 +356,17 @@ impl Inner {
         self.members.iter().position(|member| member.connections.has_one_of(owner))
     }
 
-    fn choose(&self, tried: &[usize]) -> Option<usize> {
+    /// The `Host` of a health check.
+    fn checked_host(&self, place: &OriginUrl) -> String {
+        let lacks_name = place.tls && place.host.parse::<IpAddr>().is_ok();
+        match (&self.host_header, &*self.public_host.lock()) {
+            (Some(host), _) => host.to_string(),
+            (None, Some(host)) if lacks_name => host.clone(),
+            (None, _) => place.authority.to_string(),
+        }
+    }
+
+    fn choose(&self, tried: &[usize], client: IpAddr, whereabouts: Option<&Whereabouts>) -> Option<usize> {
         let now = Instant::now();
         let is_usable =
             |index: usize| !tried.contains(&index) && self.members[index].breaker.lock().would_admit(now);
@@ -322,20 +380,36 @@ impl Inner {
             usable: is_usable(index),
             load: member.load(),
         };
-        let candidates: Vec<_> = self.members.iter().enumerate().map(candidate).collect();
-        selection::choose(&candidates, |below| rand::rng().random_range(0..below))
+        let mut candidates: Vec<_> = self.members.iter().enumerate().map(candidate).collect();
+        if let Some(Whereabouts { origin, avoided, .. }) = whereabouts {
+            let index_of = |url: &Arc<str>| self.members.iter().position(|member| member.url == *url);
+            let avoided = Vec::from_iter(avoided.iter().filter_map(index_of));
+            selection::narrow(&mut candidates, origin.as_ref().and_then(index_of), &avoided);
+        }
+        match self.sticky {
+            Some(Sticky::Address) => selection::choose_by_hash(&candidates, |index| {
+                xxh3_64(format!("{client} {}", self.members[index].url).as_bytes())
+            }),
+            None => selection::choose(&candidates, |below| rand::rng().random_range(0..below)),
+        }
     }
 }
 
 /// Whether a failed request may fail over to another origin.
-fn may_go_on(last: &Result<Response, Failed>, attempt: &Attempt<'_>) -> bool {
-    let another_time = || attempt.budget.lock().spend();
+fn may_go_on(last: &Result<Response, Failed>, attempt: &Attempt<'_>, tried: usize) -> bool {
+    let another_time = || attempt.budget.lock().has_retry();
     let Err(failed) = last else { return attempt.outgoing.is_safe_and_bodyless() && another_time() };
     match failed.reach {
         SendState::Unsent => failed.error.kind != FetchErrorKind::QueueTimeout,
         SendState::Refused | SendState::Dropped => another_time(),
-        SendState::Unanswered => attempt.outgoing.is_safe_and_bodyless() && another_time(),
-        SendState::Sent => false,
+        SendState::Unanswered | SendState::Sent => {
+            // A request that is too heavy for two origins would be so for all.
+            let is_origins_fault = match failed.error.kind {
+                FetchErrorKind::HeadTimeout => tried == 1,
+                kind => kind == FetchErrorKind::Reset,
+            };
+            is_origins_fault && attempt.outgoing.is_safe_and_bodyless() && another_time()
+        }
     }
 }
 
@@ -358,14 +432,13 @@ async fn prune_redirects(pool: Pool) {
     }
 }
 
-async fn watch(member: Arc<Member>, host: Option<String>, settings: HealthSettings) {
-    let own = member.connections.place.authority.as_str();
-    let Some(outgoing) = check_request(&settings.path, host.as_deref().unwrap_or(own)) else { return };
-
+async fn watch(pool: Pool, member: Arc<Member>, settings: HealthSettings) {
     let mut ticks = interval(settings.interval.max(Duration::from_millis(10)));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let host = pool.0.checked_host(&member.connections.place);
+        let Some(outgoing) = check_request(&settings.path, &host) else { return };
         let Ok(outgoing) = member.address(&outgoing) else { return };
         let found = health_check::check(&member, &outgoing, &settings).await;
         let cause = found.as_ref().err().cloned();

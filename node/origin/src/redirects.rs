@@ -1,16 +1,17 @@
 //! Follows an origin's redirects to the hosts that the operator has listed.
 
-use std::{collections::VecDeque, net::IpAddr};
+use std::{collections::VecDeque, net::IpAddr, sync::Arc};
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
+use http::{HeaderName, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use starling_proto::{
-    Authority, HostPattern,
-    cache::{directives::Directives, range::ContentRange},
+    Authority, FieldList, HostPattern, UrlParts,
+    cache::{directives::Directives, fields, range::ContentRange},
 };
 
 use super::{
-    FetchError, OriginSettings, Pool, PoolSettings, Request, Response, request::empty, target::Outgoing,
+    FetchError, OriginSettings, Pool, PoolSettings, Whereabouts,
+    parsed::{Request, Response},
 };
 
 /// This field of a request lists what the response keeps of the origin's redirect. It passes relays, and reaches no origin.
@@ -23,7 +24,7 @@ pub const CHECK: &str = "(check)";
 pub const FOLLOWED: &str = "starling-followed";
 /// The range of a GET that stands in for a HEAD.
 pub const FIRST_BYTE: &str = "bytes=0-0";
-/// `cache-control` in that list stands for all of these.
+/// `cache-control` in the list of [`KEEP`] stands for all of these.
 const OF_LIFETIME: [&str; 7] =
     ["cache-control", "cdn-cache-control", "surrogate-control", "expires", "pragma", "age", "date"];
 
@@ -50,100 +51,80 @@ pub(super) struct Redirects {
     pools: Mutex<VecDeque<(String, Pool)>>,
 }
 
+/// The way of one request from its origin to its bytes.
+struct Chain<'a> {
+    redirects: &'a Redirects,
+    origins: &'a Pool,
+    asked: &'a Asked,
+    /// The words of [`KEEP`].
+    kept: &'a [&'a str],
+    /// The origin that has sent the first redirect.
+    origin: Arc<str>,
+    /// The fields of each followed redirect. Its `Location` is a target at that origin, or an absolute URL.
+    followed: Vec<FieldList>,
+}
+
+/// What each request of a chain takes from the first.
+struct Asked {
+    method: Method,
+    host: String,
+    headers: FieldList,
+    client: IpAddr,
+}
+
+/// The request for the destination of a redirect.
+struct Hop {
+    pool: Pool,
+    request: Box<Request>,
+    /// The scheme and the authority, unless it is the origin itself.
+    storage: Option<String>,
+}
+
 impl Redirects {
     pub(super) fn of(settings: &PoolSettings) -> Option<Self> {
         settings.follows_redirects().then(|| Self { settings: settings.clone(), pools: Mutex::default() })
     }
 
-    pub(super) async fn follow(
+    /// Sends a `GET` or `HEAD` without a body, and follows its redirects. `kept` is its [`KEEP`].
+    pub(super) async fn fetch(
         &self,
-        mut response: Response,
-        outgoing: &Outgoing,
-        client: IpAddr,
+        origins: &Pool,
+        request: Box<Request>,
         kept: Option<Vec<u8>>,
     ) -> Result<Response, FetchError> {
-        if !matches!(outgoing.method, Method::GET | Method::HEAD) || !outgoing.is_safe_and_bodyless() {
-            return Ok(response);
-        }
-        let kept = kept.as_ref().and_then(|names| str::from_utf8(names).ok()).unwrap_or_default().split(' ');
-        let [is_check, is_checked] = [CHECK, CHECKED].map(|word| kept.clone().any(|one| one == word));
-        let (mut first, mut is_private) = (None, false);
-        for _ in 0..REDIRECTS_MAX {
-            let Some((pool, host, path_and_query)) = self.target_of(&response) else { break };
-            let sent = outgoing.headers.to_map();
-            let sent_on = || sent.iter().filter(|(name, _)| SENT_ON.contains(name));
-            let request = |method| Request {
-                method,
-                path_and_query: path_and_query.clone(),
-                host: host.clone(),
-                headers: sent_on().map(|(name, value)| (name.clone(), value.clone())).collect(),
-                body: empty(),
-                body_bytes: Some(0),
-                client,
-                upgrade: None,
-                interim: None,
-            };
-            let redirect = std::mem::take(&mut response.headers);
-            drop(response);
-            response = match is_check || outgoing.method == Method::HEAD {
-                true => head_at(&pool, request(Method::HEAD), request(Method::GET)).await?,
-                false => pool.fetch(request(Method::GET)).await?,
-            };
-            inherit(&redirect, &mut response.headers);
-            response.headers.extend(self.own_path(&redirect).map(|path| (header::CONTENT_LOCATION, path)));
-            is_private |= is_personal(&redirect);
-            first.get_or_insert(redirect);
-        }
-        // An error of the storage must not get the lifetime of the file.
-        if let Some(redirect) = first.filter(|_| response.status.is_success() || response.status == 304) {
-            let has_lifetime = !is_personal(&response.headers);
-            kept.filter(|name| has_lifetime || !OF_LIFETIME.contains(name))
-                .for_each(|name| keep(name, &redirect, &mut response.headers));
-            if is_check || is_checked {
-                response.headers.insert(FOLLOWED, HeaderValue::from_static("1"));
+        let kept = String::from_utf8(kept.unwrap_or_default()).unwrap_or_default();
+        let kept = &Vec::from_iter(kept.split(' '));
+        let Request { method, host, headers, client, .. } = *request.head();
+        let asked = &Asked { method, host, headers, client };
+        let chain = |origin, followed| Chain { redirects: self, origins, asked, kept, origin, followed };
+
+        if let Some(Whereabouts { origin: Some(origin), redirects, .. }) = request.whereabouts.as_deref() {
+            let known = chain(Arc::clone(origin), redirects.clone());
+            // A storage refuses a link that has expired, and the origin then has to issue another.
+            if let Some(response) = known.ask_again().await {
+                return known.follow(response).await;
             }
         }
-        // The storage does not know that a download is personal.
-        if is_private && !is_checked {
-            response.headers.remove("cdn-cache-control");
-            response.headers.remove("surrogate-control");
-            response.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
-        }
-        Ok(response)
+        let response = origins.send_once(request).await?;
+        chain(Arc::clone(&response.origin), Vec::new()).follow(response).await
     }
 
     pub(super) fn pools(&self) -> Vec<Pool> {
         self.pools.lock().iter().map(|(_, pool)| pool.clone()).collect()
     }
 
-    /// The path of a redirect that leads back to one of the origins. The service's guards apply to it.
-    fn own_path(&self, redirect: &HeaderMap) -> Option<HeaderValue> {
-        let url = redirect.get(header::LOCATION)?.to_str().ok()?.split('?').next()?;
-        let mut paths = self
-            .settings
-            .origins
-            .iter()
-            .filter_map(|origin| url.strip_prefix(origin.url.trim_end_matches('/')));
-        paths.find(|path| path.starts_with('/'))?.parse().ok()
+    fn is_listed(&self, authority: &str) -> bool {
+        let Some(authority) = Authority::parse(authority) else { return false };
+        let host = authority.without_default_port().as_str().to_ascii_lowercase();
+        self.settings.follow_redirects.iter().any(|pattern| HostPattern(pattern).matches(&host))
     }
 
-    /// The pool, host and target of a redirect that is to be followed.
-    fn target_of(&self, response: &Response) -> Option<(Pool, String, String)> {
-        matches!(response.status.as_u16(), 301..=303 | 307 | 308).then_some(())?;
-        let location: Uri = response.headers.get(header::LOCATION)?.to_str().ok()?.parse().ok()?;
-        let scheme = location.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
-        let host = Authority::parse(location.authority()?.as_str())?
-            .without_default_port()
-            .as_str()
-            .to_ascii_lowercase();
-        if !self.settings.follow_redirects.iter().any(|pattern| HostPattern(pattern).matches(&host)) {
-            return None;
-        }
-        // A signature covers the host as it was written.
-        let written = location.authority()?.to_string();
-        let target = location.path().to_owned()
-            + &location.query().map(|query| format!("?{query}")).unwrap_or_default();
-        Some((self.pool(format!("{scheme}://{written}"))?, written, target))
+    /// The path of a redirect that leads back to one of the origins. The service's guards apply to it.
+    fn own_path<'r>(&self, redirect: &'r FieldList) -> Option<&'r str> {
+        let url = location_of(redirect)?.split(['?', '#']).next()?;
+        let below_origins =
+            self.settings.origins.iter().filter_map(|origin| url.strip_prefix(origin.url.as_str()));
+        below_origins.chain([url]).find(|path| path.starts_with('/'))
     }
 
     fn pool(&self, url: String) -> Option<Pool> {
@@ -151,17 +132,14 @@ impl Redirects {
         if let Some((_, pool)) = pools.iter().find(|(known, _)| *known == url) {
             return Some(pool.clone());
         }
-        let PoolSettings {
-            connect_timeout, head_timeout, body_idle_timeout, tls_verify, ref ca_file, ..
-        } = self.settings;
-        let (origins, ca_file) = (vec![OriginSettings::at(&url).ok()?], ca_file.clone());
         let settings = PoolSettings {
-            origins,
-            connect_timeout,
-            head_timeout,
-            body_idle_timeout,
-            ca_file,
-            tls_verify,
+            origins: vec![OriginSettings::at(&url).ok()?],
+            connect_timeout: self.settings.connect_timeout,
+            head_timeout: self.settings.head_timeout,
+            body_idle_timeout: self.settings.body_idle_timeout,
+            ca: self.settings.ca.clone(),
+            ca_file: self.settings.ca_file.clone(),
+            tls_verify: self.settings.tls_verify,
             ..PoolSettings::default()
         };
         let pool = Pool::build(settings).ok()?;
@@ -173,16 +151,142 @@ impl Redirects {
     }
 }
 
+impl Chain<'_> {
+    async fn follow(mut self, mut response: Response) -> Result<Response, FetchError> {
+        while self.followed.len() < REDIRECTS_MAX
+            && let Some(destination) = &response.destination
+            && let Some(hop) = self.hop_to(destination)
+        {
+            response.headers.set(header::LOCATION, destination.as_bytes());
+            self.followed.push(std::mem::take(&mut response.headers));
+            drop(response);
+            response = self.ask(hop).await?;
+        }
+        if !self.followed.is_empty() {
+            self.complete(&mut response);
+        }
+        Ok(response)
+    }
+
+    /// The response at the end of the redirects that were followed before, unless that refuses.
+    async fn ask_again(&self) -> Option<Response> {
+        let hop = self.hop_to(location_of(self.followed.last()?)?)?;
+        let response = self.ask(hop).await.ok()?;
+        matches!(response.status.as_u16(), 200 | 206 | 416).then_some(response)
+    }
+
+    /// `None` if the destination is not to be followed.
+    fn hop_to(&self, destination: &str) -> Option<Hop> {
+        let destination: Uri = destination.parse().ok()?;
+        let Asked { method, host, headers, client } = self.asked;
+        let mut request = Request::new(
+            method.clone(),
+            destination.path().to_owned(),
+            host.clone(),
+            headers.clone(),
+            *client,
+        );
+        request.path_and_query.extend(destination.query().map(|query| format!("?{query}")));
+
+        let Some(authority) = destination.authority() else {
+            let own = UrlParts::split(&self.origin).map(|url| url.authority);
+            let mut names = own.into_iter().chain(self.redirects.settings.host_header.as_deref());
+            if !names.any(|name| self.redirects.is_listed(name)) {
+                return None;
+            }
+            // Like a client, the node keeps its credentials for the same origin.
+            let origin = Some(Arc::clone(&self.origin));
+            request.whereabouts = Some(Arc::new(Whereabouts { origin, ..Whereabouts::default() }));
+            return Some(Hop { pool: self.origins.clone(), request, storage: None });
+        };
+        if !self.redirects.is_listed(authority.as_str()) {
+            return None;
+        }
+        // A signature covers the host as it was written.
+        request.host = authority.to_string();
+        request.headers.retain(|name| SENT_ON.iter().any(|known| known.as_str().as_bytes() == name));
+        let storage = format!("{}://{authority}", destination.scheme_str()?);
+        Some(Hop { pool: self.redirects.pool(storage.clone())?, request, storage: Some(storage) })
+    }
+
+    async fn ask(&self, Hop { pool, request, storage }: Hop) -> Result<Response, FetchError> {
+        let mut response = if self.kept.contains(&CHECK) || request.method == Method::HEAD {
+            head_at(&pool, request).await?
+        } else {
+            pool.send_once(request).await?
+        };
+        if let (Some(storage), Some(target)) = (storage, &mut response.destination)
+            && target.starts_with('/')
+        {
+            *target = [&storage, &**target].concat().into();
+        }
+        Ok(response)
+    }
+
+    /// Gives the last response what the redirects before it have said.
+    fn complete(mut self, response: &mut Response) {
+        let headers = &mut response.headers;
+        // The client would resolve a relative reference against its own URL.
+        if let Some(destination) = &response.destination {
+            headers.set(header::LOCATION, destination.as_bytes());
+        }
+        // Every redirect has a say in who may get its target.
+        for redirect in &self.followed {
+            headers.extend(redirect.iter().filter(|(name, _)| matches!(*name, b"set-cookie" | b"vary")));
+        }
+        if let Some(path) = self.followed.iter().rev().find_map(|redirect| self.redirects.own_path(redirect))
+        {
+            headers.set(header::CONTENT_LOCATION, path);
+        }
+
+        let is_checked = self.kept.contains(&CHECKED);
+        // An error of the storage must not get the lifetime of the file.
+        if response.status.is_success() || response.status == StatusCode::NOT_MODIFIED {
+            let has_lifetime = !is_personal(headers);
+            // The origin admits each visitor to a checked file, so its redirect is never old.
+            if has_lifetime && !is_checked {
+                shorten_lifetime(&self.followed, headers);
+            }
+            for name in self.kept.iter().filter(|name| has_lifetime || !OF_LIFETIME.contains(name)) {
+                keep(name, &self.followed[0], headers);
+            }
+            if is_checked || self.kept.contains(&CHECK) {
+                headers.set(FOLLOWED, "1");
+            }
+        }
+        // The storage does not know that a download is personal.
+        if !is_checked && self.followed.iter().any(is_personal) {
+            headers.remove("cdn-cache-control");
+            headers.remove("surrogate-control");
+            headers.set(header::CACHE_CONTROL, "private, no-store");
+        }
+
+        // Other visitors follow these again.
+        for redirect in &mut self.followed {
+            redirect.remove(header::SET_COOKIE);
+        }
+        let whereabouts =
+            Whereabouts { origin: Some(self.origin), redirects: self.followed, avoided: Vec::new() };
+        response.whereabouts = Some(Arc::new(whereabouts));
+    }
+}
+
 /// The head of a file, also if its URL is signed only for GET.
-async fn head_at(pool: &Pool, head: Request, mut get: Request) -> Result<Response, FetchError> {
-    let mut response = pool.fetch(head).await?;
+async fn head_at(pool: &Pool, mut get: Box<Request>) -> Result<Response, FetchError> {
+    let mut head = get.head();
+    head.method = Method::HEAD;
+    head.whereabouts.clone_from(&get.whereabouts);
+    let mut response = pool.send_once(head).await?;
     if !matches!(response.status.as_u16(), 400 | 401 | 403 | 405 | 501) {
         return Ok(response);
     }
+
+    get.method = Method::GET;
     get.headers.remove(header::IF_RANGE);
-    get.headers.insert(header::RANGE, HeaderValue::from_static(FIRST_BYTE));
-    Response { status: response.status, headers: response.headers, .. } = pool.fetch(get).await?;
-    let range = response.headers.remove(header::CONTENT_RANGE);
+    get.headers.set(header::RANGE, FIRST_BYTE);
+    Response { status: response.status, headers: response.headers, destination: response.destination, .. } =
+        pool.send_once(get).await?;
+    let range = response.headers.take(header::CONTENT_RANGE);
     let total = match response.status.as_u16() {
         206 => range.and_then(|range| ContentRange::parse(&range)?.total),
         416 => Some(0),
@@ -192,34 +296,66 @@ async fn head_at(pool: &Pool, head: Request, mut get: Request) -> Result<Respons
     for name in ["content-digest", "content-length", "content-md5", "transfer-encoding"] {
         response.headers.remove(name);
     }
-    response.headers.extend(total.map(|total| (header::CONTENT_LENGTH, HeaderValue::from(total))));
+    if let Some(total) = total {
+        response.headers.set_number(header::CONTENT_LENGTH, total);
+    }
     Ok(response)
 }
 
-fn is_personal(headers: &HeaderMap) -> bool {
+fn location_of(redirect: &FieldList) -> Option<&str> {
+    str::from_utf8(redirect.get(header::LOCATION)?).ok()
+}
+
+fn is_personal(headers: &FieldList) -> bool {
     let (directives, _) = Directives::governing(headers, true);
     directives.no_store || directives.private.is_whole()
 }
 
-/// A field that the redirect lacks stays as the storage sent it, unless it belongs to the lifetime.
-fn keep(name: &str, redirect: &HeaderMap, headers: &mut HeaderMap) {
-    let names = match name {
-        "cache-control" => &OF_LIFETIME[..],
-        _ if redirect.contains_key(name) => std::slice::from_ref(&name),
-        _ => return,
-    };
-    for name in names.iter().filter_map(|name| name.parse::<HeaderName>().ok()) {
-        headers.remove(&name);
-        redirect.get_all(&name).iter().for_each(|value| _ = headers.append(&name, value.clone()));
+/// Lets the file expire with a redirect that states a shorter lifetime, since that may soon lead elsewhere.
+fn shorten_lifetime(redirects: &[FieldList], headers: &mut FieldList) {
+    let Some(seconds) = redirects.iter().filter_map(remaining_seconds).min() else { return };
+    if remaining_seconds(headers).is_some_and(|own| own <= seconds) {
+        return;
     }
+    // A redirect's `no-cache` becomes a lifetime of zero, which an operator's `ttl` can outrank.
+    let lifetime = format!("max-age={seconds}");
+    let stays = |directive: &&[u8]| {
+        [&b"public"[..], b"no-transform"].iter().any(|known| directive.eq_ignore_ascii_case(known))
+    };
+    let others = headers.all(header::CACHE_CONTROL).flat_map(fields::list).filter(stays);
+    let control = Vec::from_iter(others.chain([lifetime.as_bytes()])).join(&b", "[..]);
+    for name in OF_LIFETIME.into_iter().filter(|name| *name != "date") {
+        headers.remove(name);
+    }
+    headers.set(header::CACHE_CONTROL, control);
 }
 
-/// Keeps what every redirect says about who may get its target.
-fn inherit(redirect: &HeaderMap, headers: &mut HeaderMap) {
-    for name in [header::SET_COOKIE, header::VARY] {
-        for value in redirect.get_all(&name) {
-            headers.append(&name, value.clone());
-        }
+/// What is left of the lifetime that a response states.
+fn remaining_seconds(headers: &FieldList) -> Option<u64> {
+    let (directives, _) = Directives::governing(headers, true);
+    if directives.no_cache.is_whole() {
+        return Some(0);
+    }
+    let until_expiry = || {
+        headers.get(header::EXPIRES)?;
+        let now = starling_base::clock::unix_ms();
+        let [expires, date] = [header::EXPIRES, header::DATE].map(|name| fields::date(headers, &name, now));
+        Some(expires.unwrap_or(0).saturating_sub(date.unwrap_or(now)) / 1_000)
+    };
+    let seconds = directives.s_maxage.or(directives.max_age).or_else(until_expiry)?;
+    Some(seconds.saturating_sub(fields::age_seconds(headers).unwrap_or(0)))
+}
+
+/// A field that the redirect lacks stays as the storage sent it, unless it belongs to the lifetime.
+fn keep(name: &str, redirect: &FieldList, headers: &mut FieldList) {
+    let names = match name {
+        "cache-control" => &OF_LIFETIME[..],
+        _ if redirect.has(name) => std::slice::from_ref(&name),
+        _ => return,
+    };
+    for name in names {
+        headers.remove(name);
+        headers.extend(redirect.all(name).map(|value| (name, value)));
     }
 }
 

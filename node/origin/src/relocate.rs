@@ -2,6 +2,8 @@
 
 use starling_proto::{Authority, FieldList, UrlParts, field_list::is_value};
 
+use url::Url;
+
 use super::target::{OriginUrl, Outgoing};
 
 /// An entry of `origin.replace_location`: a location that begins with `from` gets `to` instead.
@@ -36,6 +38,26 @@ impl<'a> Names<'a> {
             });
         }
         replace(headers, "set-cookie", |cookie| self.public_cookie(cookie));
+    }
+
+    /// Where a redirect leads that answers `target` (RFC 3986 section 5.2): a target below this origin's path, or else an absolute URL.
+    pub(super) fn destination(&self, headers: &FieldList, target: &str) -> Option<Box<str>> {
+        let location = str::from_utf8(headers.get("location")?).ok()?;
+        let own = format!("{}://{}", if self.place.tls { "https" } else { "http" }, self.place.authority);
+        // An absolute URL keeps its spelling, which a signature may cover.
+        let absolute = match UrlParts::split(location) {
+            Some(url) if url.is_http() => location.to_owned(),
+            _ => Url::parse(&[&own, target].concat()).ok()?.join(location).ok()?.into(),
+        };
+        let url = UrlParts::split(&absolute).filter(|url| url.is_http())?;
+        let is_tls = url.scheme == "https";
+        let is_own = is_tls == self.place.tls && self.is_origin(Authority::split(url.authority), is_tls);
+        // A browser would read a second slash as the start of a host.
+        let is_target = |rest: &str| rest.starts_with('/') && !rest[1..].starts_with(['/', '\\']);
+        Some(match url.target.strip_prefix(self.place.base.as_str()) {
+            Some(rest) if is_own && is_target(rest) => rest.into(),
+            _ => absolute.into(),
+        })
     }
 
     /// `None` if the location is relative, points elsewhere, or lies outside the base path.
@@ -183,6 +205,31 @@ mod tests {
             ("www.example.org", "//cdn.example/a", "//cdn.example/a"),
         ] {
             assert_eq!(seen("http://10.0.0.1:8080", sent, header::LOCATION, location), public);
+        }
+    }
+
+    #[test]
+    fn a_redirect_leads_where_rfc_3986_says() {
+        let place = OriginUrl::parse("https://hub.example/base").expect("it is valid");
+        let names = Names {
+            place: &place,
+            sent: Authority::split("hub.example"),
+            public: Authority::split("a.test"),
+        };
+        for (location, destination) in [
+            ("c?x=1", "/a/c?x=1"),
+            ("../c", "/c"),
+            ("?y", "/a/b?y"),
+            ("/base/c", "/c"),
+            ("https://hub.example/base/c", "/c"),
+            ("/c", "https://hub.example/c"),
+            ("/base//c", "https://hub.example/base//c"),
+            ("//storage.example/f", "https://storage.example/f"),
+            ("http://hub.example/base/c", "http://hub.example/base/c"),
+            ("https://S3.example:443/a/../b", "https://S3.example:443/a/../b"),
+        ] {
+            let headers = FieldList::from_iter([("location", location)]);
+            assert_eq!(names.destination(&headers, "/base/a/b?q").as_deref(), Some(destination));
         }
     }
 

@@ -1,10 +1,11 @@
 //! Origin requests and their streamed bodies.
 
-use super::{BoxError, Interim, RequestBody};
+use super::{BoxError, Interim, RequestBody, Whereabouts};
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use http::{HeaderValue, Method};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::{BodyExt, Empty};
+use http_body_util::{BodyExt, Empty, Full};
 use parking_lot::Mutex;
 use starling_proto::FieldList;
 use std::{
@@ -16,8 +17,12 @@ use std::{
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll},
+    time::Duration,
 };
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, Sleep, sleep},
+};
 
 /// A request to the origins of a service.
 #[non_exhaustive]
@@ -39,6 +44,10 @@ pub struct Request {
     pub upgrade: Option<HeaderValue>,
     /// Where interim responses go; one that does not fit is dropped, as RFC 9110 section 15.2 allows.
     pub interim: Option<mpsc::Sender<Interim>>,
+    /// The client sends its body only once that is read, so the origin can refuse it first (RFC 9110 section 10.1.1).
+    pub expects_continue: bool,
+    /// It is set if the request is for further bytes of an object.
+    pub whereabouts: Option<Arc<Whereabouts>>,
 }
 
 impl Request {
@@ -50,11 +59,27 @@ impl Request {
         headers: FieldList,
         client: IpAddr,
     ) -> Box<Self> {
-        let (body, body_bytes, upgrade, interim) = (empty(), Some(0), None, None);
-        Box::new(Self { method, path_and_query, host, headers, body, body_bytes, client, upgrade, interim })
+        Box::new(Self {
+            method,
+            path_and_query,
+            host,
+            headers,
+            body: empty(),
+            body_bytes: Some(0),
+            client,
+            upgrade: None,
+            interim: None,
+            expects_continue: false,
+            whereabouts: None,
+        })
     }
 
-    /// A copy without the body, the upgrade and the channel.
+    pub fn set_body(&mut self, body: Bytes) {
+        self.body_bytes = Some(body.len() as u64);
+        self.body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
+    }
+
+    /// A copy of the method, the URL, the fields and the client.
     pub fn head(&self) -> Box<Self> {
         let Self { method, path_and_query, host, headers, client, .. } = self;
         Self::new(method.clone(), path_and_query.clone(), host.clone(), headers.clone(), *client)
@@ -66,7 +91,11 @@ pub(super) fn empty() -> RequestBody {
 }
 
 /// How much of a fixed-length body is buffered before the origin is contacted.
-const AHEAD_BYTES_MAX: u64 = 16 << 10;
+pub(super) const AHEAD_BYTES_MAX: u64 = 16 << 10;
+/// Some origins ignore `Expect`, so a body follows after this time without an invitation, as with curl.
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interim responses count as progress only for this long, so that a request ends at last.
+const INTERIM_FOR_MAX: Duration = Duration::from_secs(3_600);
 
 /// Buffers the start of a body, so that a slow sender does not hold an origin permit. Bodies of unknown length are not
 /// buffered, because their sender may wait for a response to the first part.
@@ -84,16 +113,35 @@ pub(super) async fn take_in(mut body: RequestBody, bytes: Option<u64>) -> Result
     Ok(if drawn.is_empty() { body } else { ReplayBody { drawn, rest: Some(body) }.boxed_unsync() })
 }
 
-/// Upload progress, written by the connection and read by the head timeout.
+/// The progress of an exchange before its response, and of its upload after that. The timeouts count from it.
 #[derive(Debug)]
 pub(super) struct Progress {
+    began: Instant,
     moved: Mutex<Instant>,
+    /// The origin has sent `100 Continue`.
+    is_invited: AtomicBool,
+    awaits_invitation: AtomicWaker,
     waits_for_client: AtomicBool,
     failed: AtomicBool,
 }
 
 impl Progress {
-    /// When the origin last accepted request bytes. The head timeout counts from here.
+    pub(super) fn began(&self) -> Instant {
+        self.began
+    }
+
+    pub(super) fn note_interim(&self, status: http::StatusCode) {
+        let now = Instant::now();
+        if now - self.began < INTERIM_FOR_MAX {
+            *self.moved.lock() = now;
+        }
+        if status == http::StatusCode::CONTINUE {
+            self.is_invited.store(true, Relaxed);
+            self.awaits_invitation.wake();
+        }
+    }
+
+    /// When the origin last accepted request bytes, or sent an interim response.
     pub(super) fn moved(&self) -> Instant {
         *self.moved.lock()
     }
@@ -111,7 +159,7 @@ impl Progress {
 
 /// How much of a body is kept for replaying an unprocessed request.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-const KEPT_PIECES_MAX: usize = 16;
+const KEPT_PIECES_MAX: usize = 64;
 
 /// A request body that enforces its declared length and reports progress.
 pub(super) struct TrackedBody {
@@ -122,6 +170,8 @@ pub(super) struct TrackedBody {
     drawn: Option<Vec<Bytes>>,
     pieces_max: usize,
     is_over: bool,
+    /// The body is not read before this ends, or the origin invites it.
+    held: Option<Pin<Box<Sleep>>>,
 }
 
 /// The client's body had another length than announced.
@@ -131,13 +181,39 @@ struct WrongLength(&'static str);
 
 impl TrackedBody {
     pub(super) fn new(inner: RequestBody, bytes: Option<u64>) -> Self {
+        let now = Instant::now();
         let progress = Progress {
-            moved: Mutex::new(Instant::now()),
+            began: now,
+            moved: Mutex::new(now),
+            is_invited: AtomicBool::new(false),
+            awaits_invitation: AtomicWaker::new(),
             waits_for_client: AtomicBool::new(false),
             failed: AtomicBool::new(false),
         };
         let progress = Arc::new(progress);
-        Self { inner, left: bytes, progress, drawn: Some(Vec::new()), pieces_max: 0, is_over: false }
+        Self {
+            inner,
+            left: bytes,
+            progress,
+            drawn: Some(Vec::new()),
+            pieces_max: 0,
+            is_over: false,
+            held: None,
+        }
+    }
+
+    /// Leaves the body unread until the origin invites it.
+    pub(super) fn hold(&mut self) {
+        self.held = Some(Box::pin(sleep(INVITATION_TIMEOUT)));
+    }
+
+    fn is_held(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(held) = &mut self.held else { return false };
+        self.progress.awaits_invitation.register(cx.waker());
+        if self.progress.is_invited.load(Relaxed) || held.as_mut().poll(cx).is_ready() {
+            self.held = None;
+        }
+        self.held.is_some()
     }
 
     pub(super) fn progress(&self) -> Arc<Progress> {
@@ -184,6 +260,9 @@ impl Body for TrackedBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if self.is_held(cx) {
+            return Poll::Pending;
+        }
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
         self.progress.waits_for_client.store(polled.is_pending(), Relaxed);
         let Poll::Ready(frame) = polled else { return Poll::Pending };

@@ -1,16 +1,18 @@
 //! Origin responses and their streamed bodies.
 
 use super::{
-    BoxError, RequestBody, Tunnel,
+    BoxError, RequestBody, Tunnel, Whereabouts,
     digest::DigestCheck,
     error::{BadResponse, FetchError, FetchErrorKind},
     exchange::{Connection, Incoming},
     member::ActiveRequest,
+    request::Progress,
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
+use starling_base::tasks::Tasks;
 use starling_proto::{FieldList, cache::packed::Lines};
 use std::{
     fmt,
@@ -34,6 +36,10 @@ pub struct Response {
     pub origin: Arc<str>,
     /// Whether the body ends when the connection does, so that a cut body looks like a whole one.
     pub complete_by_close: bool,
+    /// It is set if redirects were followed.
+    pub whereabouts: Option<Arc<Whereabouts>>,
+    /// Where a redirect leads: a target at the same origin, or an absolute URL.
+    pub(super) destination: Option<Box<str>>,
 }
 
 /// A response body. Dropping it early resets the connection or HTTP/2 stream, and releases the permit.
@@ -62,13 +68,34 @@ enum State {
 pub(super) struct Open {
     pub(super) incoming: Incoming,
     pub(super) idle_timeout: Duration,
+    /// It is set if the head came before the request was sent.
+    pub(super) upload: Option<Upload>,
     /// Dropped before the permit, so that the next request can find the connection.
     pub(super) connection: Connection,
     pub(super) idle_max: Duration,
     pub(super) visit: ActiveRequest,
 }
 
+pub(super) struct Upload {
+    pub(super) progress: Arc<Progress>,
+    /// It goes on after the response has ended.
+    pub(super) outlasts_response: bool,
+}
+
 impl Open {
+    /// Ready when neither the response nor the request has moved for the timeout.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let timer = self.connection.timer();
+        timer.set_if_clear(self.idle_timeout);
+        loop {
+            ready!(timer.poll_expired(cx));
+            match self.upload.as_ref().map(|upload| upload.progress.moved()) {
+                Some(moved) if moved.elapsed() < self.idle_timeout => timer.set_at(moved + self.idle_timeout),
+                _ => return Poll::Ready(()),
+            }
+        }
+    }
+
     /// The next bytes, which may be none, and whether they are the last.
     fn poll_data(
         &mut self,
@@ -77,9 +104,7 @@ impl Open {
     ) -> Poll<Result<(Bytes, bool), Failure>> {
         let polled = self.incoming.poll_frame(cx, &mut self.connection);
         let Poll::Ready(frame) = polled.map_err(|(kind, error)| (kind, Some(error)))? else {
-            let timer = self.connection.timer();
-            timer.set_if_clear(self.idle_timeout);
-            return timer.poll_expired(cx).map(|()| Err((FetchErrorKind::BodyIdleTimeout, None)));
+            return self.poll_idle(cx).map(|()| Err((FetchErrorKind::BodyIdleTimeout, None)));
         };
         self.connection.timer().clear();
         Poll::Ready(Ok(match frame.map(Frame::into_data) {
@@ -100,9 +125,44 @@ impl Open {
     }
 
     fn finish(self) {
+        self.visit.completed();
+        if self.has_upload_left() {
+            self.visit.tasks().clone().start(self.finish_upload());
+        } else {
+            self.release();
+        }
+    }
+
+    fn has_upload_left(&self) -> bool {
+        self.upload.as_ref().is_some_and(|upload| upload.outlasts_response) && self.connection.is_uploading()
+    }
+
+    async fn finish_upload(mut self) {
+        self.connection.timer().clear();
+        poll_fn(|cx| match self.connection.poll_upload(cx) {
+            Poll::Pending => self.poll_idle(cx),
+            ended => ended,
+        })
+        .await;
+        self.release();
+    }
+
+    fn release(self) {
         match self.connection {
             Connection::Http1(connection) => self.visit.put_back(connection, self.idle_max),
             Connection::Http2(stream) => stream.finish(),
+        }
+    }
+}
+
+impl Drop for ResponseBody {
+    /// A reader stops at the declared length, and HTTP/2 may tell the end only after that. An upload whose client has left fails by itself.
+    fn drop(&mut self) {
+        let goes_on = |open: &Open| matches!(open.connection, Connection::Http2(_)) && open.has_upload_left();
+        if matches!(&self.state, State::Open(open) if goes_on(open))
+            && let State::Open(open) = std::mem::replace(&mut self.state, State::Ended)
+        {
+            open.visit.tasks().clone().start(open.finish_upload());
         }
     }
 }
@@ -162,7 +222,19 @@ impl ResponseBody {
 
     /// The same for any form of the head.
     pub fn verify_digest_in(&mut self, status: StatusCode, headers: &impl Lines) {
-        self.digest = DigestCheck::of(status, headers).map(Box::new);
+        if self.digest.is_none() {
+            self.digest = DigestCheck::of(status, headers).map(Box::new);
+        }
+    }
+
+    /// Makes a whole body end in an error if it differs from the hash that its path names, as for a registry's blob.
+    pub fn verify_name(&mut self, path: &str, headers: &FieldList) {
+        self.digest = DigestCheck::named_by(path, headers).map(Box::new);
+    }
+
+    /// The URL of the server that sends it.
+    pub fn origin(&self) -> &Arc<str> {
+        &self.origin
     }
 
     /// Whether it ended with the head, and nothing is to come.
@@ -200,7 +272,9 @@ impl ResponseBody {
                 State::Relayed(body) => {
                     let frame = ready!(Pin::new(body.get_mut()).poll_frame(cx)).transpose();
                     let frame = frame.map_err(|error| self.fail(FetchErrorKind::Reset, Some(error)))?;
-                    return Poll::Ready(frame.and_then(|frame| frame.into_data().ok()).map(Ok));
+                    let bytes = frame.and_then(|frame| frame.into_data().ok());
+                    let is_end = bytes.is_none();
+                    (bytes.unwrap_or_default(), is_end)
                 }
                 State::Whole(whole) => (std::mem::take(whole), true),
                 State::Open(open) => ready!(open.poll_data(cx, &mut self.trailers))

@@ -1,8 +1,9 @@
 //! The keys of a service that concern its origins.
 
-use std::{path::PathBuf, time::Duration};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use http::Uri;
+use starling_base::pem;
 use starling_proto::settings::{Format, Section, formats};
 
 use super::{redirects, relocate::LocationPair, s3::S3Credentials};
@@ -10,7 +11,7 @@ use super::{redirects, relocate::LocationPair, s3::S3Credentials};
 const ORIGIN: &str =
     "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
 
-const NO_FILES: &str = "a service of the whole mesh names no files: other nodes do not have them";
+pub(super) const NO_FILES: &str = "a service of the whole mesh names no files: other nodes do not have them";
 pub(super) const UNIX: &str = "unix:";
 
 starling_proto::settings! {
@@ -20,19 +21,19 @@ starling_proto::settings! {
         origins: Vec<OriginSettings> = tables_or(text().try_map(|url| OriginSettings::at(&url))),
         /// A connection to an origin, including TLS, may take this long.
         connect_timeout as "origin.connect_timeout_ms": Duration = duration().default("10s"),
-        /// The response head must arrive this long after the end of the request.
+        /// The response head must arrive this long after the end of the request, or after the last interim response.
         head_timeout as "origin.head_timeout_ms": Duration = duration().default("60s"),
-        /// A response body may pause for this long.
+        /// A response body may pause for this long. A download also tries for this long to [get its rest](large-files.md#failures).
         body_idle_timeout as "origin.body_idle_timeout_ms": Duration = duration().default("60s"),
         /// The node keeps an idle connection for this long.
         keep_alive as "origin.keep_alive_ms": Duration = duration().default("50s"),
-        /// A connection takes new requests for this long. The node resolves the origin's name for each new connection,
-        /// so it follows a DNS change within this time. While resolution fails, it uses the last addresses.
+        /// A connection takes new requests for this long, so traffic follows a [DNS change](origins.md#names-and-dns). No
+        /// address is used for longer without resolving its name again.
         connection_age_max as "origin.connection_age_max_ms": Duration = duration().default("60s"),
         /// For ten minutes after a request, the node [keeps this many idle connections](origins.md#warm-connections) open
-        /// to an origin, and replaces those that expire.
+        /// to an origin, and replaces those that expire. It does so for HTTP/1.1 only if this is set.
         warm_connections as "origin.warm_connections": Option<usize> =
-            number(0..=64).optional().shown("1, or 0 for an origin on the node's machine"),
+            number(0..=64).optional().shown("1 for HTTP/2 to another machine"),
         /// This many requests may be in flight to one origin, and further ones wait. One client address (IPv6: one /64)
         /// gets at most eight times as many slots as it leaves free. A download [gives up its
         /// slot](origins.md#large-bodies) when its client pauses.
@@ -49,6 +50,14 @@ starling_proto::settings! {
         breaker_failures as "origin.breaker_failures": u32 = number(1..=1_000_000).default(10),
         /// An open circuit breaker refuses requests for this long, and then lets one through as a probe.
         breaker_open as "origin.breaker_open_ms": Duration = duration().default("2s"),
+        /// With `"address"`, all requests from one client address (IPv6: one /64) [go to the same origin](origins.md#sticky-sessions).
+        sticky as "origin.sticky": Option<Sticky> = choice(&[("address", Sticky::Address)]).optional().since(3),
+        /// This is the text of `ca_file`, for a service of the whole mesh.
+        ca as "origin.ca": Option<String> = text().try_map(certificates).optional().since(3),
+        /// This is the text of `client_cert_file`.
+        client_cert as "origin.client_cert": Option<String> = text().try_map(certificates).optional().since(3),
+        /// This is the text of `client_key_file`.
+        client_key as "origin.client_key": Option<PrivateKey> = text().try_map(PrivateKey::parse).secret().optional().since(3),
         /// The node trusts these PEM certificates in addition to those of the system.
         ca_file as "origin.ca_file": Option<PathBuf> = file().optional(),
         /// The node presents this PEM certificate chain to origins that ask for one.
@@ -122,6 +131,29 @@ pub enum Sni {
     Name(String),
 }
 
+/// What keeps a visitor at one origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sticky {
+    Address,
+}
+
+/// PEM text that no log may show.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PrivateKey(pub(super) String);
+
+impl PrivateKey {
+    fn parse(text: String) -> Result<Self, String> {
+        pem::key_in(text.clone().into()).map_err(|error| format!("the text {error}"))?;
+        Ok(Self(text))
+    }
+}
+
+impl fmt::Debug for PrivateKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("PrivateKey").finish_non_exhaustive()
+    }
+}
+
 /// The versions of HTTP that the node offers to an origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HttpVersion {
@@ -154,6 +186,8 @@ impl PoolSettings {
                 .problem("health.status_min", "the status is larger than `status_max`, so none is healthy");
         }
         section.needs("origin.client_key_file", "origin.client_cert_file", "`client_cert_file` is missing");
+        section.needs("origin.client_key", "origin.client_cert", "`client_cert` is missing");
+        section.needs("origin.client_cert", "origin.client_key", "`client_key` is missing");
         let has_h2c = self.origins.iter().any(|origin| origin.url.starts_with("h2c:"));
         if has_h2c && self.http_version == HttpVersion::Http1 {
             section
@@ -173,11 +207,11 @@ impl PoolSettings {
         ] {
             let Some(file) = file else { continue };
             let path = format!("origin.{key}");
-            if !section.allows_files() {
-                section.problem(
-                    &path,
-                    format!("{NO_FILES}; a service with a `{key}` is set in the file of each node"),
-                );
+            let as_text = key.trim_end_matches("_file");
+            if section.is_set(&format!("origin.{as_text}")) {
+                section.problem(&path, format!("`{as_text}` is set too: give either the file or its text"));
+            } else if !section.allows_files() {
+                section.problem(&path, format!("{NO_FILES}; put its text into `{as_text}`"));
             } else if let Err(error) = std::fs::File::open(file) {
                 section.problem(&path, format!("{file:?} cannot be read: {error}"));
             }
@@ -200,6 +234,11 @@ impl Sni {
             name => formats::is_dns_name(name).then(|| Self::Name(name.to_owned())),
         }
     }
+}
+
+fn certificates(text: String) -> Result<String, String> {
+    pem::certificates_in(text.clone().into()).map_err(|error| format!("the text {error}"))?;
+    Ok(text)
 }
 
 fn host() -> Format<String> {

@@ -2,9 +2,13 @@
 //!
 //! Streams share one congestion window, so a large body needs a connection of its own. Its size is unknown when the
 //! request leaves. A `GET` therefore shares only while the origin's recent responses were all small.
+//!
+//! A server that ends a connection, as nginx does at its 1,000th request, drops the requests that have joined since. So a request
+//! shares only if its body can be sent again.
 
-use super::target::Outgoing;
+use super::{request::AHEAD_BYTES_MAX, target::Outgoing};
 use http::{Method, header::RANGE};
+use starling_base::handler::is_grpc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// A body of this size is large.
@@ -18,7 +22,12 @@ pub(super) struct Sharing(AtomicU64);
 
 impl Sharing {
     pub(super) fn allows(&self, request: &Outgoing) -> bool {
-        request.method != Method::GET || (self.is_on() && !request.headers.has(RANGE))
+        match request.body_bytes {
+            Some(0) if request.method == Method::GET => self.is_on() && !request.headers.has(RANGE),
+            Some(bytes) => bytes <= AHEAD_BYTES_MAX,
+            // A server of gRPC expects its many calls on few connections.
+            None => is_grpc(&request.headers),
+        }
     }
 
     pub(super) fn is_on(&self) -> bool {

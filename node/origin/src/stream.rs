@@ -5,15 +5,24 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
+    time::Duration,
 };
+
+use futures_util::task::AtomicWaker;
+use starling_base::tcp;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
+    net::{TcpStream, UnixStream},
 };
 use tokio_rustls::client::TlsStream;
+
+/// A kept connection is dead if the origin's machine has not acknowledged a request after this time.
+pub(super) const DEAD_AFTER: Duration = Duration::from_secs(3);
+/// The kernel must have tried this often meanwhile.
+const UNANSWERED_MIN: u8 = 2;
 
 /// A connection to an origin that counts received bytes.
 pub(super) struct Stream {
@@ -27,6 +36,11 @@ pub(super) struct Meter {
     received: AtomicU64,
     /// Reads stay pending from this count on, and wake nobody.
     limit: AtomicU64,
+    /// The next read that has to wait checks whether the connection is dead.
+    is_doubted: AtomicBool,
+    is_dead: AtomicBool,
+    /// The task of an HTTP/2 connection.
+    reader: AtomicWaker,
 }
 
 impl Meter {
@@ -39,18 +53,50 @@ impl Meter {
         self.limit.store(self.received() + bytes, Relaxed);
     }
 
+    /// Makes the connection fail if it is dead. The task that reads an HTTP/1.1 connection must then poll it again.
+    pub(super) fn doubt(&self) {
+        self.is_doubted.store(true, Relaxed);
+        self.reader.wake();
+    }
+
+    pub(super) fn is_dead(&self) -> bool {
+        self.is_dead.load(Relaxed)
+    }
+
     pub(super) fn is_at_limit(&self) -> bool {
         self.received() >= self.limit.load(Relaxed)
     }
 }
 
-pub(super) trait Carrier: AsyncRead + AsyncWrite + Send + Sync + 'static {}
+pub(super) trait Carrier: AsyncRead + AsyncWrite + Send + Sync + 'static {
+    fn socket(&self) -> Option<&TcpStream> {
+        None
+    }
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Sync + 'static> Carrier for T {}
+impl Carrier for UnixStream {}
+
+impl Carrier for TcpStream {
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl Carrier for TlsStream<TcpStream> {
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self.get_ref().0)
+    }
+}
 
 impl Stream {
     pub(super) fn plain(stream: impl Carrier, is_http2: bool) -> Self {
-        let meter = Arc::new(Meter { received: 0.into(), limit: u64::MAX.into() });
+        let meter = Arc::new(Meter {
+            received: 0.into(),
+            limit: u64::MAX.into(),
+            is_doubted: false.into(),
+            is_dead: false.into(),
+            reader: AtomicWaker::new(),
+        });
         Self { carrier: Box::pin(stream), is_http2, meter }
     }
 
@@ -67,6 +113,25 @@ impl Stream {
     pub(super) fn meter(&self) -> Arc<Meter> {
         self.meter.clone()
     }
+
+    /// Fails a doubted connection that acknowledges nothing. The kernel answers even for a busy origin, so that is not cut off.
+    fn poll_death(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.is_http2 {
+            self.meter.reader.register(cx.waker());
+        }
+        if !self.meter.is_doubted.load(Relaxed) {
+            return Poll::Pending;
+        }
+        self.meter.is_doubted.store(false, Relaxed);
+        let is_dead = |info: tcp::Info| {
+            info.unanswered >= UNANSWERED_MIN && info.since_acknowledgement >= DEAD_AFTER / 2
+        };
+        if !self.carrier.socket().and_then(tcp::info).is_some_and(is_dead) {
+            return Poll::Pending;
+        }
+        self.meter.is_dead.store(true, Relaxed);
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "a kept connection acknowledges nothing")))
+    }
 }
 
 impl AsyncRead for Stream {
@@ -79,7 +144,9 @@ impl AsyncRead for Stream {
             return Poll::Pending;
         }
         let before = buf.filled().len();
-        ready!(self.carrier.as_mut().poll_read(cx, buf))?;
+        if self.carrier.as_mut().poll_read(cx, buf)?.is_pending() {
+            return self.poll_death(cx);
+        }
         let bytes = buf.filled().len() - before;
         self.meter.received.fetch_add(bytes as u64, Relaxed);
         Poll::Ready(Ok(()))

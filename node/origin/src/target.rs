@@ -3,7 +3,7 @@
 use super::{
     error::{FetchErrorKind, PoolError},
     owner::Owner,
-    request::Request,
+    request::{AHEAD_BYTES_MAX, Request},
     settings::UNIX,
 };
 use bytes::BytesMut;
@@ -91,7 +91,9 @@ pub(super) struct Outgoing {
     /// The host that the client asked for.
     pub(super) public_host: String,
     pub(super) headers: FieldList,
-    body_bytes: Option<u64>,
+    pub(super) body_bytes: Option<u64>,
+    /// The body waits for the origin's `100 Continue`.
+    pub(super) expects_continue: bool,
     /// The protocol to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
     pub(super) owner: Owner,
@@ -115,14 +117,21 @@ impl Outgoing {
             return Err(FetchErrorKind::BadRequest);
         }
         let mut headers = std::mem::take(&mut request.headers);
-        // Upgrade fields are set per connection, and the body is sent without waiting for a 100.
+        // The fields of the connection and of the framing are set here.
         headers.retain(|name| {
             !matches!(
                 name,
                 b"host" | b"content-length" | b"transfer-encoding" | b"connection" | b"upgrade" | b"expect"
             )
         });
+        // A short body is read before the origin is contacted.
+        let expects_continue =
+            request.expects_continue && request.body_bytes.is_none_or(|bytes| bytes > AHEAD_BYTES_MAX);
+        if expects_continue {
+            headers.add("expect", "100-continue");
+        }
         Ok(Self {
+            expects_continue,
             method: request.method.clone(),
             target,
             authority,

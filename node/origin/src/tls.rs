@@ -10,11 +10,10 @@ use super::{
     target::OriginUrl,
 };
 use http::uri;
+use parking_lot::Mutex;
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
-        WantsClientCert,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
@@ -22,14 +21,14 @@ use rustls::{
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use starling_base::pem;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use starling_base::{pem, watched::Watched};
 use starling_proto::Authority;
 use std::{
     io,
     net::IpAddr,
-    path::Path,
-    sync::{Arc, LazyLock, OnceLock},
+    path::PathBuf,
+    sync::{Arc, LazyLock},
 };
 use tokio_rustls::TlsConnector;
 use tracing::warn;
@@ -48,23 +47,34 @@ pub(super) static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| 
 pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// A pool's trust anchors and its client certificate.
+/// A pool's trust anchors and its client certificate. A new connection takes up files that have changed.
 pub(super) struct Trust {
-    provider: Arc<CryptoProvider>,
+    ca: Option<Pem>,
+    /// The chain and its key.
+    client: Option<(Pem, Pem)>,
+    is_verified: bool,
+    material: Watched<Material>,
+}
+
+struct Material {
     roots: Arc<RootCertStore>,
     /// The operator's certificates, which may be those of the origins themselves.
     listed: Arc<[CertificateDer<'static>]>,
-    is_verified: bool,
     client: Option<Arc<SingleCertAndKey>>,
+}
+
+/// Where a certificate or key stands.
+#[derive(Clone)]
+enum Pem {
+    File(PathBuf),
+    Text { key: &'static str, text: String },
 }
 
 /// TLS with one origin.
 pub(super) struct Tls {
-    config: ConfigBuilder<ClientConfig, WantsClientCert>,
-    client: Option<Arc<SingleCertAndKey>>,
-    /// Without HTTP/2, and with it. They are made on first use, because their session cache takes more memory than all the rest
-    /// of a service.
-    connectors: OnceLock<[TlsConnector; 2]>,
+    trust: Arc<Trust>,
+    /// They are made on first use, because their session cache takes more memory than all the rest of a service.
+    connectors: Mutex<Option<Connectors>>,
     version: HttpVersion,
     /// The name in the origin's URL.
     own: ServerName<'static>,
@@ -72,28 +82,72 @@ pub(super) struct Tls {
     fixed: Option<ServerName<'static>>,
 }
 
+struct Connectors {
+    made_of: Arc<Material>,
+    http1: TlsConnector,
+    /// It prefers HTTP/2.
+    both: TlsConnector,
+}
+
 impl Trust {
     /// Reads the operator's certificates.
     pub(super) fn new(settings: &PoolSettings) -> Result<Self, PoolError> {
-        let provider = PROVIDER.clone();
-        let mut roots = SYSTEM_ROOTS.clone();
-        let mut listed = Vec::new();
+        let mut ca = Pem::of("origin.ca", settings.ca.as_deref(), &settings.ca_file);
         if !settings.tls_verify {
             warn!("certificates of origins are not verified (tls_verify = false)");
-        } else if let Some(path) = &settings.ca_file {
-            listed = read_file(path, Arc::make_mut(&mut roots))?;
+            ca = None;
         }
-        let client = settings
-            .client_cert_file
-            .as_ref()
-            .map(|chain| client_certificate(chain, settings.client_key_file.as_ref().unwrap_or(chain)));
-        Ok(Self {
-            provider,
-            roots,
-            listed: listed.into(),
-            is_verified: settings.tls_verify,
-            client: client.transpose()?,
+        let chain =
+            Pem::of("origin.client_cert", settings.client_cert.as_deref(), &settings.client_cert_file);
+        let key_text = settings.client_key.as_ref().map(|key| &*key.0);
+        let key = Pem::of("origin.client_key", key_text, &settings.client_key_file);
+        let files = [&ca, &chain, &key].into_iter().flatten().filter_map(Pem::file).collect();
+        let client = chain.map(|chain| (chain.clone(), key.unwrap_or(chain)));
+        let trust = Self { ca, client, is_verified: settings.tls_verify, material: Watched::new(files) };
+        trust.material()?;
+        Ok(trust)
+    }
+
+    fn material(&self) -> Result<Arc<Material>, PoolError> {
+        self.material.get(|| {
+            let mut roots = SYSTEM_ROOTS.clone();
+            let listed = self.ca.as_ref().map(|ca| add_roots(ca, Arc::make_mut(&mut roots))).transpose()?;
+            let client =
+                self.client.as_ref().map(|(chain, key)| client_certificate(chain, key)).transpose()?;
+            Ok(Material { roots, listed: listed.unwrap_or_default().into(), client })
         })
+    }
+}
+
+impl Pem {
+    fn of(key: &'static str, text: Option<&str>, file: &Option<PathBuf>) -> Option<Self> {
+        text.map(|text| Self::Text { key, text: text.to_owned() }).or_else(|| file.clone().map(Self::File))
+    }
+
+    fn file(&self) -> Option<PathBuf> {
+        if let Self::File(file) = self { Some(file.clone()) } else { None }
+    }
+
+    /// How an error names it.
+    fn name(&self) -> String {
+        match self {
+            Self::File(file) => file.display().to_string(),
+            Self::Text { key, .. } => (*key).to_owned(),
+        }
+    }
+
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, pem::PemError> {
+        match self {
+            Self::File(file) => pem::certificates(file),
+            Self::Text { text, .. } => pem::certificates_in(text.clone().into()),
+        }
+    }
+
+    fn key(&self) -> Result<PrivateKeyDer<'static>, pem::PemError> {
+        match self {
+            Self::File(file) => pem::key(file),
+            Self::Text { text, .. } => pem::key_in(text.clone().into()),
+        }
     }
 }
 
@@ -102,7 +156,7 @@ impl Tls {
         place: &OriginUrl,
         host_header: Option<&uri::Authority>,
         settings: &PoolSettings,
-        trust: &Trust,
+        trust: &Arc<Trust>,
     ) -> Result<Self, PoolError> {
         let own = name(&place.host).ok_or_else(|| PoolError::Url(place.host.clone()))?;
         let fixed = match (&settings.sni, host_header) {
@@ -114,41 +168,44 @@ impl Tls {
             }
             (Sni::Host, None) => None,
         };
-        let verifier = Verifier {
-            provider: trust.provider.clone(),
-            roots: trust.roots.clone(),
-            listed: trust.listed.clone(),
-            // The URL's name is valid too, because the operator configured it.
-            also: fixed.is_none().then(|| own.clone()),
-            is_verified: trust.is_verified,
-        };
-        let config = ClientConfig::builder_with_provider(trust.provider.clone())
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(Self {
-            config,
-            client: trust.client.clone(),
-            connectors: OnceLock::new(),
-            version: settings.http_version,
-            own,
-            fixed,
-        })
+        let trust = Arc::clone(trust);
+        Ok(Self { trust, connectors: Mutex::default(), version: settings.http_version, own, fixed })
     }
 
     /// The connector for HTTP/1.1 alone, or the one that prefers HTTP/2.
-    pub(super) fn connector(&self, is_http1_only: bool) -> &TlsConnector {
-        let [http1, both] = self.connectors.get_or_init(|| {
-            let mut http1 = match &self.client {
-                Some(client) => self.config.clone().with_client_cert_resolver(Arc::clone(client) as _),
-                None => self.config.clone().with_no_client_auth(),
-            };
-            http1.alpn_protocols = vec![b"http/1.1".to_vec()];
-            let mut both = http1.clone();
-            both.alpn_protocols.insert(0, b"h2".to_vec());
-            [http1, both].map(|config| TlsConnector::from(Arc::new(config)))
-        });
-        if is_http1_only || self.version == HttpVersion::Http1 { http1 } else { both }
+    pub(super) fn connector(&self, is_http1_only: bool) -> Result<TlsConnector, PoolError> {
+        let material = self.trust.material()?;
+        let mut known = self.connectors.lock();
+        // A session that is resumed would keep the former client certificate.
+        let connectors = match known.take() {
+            Some(connectors) if Arc::ptr_eq(&connectors.made_of, &material) => connectors,
+            _ => self.connectors_of(material)?,
+        };
+        let Connectors { http1, both, .. } = known.insert(connectors);
+        Ok(if is_http1_only || self.version == HttpVersion::Http1 { http1.clone() } else { both.clone() })
+    }
+
+    fn connectors_of(&self, material: Arc<Material>) -> Result<Connectors, PoolError> {
+        let verifier = Verifier {
+            provider: PROVIDER.clone(),
+            roots: material.roots.clone(),
+            listed: material.listed.clone(),
+            // The URL's name is valid too, because the operator configured it.
+            also: self.fixed.is_none().then(|| self.own.clone()),
+            is_verified: self.trust.is_verified,
+        };
+        let config = ClientConfig::builder_with_provider(PROVIDER.clone())
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut http1 = match &material.client {
+            Some(client) => config.with_client_cert_resolver(Arc::clone(client) as _),
+            None => config.with_no_client_auth(),
+        };
+        http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let mut both = http1.clone();
+        both.alpn_protocols.insert(0, b"h2".to_vec());
+        Ok(Connectors { made_of: material, http1: Arc::new(http1).into(), both: Arc::new(both).into() })
     }
 
     /// The SNI name for a request with this `Host`.
@@ -172,20 +229,19 @@ fn name(text: &str) -> Option<ServerName<'static>> {
     ServerName::try_from(text.to_owned()).ok()
 }
 
-fn read_file(path: &Path, roots: &mut RootCertStore) -> Result<Vec<CertificateDer<'static>>, PoolError> {
-    let failed = |why: String| PoolError::CaFile { path: path.display().to_string(), why };
-    let found = pem::certificates(path).map_err(|e| failed(e.to_string()))?;
+fn add_roots(ca: &Pem, roots: &mut RootCertStore) -> Result<Vec<CertificateDer<'static>>, PoolError> {
+    let failed = |why: String| PoolError::CaFile { path: ca.name(), why };
+    let found = ca.certificates().map_err(|e| failed(e.to_string()))?;
     for certificate in &found {
         roots.add(certificate.clone()).map_err(|e| failed(e.to_string()))?;
     }
     Ok(found)
 }
 
-fn client_certificate(chain: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, PoolError> {
-    let failed =
-        |path: &Path, why: String| PoolError::ClientCertificate { path: path.display().to_string(), why };
-    let certificates = pem::certificates(chain).map_err(|error| failed(chain, error.to_string()))?;
-    let secret = pem::key(key).map_err(|error| failed(key, error.to_string()))?;
+fn client_certificate(chain: &Pem, key: &Pem) -> Result<Arc<SingleCertAndKey>, PoolError> {
+    let failed = |pem: &Pem, why: String| PoolError::ClientCertificate { path: pem.name(), why };
+    let certificates = chain.certificates().map_err(|error| failed(chain, error.to_string()))?;
+    let secret = key.key().map_err(|error| failed(key, error.to_string()))?;
     let pair = CertifiedKey::from_der(certificates, secret, &PROVIDER)
         .map_err(|error| failed(key, error.to_string()))?;
     Ok(Arc::new(pair.into()))

@@ -14,6 +14,7 @@ mod devices;
 pub mod error_page;
 pub mod forward;
 pub mod key;
+pub mod keyed_body;
 pub mod level;
 mod origin_request;
 pub mod purge;

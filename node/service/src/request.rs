@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use starling_proto::{
     FieldList,
     cache::{fields, key, purging, storing::SHARED_AUTHORIZATION},
-    wire::{Routing, SERVICE_FIELD, former},
+    wire::{KeyedBody, Routing, SERVICE_FIELD, former},
 };
 
 use crate::{Service, content::recipe::Remarks, rules::Protection, types::Request};
@@ -51,6 +51,10 @@ pub struct Notes {
     pub is_for_function: bool,
     /// The function that is the source, as `NAME VERSION`.
     pub renderer: Option<Arc<str>>,
+    /// What the source gets in place of this GET.
+    pub keyed_body: Option<Arc<KeyedBody>>,
+    /// The client waits for `100 Continue`.
+    pub expects_continue: bool,
 }
 
 impl RoutedRequest {
@@ -63,10 +67,11 @@ impl RoutedRequest {
         if is_usual && head.method == Method::GET {
             fields::remove_hop_by_hop(&mut head.fields);
             protection.add_place(&mut head);
-        } else {
-            clean_fully(&mut head, protection);
+            return head.into();
         }
-        head.into()
+        clean_fully(&mut head, protection);
+        let expects_continue = head.fields.take("expect").is_some();
+        Self { head, notes: Notes { expects_continue, ..Notes::default() } }
     }
 
     /// The target that the source is asked for.
@@ -116,6 +121,7 @@ impl RoutedRequest {
             renderer: notes.renderer.as_deref().map(str::to_owned),
             is_refresh: notes.is_refresh,
             is_for_function: notes.is_for_function,
+            keyed_body: notes.keyed_body.as_deref().cloned(),
         }
     }
 
@@ -133,6 +139,8 @@ impl RoutedRequest {
             is_refresh: routing.is_refresh,
             is_for_function: routing.is_for_function,
             renderer: routing.renderer.map(Arc::from),
+            keyed_body: routing.keyed_body.map(Arc::new),
+            expects_continue: false,
         };
         head.fields.remove(SERVICE_FIELD);
         remove_notes(&mut head.fields);

@@ -245,6 +245,8 @@ pub fn route_for_peer<'a>(
             route(service, &cx, &mut request, decision)
         }
     };
+    let is_cached = |method: &str| routed.service.cached_methods.iter().any(|cached| cached == method);
+    request.notes.keyed_body.as_ref().is_none_or(|keyed| is_cached(&keyed.method)).then_some(())?;
     matches!(routed.action, Action::Cache | Action::Pass(_)).then_some((request, routed))
 }
 
@@ -390,8 +392,11 @@ fn is_logged_in(service: &Service, request: &Request) -> bool {
 /// The origin's own ACME responses change with each order.
 #[inline]
 fn may_be_challenge(target: &str) -> bool {
-    // Most targets lack both its hyphens and any escape.
-    memchr::memchr2(b'-', b'%', target.as_bytes()).is_some()
+    // Most targets have neither an escape nor the hyphen of `acme-challenge`.
+    let bytes = target.as_bytes();
+    let is_suspect =
+        |at: usize| bytes[at] == b'%' || bytes[at.saturating_sub(4)..at].eq_ignore_ascii_case(b"acme");
+    memchr::memchr2_iter(b'-', b'%', bytes).any(is_suspect)
         && Readings::of(target).any(|path| path.starts_with(CHALLENGES))
 }
 

@@ -5,6 +5,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
+use http::Method;
 use starling_origin::{Pool, PoolError, PoolSettings};
 use starling_proto::{Authority, CowMap, UrlParts};
 
@@ -37,6 +38,10 @@ pub struct Service {
     pub route: Option<String>,
     /// A rule says that the bytes of its URLs never change.
     pub is_immutable: bool,
+    /// Whether the origin's coding is undone for a client that lacks it, if a rule decides that.
+    pub decodes: Option<bool>,
+    /// Requests with these methods are cached by their body.
+    pub cached_methods: Vec<Method>,
     /// Where its requests are counted.
     pub counted: CounterSlot,
     pub rules: Arc<Rules>,
@@ -204,6 +209,8 @@ impl Service {
             pool,
             route: None,
             is_immutable: false,
+            decodes: None,
+            cached_methods: Vec::new(),
             counted,
             rules,
             derived: Derived::default(),

@@ -265,7 +265,10 @@ fn keyed_query<'a>(query: &'a str, rules: &KeyRules) -> Option<Cow<'a, str>> {
         return None;
     }
     if rules.sort_query {
-        kept.sort_by_cached_key(|parameter| decoded_name(parameter).into_owned());
+        // PHP and Rails build an array from the order of `a[][x]` and `a[][y]`, so the members of one name keep theirs.
+        kept.sort_by_cached_key(|parameter| {
+            decoded_name(parameter).iter().copied().take_while(|byte| *byte != b'[').collect::<Vec<_>>()
+        });
     }
     Some(Cow::Owned(kept.join("&")))
 }
@@ -498,6 +501,7 @@ mod tests {
         let rules = KeyRules { sort_query: true, ..KeyRules::default() };
         assert_eq!(normalise_url("h", "/?b=1&a=2&b=0&a=1", &rules), "h/?a=2&a=1&b=1&b=0");
         assert_eq!(normalise_url("h", "/?a[]=2&a[]=1", &rules), "h/?a[]=2&a[]=1");
+        assert_eq!(normalise_url("h", "/?v&u[][n]=a&u%5B][m]=1", &rules), "h/?u[][n]=a&u%5B][m]=1&v");
     }
 
     #[test]

@@ -9,7 +9,8 @@ crate::settings! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct KeyRules {
         query: QueryRule = flatten().convert(QueryKeys::build),
-        /// The key has the parameters sorted by name. Parameters of the same name keep their order.
+        /// The key has the parameters sorted by name, and so has a request whose response is stored. Parameters keep their order if
+        /// their names agree up to a `[`.
         sort_query: bool = boolean().default(false),
         /// The values of these request fields are part of the key.
         headers: Vec<HeaderName> = header_name().list(),

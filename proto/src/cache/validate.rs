@@ -3,8 +3,9 @@
 use http::{
     HeaderMap, HeaderName, StatusCode,
     header::{
-        CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
-        IF_RANGE, IF_UNMODIFIED_SINCE, LAST_MODIFIED, SET_COOKIE,
+        CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY,
+        CONTENT_SECURITY_POLICY_REPORT_ONLY, ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE,
+        IF_UNMODIFIED_SINCE, LAST_MODIFIED, SET_COOKIE,
     },
 };
 
@@ -122,6 +123,13 @@ pub fn freshen_with(
     let mut update = storing::end_to_end(fetched_304);
     for name in OF_THE_BODY.into_iter().chain([SET_COOKIE]) {
         update.remove(name);
+    }
+    // The scripts of the stored page bear the stored nonce.
+    for name in [CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY_REPORT_ONLY] {
+        let has_nonce = |policy: &[u8]| policy.windows(7).any(|word| word.eq_ignore_ascii_case(b"'nonce-"));
+        if stored.headers.lines(&name).any(has_nonce) {
+            update.remove(name);
+        }
     }
     let kept = stored.headers.iter().filter(|(name, _)| *name != b"set-cookie" && !update.has(name));
     let headers = kept.chain(update.iter()).collect();

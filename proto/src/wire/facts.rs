@@ -9,7 +9,7 @@ use super::{
     Answer, FIELDS_MAX, Fetch, LOOKUPS_MAX, bounded,
     codec::{Message, message},
 };
-use crate::{cache::StoredHead, field_list::is_value};
+use crate::{cache::StoredHead, field_list::is_value, purge::Versions};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -23,6 +23,7 @@ pub struct FullFetch {
 pub struct FullAnswer {
     pub answer: Answer,
     pub asked: Asked,
+    pub whereabouts: Option<Whereabouts>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,6 +43,26 @@ pub struct ObjectFacts {
     pub sent: Option<Sent>,
     /// An operator fills the cache, and no visitor waits.
     pub is_prefill: bool,
+    /// It is set if the requester wants more of an object, and knows where that is.
+    pub known: Option<KnownObject>,
+}
+
+/// Where the bytes of an object are.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Whereabouts {
+    /// The URL of the origin that had it.
+    pub origin: String,
+    /// The fields of each redirect that was followed from there, as HTTP/1.1 lines.
+    #[serde(deserialize_with = "bounded::list::<_, _, FIELDS_MAX>")]
+    pub redirects: Vec<Bytes>,
+}
+
+/// What comes from these whereabouts is as old as the requester's object, because the origin is not asked again.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KnownObject {
+    pub whereabouts: Whereabouts,
+    pub stamp: Versions,
+    pub asked_ago_ms: u64,
 }
 
 /// What the client's node has decided about a request. `starling_service::request::Notes` explains the members.
@@ -63,6 +84,14 @@ pub struct Routing {
     pub renderer: Option<String>,
     pub is_refresh: bool,
     pub is_for_function: bool,
+    pub keyed_body: Option<KeyedBody>,
+}
+
+/// The method and the body of a request that caches treat as a GET. Both are part of its key.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KeyedBody {
+    pub method: String,
+    pub body: Bytes,
 }
 
 /// What the requester does with a response.
@@ -112,7 +141,7 @@ impl FullFetch {
 
 impl FullAnswer {
     pub fn new(answer: Answer, asked: Asked) -> Self {
-        Self { answer, asked }
+        Self { answer, asked, whereabouts: None }
     }
 
     /// An answer that is no response of a cache.
@@ -125,7 +154,8 @@ impl Routing {
     /// About what it adds to a message, in either form.
     pub fn bytes(&self) -> usize {
         const NAME_BYTES: usize = 24;
-        self.texts().map(|text| NAME_BYTES + text.len()).sum()
+        let body = self.keyed_body.iter().map(|keyed| &keyed.body[..]);
+        self.texts().chain(body).map(|text| NAME_BYTES + text.len()).sum()
     }
 
     /// Whether all of it may stand in the fields of a request to an origin.
@@ -156,4 +186,4 @@ message!(FullFetch, 2 * <Fetch as Message>::BYTES_MAX, |full| {
     }
     full.fetch.check()
 });
-message!(FullAnswer, <Answer as Message>::BYTES_MAX + 16, |full| full.answer.check());
+message!(FullAnswer, 2 * <Answer as Message>::BYTES_MAX, |full| full.answer.check());

@@ -38,9 +38,10 @@ fn all_facts() -> ObjectFacts {
         renderer: None,
         is_refresh: true,
         is_for_function: true,
+        keyed_body: None,
     };
     let sent = Sent { is_head: true, conditions: vec![("range".to_owned(), "bytes=0-".into())] };
-    ObjectFacts { routing, purpose: Purpose::Blocks, sent: Some(sent), is_prefill: true }
+    ObjectFacts { routing, purpose: Purpose::Blocks, sent: Some(sent), is_prefill: true, known: None }
 }
 
 fn fetch(fields: &[(&str, &str)]) -> Fetch {
@@ -68,7 +69,7 @@ fn facts_keep_their_encoding() {
     let full = FullFetch::new(fetch(&[]), Facts::Object(Box::new(all_facts())));
     let facts =
         b"\x00\x01\x04site\x01\x06/b?c&d\x01\x04/b?c\x01\x02de\x01\x09target=/b\x01\x011\x01\x08a.test/e\
-        \x01\x0dimage width=8\x00\x01\x01\x02\x01\x01\x01\x05range\x08bytes=0-\x01";
+        \x01\x0dimage width=8\x00\x01\x01\x00\x02\x01\x01\x01\x05range\x08bytes=0-\x01\x00";
     let bytes = [&encode(&full.fetch).expect("it is short")[..], facts].concat();
     assert_eq!(encode(&full).as_ref(), Ok(&bytes));
     assert_eq!(decode(&[&bytes[..], b"later"].concat()), Ok(full));

@@ -137,7 +137,7 @@ pub fn take_facts(target: &mut String, fields: &mut FieldList) -> ObjectFacts {
     });
     fields.remove(EXPECT);
     fields.remove(SENT);
-    ObjectFacts { routing: take_routing(target, fields), purpose, sent, is_prefill }
+    ObjectFacts { routing: take_routing(target, fields), purpose, sent, is_prefill, known: None }
 }
 
 /// Takes the routing out of the target and the fields of a lookup.
@@ -154,6 +154,7 @@ pub fn take_routing(target: &mut String, fields: &mut FieldList) -> Routing {
     let is_derived = target.strip_prefix(DERIVED_PATH).is_some_and(|path| path.starts_with('/'));
 
     let routing = Routing {
+        keyed_body: None,
         service: marked.map(str::to_owned).or(service),
         target: fields.get(TARGET).map(text),
         fetched: noted(b"t").next().map(text),
@@ -175,7 +176,7 @@ pub fn take_routing(target: &mut String, fields: &mut FieldList) -> Routing {
     routing
 }
 
-pub fn write_answer(FullAnswer { mut answer, asked }: FullAnswer) -> Answer {
+pub fn write_answer(FullAnswer { mut answer, asked, .. }: FullAnswer) -> Answer {
     if let Some((_, ending)) = ENDINGS.iter().find(|(known, _)| *known == asked) {
         answer.source.push_str(ending);
     }

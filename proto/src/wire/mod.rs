@@ -41,7 +41,10 @@ mod tests;
 
 pub use call::{Call, Committed, Comparison, Lease, NotCommitted, Proposal, Reach, Receipt, Reply};
 pub use codec::{Message, VERSION, WireError, decode, encode};
-pub use facts::{Asked, Facts, FullAnswer, FullFetch, ObjectFacts, Purpose, Routing, Sent};
+pub use facts::{
+    Asked, Facts, FullAnswer, FullFetch, KeyedBody, KnownObject, ObjectFacts, Purpose, Routing, Sent,
+    Whereabouts,
+};
 pub use fetch::{Answer, Fetch, HttpRequest, Provenance, Refusal, SERVICE_FIELD};
 pub use gossip::Gossip;
 pub use greeting::{Hello, ROSTER_MAX};

@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use quinn::{ClientConfig, Connection, Endpoint, SendStream, crypto::rustls::QuicClientConfig};
+use quinn::{
+    ClientConfig, Connection, Endpoint, ReadExactError, RecvStream, SendStream,
+    crypto::rustls::QuicClientConfig,
+};
 use tokio::time::timeout;
 
 use super::{Head, Request, Response, TestCa, qpack, tls::client};
@@ -76,6 +79,21 @@ impl H3Client {
 
     /// Sends a request and reads its response whole.
     pub async fn send(&self, request: &Request) -> io::Result<Response> {
+        let mut frames = self.head_frame(request);
+        if !request.body.is_empty() {
+            frames.extend(frame(DATA, &request.body));
+        }
+        timeout(TEST_TIMEOUT, self.exchange(&frames)).await?
+    }
+
+    /// Sends the head of a request, and leaves the rest to the caller.
+    pub async fn open(&self, request: &Request) -> io::Result<H3Stream> {
+        let (mut send, receive) = self.connection.open_bi().await?;
+        send.write_all(&self.head_frame(request)).await?;
+        Ok(H3Stream { send, receive })
+    }
+
+    fn head_frame(&self, request: &Request) -> Vec<u8> {
         let control = [
             (":method", request.method.as_str()),
             (":scheme", "https"),
@@ -83,11 +101,7 @@ impl H3Client {
             (":path", request.target.as_str()),
         ];
         let fields = request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let mut frames = frame(HEADERS, &qpack::encode(control.into_iter().chain(fields)));
-        if !request.body.is_empty() {
-            frames.extend(frame(DATA, &request.body));
-        }
-        timeout(TEST_TIMEOUT, self.exchange(&frames)).await?
+        frame(HEADERS, &qpack::encode(control.into_iter().chain(fields)))
     }
 
     async fn exchange(&self, frames: &[u8]) -> io::Result<Response> {
@@ -111,6 +125,55 @@ impl H3Client {
         }
         let head = heads.pop().ok_or_else(|| io::Error::other("the stream ended without a head"))?;
         Ok(Response::new(head, body.into(), heads))
+    }
+}
+
+/// One request, piece by piece. Dropping it cancels the response.
+pub struct H3Stream {
+    send: SendStream,
+    receive: RecvStream,
+}
+
+impl H3Stream {
+    pub async fn write(&mut self, piece: &[u8]) -> io::Result<()> {
+        Ok(self.send.write_all(&frame(DATA, piece)).await?)
+    }
+
+    pub fn finish(&mut self) -> io::Result<()> {
+        Ok(self.send.finish()?)
+    }
+
+    /// The next head, interim or final.
+    pub async fn read_head(&mut self) -> io::Result<Head> {
+        let section = self.next_frame(HEADERS).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        head_of(&section)?.ok_or_else(|| io::Error::other("a head without a status"))
+    }
+
+    /// The next piece of the body; `None` at its end.
+    pub async fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
+        self.next_frame(DATA).await
+    }
+
+    async fn next_frame(&mut self, wanted: u8) -> io::Result<Option<Vec<u8>>> {
+        while let Some(kind) = self.next_integer().await? {
+            let mut payload = vec![0; self.next_integer().await?.ok_or(io::ErrorKind::UnexpectedEof)?];
+            self.receive.read_exact(&mut payload).await.map_err(io::Error::other)?;
+            if kind == usize::from(wanted) {
+                return Ok(Some(payload));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_integer(&mut self) -> io::Result<Option<usize>> {
+        let mut bytes = [0; 8];
+        match self.receive.read_exact(&mut bytes[..1]).await {
+            Err(ReadExactError::FinishedEarly(_)) => return Ok(None),
+            read => read.map_err(io::Error::other)?,
+        }
+        let length = 1 << (bytes[0] >> 6);
+        self.receive.read_exact(&mut bytes[1..length]).await.map_err(io::Error::other)?;
+        Ok(Some(integer(&mut &bytes[..])))
     }
 }
 

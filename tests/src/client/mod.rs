@@ -9,7 +9,7 @@ mod tls;
 
 pub use conn::{Closed, CutShort, End, RawConn};
 pub use h2::H2Client;
-pub use h3::H3Client;
+pub use h3::{H3Client, H3Stream};
 pub use message::{Head, Request, Response};
 pub use tls::{CertFiles, TestCa, connect_tls};
 

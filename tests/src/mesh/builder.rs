@@ -26,6 +26,7 @@ pub struct MeshBuilder {
     net: Option<Arc<Net>>,
     token: Option<String>,
     shim: Option<PathBuf>,
+    wrapper: Vec<String>,
     caches: Vec<String>,
 }
 
@@ -130,6 +131,12 @@ impl MeshBuilder {
         self
     }
 
+    /// Every node runs under this command.
+    pub fn under(mut self, command: &[&str]) -> Self {
+        self.wrapper = command.iter().map(|word| (*word).to_owned()).collect();
+        self
+    }
+
     /// Nodes added after this call each get a namespace of the network. Such a mesh needs a cluster key.
     pub fn net(mut self, net: &Arc<Net>) -> Self {
         self.net = Some(net.clone());
@@ -179,6 +186,7 @@ impl MeshBuilder {
         let dir: TempDir = dir.expect("a temporary directory can be made");
         let mut node =
             Node::builder().name(&member.node.name).http(member.node.http).admin(member.node.admin);
+        node = node.under(&Vec::from_iter(self.wrapper.iter().map(String::as_str)));
         let peers: Vec<SocketAddr> = member.peers.iter().map(|peer| self.member_of(peer).node.mesh).collect();
         if let Some(cluster) = &self.cluster {
             let (key, ticket) = (cluster.public_key(), dir.path().join("node.ticket"));

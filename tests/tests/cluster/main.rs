@@ -7,6 +7,7 @@ mod inspection;
 mod joining;
 mod mesh;
 mod mesh_harness;
+mod origins;
 mod prefetch;
 mod records;
 mod region;

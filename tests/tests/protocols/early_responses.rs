@@ -1,7 +1,7 @@
-//! A response over HTTP/2 that precedes the end of its request.
+//! A response that precedes the end of its request.
 
 use starling_tests::{
-    Node, NodeBuilder, Received, Reply, TestCa, TestOrigin,
+    Node, NodeBuilder, Received, Reply, Request, TestCa, TestOrigin,
     frames::{Incoming, Peer, code, data, flag, kind, post},
     require,
 };
@@ -44,6 +44,18 @@ async fn curl_gets_the_refusal_of_an_upload_of_any_size() {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(String::from_utf8_lossy(&output.stdout), "2 403\n".repeat(20), "{bytes} bytes: {errors}");
     }
+}
+
+#[tokio::test]
+async fn an_upload_that_nobody_reads_does_not_block_its_connection() {
+    let node =
+        Node::builder().toml("[[services]]\nname = 'site'\nhosts = ['*']\nrules = [{ respond = 200 }]\n");
+    let node = node.start().await;
+    let mut connection = node.connect().await;
+    for _ in 0..2 {
+        connection.send(&Request::new("POST", "/").body(vec![0; 30_000])).await.unwrap().expect_status(200);
+    }
+    node.send(Request::new("POST", "/").body(vec![0; 12 << 20])).await.expect_status(200);
 }
 
 #[tokio::test]

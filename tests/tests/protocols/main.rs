@@ -3,6 +3,8 @@
 mod cache_suite;
 mod combinations;
 mod early_responses;
+mod exchanges;
+mod grpc;
 mod harness;
 mod hops;
 mod http1_accepted;

@@ -2,28 +2,18 @@
 //!
 //! Names are in lower case, without the last dot.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    time::Duration,
-};
+use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::{join, join_all};
 use hickory_proto::{
-    op::{Message, Query, ResponseCode},
-    rr::{Name, RData, RecordType},
+    op::Message,
+    rr::{RData, RecordType},
 };
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpStream, ToSocketAddrs, UdpSocket, lookup_host},
-    time::timeout,
-};
+use starling_base::dns::{PORT, absolute, query, system_resolvers};
+use tokio::net::lookup_host;
 
 use super::DnsSettings;
 
-pub(super) const PORT: u16 = 53;
-pub(super) const RESOLVERS_MAX: usize = 3;
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const ALIASES_MAX: usize = 8;
 const SERVERS_MAX: usize = 16;
 /// No public DNS has these (RFC 6761 section 6).
@@ -39,12 +29,7 @@ impl<'a> Resolver<'a> {
     pub async fn of(settings: &'a DnsSettings, host: &str) -> Self {
         let mut resolvers = settings.resolvers.clone();
         if resolvers.is_empty() && !RESERVED.iter().any(|top| is_within(host, top)) {
-            let file = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-            let address =
-                |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
-            resolvers.extend(
-                file.lines().filter_map(address).map(|ip| SocketAddr::new(ip, PORT)).take(RESOLVERS_MAX),
-            );
+            resolvers = system_resolvers().await;
         }
         Self { settings, resolvers }
     }
@@ -130,51 +115,6 @@ pub(super) async fn has_text(server: SocketAddr, name: &str, value: &str) -> Opt
     let reply = query(server, name, RecordType::TXT).await.filter(|reply| reply.metadata.authoritative)?;
     let is_it = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes());
     Some(reply.answers.iter().any(|record| is_it(&record.data)))
-}
-
-async fn query(server: SocketAddr, name: &str, kind: RecordType) -> Option<Message> {
-    let mut query = Message::query();
-    query.metadata.recursion_desired = true;
-    query.add_query(Query::query(absolute(name).ok()?, kind));
-    let exchange = async {
-        let bytes = query.to_vec().ok()?;
-        let reply = Message::from_vec(&over_udp(server, &bytes).await.ok()?).ok();
-        match reply.filter(|reply| !reply.metadata.truncation) {
-            None => Message::from_vec(&over_tcp(server, &bytes).await.ok()?).ok(),
-            whole => whole,
-        }
-    };
-    let reply = timeout(QUERY_TIMEOUT, exchange).await.ok()??;
-    let is_answer = matches!(reply.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
-    let is_for_query = reply.metadata.id == query.metadata.id && reply.queries == query.queries;
-    (is_answer && is_for_query).then_some(reply)
-}
-
-async fn over_udp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
-    let any: IpAddr =
-        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
-    socket.connect(server).await?;
-    socket.send(message).await?;
-    let mut reply = Vec::with_capacity(4_096);
-    socket.recv_buf(&mut reply).await?;
-    Ok(reply)
-}
-
-pub(super) async fn over_tcp(server: impl ToSocketAddrs, message: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
-    stream.write_all(&with_length(message)).await?;
-    let mut reply = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut reply).await?;
-    Ok(reply)
-}
-
-pub(super) fn with_length(bytes: &[u8]) -> Vec<u8> {
-    [&(bytes.len() as u16).to_be_bytes()[..], bytes].concat()
-}
-
-pub(super) fn absolute(name: &str) -> Result<Name, hickory_proto::ProtoError> {
-    Name::from_ascii(format!("{name}."))
 }
 
 /// Normalises a name. Names from DNS become arguments of the hook, so only plain labels pass.

@@ -7,7 +7,9 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use starling_base::text::read_configured;
 use starling_proto::settings::{Format, Section};
 
-use super::resolver::{PORT, is_within, plain};
+use starling_base::dns::{PORT, RESOLVERS_MAX};
+
+use super::resolver::{is_within, plain};
 
 static ALGORITHMS: [(&str, hmac::Algorithm); 4] = [
     ("hmac-sha1", hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
@@ -57,7 +59,7 @@ impl DnsSettings {
     }
 
     fn check(&mut self, section: &Section<'_>) {
-        section.at_most("resolvers", super::resolver::RESOLVERS_MAX);
+        section.at_most("resolvers", RESOLVERS_MAX);
         section.unique("rfc2136", "zone", self.zones.iter().map(|zone| &zone.zone));
     }
 }

@@ -12,11 +12,9 @@ use hickory_proto::{
 };
 use tokio::time::timeout;
 
-use super::{
-    Change, Proof,
-    resolver::{absolute, over_tcp, with_length},
-    settings::UpdatedZone,
-};
+use starling_base::dns::{absolute, over_tcp, with_length};
+
+use super::{Change, Proof, settings::UpdatedZone};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// A name and its wildcard share a record set, which a CA's resolver should not remember between their orders.

@@ -202,6 +202,12 @@ impl ConnectionOptions {
     }
 }
 
+/// Whether a message belongs to a gRPC call, which may be quiet for long. gRPC-Web is an ordinary request.
+pub fn is_grpc(fields: &impl Lines) -> bool {
+    let rest = fields.first(&header::CONTENT_TYPE).and_then(|value| value.strip_prefix(b"application/grpc"));
+    matches!(rest, Some([] | [b'+' | b';', ..]))
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
     Http,

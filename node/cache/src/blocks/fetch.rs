@@ -9,6 +9,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use futures_util::{FutureExt, future::Shared};
@@ -22,6 +23,7 @@ use starling_proto::{
         storing::{self, Fetched},
         vary, version,
     },
+    ring::Hop,
     wire::{Asked, Purpose},
 };
 use starling_service::{RoutedRequest, forward::Forward, service::Service};
@@ -29,7 +31,7 @@ use starling_store::{BodyWriter, Object};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    joining::{SMALL_BYTES_MAX, are_kept},
+    joining::{self, SMALL_BYTES_MAX, are_kept},
     pace::Pace,
     pump::Pump,
 };
@@ -43,8 +45,8 @@ use crate::{
     upstream::{Upstream, UpstreamRequest},
 };
 
-/// Each server of an origin may have its own validator for a file. A fetch is repeated this often to find the right one.
-const REPEATS_MAX: u32 = 12;
+/// Each server behind a balancer may have its own validator for a file. A fetch is repeated this often to find the right one.
+const REPEATS_MAX: usize = 12;
 
 /// Why missing bytes were not fetched.
 #[derive(Debug, thiserror::Error)]
@@ -57,15 +59,21 @@ pub enum RefillError {
     Changed,
     #[error("the origin sent {0} instead of the missing range")]
     NoRange(StatusCode),
+    /// With the time that its `Retry-After` names.
+    #[error("the origin sent {0} instead of the missing range")]
+    Busy(StatusCode, Option<Duration>),
 }
 
 impl RefillError {
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Upstream(error) => !error.is_timeout(),
-            Self::NoRange(status) => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
-            Self::Refused(_) | Self::Changed => false,
+            Self::Upstream(_) | Self::Busy(..) => true,
+            Self::Refused(_) | Self::Changed | Self::NoRange(_) => false,
         }
+    }
+
+    pub fn retry_after(&self) -> Option<Duration> {
+        if let Self::Busy(_, wait) = self { *wait } else { None }
     }
 }
 
@@ -104,6 +112,10 @@ impl Refill {
         })
     }
 
+    pub(super) fn may_be_link(&self, object: &Object) -> bool {
+        joining::may_be_link(&self.request, &object.head)
+    }
+
     pub(super) fn pace(&self, range: &Range<u64>) -> Pace {
         Pace::new(self.is_for_blocks || range.end - range.start <= SMALL_BYTES_MAX, Instant::now())
     }
@@ -118,7 +130,7 @@ impl Refill {
         let gap = object.body.first_gap(at..at + 1)?;
         let pace = self.pace(range);
         let span = if at - range.start < pace.window() { pace.span() } else { 0 };
-        self.start(object, self.blocks(gap, span, range.end), 0)
+        self.start(object, self.blocks(gap, span, range.end), range.end, 0)
     }
 
     /// The blocks in the first `span` bytes of a gap, and at least one, for a reader that stops at `end`.
@@ -128,11 +140,13 @@ impl Refill {
         gap.start..until.min(end.min(gap.end).next_multiple_of(block)).min(gap.end)
     }
 
-    /// Claims and fetches `range`, up to the end of its shard. Returns `None` if another fill has its first byte.
+    /// Claims and fetches `range`, up to the end of its shard, for a reader that stops at `reader_end`. Returns `None` if another
+    /// fill has its first byte.
     pub(super) fn start(
         self: &Arc<Self>,
         object: &Arc<Object>,
         range: Range<u64>,
+        reader_end: u64,
         failures: u32,
     ) -> Option<Started> {
         let mut upstream =
@@ -143,15 +157,20 @@ impl Refill {
             3 | 4 => upstream.escalate(),
             _ => upstream.go_to_origin(),
         }
+        // A link asks for the whole gap at once, and readers claim it as they go.
+        let gap =
+            self.may_be_link(object).then(|| object.body.first_gap(range.start..range.start + 1)).flatten();
         let writer =
             object.body.writer(range.start..range.end.min(upstream.shard_end()), upstream.fed_by())?;
         let end = writer.range().end;
+        let asked =
+            range.start..gap.map_or(end, |gap| self.blocks(gap, u64::MAX >> 2, reader_end).end.max(end));
         let (sender, answer) = oneshot::channel();
         let refill = Arc::clone(self);
         let object = Arc::clone(object);
         self.cache.background.spawn(async move {
             // Nobody waits for a fetch ahead of its reader.
-            match Box::pin(refill.begin(upstream, object, writer, failures > 0)).await {
+            match Box::pin(refill.begin(upstream, object, writer, asked, failures > 0)).await {
                 Ok((status, pump)) => {
                     let _ = sender.send(Ok(status));
                     pump.run().await;
@@ -167,12 +186,13 @@ impl Refill {
         mut upstream: Upstream,
         object: Arc<Object>,
         mut writer: BodyWriter,
+        asked: Range<u64>,
         is_needed: bool,
     ) -> Result<(UpstreamStatus, Pump), RefillError> {
         let claim = writer.range();
         let request_id = self.requester.request_id;
         let asked_ms = self.cache.clock.now_ms();
-        let (mut reply, rest) = match self.ask(&mut upstream, &object, &claim, is_needed).await {
+        let (mut reply, rest) = match self.ask(&mut upstream, &object, &asked, is_needed).await {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::debug!(%error, url = %object.url, request_id, "missing blocks were not fetched");
@@ -194,7 +214,8 @@ impl Refill {
         let status = UpstreamStatus::of(&reply, is_kept && !object.body.is_transient());
         let cache = Arc::clone(&self.cache);
         let service = Arc::clone(&self.service);
-        Ok((status, Pump { cache, service, object, writer, body: reply.body, rest, request_id }))
+        let may_be_link = self.may_be_link(&object);
+        Ok((status, Pump { cache, service, object, writer, body: reply.body, rest, may_be_link, request_id }))
     }
 
     /// Returns a response of the object's version that has the first byte of `range`, and the bytes that it has.
@@ -210,36 +231,51 @@ impl Refill {
             permission.clone().await.map_err(RefillError::Refused)?;
         }
         let forward = &mut self.forward(object);
-        let mut repeats = 0;
         set_range(forward, range);
+        // The responses of origins that were of no use, and the last one that may pass.
+        let (mut unusable, mut busy) = (0, None);
         loop {
+            upstream.known = self.cache.whereabouts.of(object);
+            if object.head.rules.no_cache && upstream.fed_by() < Hop::Origin {
+                // A peer must not share what a visitor's own redirect leads to.
+                upstream.known = None;
+            }
             let request =
                 UpstreamRequest { request: &self.request, forward, purpose: Purpose::Blocks, interim: None };
             let reply = upstream.ask(&request).await?;
             let checked = self.check(object, forward, &reply).and_then(|bytes| {
                 if bytes.contains(&range.start) { Ok(bytes) } else { Err(RefillError::NoRange(reply.status)) }
             });
-            match checked {
+            let found = reply.whereabouts(&self.service);
+            let error = match checked {
                 // The peer's copy may predate a purge that this object was fetched after.
                 Ok(bytes) if !reply.is_of_peer() || self.cache.may_join(object, &reply.stamp) => {
+                    if let Some(found) = found {
+                        self.cache.whereabouts.note(object, found);
+                    }
                     return Ok((reply, bytes));
                 }
-                Err(RefillError::Changed)
-                    if !reply.is_of_peer()
-                        && repeats < REPEATS_MAX
-                        && reply.total() == object.body.total() =>
-                {
-                    repeats += 1;
-                    if self.service.settings.pool.origins.len() < 2 {
-                        if !is_needed {
-                            return Err(RefillError::Changed);
-                        }
-                        // It may be a balancer, but more likely the file has changed.
-                        set_range(forward, &self.blocks(range.clone(), 0, range.end));
-                    }
+                Err(error) if !reply.is_of_peer() => error,
+                // The next candidate would ask the same origin.
+                Err(error) if error.retry_after().is_some() => return Err(error),
+                _ => {
+                    upstream.skip();
+                    continue;
                 }
-                Err(error) if !reply.is_of_peer() => return Err(error),
-                _ => upstream.skip(),
+            };
+
+            unusable += 1;
+            if let Some(origin) = found.and_then(|found| found.origin) {
+                self.cache.whereabouts.avoid(object.body.id(), &origin);
+            }
+            let may_be_twin = matches!(error, RefillError::Changed) && reply.total() == object.body.total();
+            if unusable < self.service.settings.pool.origins.len() {
+                busy = Some(error).filter(RefillError::is_temporary).or(busy);
+            } else if may_be_twin && is_needed && busy.is_none() && unusable <= REPEATS_MAX {
+                // It may be a balancer, but more likely the file has changed.
+                set_range(forward, &self.blocks(range.clone(), 0, range.end));
+            } else {
+                return Err(busy.filter(|_| is_needed).unwrap_or(error));
             }
         }
     }
@@ -304,6 +340,9 @@ impl Refill {
             StatusCode::OK => content_length(&reply.headers)
                 .map(|total| ContentRange { range: 0..total, total: Some(total) }),
             StatusCode::RANGE_NOT_SATISFIABLE => return Err(RefillError::Changed),
+            status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
+                return Err(RefillError::Busy(status, reply.retry_after()));
+            }
             _ => None,
         };
         let ContentRange { range, total } = content.ok_or(RefillError::NoRange(reply.status))?;

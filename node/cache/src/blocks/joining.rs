@@ -2,10 +2,10 @@
 
 use http::header;
 use starling_proto::{
-    cache::{StoredHead, encoding::Coding, packed::Lines, version},
+    cache::{StoredHead, encoding::Coding, key::split_query, packed::Lines, version},
     purge::Purged,
 };
-use starling_service::service::Service;
+use starling_service::{RoutedRequest, service::Service};
 use starling_store::Object;
 
 use crate::{reply::Reply, state::Cache, upstream::Upstream};
@@ -36,6 +36,20 @@ pub fn is_resumable(service: &Service, object: &Object) -> bool {
 /// Whether the object is fetched in blocks as a rule, and not only to repair it.
 pub fn is_in_blocks(service: &Service, object: &Object) -> bool {
     is_large(object.body.total()) && is_resumable(service, object)
+}
+
+/// Whether the object is one range that nothing can be joined to. It serves only requests within that range.
+pub fn is_lone_piece(service: &Service, object: &Object) -> bool {
+    object.body.inline().is_none()
+        && object.body.total().is_some()
+        && !is_resumable(service, object)
+        && object.body.gaps(0..u64::MAX) > 0
+}
+
+/// Whether the origin may refuse the same request later, as it does with a link that expires or works once. Such a download takes
+/// as few requests as it can. A query without a named value, such as `?1699999999`, only tells versions apart.
+pub fn may_be_link(request: &RoutedRequest, head: &StoredHead) -> bool {
+    head.rules.no_cache || split_query(request.origin_target()).1.is_some_and(|query| query.contains('='))
 }
 
 pub fn is_large(total: Option<u64>) -> bool {

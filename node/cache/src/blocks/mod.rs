@@ -5,12 +5,13 @@
 //!
 //! - [`joining`] says which bodies these are.
 //! - [`reader`] looks ahead for gaps, as far as [`pace`] says. It lets a response in progress fill them, or else asks [`fetch`].
-//! - [`fetch`] asks upstream for whole blocks, and checks that they are of the same version.
+//! - [`fetch`] asks upstream for whole blocks, and checks that they are of the same version. [`patience`] says when it is repeated.
 //! - [`pump`] writes what readers have claimed of a response, and closes it when they no longer need it. It writes any other body whole.
 
 pub mod fetch;
 mod files;
 pub mod joining;
 mod pace;
+mod patience;
 pub mod pump;
 pub mod reader;

@@ -24,6 +24,7 @@ const REST_BYTES_MAX: u64 = 1 << 20;
 
 /// The body differs from its digest or its head, so the bytes that have arrived cannot be trusted either.
 pub const BAD_RESPONSE: &str = "bad-response";
+const STORE_FAILED: &str = "store-failed";
 
 pub struct Pump {
     pub cache: Arc<Cache>,
@@ -33,6 +34,8 @@ pub struct Pump {
     pub body: ReplyBody,
     /// The bytes that `body` has yet to bring. They include the writer's range.
     pub rest: Range<u64>,
+    /// The rest may not be had again, so the response waits for as long as a reader needs it.
+    pub may_be_link: bool,
     pub request_id: u64,
 }
 
@@ -45,6 +48,9 @@ struct Waiting {
 impl Pump {
     pub async fn run(mut self) {
         let failure = self.copy().await.err();
+        if let Some(server) = self.body.server().filter(|_| failure.is_some_and(|why| why != STORE_FAILED)) {
+            self.cache.whereabouts.avoid(self.object.body.id(), server);
+        }
         drop(self.body);
         if let Some(why) = failure {
             tracing::debug!(why, url = %self.object.url, request_id = self.request_id, "a fill ended early");
@@ -86,7 +92,7 @@ impl Pump {
                 return Ok(());
             } else {
                 let claimed = chunk.split_to(room.min(block_rest_bytes).min(chunk.len() as u64) as usize);
-                self.writer.push(claimed).await.map_err(|_| "store-failed")?;
+                self.writer.push(claimed).await.map_err(|_| STORE_FAILED)?;
             }
         }
         // Only a response that is read to its end frees its connection.
@@ -112,28 +118,37 @@ impl Pump {
                 () = sleep(GRACE) => false,
             };
             waiting.total = before + since.elapsed();
-            if waiting.total >= GRACE {
+            if waiting.total >= GRACE && !self.may_be_link {
                 let take = || Arc::clone(&self.cache.waiting_fills).try_acquire_owned().ok();
                 waiting.place = waiting.place.take().or_else(take);
                 if waiting.place.is_none() || self.service.pool.is_saturated() {
                     return false;
                 }
             }
-            if is_claimed || !self.writer.is_followed() || since.elapsed() >= PAUSE_MAX {
+            if is_claimed || !self.writer.is_followed() || (since.elapsed() >= PAUSE_MAX && !self.may_be_link)
+            {
                 return is_claimed;
             }
         }
     }
 }
 
-/// Copies all of a body into the store, with back-pressure.
-pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, request_id: u64) {
+/// Copies all of a body into the store, with back-pressure. A server that breaks it off is passed to `avoid`.
+pub async fn pump(
+    mut body: ReplyBody,
+    mut writer: BodyWriter,
+    request_id: u64,
+    avoid: impl FnOnce(&Arc<str>),
+) {
     while let Some(chunk) = body.next().await {
         let pushed = match chunk {
             Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
             Ok(chunk) => writer.push(chunk).await,
             Err(error) => {
                 tracing::debug!(%error, request_id, "a fill ended early");
+                if let Some(server) = body.server() {
+                    avoid(server);
+                }
                 // Only readers that have begun learn the reason.
                 tokio::task::yield_now().await;
                 if error.why == BAD_RESPONSE {

@@ -5,7 +5,6 @@
 use std::{
     ops::Range,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -22,15 +21,13 @@ use super::{
     fetch::Refill,
     joining::{SMALL_BYTES_MAX, is_resumable},
     pace::{LANES_MAX, Pace},
+    patience::Patience,
     pump::BAD_RESPONSE,
 };
 use crate::state::FIRST_BYTES_MAX;
 
 /// How many fetches in a row may fail, or bring less than a block.
 const FAILURES_MAX: u32 = 16;
-/// After a temporary error, a download waits this long before it asks again.
-const RETRY_DELAYS: [Duration; 3] =
-    [Duration::from_millis(50), Duration::from_millis(250), Duration::from_secs(1)];
 /// The window of a reader whose blocks wait in memory.
 const TRANSIT_BYTES_MAX: u64 = 8 << 20;
 
@@ -48,6 +45,8 @@ pub struct FillingReader {
     /// Failures in a row, and where the last one was.
     failures: u32,
     failed_at: u64,
+    /// The response's head waits for the reader, so a failure can still become a miss.
+    is_before_head: bool,
     /// Accounts for what [`Self::start`] read.
     first: Option<OwnedSemaphorePermit>,
 }
@@ -68,6 +67,7 @@ impl FillingReader {
             fetched_until: 0,
             failures: 0,
             failed_at: range.start,
+            is_before_head: false,
             first: None,
             object,
             refill,
@@ -76,7 +76,7 @@ impl FillingReader {
 
     /// The next bytes; `None` at the end of the range.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
-        let (asked, mut delays) = (Instant::now(), RETRY_DELAYS.into_iter());
+        let (asked, mut patience) = (Instant::now(), None);
         loop {
             self.look_ahead_if_due();
             match self.reader.next().await {
@@ -87,7 +87,7 @@ impl FillingReader {
                 Err(error @ (ReadError::Below { .. } | ReadError::Aborted { why: BAD_RESPONSE, .. })) => {
                     return Err(BodyError(error.to_string().into()));
                 }
-                Err(error) => Box::pin(self.recover(&error, &mut delays)).await?,
+                Err(error) => Box::pin(self.recover(&error, &mut patience)).await?,
             }
         }
     }
@@ -103,6 +103,7 @@ impl FillingReader {
             .map(|refill| refill.requester.hop)
             .is_some_and(|hop| body.is_arriving_at(hop) && body.first_missing(at..at + 1, hop).is_none());
         let mut first = Vec::new();
+        self.is_before_head = true;
         self.look_ahead();
         self.first = self.room_for_all();
         if self.first.is_some() {
@@ -116,6 +117,7 @@ impl FillingReader {
                 Err(_) => self.reader.unread(chunk),
             }
         }
+        self.is_before_head = false;
         Ok(stream::iter(first).map(Ok).chain(self.into_stream()).boxed())
     }
 
@@ -156,7 +158,8 @@ impl FillingReader {
         let (position, block) = (self.reader.position(), refill.cache.store.slice_bytes());
         self.look_at = (position + 1).next_multiple_of(block);
         let has_failed = refill.has_failed.load(Relaxed);
-        if has_failed {
+        let may_be_link = refill.may_be_link(&self.object);
+        if has_failed || may_be_link {
             self.pace.use_few_lanes();
         }
         if self.object.body.is_in_transit() {
@@ -165,11 +168,16 @@ impl FillingReader {
         let horizon = position + self.pace.window().max(1);
         let mut at = position;
         while let Some(gap) = self.object.body.first_gap(at..horizon.min(self.end)) {
+            // A response that ends within a block has yet to bring the start of that block.
+            if gap.start < at && at > position {
+                break;
+            }
             if let Some(reach) = self.extend_fill(refill, gap.start) {
                 at = reach;
                 continue;
             }
-            if has_failed || !is_resumable(&refill.service, &self.object) {
+            let fetches = Arc::strong_count(refill) as u64 - 1;
+            if has_failed || (may_be_link && fetches > 0) || !is_resumable(&refill.service, &self.object) {
                 break;
             }
             if gap.start < self.fetched_until {
@@ -180,12 +188,11 @@ impl FillingReader {
                 self.pace.note_eviction();
             }
             let blocks = refill.blocks(gap, self.pace.span(), self.end);
-            let has_room =
-                blocks.end <= position + self.pace.window() && Arc::strong_count(refill) as u64 <= LANES_MAX;
+            let has_room = blocks.end <= position + self.pace.window() && fetches < LANES_MAX;
             if blocks.start > position && !has_room {
                 break;
             }
-            let Some(started) = refill.start(&self.object, blocks, 0) else { break };
+            let Some(started) = refill.start(&self.object, blocks, self.end, 0) else { break };
             (at, self.fetched_until) = (started.end, started.end);
         }
         self.reader.follow(horizon);
@@ -194,7 +201,7 @@ impl FillingReader {
     /// Lets a response in progress fill the gap at `at`, unless the blocks are to come over further connections.
     fn extend_fill(&self, refill: &Refill, at: u64) -> Option<u64> {
         let block = refill.cache.store.slice_bytes();
-        let reach_max = if refill.has_failed.load(Relaxed) {
+        let reach_max = if refill.has_failed.load(Relaxed) || refill.may_be_link(&self.object) {
             u64::MAX
         } else if refill.is_for_blocks {
             self.end
@@ -208,11 +215,7 @@ impl FillingReader {
     }
 
     /// Handles a gap at the reader's position, which looking ahead has not prevented.
-    async fn recover(
-        &mut self,
-        error: &ReadError,
-        delays: &mut impl Iterator<Item = Duration>,
-    ) -> Result<(), BodyError> {
+    async fn recover(&mut self, error: &ReadError, patience: &mut Option<Patience>) -> Result<(), BodyError> {
         let failed = |why: &str| BodyError(format!("{error}: {why}").into());
         let Some(refill) = self.refill.as_ref().filter(|refill| is_resumable(&refill.service, &self.object))
         else {
@@ -237,13 +240,19 @@ impl FillingReader {
                 self.pace.note_eviction();
             }
             refill.has_failed.store(false, Relaxed);
-            if let Some(started) =
-                refill.start(&self.object, refill.blocks(gap, self.pace.span(), self.end), self.failures)
-            {
+            if let Some(started) = refill.start(
+                &self.object,
+                refill.blocks(gap, self.pace.span(), self.end),
+                self.end,
+                self.failures,
+            ) {
                 self.fetched_until = started.end;
                 self.reader.follow(at + self.pace.window().max(1));
                 if let Err(why) = started.answer.await.map_err(|_| failed("the node is stopping"))? {
-                    match delays.next() {
+                    let timeout =
+                        (!self.is_before_head).then_some(refill.service.settings.pool.body_idle_timeout);
+                    let patience = patience.get_or_insert_with(|| Patience::new(timeout, Instant::now()));
+                    match patience.next_delay(why.retry_after(), Instant::now()) {
                         Some(delay) if why.is_temporary() => sleep(delay).await,
                         _ => return Err(failed(&why.to_string())),
                     }

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
-use http::{HeaderName, StatusCode, header};
+use http::{HeaderName, Method, StatusCode, header};
 use starling_outcomes::cause::Cause;
 use starling_proto::{
     FieldList,
     cache::{
         NoStoreReason, StoredHead,
+        range::{self, ContentRange, Selected},
         storing::{self, Fetched},
     },
     wire::Asked,
@@ -19,6 +20,7 @@ use crate::{
     blocks::joining,
     collapse::{Part, Unstored},
     reply::Reply,
+    selection::cut_at,
     sharing::check_sharing,
 };
 
@@ -74,7 +76,12 @@ impl Fill {
         }
 
         let total = reply.total();
-        let part = judged.piece.or_else(|| Some(reply.shared()?.range.clone()));
+        // A peer may stop at the end of its shard.
+        let of_peer = reply.shared().map(|shared| shared.range.clone());
+        let part = judged
+            .piece
+            .map(|piece| cut_at(piece, of_peer.as_ref().map_or(u64::MAX, |part| part.end)))
+            .or(of_peer);
         Ok(Admitted { head: judged.head, part: part.unwrap_or(0..total.unwrap_or(u64::MAX)), total })
     }
 
@@ -136,7 +143,10 @@ impl Fill {
                     admitted => admitted?,
                 };
                 let is_all = piece.total == Some(piece.range.end - piece.range.start);
-                if !is_all && !joining::can_join(&self.service, &head, piece.total) {
+                if !is_all
+                    && !joining::can_join(&self.service, &head, piece.total)
+                    && !self.serves_alone(&head, &piece)
+                {
                     return Err(NoStoreReason::PartialUnusable);
                 }
                 Ok(Judged { head, piece: Some(piece.range) })
@@ -145,6 +155,17 @@ impl Fill {
             (206 | 304, _) if reply.asked == Asked::AsSent => whole(StatusCode::OK),
             _ => whole(reply.status),
         }
+    }
+
+    /// Whether a piece that cannot be joined is worth storing for the next request with the same range.
+    fn serves_alone(&self, head: &StoredHead, piece: &ContentRange) -> bool {
+        let fields = &self.request.fields;
+        let is_asked = |total| matches!(range::select(&Method::GET, fields, total), Selected::One(asked) if asked == piece.range);
+        piece.range.end - piece.range.start <= joining::SMALL_BYTES_MAX
+            && head.lifetime.ms > 0
+            && !head.rules.no_cache
+            && !fields.has("if-range")
+            && piece.total.is_some_and(is_asked)
     }
 
     /// The store takes ranges of a body of any length, up to its limit.

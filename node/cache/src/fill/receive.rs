@@ -7,7 +7,7 @@ use starling_origin::FetchError;
 use starling_outcomes::fetch_history::FetchEnd;
 use starling_proto::{
     cache::{
-        personal,
+        encoding, personal,
         reuse::{self, OriginFailure},
         validate,
     },
@@ -44,6 +44,13 @@ impl Fill {
             return FillResult::of(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
         }
 
+        // Some origins compress on request without saying so. Whoever cannot read this copy must then ask for another.
+        if reply.headers.has("content-encoding")
+            && self.forward.headers.has("accept-encoding")
+            && self.exchange().keeps_coding(&reply.headers)
+        {
+            encoding::vary_by_coding(&mut reply.headers);
+        }
         let admitted = self.admit(&mut reply);
         if !reply.is_of_peer() {
             self.store_origin_verdict(&reply, admitted.as_ref().err(), stored);

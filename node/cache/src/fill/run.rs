@@ -2,16 +2,15 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use http::{HeaderValue, StatusCode, header};
+use http::{Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_outcomes::cause::Cause;
 use starling_proto::{
-    FieldList,
     cache::{
         NoStoreReason,
         key::PrimaryKey,
         personal,
-        range::{self, ByteRange, RangeRequest},
+        range::{self, Selected},
         validate, vary,
     },
     purge::Purged,
@@ -38,8 +37,6 @@ struct Attempt<'a> {
     forward: Cow<'a, Forward>,
     /// The copy that a 304 would renew.
     validated: Option<&'a Arc<Object>>,
-    /// Its range ends with the shard, before that of the client does.
-    is_cut: bool,
 }
 
 /// How an attempt has ended.
@@ -148,7 +145,7 @@ impl Fill {
         let mut upstream = self.upstream.clone();
         loop {
             stored = stored.filter(|object| self.exchange().purged(object) != Purged::Hard);
-            let attempt = self.attempt(stored, &upstream);
+            let attempt = self.attempt(stored);
             let reply = match self.ask(&attempt.forward, stored, &mut upstream, inflight).await {
                 Answered::Reply(reply) => reply,
                 Answered::Ended(result) => return result,
@@ -163,9 +160,7 @@ impl Fill {
             if reply.status != StatusCode::NOT_MODIFIED || is_as_sent {
                 match self.receive(reply, stored, &upstream, inflight).await {
                     // A truncated range does not satisfy the client's request.
-                    FillResult::Unstored(reply, _) if (attempt.is_cut && !is_as_sent) || reply.is_cut() => {
-                        upstream.go_whole();
-                    }
+                    FillResult::Unstored(reply, _) if reply.is_cut() => upstream.go_whole(),
                     filled => return filled,
                 }
             } else if let Some(old) = attempt.validated {
@@ -187,21 +182,35 @@ impl Fill {
     }
 
     /// The request for the part to fetch, with the validators of the copy if a 304 could renew that.
-    fn attempt<'a>(&'a self, stored: Option<&'a Arc<Object>>, upstream: &Upstream) -> Attempt<'a> {
-        let mut attempt = Attempt { forward: Cow::Borrowed(&*self.forward), validated: None, is_cut: false };
+    fn attempt<'a>(&'a self, stored: Option<&'a Arc<Object>>) -> Attempt<'a> {
+        let mut attempt = Attempt { forward: Cow::Borrowed(&*self.forward), validated: None };
         if let Some(object) = stored
-            && (object.body.is_intact() || joining::is_resumable(&self.service, object))
+            && self.can_serve_after_304(object)
             && self.may_validate(object)
             && validate::set_validators(&object.head, &mut attempt.forward.to_mut().headers)
         {
             attempt.validated = Some(object);
         }
         if let Part::Range(range) = &self.part {
-            let cut = range_cut(range, upstream.shard_end());
-            attempt.is_cut = cut.is_some();
-            attempt.forward.to_mut().headers.set(header::RANGE, cut.as_ref().unwrap_or(range));
+            attempt.forward.to_mut().headers.set(header::RANGE, range);
         }
         attempt
+    }
+
+    /// Whether the wanted bytes of a copy are there or can be had. Parameters that the key omits may be a link that works once, and
+    /// is then spent.
+    fn can_serve_after_304(&self, object: &Object) -> bool {
+        if !joining::is_resumable(&self.service, object) {
+            return object.body.is_intact();
+        }
+        if self.request.notes.fetched.is_none() && self.forward.other_target(&self.request).is_none() {
+            return true;
+        }
+        let total = object.body.total().unwrap_or_default();
+        match range::select(&Method::GET, &self.request.fields, total) {
+            Selected::One(part) => object.body.has(part),
+            _ => object.body.is_intact() && object.body.has(0..total),
+        }
     }
 
     /// Asks the peers in order. When it is the origin's turn, a stranger's request may confirm the copy first.
@@ -247,36 +256,5 @@ impl Fill {
             }
         }
         Answered::Reply(reply)
-    }
-}
-
-/// Truncates a `Range` that crosses `end`; `None` if it needs no change.
-fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
-    let (first, last) = match range::asked(&FieldList::from_iter([("range", range)])) {
-        RangeRequest::One(ByteRange::FromTo(first, last)) => (first, last),
-        RangeRequest::One(ByteRange::From(first)) => (first, u64::MAX),
-        _ => return None,
-    };
-    if end == u64::MAX || first >= end || last < end {
-        return None;
-    }
-    HeaderValue::from_str(&format!("bytes={first}-{}", end - 1)).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_range_is_cut_where_its_shard_ends() {
-        let cut = |range: &'static str| {
-            let cut = range_cut(&HeaderValue::from_static(range), 100)?;
-            Some(cut.to_str().expect("ASCII").to_owned())
-        };
-        assert_eq!(cut("bytes=90-110").as_deref(), Some("bytes=90-99"));
-        assert_eq!(cut("bytes=90-").as_deref(), Some("bytes=90-99"));
-        assert_eq!(cut("bytes=90-99"), None);
-        assert_eq!(cut("bytes=100-110"), None);
-        assert_eq!(cut("bytes=-20"), None);
     }
 }

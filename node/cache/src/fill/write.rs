@@ -42,7 +42,7 @@ impl Fill {
         let Admitted { head, part, total } = admitted;
         let is_kept = self.is_kept(&head, total, &reply, upstream);
         let is_resumable = self.may_stop(&head, total, &reply);
-        let claim = if is_resumable { self.claim(&part, total, upstream) } else { None };
+        let claim = if is_resumable { self.claim(&part, total) } else { None };
 
         // Another fill of the same version may have been faster. This piece then joins its object, or is for this fetch only.
         let known = if claim.is_some() { self.same_version(&head, total, &reply) } else { None };
@@ -79,9 +79,12 @@ impl Fill {
         }
         let outcome = self.completed(Arc::clone(&object), &reply, UpstreamStatus::of(&reply, is_stored));
         if claim.is_some() {
+            if let Some(found) = reply.whereabouts(&self.service) {
+                self.cache.whereabouts.note(&object, found);
+            }
             self.pump_as_claimed(object, writer, reply.body, part);
         } else {
-            self.pump_all(writer, reply.body, total);
+            self.pump_all(&object, writer, reply.body, total);
         }
         outcome
     }
@@ -110,22 +113,25 @@ impl Fill {
         let cache = Arc::clone(&self.cache);
         let service = Arc::clone(&self.service);
         let request_id = self.upstream.request_id();
-        self.cache.background.spawn(Pump { cache, service, object, writer, body, rest, request_id }.run());
+        let may_be_link = joining::may_be_link(&self.request, &object.head);
+        self.cache
+            .background
+            .spawn(Pump { cache, service, object, writer, body, rest, may_be_link, request_id }.run());
     }
 
-    fn pump_all(&self, writer: BodyWriter, body: ReplyBody, total: Option<u64>) {
+    fn pump_all(&self, object: &Object, writer: BodyWriter, body: ReplyBody, total: Option<u64>) {
+        let (cache, id) = (Arc::clone(&self.cache), object.body.id());
+        let avoid = move |server: &Arc<str>| cache.whereabouts.avoid(id, server);
         // A body that came with its head needs no task, and leaves with the client's head.
-        let mut rest = Box::pin(pump(body, writer, self.upstream.request_id()));
+        let mut rest = Box::pin(pump(body, writer, self.upstream.request_id(), avoid));
         if total.is_none() || rest.as_mut().now_or_never().is_none() {
             self.cache.background.spawn(rest);
         }
     }
 
     /// `None` if the fill writes all of a small body.
-    fn claim(&self, part: &Range<u64>, total: Option<u64>, upstream: &Upstream) -> Option<Claim> {
-        // Later shards are fetched by their owners.
-        let shard_end = upstream.shard_end();
-        let reach = if part.start < shard_end { shard_end.min(part.end) } else { part.end };
+    fn claim(&self, part: &Range<u64>, total: Option<u64>) -> Option<Claim> {
+        let reach = part.end;
         let until = match reach - part.start {
             bytes @ ..=SMALL_BYTES_MAX if Some(bytes) == total && self.cache.store.fits(total) => {
                 return None;

@@ -75,6 +75,9 @@ impl Query<'_> {
         if self.exchange().object_invalidated(&object) == Purged::Hard {
             return Step::Remove(object);
         }
+        if self.needs_more_than(&object) {
+            return self.missing(FetchReason::Partial);
+        }
         match self.decide(&object) {
             Decision::Serve if self.is_refresh_of(&object) => Step::Fetch(Some(object), FetchReason::Stale),
             Decision::Serve => self.serve(object, None),

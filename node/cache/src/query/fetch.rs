@@ -188,11 +188,11 @@ impl Query<'_> {
     /// can repeat the request, so a peer's is passed: `None`.
     fn part_to_fetch(&self, stored: Option<&Arc<Object>>) -> Option<Part> {
         // If a small object has changed, all of it is fetched.
-        let part = if stored.is_none_or(|object| joining::is_in_blocks(&self.ask.service, object)) {
-            self.part()
-        } else {
-            Part::Whole
+        let is_in_parts = |object: &Arc<Object>| {
+            joining::is_in_blocks(&self.ask.service, object)
+                || joining::is_lone_piece(&self.ask.service, object)
         };
+        let part = if stored.is_none_or(is_in_parts) { self.part() } else { Part::Whole };
         let is_passed = part != Part::Whole
             && self.ask.requester.hop != Hop::Client
             && self.ask.request.fields.has("if-range");
@@ -229,6 +229,9 @@ impl Query<'_> {
                 if self.exchange().purged(&object) != Purged::No {
                     return self.missing(reason);
                 }
+                if self.needs_more_than(&object) {
+                    return Step::FetchAlone(None, FetchReason::Partial);
+                }
                 if credentials::awaits_confirmation(&object.head, &self.ask.service.settings.policy)
                     && self.may_share_confirmation()
                 {
@@ -240,7 +243,7 @@ impl Query<'_> {
                 self.filled(object, &answered, reason, true)
             }
             Some(FetchOutcome::Stale(object, stale, upper)) => {
-                if !self.exchange().selects_object(&object) {
+                if !self.exchange().selects_object(&object) || self.needs_more_than(&object) {
                     return self.missing(reason);
                 }
                 if object.head.rules.no_cache {
@@ -392,6 +395,9 @@ impl Query<'_> {
             upstream.try_holder_of(former.key);
         }
         upstream.sent = self.sent();
+        // After a first try, the peer's object may have turned out to be purged.
+        upstream.known =
+            self.ask.for_peer().filter(|_| self.lookups == 0).and_then(|peer| peer.known.clone());
         if self.cache.mesh.is_some() && self.is_unshareable() && !self.was_just_written() {
             upstream.go_to_origin();
         }
@@ -410,7 +416,9 @@ impl Query<'_> {
         if *part == Part::Whole { 0 } else { self.offset() }
     }
 
-    pub(super) fn fill(&self, stored: Option<Arc<Object>>, part: Part, upstream: Upstream) -> Fill {
+    pub(super) fn fill(&self, stored: Option<Arc<Object>>, part: Part, mut upstream: Upstream) -> Fill {
+        // Only the origin can revalidate a copy.
+        upstream.known.take_if(|_| stored.is_some());
         Fill {
             cache: Arc::clone(self.cache),
             service: Arc::clone(&self.ask.service),

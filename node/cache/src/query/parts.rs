@@ -22,12 +22,14 @@ use tokio::time::timeout;
 
 use super::state::{Query, Step};
 use crate::{
+    ask::Ask,
     blocks::{
         fetch::{Refill, RefillError},
         joining::{self, SMALL_BYTES_MAX},
     },
     collapse::Part,
     gate::Permission,
+    selection::cut_at,
 };
 
 /// A fill that readers do not drive is not waited for if it is this far behind.
@@ -57,22 +59,32 @@ impl Query<'_> {
         let status = StatusCode::from_u16(object.head.status).unwrap_or(StatusCode::OK);
         let part =
             match self.exchange().ranges(status, &FieldList::from_iter(object.head.headers.iter()), total) {
-                Selected::Whole => 0..total.map_or(u64::MAX, |total| self.end_of_whole(object, total)),
+                Selected::Whole => 0..total.unwrap_or(u64::MAX),
                 Selected::One(part) => part,
                 Selected::Many(parts) => return parts,
                 Selected::Unsatisfiable => return Vec::new(),
             };
-        vec![part]
+        vec![cut_at(part, self.end_for_peer(object))]
     }
 
-    /// A peer gets only the first shard if it can fetch the others. For that, an earlier release needs a strong entity tag.
-    pub fn end_of_whole(&self, object: &Object, total: u64) -> u64 {
-        let is_cut = |until: &u64| {
-            *until < total
-                && joining::can_cut(&self.ask.service, &object.head, Some(total))
-                && (self.ask.purpose() == Purpose::Object || object.head.strong_etag().is_some())
-        };
-        self.ask.until().filter(is_cut).unwrap_or(total)
+    /// Where the body ends for a peer that can fetch the later shards from their owners; otherwise `u64::MAX`.
+    ///
+    /// A response of the origin that is on its way is the download, and is not cut. Neither is one whose link may not work again.
+    pub fn end_for_peer(&self, object: &Object) -> u64 {
+        let Some(until) = self.ask.until() else { return u64::MAX };
+        let Ask { service, request, .. } = &*self.ask;
+        // An earlier release needs a strong entity tag to go on, and expects all of a suffix.
+        let can_go_on = joining::can_cut(service, &object.head, object.body.total())
+            && (self.ask.purpose() == Purpose::Object || object.head.strong_etag().is_some())
+            && !matches!(self.asked(), RangeRequest::One(ByteRange::Suffix(_)));
+        let is_download =
+            || object.body.has_response_across(until) || joining::may_be_link(request, &object.head);
+        if can_go_on && (self.ask.is_stored_only() || !is_download()) { until } else { u64::MAX }
+    }
+
+    /// Whether the object is a lone piece that lacks some of the wanted bytes.
+    pub(super) fn needs_more_than(&self, object: &Object) -> bool {
+        joining::is_lone_piece(&self.ask.service, object) && self.first_missing(object).is_some()
     }
 
     /// The first wanted range that lacks a byte, and the offset of that byte.
@@ -163,9 +175,7 @@ impl Query<'_> {
         for wait in 1..=WAITS_MAX {
             if let Some(started) = refill.start_first(object, part, at) {
                 match started.answer.await.ok().transpose() {
-                    Err(error @ RefillError::NoRange(_)) if error.is_temporary() && wait < WAITS_MAX => {
-                        continue;
-                    }
+                    Err(RefillError::Busy(_, None)) if wait < WAITS_MAX => continue,
                     answer => return Ok(answer?.map(|status| status.describe(partial()))),
                 }
             }

@@ -91,7 +91,7 @@ impl Query<'_> {
         }
         // Older releases stored cookies.
         let fields = lines.filter(|(name, _)| *name != b"set-cookie").collect();
-        let end_max = object.body.total().map_or(u64::MAX, |total| self.end_of_whole(object, total));
+        let end_max = self.end_for_peer(object);
         (Delivery::ageless(&object.head, fields, result, now), Form::Stored { end_max })
     }
 

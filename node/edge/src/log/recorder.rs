@@ -134,6 +134,8 @@ pub fn decided(record: &mut Record, after: Duration, status: u16, result: &Cache
         key: labels.key,
         origin: result.origin.as_deref(),
     });
+    let in_mesh = result.outcome_in_mesh();
+    record.mesh_cache = (in_mesh != result.outcome).then(|| in_mesh.as_str());
 }
 
 /// The record of another node's request. It is finished when dropped.

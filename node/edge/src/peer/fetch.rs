@@ -13,7 +13,8 @@ use futures_util::stream::{self, StreamExt};
 use http::{Method, header};
 use starling_base::handler::{Request, Scheme};
 use starling_cache::{
-    Ask, Cache, ForPeer, Got, Open, Reply, Requester, Selection, Want, coding, is_template, writes,
+    Ask, Cache, ForPeer, Got, Open, Reply, Requester, Selection, Want, coding, is_template,
+    whereabouts::Known, writes,
 };
 use starling_link::Incoming;
 use starling_outcomes::cache_result::{CacheResult, Outcome};
@@ -158,7 +159,9 @@ async fn respond(
         is_prefill: facts.is_prefill,
     };
     let sent = facts.sent.map(|sent| Arc::new(sent.into()));
-    let want = Want::Object(ForPeer { purpose: facts.purpose, until: fetch.until, sent, is_stored_only });
+    let known = facts.known.and_then(|known| Known::of_peer(known, arrived_ms));
+    let want =
+        Want::Object(ForPeer { purpose: facts.purpose, until: fetch.until, sent, is_stored_only, known });
     let mut ask = Ask::new(routed, request, requester, want);
     record.begin(&node.recorder, &ask.request, &ask.requester, labels(&ask));
 
@@ -222,7 +225,8 @@ fn stored(cache: &Cache, selection: Selection, arrived_ms: u64) -> (PeerResponse
         cache_status: cache_status(cache, &response.result, response.ttl_s),
         source: response.result.origin.as_deref().unwrap_or(&cache.name).to_owned(),
     };
-    let head = FullAnswer::new(answer, Asked::of_stored(head));
+    let mut head = FullAnswer::new(answer, Asked::of_stored(head));
+    head.whereabouts = cache.whereabouts.for_peers(&object);
     (PeerResponse { head, body: coding::chunks(response.body) }, response.result)
 }
 

@@ -14,7 +14,7 @@ use starling_rules::{
     rate::network_of,
 };
 use starling_service::{
-    rules::{Challenge, Check, Decision, KeyPart, Kind, Limit, Protection, Rule},
+    rules::{Challenge, Check, Compiled, Decision, KeyPart, Kind, Limit, Protection, Rule},
     service::Service,
     synthetic::Synthetic,
 };
@@ -114,7 +114,7 @@ impl Checks<'_> {
         let node = self.node;
         let compiled = self.service.rules.get(check.position);
         match (&check.kind, &compiled.rule.limit) {
-            (Kind::Limit(key), Some(limit)) => self.count(&compiled.rule, limit, *key, request.peer.ip()),
+            (Kind::Limit(key), Some(limit)) => self.count(compiled, limit, *key, request.peer.ip()),
             (Kind::Limit(_), None) => Step::Passed,
             (Kind::Bandwidth(key), _) => {
                 let allowance =
@@ -138,9 +138,11 @@ impl Checks<'_> {
 
     /// Counts the request against a limit, which may have to ask the owner of its key.
     #[inline]
-    fn count(&self, rule: &Arc<Rule>, limit: &Limit, key: u64, address: IpAddr) -> Step {
+    fn count(&self, compiled: &Compiled, limit: &Limit, key: u64, address: IpAddr) -> Step {
+        let rule = &compiled.rule;
         let Node { limiter, cache, .. } = self.node;
-        let action = if limit.statuses.is_empty() { Action::Take } else { Action::Check };
+        let action =
+            if limit.statuses.is_empty() && !compiled.is_of_response { Action::Take } else { Action::Check };
         let admitted = match limiter.admit(cache, limit, key, action) {
             Admission::Now(Ok(())) => return Step::Passed,
             Admission::Now(Err(wait_ms)) => {

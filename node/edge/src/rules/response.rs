@@ -1,6 +1,6 @@
 //! The part of a request's rules in its response.
 
-use http::{StatusCode, header::VIA};
+use http::{Method, StatusCode, header::VIA};
 use starling_cache::Delivery;
 use starling_outcomes::cache_result::Outcome;
 use starling_proto::FieldList;
@@ -8,7 +8,7 @@ use starling_rules::facts::Facts;
 use starling_service::{
     RoutedRequest,
     rules::{
-        Decision, Kind, Protection, field_value,
+        Compiled, Decision, Kind, Protection, field_value,
         readings::{Paths, Scene},
     },
     service::Service,
@@ -30,6 +30,40 @@ pub struct ResponseRules<'a> {
 }
 
 impl ResponseRules<'_> {
+    /// The first rule that has the request sent again because of this response.
+    #[inline]
+    pub fn fallback(self, decision: &Decision, delivery: &Delivery) -> Option<u32> {
+        let Self { service, request, .. } = self;
+        // A refusal by this node stands. Another method may have had its effect, and its body is gone.
+        let may_repeat = || {
+            matches!(request.method, Method::GET | Method::HEAD)
+                && request.body_bytes == Some(0)
+                && !request.notes.is_rendered()
+                && (delivery.result.outcome != Outcome::Answered || delivery.status.is_server_error())
+        };
+        if !service.rules.has_fallbacks || !may_repeat() {
+            return None;
+        }
+        decision.on_response.iter().copied().find(|position| {
+            let compiled = service.rules.get(*position);
+            compiled.is_fallback
+                && !decision.has_fallen_back(*position)
+                && self.with_facts((request.origin_target(), decision.has_pass), delivery, |facts| {
+                    compiled.when.holds(facts)
+                })
+        })
+    }
+
+    /// A limit counts the response however its path was spelled.
+    #[inline(never)]
+    fn holds_under_any_name(self, compiled: &Compiled, decision: &Decision, delivery: &Delivery) -> bool {
+        decision.other_names().chain([self.request.origin_target()]).any(|target| {
+            self.with_facts((target, decision.has_pass), delivery, |facts| {
+                Paths::of(target).matches(&compiled.when, facts) != 0
+            })
+        })
+    }
+
     /// Applies the rules that read the response, and drops those whose condition fails.
     #[inline]
     pub fn review(self, decision: &mut Decision, delivery: &mut Delivery) {
@@ -40,12 +74,14 @@ impl ResponseRules<'_> {
             _ => !(decision.lacks_credentials && delivery.status == StatusCode::UNAUTHORIZED),
         };
         for check in &decision.checks {
-            if let (Kind::Limit(key), Some(limit)) =
-                (&check.kind, &service.rules.get(check.position).rule.limit)
-                && limit.statuses.contains(&delivery.status.as_u16())
+            let compiled = service.rules.get(check.position);
+            if let (Kind::Limit(key), Some(limit)) = (&check.kind, &compiled.rule.limit)
+                && (limit.statuses.contains(&delivery.status.as_u16())
+                    || (compiled.is_of_response && limit.statuses.is_empty()))
                 && !check.is_inherited
                 && !(limit.is_of_misses && matches!(delivery.result.outcome, Outcome::Hit | Outcome::Stale))
                 && is_counted
+                && (!compiled.is_of_response || self.holds_under_any_name(compiled, decision, delivery))
             {
                 node.limiter.admit(&node.cache, limit, *key, Action::Add(1));
             }
@@ -58,6 +94,11 @@ impl ResponseRules<'_> {
             let compiled = service.rules.get(*position);
             if !compiled.is_of_response {
                 return true;
+            }
+            if compiled.is_fallback {
+                let has_applied = decision.has_fallen_back(*position);
+                decision.dependence.is_transient |= has_applied && compiled.reads_visitor;
+                return has_applied;
             }
             let rule = &compiled.rule;
             let under = |target| {

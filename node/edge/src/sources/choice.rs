@@ -7,7 +7,7 @@ use starling_cache::{Errand, Reply, Source, SourceRequest};
 use starling_origin::FetchError;
 use starling_outcomes::upstream_kind::UpstreamKind;
 use starling_proto::FieldList;
-use starling_service::{RoutedRequest, content::recipe::Recipe, service::Service};
+use starling_service::{RoutedRequest, content::recipe::Recipe, keyed_body, service::Service};
 
 use super::{derive::Derivation, render::render};
 use crate::pipeline::Pipeline;
@@ -30,11 +30,19 @@ impl Source for Pipeline {
             return async move { render(&self, requester, service, request, forward).await }.boxed();
         }
 
-        let is_cacheable = matches!(errand, Errand::Cacheable);
+        let is_cacheable = matches!(errand, Errand::Cacheable(_));
         let mut sent = forward.request(interim);
-        if let Errand::Bypass(_, Some(body)) = errand {
-            sent.body = body;
-            sent.body_bytes = request.body_bytes;
+        match errand {
+            Errand::Bypass(_, Some(body)) => {
+                sent.body = body;
+                sent.body_bytes = request.body_bytes;
+                sent.expects_continue = request.notes.expects_continue;
+            }
+            Errand::Cacheable(whereabouts) => sent.whereabouts = whereabouts,
+            Errand::Bypass(_, None) | Errand::AsSent => {}
+        }
+        if let Some(keyed) = &request.notes.keyed_body {
+            keyed_body::restore(keyed, &mut sent);
         }
         async move {
             let cache = &self.node.cache;

@@ -1,7 +1,5 @@
 //! Sharded objects.
 
-use std::collections::BTreeSet;
-
 use http::Method;
 use starling_proto::ring::{Ring, shard_key};
 
@@ -24,17 +22,22 @@ fn owner(world: &TestMesh, path: &str, shard: u64) -> usize {
 }
 
 #[tokio::test]
-async fn each_owner_keeps_its_ranges_and_a_client_gets_the_whole() {
+async fn the_first_response_brings_the_shards_of_all_owners() {
     let world = world().await;
     let path = world.path_of("film", 0);
     world.origin.put(&path, Page::new(content(BYTES)));
     for node in [1, 2, 0, 1] {
         assert_eq!(soon(world.get(node, &path)).await.whole(), &content(BYTES));
     }
-    let asked = world.origin.asked(&path);
-    assert_eq!(asked.len(), 6, "once for each shard: {asked:?}");
-    let ranges: BTreeSet<_> = asked.iter().filter_map(|asked| asked.fields.get("range")).collect();
-    assert_eq!(ranges.len(), 5);
+    assert_eq!(world.origin.count(&path), 1, "{:?}", world.origin.asked(&path));
+
+    // The owners of the later shards now have them too.
+    world.net.fail(0, Fault::Gone);
+    for shard in (1..6).filter(|shard| owner(&world, &path, *shard) != 0) {
+        let range = format!("bytes={0}-{0}", shard * SHARD);
+        assert_eq!(soon(world.ask(1, Method::GET, &path, &[("range", &range)])).await.status, 206);
+    }
+    assert_eq!(world.origin.count(&path), 1);
     world.close().await;
 }
 

@@ -278,7 +278,7 @@ async fn an_owner_does_not_fetch_back_from_the_requester() {
 }
 
 #[tokio::test]
-async fn a_large_object_is_shielded_by_ranges() {
+async fn a_large_object_is_shielded_as_a_whole() {
     const SHARD: u64 = 64 << 10;
     let mut setup = two_regions();
     setup.mesh.shard_bytes = SHARD;
@@ -288,7 +288,7 @@ async fn a_large_object_is_shielded_by_ranges() {
         let got = soon(world.get(node, "/film")).await;
         assert_eq!(got.whole(), &content(5 * SHARD as usize + 1_000));
     }
-    assert_eq!(world.origin.count("/film"), 6, "once for each shard");
+    assert_eq!(world.origin.count("/film"), 1);
     let speakers: Vec<u64> = (0..8).map(|node| world.origin_asked_by(node)).collect();
     assert_eq!(
         speakers.iter().sum::<u64>(),

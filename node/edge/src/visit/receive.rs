@@ -7,7 +7,7 @@ use starling_base::handler::{Begun, Request, RequestBody, Response};
 use starling_cache::{Ask, Delivery, Exchange, ForVisitor, Requester, Want, is_template};
 use starling_outcomes::cache_result::{Outcome, Path};
 use starling_service::{
-    Action, Caller, Context, Routed, RoutedRequest, answers,
+    Action, Caller, Context, Routed, RoutedRequest, answers, keyed_body,
     request::ESI_DEPTH,
     route,
     rules::{Decision, Protection},
@@ -24,7 +24,10 @@ use crate::{
     log::requests::LogEntry,
     node::Node,
     pipeline::{Current, Pipeline},
-    rules::checks::{Checks, Progress},
+    rules::{
+        checks::{Checks, Progress},
+        response::ResponseRules,
+    },
     subrequest::parent::{Parent, Recipient, Reentry, Sender},
     wanted::Wanted,
 };
@@ -236,7 +239,11 @@ impl Received {
         let exchange = Exchange { cache, service, request, key };
         let mut hit = exchange.try_hit()?;
         hit.result.path = Path::Fast;
-        if is_template(&hit.fields) || decision.finds_new_name(site.service, site.current, &hit.fields) {
+        let rules = ResponseRules { node, protection: site.current, service, request };
+        if is_template(&hit.fields)
+            || decision.finds_new_name(site.service, site.current, &hit.fields)
+            || rules.fallback(decision, &hit).is_some()
+        {
             self.held = Some(Box::new(hit));
             return None;
         }
@@ -324,6 +331,9 @@ impl Received {
                 Some(change) if visit.ask.bypass.is_none() => {
                     Box::pin(change.timed(visit.ask_cache(body))).await
                 }
+                _ if may_store && keyed_body::applies(&visit.ask.service, &visit.ask.request) => {
+                    Box::pin(visit.ask_cache_by_body(body)).await
+                }
                 _ => visit.ask_cache(body).await,
             };
             finish(visit, delivery).await
@@ -331,13 +341,29 @@ impl Received {
     }
 }
 
-/// Delivers a response that may be a template, or have a name that no guard has judged.
+/// Delivers a response that may be a template, have a name that no guard has judged, or make a rule ask again.
 async fn finish(mut visit: Box<Visit>, mut delivery: Delivery) -> Response {
     let Visit { pipeline, service, ask, decision, sender } = &mut *visit;
     if ask.request.method.is_safe()
         && decision.finds_new_name(service, &pipeline.current.load(), &delivery.fields)
     {
-        return route_again(*visit, delivery).await;
+        decision.learn_name(&delivery.fields);
+        return route_again(*visit, Some(Box::new(delivery))).await;
+    }
+    if service.rules.has_fallbacks {
+        let current = pipeline.current.load_full();
+        let rules = ResponseRules {
+            node: &pipeline.node,
+            protection: &current,
+            service: &ask.service,
+            request: &ask.request,
+        };
+        if let Some(position) = rules.fallback(decision, &delivery) {
+            service.rules.count_all(&[position]);
+            decision.fall_back(position);
+            drop(delivery);
+            return route_again(*visit, None).await;
+        }
     }
     let exchange = pipeline.node.cache.exchange(ask);
     // A page assembles the templates among its fragments itself.
@@ -358,17 +384,15 @@ async fn finish(mut visit: Box<Visit>, mut delivery: Delivery) -> Response {
     visit.exit(delivery)
 }
 
-fn route_again(visit: Visit, delivery: Delivery) -> BoxFuture<'static, Response> {
+fn route_again(visit: Visit, held: Option<Box<Delivery>>) -> BoxFuture<'static, Response> {
     let Visit { pipeline, service, ask, mut decision, sender } = visit;
     let mut request = Arc::unwrap_or_clone(ask.request);
     decision.restart(&mut request);
-    decision.learn_name(&delivery.fields);
     // The source has had the body.
     request.body_bytes = Some(0);
     request.fields.remove("content-length");
 
-    let received =
-        Received { request, requester: ask.requester, decision, sender, held: Some(Box::new(delivery)) };
+    let received = Received { request, requester: ask.requester, decision, sender, held };
     let begun =
         received.begin(Site { pipeline: &pipeline, current: &pipeline.current.load(), service: &service });
     complete(begun, RequestBody::default(), mpsc::channel(1).0)

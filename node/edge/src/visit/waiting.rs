@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use http::StatusCode;
+use http_body_util::BodyExt;
 use starling_base::handler::{RequestBody, Response};
 use starling_cache::{Ask, Delivery, Departure, Gate, Got};
 use starling_proto::{
@@ -9,7 +11,9 @@ use starling_proto::{
     wire::Asked,
 };
 use starling_service::{
+    Caller,
     forward::Forward,
+    key, keyed_body,
     rules::Decision,
     service::Service,
     synthetic::{FunctionFailure, Synthetic},
@@ -17,6 +21,7 @@ use starling_service::{
 
 use super::{access::check_access, gate::VisitorGate};
 use crate::{
+    check,
     exit::{context::Exit, debug},
     function::call::{Call, Refusal},
     invalidation::Written,
@@ -59,10 +64,36 @@ impl Visit {
         if let Got::Stored(selection) = &mut got {
             debug::describe(exchange, &selection.object, &mut selection.response.fields);
         }
-        let delivery = got.into_delivery(exchange);
+        let mut delivery = got.into_delivery(exchange);
+        if self.sender.caller == Caller::Check {
+            Box::pin(check::try_grpc(&self.ask, &mut delivery)).await;
+        }
         if let Some(admitted) = admitted {
             admitted.end(&self.ask.service, delivery.status.as_u16());
         }
+        delivery
+    }
+
+    /// The same for a request whose body is part of its key.
+    pub async fn ask_cache_by_body(&mut self, body: RequestBody) -> Delivery {
+        // The firewall must see the request as it came.
+        let mut gate = VisitorGate::new(&self.pipeline, &self.ask, &mut self.decision, body);
+        if gate.is_closed(Departure::Revalidation)
+            && let Err(refusal) = gate.admit(&self.ask, Departure::Revalidation).await
+        {
+            return (*refusal).into();
+        }
+        let Ok(body) = gate.take_body().unwrap_or_default().collect().await else {
+            return Synthetic::new(StatusCode::BAD_REQUEST, "request-body", "the body broke off").into();
+        };
+
+        let get = keyed_body::as_get(&self.ask.request, body.to_bytes());
+        self.ask.key = Arc::new(key::of(&self.ask.service, &get));
+        let request = std::mem::replace(&mut self.ask.request, Arc::new(get));
+        let waf = std::mem::replace(&mut self.decision.waf, starling_firewall::Mode::Off);
+        let bypass = self.ask.bypass.take();
+        let delivery = self.ask_cache(RequestBody::default()).await;
+        (self.ask.request, self.ask.bypass, self.decision.waf) = (request, bypass, waf);
         delivery
     }
 

@@ -23,7 +23,7 @@ use bytes::{Buf, Bytes};
 use http::{Method, StatusCode, Version};
 use starling_base::handler::{Begun, ClientBody, Interim, RequestBody, Response, Resume, Tunnel};
 use starling_proto::http2::PREFACE as HTTP2_PREFACE;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::{
@@ -51,9 +51,12 @@ const INTERIM_BYTES_MAX: usize = 16 << 10;
 const TIDY_AFTER: Duration = Duration::from_secs(2);
 /// The time limit for discarding an unread body.
 const DISCARD_TIME: Duration = Duration::from_secs(5);
-/// Limits of the lingering close, which lets the client read a refusal before any reset (RFC 9112 section 9.6).
+/// The lingering close lets the client read a refusal before any reset (RFC 9112 section 9.6). It waits this long for a
+/// silent client.
 const LINGER_TIME: Duration = Duration::from_secs(2);
-const LINGER_BYTES_MAX: usize = 512 << 10;
+/// Many clients send their whole upload before they read. They get this long for a pause and for all, as from nginx.
+const LINGER_PAUSE_MAX: Duration = Duration::from_secs(5);
+const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// How a connection ended.
 pub(crate) enum Ended<T> {
@@ -272,7 +275,10 @@ impl<T: Transport> Connection<T> {
             (begun, port, asked, incoming::of(head.length, head.expects_continue))
         };
         let mut response = match begun {
-            Begun::Answered(response) => response,
+            Begun::Answered(response) => {
+                drop(body);
+                response
+            }
             Begun::Waits(resume) => match self.answer(resume, body, &mut pump, &asked).await {
                 Answer::Response(response) => response,
                 Answer::Refused(refusal) => return self.refuse(refusal, asked.is_head).await,
@@ -300,6 +306,10 @@ impl<T: Transport> Connection<T> {
         match responded {
             Ok(may_go_on) => {
                 response.body.finish();
+                let is_uploading = !pump.is_complete() && asked.is_http11 && pump.outlasts(response.status);
+                if is_uploading && !Box::pin(self.finish_upload(&mut pump)).await {
+                    return After::Linger;
+                }
                 let goes_on = may_go_on && self.discard(&mut pump).await;
                 if goes_on { After::GoOn } else { After::Linger }
             }
@@ -336,8 +346,12 @@ impl<T: Transport> Connection<T> {
             while wire.output.len() < INTERIM_BYTES_MAX {
                 // Polling also registers the waker for the next one.
                 let Poll::Ready(Some(Interim { status, headers })) = interim.poll_recv(cx) else { break };
-                // Some HTTP/1.1 clients mistake early hints for the final response (RFC 8297 section 3).
-                if asked.is_http11 && status != StatusCode::EARLY_HINTS {
+                let is_sent = match status {
+                    StatusCode::CONTINUE => pump.take_owed_continue(),
+                    // Some HTTP/1.1 clients mistake early hints for the final response (RFC 8297 section 3).
+                    _ => asked.is_http11 && status != StatusCode::EARLY_HINTS,
+                };
+                if is_sent {
                     write::interim(&mut wire.output, status, &headers);
                 }
             }
@@ -347,7 +361,7 @@ impl<T: Transport> Connection<T> {
             if let Poll::Ready(refusal) = pump.poll(cx, wire, shared, true) {
                 return Poll::Ready(Answer::Refused(refusal));
             }
-            if poll_gone(cx, wire, pump, shared).is_ready() {
+            if poll_gone(cx, wire, pump, shared).is_ready() || pump.poll_left(cx, wire).is_ready() {
                 return Poll::Ready(Answer::Gone);
             }
             if !wire.output.is_empty() {
@@ -384,6 +398,20 @@ impl<T: Transport> Connection<T> {
             .await;
         self.shared().counters.bytes_out.add(taken as u64);
         if sent { After::Switch(tunnel, response.body) } else { After::Reset }
+    }
+
+    /// Carries the rest of a body to an origin that has accepted it early. Returns whether the connection is still usable.
+    async fn finish_upload(&mut self, pump: &mut Pump) -> bool {
+        let shared = &self.client.shared;
+        poll_fn(|cx| match pump.poll(cx, &mut self.wire, shared, false) {
+            Poll::Ready(refusal) => {
+                shared.counters.refuse(refusal);
+                Poll::Ready(false)
+            }
+            Poll::Pending if pump.is_wanted() => Poll::Pending,
+            Poll::Pending => Poll::Ready(true),
+        })
+        .await
     }
 
     /// Takes what is left of a request's body, within bounds, so that the next head can be read.
@@ -439,7 +467,7 @@ impl<T: Transport> Connection<T> {
     /// data that the client has not read yet.
     async fn linger(&mut self) {
         self.timer.set(LINGER_TIME);
-        let mut read_bytes = 0;
+        let end = Instant::now() + LINGER_TIME_MAX;
         let is_shut = poll_fn(|cx| match Pin::new(&mut self.wire.io).poll_shutdown(cx) {
             Poll::Ready(shut) => Poll::Ready(shut.is_ok()),
             Poll::Pending => self.timer.poll_expired(cx).map(|()| false),
@@ -447,15 +475,15 @@ impl<T: Transport> Connection<T> {
         if !is_shut.await {
             return;
         }
-        while read_bytes < LINGER_BYTES_MAX {
+        while Instant::now() < end {
             let read = poll_fn(|cx| match self.wire.poll_read(cx, &self.client.shared) {
                 Poll::Ready(read) => Poll::Ready(read.unwrap_or_default()),
                 Poll::Pending => self.timer.poll_expired(cx).map(|()| 0),
             });
-            match read.await {
-                0 => return,
-                bytes => read_bytes += bytes,
+            if read.await == 0 {
+                return;
             }
+            self.timer.set(LINGER_PAUSE_MAX);
             self.wire.input.clear();
         }
     }

@@ -15,7 +15,7 @@ use starling_proto::{
     field_list::{self, LineError},
 };
 
-use crate::{client::Client, refusal::Refusal, settings::Limits, target};
+use crate::{client::Client, cookies::join_cookies, refusal::Refusal, settings::Limits, target};
 
 /// Looks for the end of a head that arrives in pieces; no byte is looked at twice.
 #[derive(Default)]
@@ -70,7 +70,7 @@ pub(crate) enum Length {
 /// A validated, unambiguous request head.
 #[derive(Debug)]
 pub(crate) struct Head {
-    /// Without `Host` and `Expect`.
+    /// Without `Host`, and with `Expect` only if the client waits.
     pub(crate) request: Request,
     pub(crate) length: Length,
     /// The client waits for `100 Continue` before it sends the body.
@@ -106,7 +106,10 @@ pub(crate) fn parse(head: &[u8], client: &Client) -> Result<Head, Refusal> {
         Some(value) if value.eq_ignore_ascii_case(b"100-continue") => length != Length::Known(0),
         Some(_) => return Err(Refusal::Expectation),
     };
-    fields.remove("expect");
+    if !expects_continue {
+        fields.remove("expect");
+    }
+    join_cookies(&mut fields);
     let keep_alive = keep_alive(&fields, is_http11)?;
     let version = if is_http11 { Version::HTTP_11 } else { Version::HTTP_10 };
     let body_bytes = if let Length::Known(bytes) = length { Some(bytes) } else { None };

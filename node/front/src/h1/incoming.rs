@@ -11,10 +11,12 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::{BufMut, Bytes};
 use futures_util::task::AtomicWaker;
+use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Empty};
 use starling_base::handler::{BoxError, RequestBody};
@@ -28,6 +30,10 @@ use super::{
 use crate::{
     client::Shared, refusal::Refusal, slow_reader::SlowReaderGuard, timer::Timer, transport::Transport,
 };
+
+/// A client that has left looks like one that has only closed its sending side, as `nc` does. The second kind gets an answer
+/// that comes within this time. nginx does not wait at all.
+const HALF_CLOSED_TIME: Duration = Duration::from_millis(500);
 
 type PieceSender = mpsc::Sender<Result<Bytes, Refusal>>;
 
@@ -91,9 +97,40 @@ impl Pump {
         self.owes_continue && !self.is_complete
     }
 
+    /// The same, for a caller that then sends it.
+    pub(super) fn take_owed_continue(&mut self) -> bool {
+        std::mem::take(&mut self.owes_continue)
+    }
+
     /// Bytes still to come, when that is known.
     pub(super) fn bytes_left(&self) -> Option<u64> {
         self.decoder.bytes_left()
+    }
+
+    /// Whether there are bytes to come that a reader will take.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.bytes_left() != Some(0) && self.reader.as_ref().is_some_and(|(sender, _)| !sender.is_closed())
+    }
+
+    /// Whether the upload goes on after a response with this status (RFC 9112 section 9.5).
+    pub(super) fn outlasts(&self, status: StatusCode) -> bool {
+        status.is_success() && !self.owes_continue && self.is_wanted()
+    }
+
+    /// Ready when the client has closed its side of the connection, and has been sent nothing for a while.
+    pub(super) fn poll_left<T>(&mut self, cx: &mut Context<'_>, wire: &Wire<T>) -> Poll<()> {
+        if !wire.is_read_closed {
+            return Poll::Pending;
+        }
+        self.timer.set_if_clear(HALF_CLOSED_TIME);
+        self.timer.poll_expired(cx)
+    }
+
+    /// The response has moved, so [`Self::poll_left`] waits anew.
+    pub(super) fn note_response<T>(&mut self, wire: &Wire<T>) {
+        if wire.is_read_closed {
+            self.timer.clear();
+        }
     }
 
     /// Feeds the reader on demand. `may_continue` holds until the final response head is written. Returns ready only on
@@ -110,7 +147,7 @@ impl Pump {
         if !demand.wanted.load(Ordering::Acquire) {
             return Poll::Pending;
         }
-        if std::mem::take(&mut self.owes_continue) && may_continue {
+        if self.take_owed_continue() && may_continue {
             wire.output.put_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
         }
         loop {
@@ -183,6 +220,13 @@ impl Pump {
             let _ = sender.try_send(Err(refusal));
         }
         refusal
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.receiver.close();
+        self.demand.waker.wake();
     }
 }
 

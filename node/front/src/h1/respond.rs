@@ -30,8 +30,7 @@ use crate::{
     transport::Transport,
 };
 
-/// How much of the next requests is read while one is answered. It is read only to notice a client that
-/// resets its connection; one that closes its sending side may still wait for the answer and gets it.
+/// How much of the next requests is read while one is answered. It is read only to notice a client that leaves.
 const READ_AHEAD_BYTES: usize = 4 << 10;
 /// A body of a refused or early answered request is read to its end if no more than this is left, so that
 /// the connection can go on.
@@ -74,7 +73,7 @@ impl<T: Transport> Responder<'_, T> {
         let keep_alive = asked.keep_alive
             && framing != Framing::UntilClose
             && !self.client.is_leaving()
-            && self.can_discard();
+            && (self.can_discard() || (asked.is_http11 && self.pump.outlasts(status)));
         let persistence = match keep_alive {
             false => Persistence::Close,
             true if asked.is_http11 => Persistence::Default,
@@ -197,6 +196,7 @@ impl<T: Transport> Responder<'_, T> {
     /// Waits for the next piece of the body, and flushes buffered output meanwhile.
     async fn next(&mut self, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Abort> {
         let mut next = pin!(body.next());
+        self.pump.note_response(self.wire);
         std::future::poll_fn(|cx| {
             if let Poll::Ready(piece) = next.as_mut().poll(cx) {
                 return Poll::Ready(Ok(piece));
@@ -211,7 +211,10 @@ impl<T: Transport> Responder<'_, T> {
             }
             self.rate_guard.moved(taken);
             self.client.shared.counters.bytes_out.add(taken as u64);
-            self.poll_input(cx)
+            match self.poll_input(cx) {
+                Poll::Pending => self.pump.poll_left(cx, self.wire).map(|()| Err(Abort::ClientGone)),
+                gone => gone,
+            }
         })
         .await
     }

@@ -3,9 +3,7 @@
 
 use std::{
     io,
-    pin::pin,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
 };
 
 use starling_base::handler::{ClientBody, Tunnel};
@@ -13,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::wire::Wire;
-use crate::{client::Shared, transport::Transport};
+use crate::{client::Shared, progress::while_moving, transport::Transport};
 
 /// The buffer per direction, held even while idle.
 const BUFFER_BYTES: usize = 4 << 10;
@@ -58,22 +56,5 @@ async fn pour(
         to.write_all(&buffer[..bytes]).await?;
         to.flush().await?;
         moved.fetch_add(bytes as u64, Relaxed);
-    }
-}
-
-/// Awaits a future while it makes progress; `None` after `idle` without any.
-async fn while_moving<R>(
-    moving: impl Future<Output = R>,
-    idle: Duration,
-    moved: impl Fn() -> u64,
-) -> Option<R> {
-    let mut moving = pin!(moving);
-    loop {
-        let before = moved();
-        match tokio::time::timeout(idle, &mut moving).await {
-            Ok(ended) => return Some(ended),
-            Err(_) if moved() == before => return None,
-            Err(_) => {}
-        }
     }
 }

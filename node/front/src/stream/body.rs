@@ -2,7 +2,7 @@
 
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use starling_base::handler::BoxError;
 use tokio::sync::Notify;
 
+use super::Moved;
 use crate::{client::Shared, refusal::Refusal, slow_reader::SlowReaderGuard, timer::Timer};
 
 /// Where the pieces of a body come from.
@@ -67,6 +68,8 @@ pub(super) struct StreamBody<P> {
     pieces: P,
     news: Arc<BodySignals>,
     shared: Arc<Shared>,
+    /// A gRPC call has one clock for both directions, instead of the timer and the guard.
+    call: Option<Moved>,
     timer: Timer,
     rate_guard: SlowReaderGuard,
     bytes_left: Option<u64>,
@@ -77,11 +80,18 @@ pub(super) struct StreamBody<P> {
 }
 
 impl<P> StreamBody<P> {
-    pub(super) fn new(pieces: P, bytes: Option<u64>, news: Arc<BodySignals>, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(
+        pieces: P,
+        bytes: Option<u64>,
+        news: Arc<BodySignals>,
+        shared: Arc<Shared>,
+        call: Option<Moved>,
+    ) -> Self {
         Self {
             pieces,
             news,
             shared,
+            call,
             timer: Timer::default(),
             rate_guard: SlowReaderGuard::default(),
             bytes_left: bytes,
@@ -123,7 +133,9 @@ impl<P: ChunkSource> Body for StreamBody<P> {
                     if body.taken > body.shared.limits.body_bytes_max {
                         return body.fail(Refusal::BodyTooLarge);
                     }
-                    if body.rate_guard.sends_too_slowly(&body.shared.limits) {
+                    if let Some(moved) = &body.call {
+                        moved.fetch_add(bytes.len() as u64, Relaxed);
+                    } else if body.rate_guard.sends_too_slowly(&body.shared.limits) {
                         return body.fail(Refusal::BodyTimeout);
                     }
                     if bytes.is_empty() {
@@ -142,6 +154,7 @@ impl<P: ChunkSource> Body for StreamBody<P> {
                     return Poll::Ready(None);
                 }
                 Poll::Ready(Some(Err(Truncated)) | None) => return body.fail(Refusal::BodyCut),
+                Poll::Pending if body.call.is_some() => return Poll::Pending,
                 Poll::Pending => {
                     body.rate_guard.waits();
                     body.timer.set_if_clear(body.shared.limits.body_idle_timeout);

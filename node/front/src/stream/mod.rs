@@ -19,14 +19,18 @@ pub(crate) mod starts;
 use std::{
     future::{Future, poll_fn},
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll},
 };
 
 use bytes::Bytes;
+use futures_util::future::Either;
 use http::{HeaderMap, Method, StatusCode, Version};
 use http_body_util::{BodyExt, Empty};
-use starling_base::handler::{Begun, ClientBody, Interim, Response, Resume};
+use starling_base::handler::{Begun, ClientBody, Interim, Response, Resume, is_grpc};
 use starling_proto::{FieldList, http3::request::CheckedHead};
 use tokio::{sync::mpsc, time::timeout};
 
@@ -37,6 +41,7 @@ use self::{
 use super::{
     client::{Client, Shared},
     h1::date_now,
+    progress::while_moving,
     refusal::Refusal,
     respond::{Abort, body_bytes, declare_length, is_connection_field},
 };
@@ -96,7 +101,12 @@ struct Accepted {
     port: Option<u16>,
     body_bytes: Option<u64>,
     expects_continue: bool,
+    /// It is a gRPC call, either side of which may be quiet for long.
+    is_call: bool,
 }
+
+/// The bytes that a gRPC call has moved in both directions.
+type Moved = Arc<AtomicU64>;
 
 impl Started {
     /// Checks a head and hands it to the handler.
@@ -110,8 +120,9 @@ impl Started {
         let read = head.and_then(|head| request::read(head, has_body, version, client));
         let state = read.map(|(request, expects_continue)| {
             let body_bytes = request.body_bytes;
+            let is_call = body_bytes.is_none() && is_grpc(&request.fields);
             let (begun, port) = client.begin(request);
-            Accepted { begun, port, body_bytes, expects_continue }
+            Accepted { begun, port, body_bytes, expects_continue, is_call }
         });
         Self { is_head, state }
     }
@@ -141,18 +152,50 @@ impl Started {
 }
 
 /// Serves one stream, whose request has a body if `pieces` are there.
-pub(super) async fn serve(
-    Started { is_head, state }: Started,
+pub(super) fn serve(
+    started: Started,
+    pieces: Option<impl ChunkSource>,
+    wire: &mut impl Wire,
+    client: &Client,
+) -> impl Future<Output = End> {
+    match started.state {
+        Ok(Accepted { is_call: true, .. }) => Either::Left(Box::pin(call(started, pieces, wire, client))),
+        _ => Either::Right(exchange(started, pieces, wire, client, None)),
+    }
+}
+
+/// A call ends like a WebSocket: when neither side has sent anything for `tunnel_idle_timeout`.
+async fn call(
+    started: Started,
     pieces: Option<impl ChunkSource>,
     wire: &mut impl Wire,
     client: &Client,
 ) -> End {
+    let moved = Moved::default();
+    let running = exchange(started, pieces, wire, client, Some(&moved));
+    let end = while_moving(running, client.shared.limits.tunnel_idle_timeout, || moved.load(Relaxed)).await;
+    end.unwrap_or_else(|| {
+        client.shared.counters.timeout_idle.increment();
+        wire.reset(Abort::Source);
+        End::Answered
+    })
+}
+
+async fn exchange(
+    Started { is_head, state }: Started,
+    pieces: Option<impl ChunkSource>,
+    wire: &mut impl Wire,
+    client: &Client,
+    call: Option<&Moved>,
+) -> End {
     let shared = &client.shared;
     let answered = match state {
         Ok(Accepted { begun: Begun::Answered(response), port, .. }) => Ok((response, port)),
-        Ok(Accepted { begun: Begun::Waits(resume), port, body_bytes, expects_continue }) => {
+        Ok(Accepted { begun: Begun::Waits(resume), port, body_bytes, expects_continue, .. }) => {
             let pieces = pieces.map(|pieces| (pieces, body_bytes));
-            answer(resume, pieces, expects_continue, wire, client).await.map(|response| (response, port))
+            answer(resume, pieces, expects_continue, wire, client, call)
+                .await
+                .map(|response| (response, port))
         }
         Err(refusal) => Err(Some(refusal)),
     };
@@ -160,7 +203,7 @@ pub(super) async fn serve(
         Ok((mut response, port)) => {
             let bytes = complete(&mut response, is_head, port, client);
             ended(
-                send(response, bytes, wire, &client.starts).await.inspect_err(|cut| wire.reset(*cut)),
+                send(response, bytes, wire, &client.starts, call).await.inspect_err(|cut| wire.reset(*cut)),
                 shared,
             )
         }
@@ -197,11 +240,12 @@ async fn answer(
     mut owes_continue: bool,
     wire: &mut impl Wire,
     client: &Client,
+    call: Option<&Moved>,
 ) -> Result<Response, Option<Refusal>> {
     let news = Arc::new(BodySignals::default());
     let body = match pieces {
         Some((pieces, bytes)) => {
-            StreamBody::new(pieces, bytes, news.clone(), client.shared.clone()).boxed_unsync()
+            StreamBody::new(pieces, bytes, news.clone(), client.shared.clone(), call.cloned()).boxed_unsync()
         }
         None => Empty::new().map_err(|never| match never {}).boxed_unsync(),
     };
@@ -211,20 +255,21 @@ async fn answer(
         tokio::select! {
             biased;
             response = &mut handling => break response,
-            Some(next) = interim.recv() => inform(wire, next),
+            Some(next) = interim.recv() => inform(wire, next, &mut owes_continue),
             () = news.changed.notified() => {
                 if let Some(refusal) = news.fault() {
                     return Err(Some(refusal));
                 }
-                if news.is_asked_for() && std::mem::take(&mut owes_continue) {
-                    inform(wire, Interim { status: StatusCode::CONTINUE, headers: HeaderMap::new() });
+                if news.is_asked_for() {
+                    let invitation = Interim { status: StatusCode::CONTINUE, headers: HeaderMap::new() };
+                    inform(wire, invitation, &mut owes_continue);
                 }
             }
             () = poll_fn(|cx| wire.poll_gone(cx)) => return Err(None),
         }
     };
     while let Ok(next) = interim.try_recv() {
-        inform(wire, next);
+        inform(wire, next, &mut owes_continue);
     }
     match news.fault() {
         Some(refusal) => Err(Some(refusal)),
@@ -233,8 +278,12 @@ async fn answer(
 }
 
 /// Sends an interim response (RFC 9113 section 8.1, RFC 9114 section 4.1). `101` exists in neither version.
-fn inform(wire: &mut impl Wire, Interim { status, headers }: Interim) {
-    if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
+fn inform(wire: &mut impl Wire, Interim { status, headers }: Interim, owes_continue: &mut bool) {
+    let is_sent = match status {
+        StatusCode::CONTINUE => std::mem::take(owes_continue),
+        _ => status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS,
+    };
+    if is_sent {
         wire.inform(
             status,
             &headers.iter().filter(|(name, _)| !is_connection_field(name.as_ref())).collect(),
@@ -272,11 +321,12 @@ async fn send(
     bytes: Option<u64>,
     wire: &mut impl Wire,
     starts: &Starts,
+    call: Option<&Moved>,
 ) -> Result<(), Abort> {
     wire.head(response.status, &response.fields, bytes == Some(0)).await?;
     if bytes != Some(0) {
         wire.prioritise(&response.fields);
-        send_pieces(wire, bytes, &mut response.body, starts).await?;
+        send_pieces(wire, bytes, &mut response.body, starts, call).await?;
     }
     response.body.finish();
     Ok(())
@@ -287,6 +337,7 @@ async fn send_pieces(
     mut left: Option<u64>,
     body: &mut ClientBody,
     starts: &Starts,
+    call: Option<&Moved>,
 ) -> Result<(), Abort> {
     let mut turn = None;
     if left.is_some_and(|bytes| bytes >= LARGE_BYTES) {
@@ -314,6 +365,9 @@ async fn send_pieces(
         let is_last = left == Some(0) && !body.may_have_trailers();
         wire.piece(piece, is_last).await?;
         body.sent(length);
+        if let Some(moved) = call {
+            moved.fetch_add(length as u64, Relaxed);
+        }
         if is_last {
             return Ok(());
         }

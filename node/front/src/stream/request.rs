@@ -8,7 +8,7 @@ use http::{Method, Version};
 use starling_base::handler::Request;
 use starling_proto::{FieldList, http3::request::CheckedHead};
 
-use crate::{client::Client, forwarded, refusal::Refusal, target};
+use crate::{client::Client, cookies::join_cookies, forwarded, refusal::Refusal, target};
 
 /// Returns the request, and whether its client waits for `100 Continue`.
 pub(super) fn read(
@@ -61,7 +61,9 @@ pub(super) fn read(
         Some(_) => return Err(Refusal::Expectation),
     };
     fields.remove("host");
-    fields.remove("expect");
+    if !expects_continue {
+        fields.remove("expect");
+    }
     join_cookies(&mut fields);
     let request = Request {
         method,
@@ -96,13 +98,5 @@ fn length(fields: &FieldList) -> Result<Option<u64>, Refusal> {
             digits.parse().map(Some).map_err(|_| Refusal::ContentLength)
         }
         _ => Err(Refusal::ContentLength),
-    }
-}
-
-/// RFC 9113 section 8.2.3: crumbs are one field again before they leave here.
-fn join_cookies(fields: &mut FieldList) {
-    if fields.all("cookie").nth(1).is_some() {
-        let cookie = fields.all("cookie").collect::<Vec<_>>().join(&b"; "[..]);
-        fields.set("cookie", cookie);
     }
 }

@@ -6,7 +6,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -16,7 +16,10 @@ use rustls::{
     sign::CertifiedKey,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use starling_base::pem::{self, PemError};
+use starling_base::{
+    pem::{self, PemError},
+    watched::FileVersions,
+};
 use starling_proto::HostPattern;
 
 use super::managed::{self, Managed, Slot};
@@ -26,6 +29,8 @@ use crate::settings::CertificateSettings;
 const DAY: i64 = 86_400;
 /// Warn this many days before expiry. Automatic renewal normally happens at 30.
 const EXPIRES_SOON_DAYS: i64 = 14;
+/// The files are checked for changes at most this often.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a certificate cannot be used. Every message names the file.
 #[derive(Debug, thiserror::Error)]
@@ -234,9 +239,24 @@ impl Loaded {
     }
 }
 
+/// The files of the certificates, as they were when they were last read.
+#[derive(Debug)]
+struct Files {
+    pairs: Vec<CertificateSettings>,
+    versions: FileVersions,
+    checked: Instant,
+}
+
+impl Files {
+    fn of(pairs: Vec<CertificateSettings>) -> Self {
+        let versions = FileVersions::of(pairs.iter().flat_map(|pair| [&pair.cert_file, &pair.key_file]));
+        Self { pairs, versions, checked: Instant::now() }
+    }
+}
+
 /// Chooses a certificate; the set can be loaded again while it is in use.
 pub(crate) struct CertificateResolver {
-    settings: Mutex<Vec<CertificateSettings>>,
+    files: Mutex<Files>,
     provider: Arc<CryptoProvider>,
     loaded: RwLock<Arc<Loaded>>,
     /// Certificates set at run time; `None` if only files are used.
@@ -255,12 +275,13 @@ impl CertificateResolver {
         managed: Option<Arc<Managed>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, CertificateError> {
-        let loaded = Loaded::load(&settings, &provider)?;
+        let files = Files::of(settings);
+        let loaded = Loaded::load(&files.pairs, &provider)?;
         if loaded.all.is_empty() && !managed.as_ref().is_some_and(|managed| managed.suffices()) {
             return Err(CertificateError::None);
         }
         let loaded = RwLock::new(Arc::new(loaded));
-        Ok(Self { settings: Mutex::new(settings), provider, loaded, managed })
+        Ok(Self { files: Mutex::new(files), provider, loaded, managed })
     }
 
     /// Reads the given files, or the previous ones again. Calling the result applies them.
@@ -268,16 +289,38 @@ impl CertificateResolver {
         self: Arc<Self>,
         named: Option<Vec<CertificateSettings>>,
     ) -> Result<impl FnOnce() + Send, CertificateError> {
-        let named = named.unwrap_or_else(|| self.settings.lock().clone());
-        let loaded = Arc::new(Loaded::load(&named, &self.provider)?);
+        let named = Files::of(named.unwrap_or_else(|| self.files.lock().pairs.clone()));
+        let loaded = Arc::new(Loaded::load(&named.pairs, &self.provider)?);
         Ok(move || {
-            *self.settings.lock() = named;
+            let mut files = self.files.lock();
+            *files = named;
             *self.loaded.write() = loaded;
         })
     }
 
+    /// Reads files again that were renewed. A failure only causes a warning, because a certificate and its key are not written
+    /// at the same moment.
+    fn take_up_changes(&self) {
+        let is_due = |files: &Files| files.checked.elapsed() >= CHECK_INTERVAL;
+        let Some(mut files) = self.files.try_lock().filter(|files| is_due(files)) else { return };
+        let present = Files::of(files.pairs.clone());
+        if std::mem::replace(&mut *files, present).versions == files.versions {
+            return;
+        }
+        match Loaded::load(&files.pairs, &self.provider) {
+            Ok(loaded) => {
+                *self.loaded.write() = Arc::new(loaded);
+                tracing::info!("changed certificate files are in use");
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a certificate file has changed and cannot be used, so the previous certificates stay in use")
+            }
+        }
+    }
+
     /// The validity period of each certificate.
     pub(crate) fn validity(&self) -> Vec<Validity> {
+        self.take_up_changes();
         let (loaded, now) = (Arc::clone(&self.loaded.read()), now());
         let of = |(file, certificate): (PathBuf, Arc<Certificate>)| Validity {
             file,
@@ -346,7 +389,7 @@ impl CertificateResolver {
 
 impl fmt::Debug for CertificateResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CertificateResolver").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("CertificateResolver").field("files", &self.files).finish_non_exhaustive()
     }
 }
 
@@ -357,6 +400,7 @@ impl ResolvesServerCert for CertificateResolver {
         {
             return managed.answer(hello.server_name()?);
         }
+        self.take_up_changes();
         let chosen = self.choose(hello.server_name());
         if let (None, Some(managed)) = (&chosen, &self.managed) {
             managed.refused.increment();

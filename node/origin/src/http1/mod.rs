@@ -9,6 +9,7 @@ mod upload;
 use std::{
     future::poll_fn,
     io::{self, Cursor},
+    sync::Arc,
     task::{Context, Poll, Waker, ready},
 };
 
@@ -27,7 +28,7 @@ use super::{
     error::FetchErrorKind,
     exchange::{ExchangeError, Head, SendState},
     request::TrackedBody,
-    stream::Stream,
+    stream::{Meter, Stream},
     target::Outgoing,
 };
 
@@ -130,6 +131,20 @@ impl Http1 {
                 });
             }
         }
+    }
+
+    pub(super) fn meter(&self) -> Arc<Meter> {
+        self.io.meter()
+    }
+
+    pub(super) fn is_uploading(&self) -> bool {
+        self.upload.is_sending()
+    }
+
+    /// Ready when the request is sent, or either side has failed.
+    pub(super) fn poll_upload(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let goes_on = self.upload.advance(cx, &mut self.io).is_ok() && self.upload.is_sending();
+        if goes_on { Poll::Pending } else { Poll::Ready(()) }
     }
 
     /// The rest of a body of known length, if all of it has been read.

@@ -75,6 +75,10 @@ impl Upload {
         Ok(())
     }
 
+    pub(super) fn is_sending(&self) -> bool {
+        self.state == State::Sending
+    }
+
     /// The whole body, if nothing of the request was sent.
     pub(super) fn take_unsent(&mut self) -> Option<RequestBody> {
         (!self.has_written)

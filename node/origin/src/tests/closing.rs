@@ -2,7 +2,7 @@
 
 use super::{
     super::{error::FetchErrorKind, pool::Pool, settings::PoolSettings},
-    script::{Scripted, get, last, ok, pool_of, post, request, send_raw, text},
+    script::{Scripted, get, last, ok, pool_of, post, read_head, request, send_raw, text},
     secure::{
         END, END_HEADERS, GOAWAY, HEADERS, STATUS_200, Secure, TlsStream, greet, read_frame, write_frame,
     },
@@ -11,7 +11,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering::SeqCst},
 };
-use tokio::task::JoinSet;
+use tokio::{io::AsyncWriteExt, net::TcpListener, task::JoinSet};
 
 /// One counted failure opens the circuit, and there is no retry budget.
 fn strict(settings: &mut PoolSettings) {
@@ -98,4 +98,26 @@ async fn a_possibly_processed_request_is_not_retried_or_counted_against_the_orig
     let error = pool.fetch(post("abc", Some(3))).await.expect_err("not sent twice");
     assert_eq!((error.kind, origin.count()), (FetchErrorKind::Reset, 2));
     assert_eq!(pool.health()[0].circuit, "closed");
+}
+
+/// As behind a firewall that has forgotten the connection, its packets vanish.
+#[tokio::test]
+async fn a_kept_connection_that_acknowledges_nothing_is_replaced_before_the_head_timeout() {
+    const RETURN_NOTHING: socket2::SockFilter = socket2::SockFilter::new(0x06, 0, 0, 0);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let pool = pool_of(&[&format!("http://{}", listener.local_addr().expect("an address"))], |_| ());
+    let mut forgotten = Vec::new();
+    for _ in 0..2 {
+        let answer = async {
+            let (mut stream, _) = listener.accept().await.expect("a connection");
+            read_head(&mut stream).await;
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await.expect("written");
+            Ok(stream)
+        };
+        let ask = async { text(pool.fetch(get("/")).await?).await };
+        let (stream, body) = tokio::try_join!(answer, ask).expect("answered");
+        assert_eq!(body, "ok");
+        socket2::SockRef::from(&stream).attach_filter(&[RETURN_NOTHING]).expect("a filter");
+        forgotten.push(stream);
+    }
 }

@@ -50,12 +50,26 @@ async fn an_unsafe_request_without_a_body_is_not_sent_to_another_origin_either()
 }
 
 #[tokio::test]
-async fn an_origin_that_began_to_answer_is_not_passed_over() {
+async fn an_origin_whose_head_breaks_off_is_passed_over_however_often_that_happens() {
     let first = Scripted::start(vec![last("HTTP/1.1 2")]).await;
     let second = Scripted::start(vec![ok("second")]).await;
-    let pool = pool_of(&[&first.url, &second.url], |_| ());
-    assert_eq!(pool.fetch(get("/")).await.expect_err("cut").kind, FetchErrorKind::Reset);
-    assert_eq!(second.count(), 0);
+    let pool = pool_of(&[&first.url, &second.url], |s| s.breaker_failures = 100);
+    for _ in 0..30 {
+        assert_eq!(text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole"), "second");
+    }
+}
+
+#[tokio::test]
+async fn broken_bodies_open_the_circuit_only_while_another_origin_can_take_over() {
+    let first = Scripted::start(vec![last("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n")]).await;
+    let second = Scripted::start(vec![ok("second")]).await;
+    for (urls, circuit) in [(&[&*first.url, &*second.url][..], "open"), (&[&*first.url], "closed")] {
+        let pool = pool_of(urls, |s| s.breaker_failures = 3);
+        for _ in 0..3 {
+            text(pool.fetch(get("/")).await.expect("answered")).await.expect_err("cut");
+        }
+        assert_eq!(pool.health()[0].circuit, circuit);
+    }
 }
 
 #[tokio::test]

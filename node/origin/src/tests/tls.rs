@@ -107,6 +107,17 @@ async fn the_origin_gets_the_client_certificate() {
 }
 
 #[tokio::test]
+async fn a_renewed_file_of_the_ca_is_taken_up() {
+    let origin = Secure::start(b"http/1.1", http1).await;
+    let stranger = Secure::start(b"http/1.1", http1).await;
+    let pool = origin.pool(|s| s.ca_file = Some(stranger.ca_file.path().to_owned()));
+    pool.fetch(get("/")).await.expect_err("another CA has signed it");
+    let renewed = std::fs::read_to_string(origin.ca_file.path()).expect("a file");
+    std::fs::write(stranger.ca_file.path(), renewed).expect("a file");
+    pool.fetch(get("/")).await.expect("answered");
+}
+
+#[tokio::test]
 async fn requests_share_a_connection_over_http2_while_responses_are_small() {
     let origin = Secure::start(b"h2", |s, c| http2(s, c, 0)).await;
     let pool = origin.trusted();

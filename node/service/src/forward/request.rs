@@ -28,6 +28,20 @@ const PER_CLIENT: [&str; 3] = ["x-forwarded-for", "via", "cdn-loop"];
 pub const CONDITIONS: [&str; 6] =
     ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "if-range", "range"];
 
+/// With the conditions and the fields of a body, these are all of a client's fields that a signed request to a bucket has. Some
+/// stores check the signature against others, such as `X-Forwarded-Host`, and `X-Amz-` fields would act in the operator's name.
+const FOR_SIGNED: [&str; 9] = [
+    "accept",
+    "accept-encoding",
+    "access-control-request-headers",
+    "access-control-request-method",
+    "cache-control",
+    "cdn-loop",
+    "origin",
+    "user-agent",
+    "via",
+];
+
 /// A repeatable request to the origin.
 #[derive(Clone)]
 pub struct Forward {
@@ -134,6 +148,10 @@ fn origin_fields(marks: &Marks, service: &Service, request: &RoutedRequest, is_b
         }
     } else if request.options.trailers {
         fields.set("te", "trailers");
+    }
+    if service.settings.pool.s3.is_some() && request.notes.renderer.is_none() {
+        let known = FOR_SIGNED.iter().chain(&CONDITIONS).map(|name| name.as_bytes());
+        fields.retain(|name| name.starts_with(b"content-") || known.clone().any(|known| known == name));
     }
     service.edit_origin_request(request, &mut fields, is_bypassed);
     fields

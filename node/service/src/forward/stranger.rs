@@ -13,7 +13,7 @@ use starling_proto::{
 use starling_rules::geo;
 
 use super::request::Forward;
-use crate::{HeaderEdit, RoutedRequest, Service};
+use crate::{HeaderEdit, RoutedRequest, Service, keyed_body};
 
 /// A stranger's address is from a range for documentation (RFC 5737), because the origin may trust the node's own.
 pub const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 254));
@@ -29,6 +29,7 @@ impl Forward {
         names.retain(|name| {
             name != SHARED_AUTHORIZATION
                 && !service.settings.key.headers.contains(name)
+                && !(request.notes.keyed_body.is_some() && keyed_body::KEYED.contains(&name.as_str()))
                 && self.headers.all(name).any(|value| self.may_identify(service, request, name, value))
         });
         names

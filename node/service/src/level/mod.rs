@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use starling_proto::settings::{Declared, Key};
-use starling_rules::facts::FACTS;
+use starling_rules::{Condition, facts::FACTS};
 use toml::{Table, Value};
 
 use crate::ServiceSettings;
@@ -37,6 +37,15 @@ pub fn needed_by(definition: &Table) -> (u8, String) {
                 Some((value, level)) => demand(*level, &format!("{name} = {value:?}")),
                 None => {}
             }
+        }
+    }
+
+    for rule in values_at(definition, "rules").into_iter().filter_map(Value::as_array).flatten() {
+        let when = rule.get("when").and_then(Value::as_str).and_then(|text| text.parse::<Condition>().ok());
+        if when.is_some_and(|when| when.uses().fields.iter().any(|fact| fact.is_of_response()))
+            && let Some(key) = ["origins", "rewrite", "limit"].into_iter().find(|key| rule.get(key).is_some())
+        {
+            demand(3, &format!("{key} in a rule on the response"));
         }
     }
 

@@ -13,6 +13,7 @@ use super::{
     compiled::Compiled,
     overrides::Part,
     pass::{Match, Pass, Position, Role},
+    readings::Paths,
 };
 use crate::{request::Notes, synthetic::Synthetic, types::Request};
 
@@ -56,12 +57,19 @@ impl Pass<'_> {
         }
     }
 
-    /// Adds a limit on failed logins that stands after the rule which answers. The authentication is checked before that answer
-    /// leaves, so passwords could otherwise be tried at its URL without end.
+    /// Adds a limit whose condition reads the response, or one on failed logins that stands after the rule which answers. The
+    /// authentication is checked before that answer leaves, so passwords could otherwise be tried at its URL without end.
     #[inline(never)]
-    pub(super) fn limit_logins(&mut self, position: u32, compiled: &Compiled, facts: &Facts<'_>) {
+    pub(super) fn limit_responses(
+        &mut self,
+        position: u32,
+        compiled: &Compiled,
+        paths: &Paths<'_>,
+        facts: &Facts<'_>,
+    ) {
         if let Some(limit) = &compiled.rule.limit
-            && self.decision.checks.iter().any(Check::authenticates)
+            && (self.decision.answer.is_none() || self.decision.checks.iter().any(Check::authenticates))
+            && compiled.limited.as_ref().is_none_or(|limited| paths.matches(limited, facts) != 0)
         {
             let key = key_of(&limit.by, self.cx.protection.seed ^ compiled.counter, facts);
             self.decision.add_check(self.cx, position, Kind::Limit(key), limit.is_of_misses);

@@ -27,6 +27,10 @@ pub struct Compiled {
     pub(super) reads_path: bool,
     pub reads_visitor: bool,
     pub is_of_response: bool,
+    /// It has the request sent again, to other origins or for another path, if the response meets its condition.
+    pub is_fallback: bool,
+    /// If its limit counts responses, it refuses these requests, whose response could meet the condition.
+    pub(super) limited: Option<Condition>,
     /// The condition reads only the request, and is the same for an origin that ignores letter case.
     pub(super) is_plain: bool,
     pub(super) log_only: bool,
@@ -38,7 +42,7 @@ pub struct Compiled {
     pub(super) acts: bool,
     /// It has a limit, an authentication or a challenge.
     pub(super) has_checks: bool,
-    /// Its limit counts a status with which an authentication may refuse a request.
+    /// Its limit may count a status with which an authentication may refuse a request.
     pub(super) limits_logins: bool,
     pub(super) answers: bool,
     /// It may keep a visitor from the content.
@@ -68,7 +72,7 @@ pub struct Compiled {
     pub(super) audience: Audience,
     /// What its condition and its actions read of the visitor.
     pub(super) input: Audience,
-    /// The same on all nodes whose rule has this name, condition, `replace` and `shared`. Its lowest bit is zero.
+    /// The same on all nodes whose rule has this name, condition, `replace`, `cache_methods` and `shared`. Its lowest bit is zero.
     pub(super) id: u64,
     /// Distinguishes the keys of its limit from those of others.
     pub(super) counter: u64,
@@ -160,6 +164,9 @@ impl Compiled {
             reads_path: uses.reading || uses.fields.iter().any(|fact| fact.is_of_path()),
             reads_visitor,
             is_of_response: rule.is_of_response(),
+            is_fallback: rule.is_fallback() && !rule.log_only,
+            limited: (rule.is_of_response() && rule.limit.is_some())
+                .then(|| rule.when.relaxed(Fact::is_of_response)),
             is_plain: !uses.reading && !rule.is_of_response(),
             log_only: rule.log_only,
             is_last,
@@ -168,7 +175,8 @@ impl Compiled {
             acts: has_checks || decides || edits_request || rule.log_only,
             has_checks,
             limits_logins: rule.limit.as_ref().is_some_and(|limit| {
-                limit.statuses.iter().any(|status| matches!(status, 302 | 303 | 307 | 401 | 403))
+                rule.is_of_response()
+                    || limit.statuses.iter().any(|status| matches!(status, 302 | 303 | 307 | 401 | 403))
             }),
             answers,
             guards,

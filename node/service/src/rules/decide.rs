@@ -90,6 +90,8 @@ pub(super) struct Learned {
     downloads: Vec<Download>,
     /// The name under which the source found the response.
     pub source_name: Option<String>,
+    /// The rules that have had it sent again, each of which does so once.
+    fallbacks: Vec<u32>,
 }
 
 #[derive(Clone)]
@@ -172,6 +174,24 @@ impl Decision {
 
     pub fn take_downloads(&mut self) -> Vec<Download> {
         self.learned.as_mut().map(|learned| std::mem::take(&mut learned.downloads)).unwrap_or_default()
+    }
+
+    /// Makes this rule on the response apply from the next routing on.
+    pub fn fall_back(&mut self, position: u32) {
+        let learned = self.learned.get_or_insert_default();
+        learned.fallbacks.push(position);
+        learned.source_name = None;
+    }
+
+    pub fn has_fallen_back(&self, position: u32) -> bool {
+        self.learned.as_ref().is_some_and(|learned| learned.fallbacks.contains(&position))
+    }
+
+    /// Whether the request has had a response, and is routed once more because of that.
+    fn is_repeated(&self) -> bool {
+        self.learned
+            .as_ref()
+            .is_some_and(|learned| learned.source_name.is_some() || !learned.fallbacks.is_empty())
     }
 
     /// Undoes the routing of a request whose checks are passed. It keeps what they have proven.
@@ -272,7 +292,7 @@ impl Decision {
                 Action::Identify
             });
         }
-        if cx.caller.counts_matches() && pass.decision.source_name().is_none() {
+        if cx.caller.counts_matches() && !pass.decision.is_repeated() {
             rules.count_all(&pass.matched);
         }
         if rules.extends_key {

@@ -43,6 +43,7 @@ pub use self::{
     actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, Scope},
     apply::field_value,
     audience::{Dependence, has_directive, varies_by},
+    compiled::Compiled,
     decide::{Check, Decision, Kind},
     explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
     presets::{ALL_PRESETS, Preset},

@@ -169,6 +169,12 @@ impl Service {
         Arc::new(Self {
             route,
             is_immutable,
+            decodes: self.rules.overriding(parts).filter_map(|rule| rule.decode).last(),
+            cached_methods: self
+                .rules
+                .overriding(parts)
+                .flat_map(|rule| rule.cache_methods.clone())
+                .collect(),
             name_for_peers,
             fetching: self.rules.fetching(parts),
             ..derived

@@ -195,9 +195,9 @@ impl<'a> Pass<'a> {
             if compiled.is_last {
                 at.end(rule);
             }
-            if !is_open || compiled.is_of_response {
+            if !is_open || (compiled.is_of_response && !self.decision.has_fallen_back(rule.position)) {
                 if compiled.limits_logins && role.guards && rule.matched != 0 && !at.is_unprotected {
-                    self.limit_logins(rule.position, compiled, &facts);
+                    self.limit_responses(rule.position, compiled, &paths, &facts);
                 }
                 continue;
             }

@@ -149,7 +149,7 @@ impl<'a> Paths<'a> {
     }
 
     /// The same for any condition.
-    pub(crate) fn matches(&self, condition: &Condition, facts: &Facts<'_>) -> Mask {
+    pub fn matches(&self, condition: &Condition, facts: &Facts<'_>) -> Mask {
         match condition.uses().reading || condition.uses().fields.iter().any(|fact| fact.is_of_path()) {
             true => self.mask(condition, facts) & self.all(),
             false => self.all() * Mask::from(condition.holds(facts)),

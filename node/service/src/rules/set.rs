@@ -54,6 +54,8 @@ pub struct Rules {
     pub(super) copies_authorization: bool,
     /// Some rule applies under every name of a request.
     pub judges_names: bool,
+    /// Some rule asks again after a response.
+    pub has_fallbacks: bool,
     /// Without their names, the parts of one key could pass for those of another.
     pub(super) names_parts: bool,
     /// Rules take cookies from only some visitors, which keys of 0.3.0 do not show.
@@ -91,6 +93,7 @@ impl RuleSet {
             // The key promises these, so a peer that has others must not know the rule.
             let texts = rule.replace.iter().flat_map(|one| [&one.text, &one.with]);
             id = texts.fold(id, |id, text| mix(id, text.as_bytes()));
+            id = rule.cache_methods.iter().fold(id, |id, method| mix(id, method.as_str().as_bytes()));
             id = rule.shared.map_or(id, |sharing| mix(id, &[sharing as u8])) & !1;
             while set.by_id.contains_key(&id) {
                 id = mix(id, b"again") & !1;
@@ -176,6 +179,7 @@ impl Rules {
                     && one.rule.request_headers.iter().any(|edit| edit.expression.is_some())
             }),
             may_key_by_cookies: compiled().any(|one| chooses_object(one) && one.input.reads("cookie")),
+            has_fallbacks: compiled().any(|one| one.is_fallback),
             judges_names: compiled().any(|one| one.judges_names),
             // 0.3.0 let a client choose the identity that rules read, so its objects must not be found.
             names_parts: is_ambiguous || reads_identity,

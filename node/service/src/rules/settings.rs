@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderName, StatusCode};
+use http::{HeaderName, Method, StatusCode};
 use starling_firewall::Mode;
 use starling_origin::PoolSettings;
 use starling_proto::{
@@ -75,6 +75,8 @@ const ACTIONS: &[Action] = &[
     ("tags", Effect::Fetch, |rule| !rule.tags.is_empty()),
     ("shared", Effect::Lifetime, |rule| rule.shared.is_some()),
     ("keep_from_redirect", Effect::Fetch, |rule| !rule.keep_from_redirect.is_empty()),
+    ("cache_methods", Effect::Fetch, |rule| !rule.cache_methods.is_empty()),
+    ("decode", Effect::Fetch, |rule| rule.decode.is_some()),
     ("replace", Effect::Fetch, |rule| !rule.replace.is_empty()),
     ("request_headers", Effect::Fetch, |rule| !rule.request_headers.is_empty()),
     ("response_headers", Effect::Response, |rule| !rule.response_headers.is_empty()),
@@ -91,8 +93,17 @@ const ACTIONS: &[Action] = &[
     ("last", Effect::Other, |rule| rule.last),
 ];
 /// Those of them that can wait for the response.
-const OF_RESPONSE: [&str; 6] =
-    ["respond", "redirect", "response_headers", "browser_ttl_ms", "store", "urgency"];
+const OF_RESPONSE: [&str; 9] = [
+    "respond",
+    "redirect",
+    "origins",
+    "rewrite",
+    "limit",
+    "response_headers",
+    "browser_ttl_ms",
+    "store",
+    "urgency",
+];
 const BODY_BYTES_MAX: usize = 256 << 10;
 
 starling_proto::settings! {
@@ -117,6 +128,10 @@ starling_proto::settings! {
         pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
         /// The request bypasses the cache. `false` undoes the bypass of an earlier rule in the same list.
         bypass: bool = boolean().default(false),
+        /// Requests with these methods only read, so they are [cached by their body](caching.md#post-and-options).
+        cache_methods: Vec<Method> = choice(&[("POST", &Method::POST), ("OPTIONS", &Method::OPTIONS)]).map(Method::clone).list().since(3),
+        /// Whether the node [undoes the origin's `Content-Encoding`](caching.md#variants-and-compression) for a client that does not accept it.
+        decode: Option<bool> = boolean().optional().shown("unless the response is a download").since(3),
         /// `false` keeps the response out of the cache. The condition may read the response.
         store: bool = boolean().default(true).since(2),
         /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
@@ -248,6 +263,11 @@ impl Rule {
         self.when.uses().fields.iter().any(|fact| fact.is_of_response())
     }
 
+    /// Whether it has a request sent again, elsewhere, if the response meets its condition.
+    pub(super) fn is_fallback(&self) -> bool {
+        self.is_of_response() && (self.pool.is_some() || self.rewrite.is_some())
+    }
+
     /// Whether a path that some origin may read as a match is enough for it.
     pub(super) fn refuses(&self) -> bool {
         self.respond.is_some_and(|status| status.as_u16() >= 400)
@@ -315,6 +335,9 @@ impl Rule {
                 OF_RESPONSE.join(", ").replace("_ms", "")
             );
             section.problem(key, message);
+        }
+        for key in ["respond", "redirect", "limit"].into_iter().filter(|key| section.is_set(key)) {
+            section.ensure(!self.is_fallback(), key, "the rule asks again: put this into a rule of its own");
         }
         let reads_response =
             |expression: &Expression| expression.uses().fields.iter().copied().any(Fact::is_of_response);

@@ -271,6 +271,8 @@ impl HealthChecks {
         if let Some(service) = service {
             let definitions = std::iter::once(service).chain(&service.unstaged);
             let running = definitions.flat_map(|service| service.with_routes()).map(|route| {
+                let host = service.settings.hosts.iter().find(|host| *host != "*");
+                route.pool.set_public_host(host.map(|host| host.replace('*', "www")));
                 match before.iter().position(|(pool, _)| route.pool.is(pool)) {
                     Some(at) => before.swap_remove(at),
                     None => {

@@ -75,6 +75,7 @@ struct Slice {
 #[derive(Debug)]
 struct Fill {
     id: u64,
+    start: u64,
     sealed: u64,
     at: u64,
     until: u64,
@@ -276,6 +277,7 @@ impl Extents {
         let open = Vec::new();
         self.fills.push(Fill {
             id: self.next_fill,
+            start,
             sealed: start,
             at: start,
             until,

@@ -199,6 +199,12 @@ impl Body {
         self.wait(|extents| !extents.is_asked_for(at, hop)).await;
     }
 
+    /// Whether a response in progress brings bytes on both sides of `at`, or has brought them.
+    #[doc(hidden)]
+    pub fn has_response_across(&self, at: u64) -> bool {
+        self.with_extents(|extents| extents.has_response_across(at)).unwrap_or_default()
+    }
+
     /// Whether some of its slices wait for their readers in memory instead of on the disk.
     #[doc(hidden)]
     pub fn is_in_transit(&self) -> bool {

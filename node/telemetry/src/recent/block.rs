@@ -59,7 +59,8 @@ macro_rules! entry {
 entry! {
     time: Duration, request_id: u64, peer: Option<SocketAddr>, protocol: &'static str, status: u16, sent_bytes: u64,
     duration: Duration, first_byte: Duration, cache: &'static str, reason: &'static str, key: Option<[u8; 16]>, whole: bool,
-    scheme: &'static str, origin_status: Option<u16>, hop: Option<&'static str>, span: Option<SpanContext>;
+    scheme: &'static str, origin_status: Option<u16>, hop: Option<&'static str>, span: Option<SpanContext>,
+    mesh_cache: Option<&'static str>;
     method, host, path, service, origin, user_agent, referer, country, asn, rule, function, console
 }
 

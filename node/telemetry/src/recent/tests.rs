@@ -28,9 +28,10 @@ fn find(stores: &[&Store], search: &Search) -> Found {
 
 #[test]
 fn a_block_returns_every_field_of_the_largest_request() {
-    assert_eq!(FIELDS.len(), 28, "a new field joins `entry!`");
+    assert_eq!(FIELDS.len(), 29, "a new field joins `entry!`");
     let mut large = request("/", 502, 3);
     (large.reason, large.origin_status, large.hop) = ("uri-miss", Some(500), Some("owner"));
+    large.mesh_cache = Some("hit");
     let Record {
         method,
         host,

@@ -1,6 +1,6 @@
 //! Large objects are sharded across nodes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::json;
@@ -24,32 +24,29 @@ async fn four(mesh: MeshBuilder) -> (Site, TestOrigin, Mesh) {
     (site, origin, mesh)
 }
 
-/// Which node asked the origin for the part that begins at each offset, by `Via`.
-fn requesters(origin: &TestOrigin, target: &str) -> BTreeMap<u64, String> {
-    let asked = origin.requests().into_iter().filter(|request| request.target == target);
-    asked
-        .map(|request| {
-            let from = request.range(BYTES as u64).map_or(0, |(first, _)| first);
-            let node = request.joined("via").rsplit(' ').next().unwrap_or_default().to_owned();
-            (from, node)
-        })
-        .collect()
+/// Asks for a byte of each part of a cold object, the last part first. Returns the node that has fetched each, by `Via`.
+async fn owners(mesh: &Mesh, origin: &TestOrigin, target: &str) -> Vec<String> {
+    let mut owners = Vec::new();
+    for shard in (0..SHARDS).rev() {
+        let range = format!("bytes={0}-{0}", shard * SHARD_BYTES + 1);
+        mesh.node("lon-1").send(Site::get(target).header("range", &range)).await.expect_status(206);
+        let via = origin.last(target).expect("it was asked").joined("via");
+        owners.insert(0, via.rsplit(' ').next().unwrap_or_default().to_owned());
+    }
+    owners
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn several_nodes_own_parts_and_each_byte_is_fetched_about_once() {
+async fn several_nodes_own_parts_and_whole_downloads_cost_one_request() {
     let (site, origin, mesh) = four(Mesh::builder().patient()).await;
     mesh.converged().await;
     for name in mesh.names() {
         let response = get(&mesh, &name, "/big/1").await.expect_status(200);
         assert!(Some(response.body) == site.body("/big/1"), "{name}");
     }
-    let requesters = requesters(&origin, "/big/1");
-    println!("{} bytes of {BYTES} were sent by the origin, asked by {requesters:?}", origin.body_bytes());
-    let nodes: std::collections::BTreeSet<&String> = requesters.values().collect();
-    assert!(nodes.len() >= 2, "all of it was fetched by {nodes:?}");
-    let sent = origin.body_bytes() as f64 / BYTES as f64;
-    assert!(sent < 1.5, "the origin sent the object {sent:.2} times");
+    assert_eq!((origin.total(), origin.body_bytes()), (1, BYTES as u64));
+    let owners = owners(&mesh, &origin, "/big/5").await;
+    assert!(owners.iter().any(|owner| *owner != owners[0]), "{owners:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,12 +70,11 @@ async fn a_range_in_the_middle_costs_its_part_and_no_more() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owner_of_a_middle_part_may_die_under_a_download() {
     let (site, origin, mut mesh) = four(Mesh::builder()).await;
-    get(&mesh, "lon-1", "/big/3").await.expect_status(200);
-    let requesters = requesters(&origin, "/big/3");
-    let mut middle =
-        requesters.iter().filter(|(from, node)| **from > 2 << 20 && *node != "lon-1").map(|(_, node)| node);
+    mesh.converged().await;
+    let owners = owners(&mesh, &origin, "/big/3").await;
     let victim =
-        middle.next_back().unwrap_or_else(|| panic!("lon-1 fetched all of it: {requesters:?}")).clone();
+        owners.iter().rfind(|owner| *owner != "lon-1").unwrap_or_else(|| panic!("{owners:?}")).clone();
+    get(&mesh, "lon-1", "/big/3").await.expect_status(200);
     for round in ["stored by its owners", "cold"] {
         if round == "cold" {
             for node in mesh.running() {

@@ -20,13 +20,13 @@ pub static FEATURES: LazyLock<BTreeMap<String, Feature>> =
     LazyLock::new(|| toml::from_str(include_str!("features.toml")).unwrap());
 
 /// No feature has these keys and tables of a service.
-const LEFT_OUT: [&str; 4] = [
+const LEFT_OUT: [&str; 5] = [
     // They concern connections, other CDNs or storage.
     "health steering purge_ids origin.s3 routes.origin routes.health rules.origin rules.health origin.connect_timeout \
      origin.head_timeout origin.body_idle_timeout origin.keep_alive origin.connection_age_max \
      origin.warm_connections origin.concurrency_max origin.queue_max origin.queue_timeout origin.retry_percent \
      origin.breaker_failures origin.breaker_open origin.tls_verify origin.host_header origin.sni origin.head_bytes_max \
-     origin.replace_location bucket.copies bucket.releases_kept bucket.previous_assets",
+     origin.sticky origin.ca origin.client_cert origin.client_key origin.replace_location bucket.copies bucket.releases_kept bucket.previous_assets",
     // They name files.
     "origin.ca_file origin.client_cert_file origin.client_key_file error_pages.file rules.basic_auth.file \
      rules.signed.keys.key_file",
@@ -39,6 +39,8 @@ const LEFT_OUT: [&str; 4] = [
      waf.allow_methods waf.allow_content_types waf.allow_extensions waf.allow_headers",
     // It changes the state of other services.
     "rules.limit.list",
+    // They concern codings and methods that this origin does not have.
+    "rules.decode rules.cache_methods",
 ];
 
 #[derive(Default, Deserialize)]

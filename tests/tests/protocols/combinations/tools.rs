@@ -80,7 +80,9 @@ impl Prediction {
             why,
             (why["reason"] == "bypass" || why["reason"] == "method") == is_passed,
         );
-        if let Some(echo) = response.header("x-echo").filter(|_| explain["status"].is_null()) {
+        // Nor do they know where the origin redirects to.
+        let is_predictable = |echo: &&str| explain["status"].is_null() && !echo.contains("/storage ");
+        if let Some(echo) = response.header("x-echo").filter(is_predictable) {
             check("6: explain predicts a bypass", explain, explain["bypass"] == is_passed);
             let said = site.reading(explain["target"].as_str().unwrap_or_default());
             check(

@@ -1,6 +1,6 @@
 //! Origins as people have them: buckets, sockets, backups, redirects to storage, digests.
 
-use starling_tests::{Node, Reply, Request, TestOrigin, send};
+use starling_tests::{Node, Reply, Request, TestCa, TestOrigin, free_port, send, starling, until};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::UnixListener,
@@ -203,4 +203,106 @@ async fn a_warm_connection_replaces_one_that_has_expired() {
             .ok_or_else(String::new)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_bucket_gets_the_token_of_a_renewed_file_and_few_fields_of_the_visitor() {
+    let store = TestOrigin::start(|_| Reply::new(200)).await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("credentials");
+    let renew = |token: &str| {
+        let keys = "aws_access_key_id = id\naws_secret_access_key = secret";
+        std::fs::write(&file, format!("[other]\n{keys}\n[default]\n{keys}\naws_session_token = {token}\n"))
+            .unwrap();
+    };
+    renew("first");
+    let node =
+        service(&format!("origins = ['{}/files']\norigin.s3.credentials_file = {file:?}", store.url())).await;
+    for token in ["first", "the-second"] {
+        renew(token);
+        get_with(&node, "/a", &[("cookie", "a=1"), ("origin", "https://a.test")]).await.expect_status(200);
+        let asked = store.last("/files/a").unwrap();
+        assert!(asked.joined("authorization").contains(";x-amz-security-token,"));
+        let fields =
+            ["x-amz-security-token", "origin", "cookie", "x-forwarded-host"].map(|name| asked.header(name));
+        assert_eq!(fields, [Some(token), Some("https://a.test"), None, None]);
+    }
+}
+
+#[tokio::test]
+async fn a_blob_that_differs_from_the_hash_in_its_url_is_not_stored() {
+    const BLOB: &str = "/v2/a/blobs/sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    let (origin, node) = site_with("preset = 'registry'", |_| Reply::cacheable("abd")).await;
+    let wrong = node.try_send(Request::get(BLOB).host(super::HOST)).await;
+    assert!(!wrong.is_ok_and(|response| response.status == 200));
+    origin.answer(|_| Reply::cacheable("abc"));
+    assert_eq!(get(&node, BLOB).await.text(), "abc");
+}
+
+#[tokio::test]
+async fn a_revalidated_page_keeps_the_nonce_of_its_scripts() {
+    let (origin, node) = site(|request| {
+        let (status, nonce) =
+            if request.header("if-none-match").is_some() { (304, "new") } else { (200, "old") };
+        let policy = format!("script-src 'nonce-{nonce}'");
+        let reply = Reply::new(status).header("etag", "\"a\"").header("cache-control", "no-cache");
+        reply.header("content-security-policy", &policy)
+    })
+    .await;
+    for _ in 0..2 {
+        assert_eq!(get(&node, "/").await.header("content-security-policy"), Some("script-src 'nonce-old'"));
+    }
+    assert!(origin.last("/").unwrap().header("if-none-match").is_some());
+}
+
+#[tokio::test]
+async fn two_cookie_lines_reach_the_origin_as_one() {
+    let (_origin, node) =
+        site(|request| Reply::new(200).body(request.header("cookie").unwrap().to_owned())).await;
+    assert_eq!(get_with(&node, "/", &[("cookie", "a=1"), ("cookie", "b=2")]).await.text(), "a=1; b=2");
+}
+
+#[tokio::test]
+async fn a_download_keeps_its_coding_unless_the_origin_negotiates_or_a_rule_objects() {
+    /// `a` in gzip.
+    const PACKED: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\0\x03\x4b\x04\0\x43\xbe\xb7\xe8\x01\0\0\0";
+    let rules = r#"rules = [{ when = 'path_is("/b.gz")', decode = true }, { when = 'path_is("/b.js")', decode = false }]"#;
+    let (_origin, node) = site_with(rules, |request| match request.header("accept-encoding") {
+        None if request.target == "/negotiated.gz" => Reply::cacheable("a"),
+        _ => Reply::cacheable(PACKED).header("content-encoding", "gzip"),
+    })
+    .await;
+    for (target, body) in
+        [("/a.gz", PACKED), ("/a.js", b"a"), ("/b.gz", b"a"), ("/b.js", PACKED), ("/negotiated.gz", b"a")]
+    {
+        assert_eq!(get_with(&node, target, &[("accept-encoding", "gzip")]).await.body, PACKED, "{target}");
+        assert_eq!(get(&node, target).await.body, body, "{target}");
+    }
+}
+
+#[tokio::test]
+async fn why_names_a_node_that_is_its_own_origin() {
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let node = Node::builder().http(address).origin(format!("http://{address}")).start().await;
+    get(&node, "/").await.expect_status(508);
+    let why = starling(&["why", &format!("http://{}/", super::HOST), "--admin", &node.admin_url()]).await;
+    assert!(why.stdout.contains("this CDN itself"), "{why:?}");
+}
+
+#[tokio::test]
+async fn a_ca_as_text_is_trusted_and_a_renewed_certificate_is_taken_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (TestCa::new(), TestCa::new());
+    let files = old.issue(dir.path(), "origin", &[super::HOST]);
+    let origin = TestOrigin::start(|_| Reply::new(200)).await;
+    let secure = Node::builder().origin(origin.url()).certificate(&files).start().await;
+    let node =
+        service(&format!("origins = ['https://{}']\norigin.ca = {:?}", secure.https(), old.pem())).await;
+    get(&node, "/").await.expect_status(200);
+
+    new.issue(dir.path(), "origin", &[super::HOST]);
+    let connect = async || {
+        new.connect(secure.https(), super::HOST, &["http/1.0"]).await.map_err(|error| error.to_string())
+    };
+    assert_eq!(until("the new certificate is shown", connect).await.1.as_deref(), Some("http/1.0"));
 }

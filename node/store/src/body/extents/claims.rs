@@ -49,6 +49,11 @@ impl Extents {
         self.claimant(at, hop).is_some_and(|fill| !fill.is_answered)
     }
 
+    /// Whether a response in progress brings bytes on both sides of `at`, or has brought them.
+    pub fn has_response_across(&self, at: u64) -> bool {
+        self.fills.iter().any(|fill| fill.is_answered && fill.start < at && at < fill.reach)
+    }
+
     fn claimant(&self, at: u64, hop: Hop) -> Option<&Fill> {
         self.fills.iter().find(|fill| fill.fed_by > hop && (fill.at..fill.until).contains(&at))
     }

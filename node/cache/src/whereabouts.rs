@@ -1,0 +1,95 @@
+//! Where the bytes of large bodies are: at which origin, and behind which redirects. Further blocks are asked for there.
+//!
+//! The table is only a hint. Without an entry, the origins are asked as for a new object.
+
+use std::sync::Arc;
+
+use quick_cache::sync::Cache;
+use starling_origin::Whereabouts;
+use starling_proto::{
+    FieldList, UnixMs,
+    purge::{Stamp, Versions},
+    wire::{self, KnownObject},
+};
+use starling_store::Object;
+
+const BODIES_MAX: usize = 2_048;
+/// Redirects with longer fields are asked for again.
+const REDIRECT_BYTES_MAX: usize = 16 << 10;
+
+/// By the id of a body.
+pub struct Table(Cache<u64, Arc<Whereabouts>>);
+
+/// The whereabouts of an object, and when the origin named them.
+#[derive(Clone)]
+pub struct Known {
+    pub(crate) whereabouts: Arc<Whereabouts>,
+    pub(crate) stamp: Stamp,
+    pub(crate) request_ms: UnixMs,
+}
+
+impl Default for Table {
+    fn default() -> Self {
+        Self(Cache::new(BODIES_MAX))
+    }
+}
+
+impl Table {
+    pub(crate) fn of(&self, object: &Object) -> Option<Known> {
+        let whereabouts = self.0.get(&object.body.id())?;
+        Some(Known { whereabouts, stamp: Arc::clone(&object.stamp), request_ms: object.head.request_ms })
+    }
+
+    /// What a peer that gets this object learns. The redirects of an unshared one may be its visitor's own.
+    pub fn for_peers(&self, object: &Object) -> Option<wire::Whereabouts> {
+        if object.head.rules.no_cache || object.body.inline().is_some() {
+            return None;
+        }
+        to_wire(&*self.0.get(&object.body.id())?)
+    }
+
+    /// Notes where bytes of the object have come from.
+    pub(crate) fn note(&self, object: &Object, mut found: Whereabouts) {
+        if found.redirects.iter().map(FieldList::size).sum::<usize>() > REDIRECT_BYTES_MAX {
+            found.redirects.clear();
+        }
+        found.avoided = self.0.get(&object.body.id()).map(|known| known.avoided.clone()).unwrap_or_default();
+        self.0.insert(object.body.id(), Arc::new(found));
+    }
+
+    /// Notes that this server has refused a body, or broken it off.
+    pub(crate) fn avoid(&self, body: u64, server: &Arc<str>) {
+        let mut known = self.0.get(&body).unwrap_or_default();
+        Arc::make_mut(&mut known).avoid(server);
+        self.0.insert(body, known);
+    }
+}
+
+impl Known {
+    pub fn of_peer(known: KnownObject, now: UnixMs) -> Option<Self> {
+        Some(Self {
+            whereabouts: Arc::new(from_wire(known.whereabouts)?),
+            stamp: Arc::new(known.stamp),
+            request_ms: now.saturating_sub(known.asked_ago_ms),
+        })
+    }
+
+    pub(crate) fn for_peers(&self, now: UnixMs) -> Option<KnownObject> {
+        Some(KnownObject {
+            whereabouts: to_wire(&self.whereabouts)?,
+            stamp: Versions::clone(&self.stamp),
+            asked_ago_ms: now.saturating_sub(self.request_ms),
+        })
+    }
+}
+
+fn to_wire(whereabouts: &Whereabouts) -> Option<wire::Whereabouts> {
+    let redirects = whereabouts.redirects.iter().map(wire::write_lines).collect();
+    Some(wire::Whereabouts { origin: whereabouts.origin.as_deref()?.to_owned(), redirects })
+}
+
+pub(crate) fn from_wire(whereabouts: wire::Whereabouts) -> Option<Whereabouts> {
+    let redirects =
+        whereabouts.redirects.iter().map(|lines| wire::read_lines(lines)).collect::<Option<_>>()?;
+    Some(Whereabouts { origin: Some(whereabouts.origin.into()), redirects, avoided: Vec::new() })
+}
