@@ -65,6 +65,10 @@ fn join(first: &UdpSocket, count: usize) -> io::Result<Vec<UdpSocket>> {
     Ok(others)
 }
 
+/// The hashed part of an id has only 24 random bits, and `quinn` does not check that the id of a Retry is unused. Without these further
+/// bytes, some handshakes at a busy node would reach another client's connection, and time out.
+const RANDOM_BYTES: usize = 4;
+
 /// The connection ids that lead to one of `count` sockets.
 pub(super) struct SocketIds {
     pub(super) all: HashedConnectionIdGenerator,
@@ -83,21 +87,37 @@ impl ConnectionIdGenerator for SocketIds {
         loop {
             let id = self.all.generate_cid();
             if self.leads_here(&id) {
-                return id;
+                return ConnectionId::new(&[&id[..], &rand::random::<[u8; RANDOM_BYTES]>()].concat());
             }
         }
     }
 
     /// The kernel steers a batch from one address by its first packet. A stray one must not reset another endpoint's connection.
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
-        if self.leads_here(id) { self.all.validate(id) } else { Err(InvalidCid) }
+        let hashed = id.get(..self.all.cid_len()).filter(|_| self.leads_here(id)).ok_or(InvalidCid)?;
+        self.all.validate(&ConnectionId::new(hashed))
     }
 
     fn cid_len(&self) -> usize {
-        self.all.cid_len()
+        self.all.cid_len() + RANDOM_BYTES
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {
         self.all.cid_lifetime()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn the_ids_of_a_busy_endpoint_are_valid_and_distinct() {
+        let mut ids = SocketIds { all: HashedConnectionIdGenerator::new(), socket: 1, count: 2 };
+        let issued: HashSet<_> = (0..20_000).map(|_| ids.generate_cid()).collect();
+        assert_eq!(issued.len(), 20_000);
+        assert!(issued.iter().all(|id| id.len() == ids.cid_len() && ids.validate(id).is_ok()));
     }
 }
