@@ -1,13 +1,20 @@
 //! Values that exist once for each core. A cache line that all cores write to limits a node to the speed of a few.
 
 use std::{
-    hash::{BuildHasher, Hash, RandomState},
+    collections::HashMap,
+    hash::{BuildHasher, Hash},
     ops::Deref,
     sync::{
         Arc, LazyLock, OnceLock,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
+
+use quick_cache::DefaultHashBuilder;
+use starling_proto::Key;
+
+/// A cache key is a cryptographic hash already, so a cheap hasher with a random seed is enough for it.
+pub type KeyMap<V> = HashMap<Key, V, DefaultHashBuilder>;
 
 use crate::machine::{Machine, cores};
 
@@ -53,13 +60,13 @@ impl<T> PerCore<T> {
 /// A table in parts, each of which has its own lock. A key always leads to the same part.
 pub struct Sharded<T> {
     shards: Box<[Padded<T>]>,
-    hasher: RandomState,
+    hasher: DefaultHashBuilder,
 }
 
 impl<T: Default> Default for Sharded<T> {
     fn default() -> Self {
         let shards = (0..Machine::current().shards().max(64)).map(|_| Padded(T::default())).collect();
-        Self { shards, hasher: RandomState::new() }
+        Self { shards, hasher: DefaultHashBuilder::default() }
     }
 }
 

@@ -10,7 +10,7 @@
 //! A variant whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
 
 use std::{
-    collections::{HashMap, hash_map::Entry},
+    collections::hash_map::Entry,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{
         Arc,
@@ -21,7 +21,10 @@ use std::{
 use http::{HeaderMap, HeaderName, HeaderValue, header::VARY};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use starling_base::{channels::seen, per_core::Sharded};
+use starling_base::{
+    channels::seen,
+    per_core::{KeyMap, Sharded},
+};
 use starling_origin::FetchError;
 use starling_outcomes::{
     cache_result::{CacheResult, UpstreamCacheStatus},
@@ -175,7 +178,7 @@ pub struct Expected {
     pub guests_body: Option<u64>,
 }
 
-type ByKey = HashMap<Key, Vec<Arc<InFlightFetch>>>;
+type ByKey = KeyMap<Vec<Arc<InFlightFetch>>>;
 
 pub struct InFlightFetches {
     fetches: Sharded<Mutex<ByKey>>,

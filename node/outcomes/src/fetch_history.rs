@@ -1,9 +1,7 @@
 //! How the last fetch of each key from its source ended. Only operators read it.
 
-use std::collections::HashMap;
-
 use parking_lot::Mutex;
-use starling_base::per_core::Sharded;
+use starling_base::per_core::{KeyMap, Sharded};
 use starling_proto::{Key, UnixMs, purge::Stamp};
 
 use crate::cause::Cause;
@@ -21,7 +19,7 @@ pub enum FetchEnd {
 }
 
 /// The current generation, and the one before.
-type Generations = [HashMap<Key, (UnixMs, FetchEnd)>; 2];
+type Generations = [KeyMap<(UnixMs, FetchEnd)>; 2];
 
 #[derive(Default)]
 pub struct FetchHistory(Sharded<Mutex<Generations>>);
