@@ -11,6 +11,7 @@ use starling_proto::{
     purge::{Stamp, Versions},
     wire::{self, KnownObject},
 };
+use starling_service::service::Service;
 use starling_store::Object;
 
 const BODIES_MAX: usize = 2_048;
@@ -49,7 +50,11 @@ impl Table {
     }
 
     /// Notes where bytes of the object have come from.
-    pub(crate) fn note(&self, object: &Object, mut found: Whereabouts) {
+    pub(crate) fn note(&self, service: &Service, object: &Object, mut found: Whereabouts) {
+        // Any origin can go on with such a file, so its blocks are spread over all.
+        if service.is_immutable && found.redirects.is_empty() {
+            return;
+        }
         if found.redirects.iter().map(FieldList::size).sum::<usize>() > REDIRECT_BYTES_MAX {
             found.redirects.clear();
         }

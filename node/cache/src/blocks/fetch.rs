@@ -251,7 +251,7 @@ impl Refill {
                 // The peer's copy may predate a purge that this object was fetched after.
                 Ok(bytes) if !reply.is_of_peer() || self.cache.may_join(object, &reply.stamp) => {
                     if let Some(found) = found {
-                        self.cache.whereabouts.note(object, found);
+                        self.cache.whereabouts.note(&self.service, object, found);
                     }
                     return Ok((reply, bytes));
                 }

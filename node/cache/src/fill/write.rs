@@ -80,7 +80,7 @@ impl Fill {
         let outcome = self.completed(Arc::clone(&object), &reply, UpstreamStatus::of(&reply, is_stored));
         if claim.is_some() {
             if let Some(found) = reply.whereabouts(&self.service) {
-                self.cache.whereabouts.note(&object, found);
+                self.cache.whereabouts.note(&self.service, &object, found);
             }
             self.pump_as_claimed(object, writer, reply.body, part);
         } else {
