@@ -271,7 +271,7 @@ async fn a_stopped_replay_reports_its_results_so_far() {
     })));
     let playing = play(settings, arrivals, Arc::clone(&tally), stop.clone(), began);
     let stopping = async {
-        while tally.counts().answered().0 < 20 {
+        while tally.counts().due < 40 || tally.counts().answered().0 < 20 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         stop.cancel();
