@@ -228,7 +228,7 @@ impl Fill {
         let fetched = match upstream.ask_peers(&request).await {
             Some(fetched) => fetched,
             None => {
-                if let Some(old) = stored {
+                if let Some(old) = stored.filter(|old| self.can_serve_after_304(old)) {
                     match Box::pin(self.confirm(upstream, forward, old, inflight)).await {
                         Confirmation::Ended(result) => return Answered::Ended(result),
                         Confirmation::NotDue => {}
