@@ -169,6 +169,13 @@ impl Case {
         }
     }
 
+    /// A starved node takes its upstream for a slow link, and fetches the blocks of a large file side by side. These habits then
+    /// cost more requests, and a link whose token is in its path can break.
+    pub fn needs_quiet_machine(&self) -> bool {
+        let minds_lanes = matches!(self.habit, Habit::LinksWorkOnce(Link::InPath) | Habit::Redirects(_));
+        self.bytes >= LARGE_BYTES.start && (minds_lanes || self.habit.needs_resuming())
+    }
+
     /// The file, or the upload.
     pub fn content(&self) -> Bytes {
         CONTENT.slice(self.seed as usize % 1_000..).slice(..self.bytes)

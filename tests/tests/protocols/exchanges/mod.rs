@@ -57,7 +57,10 @@ async fn explore(nodes: usize, seeds: Range<u64>) {
         None => number(&text)..number(&text) + 1,
     });
     // Large files take most of the time, and have their own paths mainly in a mesh.
-    let cases = Vec::from_iter(seeds.map(|seed| Case::draw(seed, if nodes == 1 { 0.1 } else { 0.5 })));
+    let mut cases = Vec::from_iter(seeds.map(|seed| Case::draw(seed, if nodes == 1 { 0.1 } else { 0.5 })));
+    if !long_mode() && env::var_os("STARLING_SEEDS").is_none() {
+        cases.retain(|case| !case.needs_quiet_machine());
+    }
     let mut failures = BTreeMap::<_, Vec<u64>>::new();
     for batch in cases.chunks(CASES_PER_MESH) {
         for (case, claim, evidence) in run_batch(batch, nodes).await {
