@@ -27,7 +27,7 @@ use crate::{
 
 const VERSIONS_KEPT: usize = 10;
 pub const SCRIPT_BYTES_MAX: usize = 10 << 20;
-const WASM_BYTES_MAX: usize = 32 << 20;
+pub const WASM_BYTES_MAX: usize = 32 << 20;
 const BINDINGS_BYTES_MAX: usize = 16 << 10;
 /// A large component takes long to compile.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(150);

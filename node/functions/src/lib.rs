@@ -25,7 +25,7 @@ mod worker;
 pub use self::{
     addresses::is_remote,
     assets::{AssetSettings, IgnoredFiles},
-    deploy::{Changed, Deployment, Edit, FunctionError},
+    deploy::{Changed, Deployment, Edit, FunctionError, SCRIPT_BYTES_MAX, WASM_BYTES_MAX},
     metrics::Usage,
     project::Project,
     record::{Language, OnFailure, Options, Version, bucket_settings},

@@ -7,17 +7,19 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use regex::Regex;
 use serde::Deserialize;
+use starling_functions::SCRIPT_BYTES_MAX;
 
-use super::wrangler::Config;
+use super::{warn, wrangler::Config};
 use crate::{functions::Scratch, read_file};
 
 const BUNDLE: &str = "bundle.js";
 /// As Wrangler bundles.
 const OPTIONS: &str = "--bundle --format=esm --target=es2024 --conditions=workerd,worker,browser --log-level=error \
     --external:node:* --external:cloudflare:* --loader:.js=jsx --loader:.txt=text --loader:.html=text --loader:.sql=text \
+    --external:*.wasm --external:*.wasm?module --define:global.process.env.NODE_ENV=\"production\" \
     --define:process.env.NODE_ENV=\"production\" --define:globalThis.process.env.NODE_ENV=\"production\"";
 /// With `nodejs_compat` these need no `node:`.
 const NODE_MODULES: &str = "assert async_hooks buffer child_process cluster console constants crypto dgram diagnostics_channel dns \
@@ -26,6 +28,7 @@ const NODE_MODULES: &str = "assert async_hooks buffer child_process cluster cons
 /// Bundled CommonJS code calls it for the modules of Node.
 const REQUIRE: &str = "const require = (name) => { const found = globalThis.process.getBuiltinModule(name); \
     if (found) return found; throw new Error(`Cannot find module '${name}'`); };";
+const NO_WASM: &str = "Starling lacks WebAssembly in scripts";
 
 #[derive(Default)]
 pub struct Code {
@@ -72,6 +75,9 @@ pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
     let entry = main.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let Some(esbuild) = find_esbuild(&config.root) else {
         let source = read_file(main)?;
+        if let Some(found) = Regex::new(r#"\bfrom\s*["']([^"']+\.wasm)(\?module)?["']"#)?.captures(&source) {
+            return refuse_wasm(&entry, &found[1]);
+        }
         let relative = Regex::new(r#"\b(from|import)[\s(]*["']\.\.?/"#)?;
         ensure!(
             is_javascript(&entry) && config.define.is_empty() && !relative.is_match(&source),
@@ -83,11 +89,11 @@ pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
     let output = scratch.0.join(BUNDLE);
     let report = scratch.0.join("graph.json");
     let files = [format!("--outfile={}", output.display()), format!("--metafile={}", report.display())];
-    run(
-        Command::new(esbuild).arg(main).args(options(config)).args(files).current_dir(&config.root),
-        "esbuild",
-    )?;
+    let mut command = Command::new(esbuild);
+    command.arg(main).args(options(config)).args(files).current_dir(&config.root);
+    run(&mut command, "esbuild")?;
     let graph: Graph = serde_json::from_str(&read_file(&report)?)?;
+    graph.check_wasm()?;
     let locate = |input: &str| config.root.join(input).canonicalize().ok();
     let inputs = graph.inputs.keys().filter_map(|input| locate(input)).collect();
     // Bundling changes the text of functions, which frameworks put into pages.
@@ -100,10 +106,36 @@ pub fn bundle(config: &Config, main: &Path) -> Result<Code> {
     {
         return Ok(Code { entry, modules, inputs });
     }
+    // esbuild indents what a framework has minified, which makes it half as large again.
+    if output.metadata()?.len() > SCRIPT_BYTES_MAX as u64 && !config.minify {
+        run(command.arg("--minify-whitespace"), "esbuild")?;
+    }
     Ok(Code { entry: BUNDLE.to_owned(), modules: vec![(BUNDLE.to_owned(), read_file(&output)?)], inputs })
 }
 
+fn refuse_wasm<T>(importer: &str, module: &str) -> Result<T> {
+    bail!(
+        "{importer} imports {module}, but {NO_WASM}: use a package in JavaScript, or leave that work to an origin"
+    )
+}
+
 impl Graph {
+    fn check_wasm(&self) -> Result<()> {
+        for (name, input) in &self.inputs {
+            for Import { path, kind, .. } in &input.imports {
+                if !path.trim_end_matches("?module").ends_with(".wasm") {
+                    continue;
+                }
+                if kind == "import-statement" {
+                    return refuse_wasm(name, path);
+                }
+                // Frameworks bring such imports for features that a project may never use.
+                warn(format_args!("{NO_WASM}, so a request that makes {name} load {path} fails"));
+            }
+        }
+        Ok(())
+    }
+
     /// The order in which a worker can load the inputs as they are, if there is one.
     fn order(&self) -> Option<Vec<&str>> {
         let mut order = Vec::new();
@@ -151,19 +183,23 @@ fn options(config: &Config) -> Vec<String> {
 
 /// Looks as Node would, from Wrangler and then from the project, and last on the `PATH`.
 fn find_esbuild(root: &Path) -> Option<PathBuf> {
-    let find = |from: &Path, name: &str| {
-        from.ancestors().find_map(|dir| dir.join("node_modules").join(name).canonicalize().ok())
-    };
-    let mut starts = find(root, "wrangler").into_iter().chain([root.to_owned()]);
+    let mut starts = find_in_packages(root, "wrangler").into_iter().chain([root.to_owned()]);
     starts
-        .find_map(|from| find(&from, "esbuild/bin/esbuild").or_else(|| find(&from, ".bin/esbuild")))
-        .or_else(|| {
-            std::env::split_paths(&std::env::var_os("PATH")?)
-                .find_map(|dir| dir.join("esbuild").canonicalize().ok())
+        .find_map(|from| {
+            find_in_packages(&from, "esbuild/bin/esbuild").or_else(|| find_in_packages(&from, ".bin/esbuild"))
         })
+        .or_else(|| find_on_path("esbuild"))
 }
 
-fn run(command: &mut Command, name: &str) -> Result<()> {
+pub fn find_in_packages(from: &Path, name: &str) -> Option<PathBuf> {
+    from.ancestors().find_map(|dir| dir.join("node_modules").join(name).canonicalize().ok())
+}
+
+pub fn find_on_path(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).find_map(|dir| dir.join(program).canonicalize().ok())
+}
+
+pub fn run(command: &mut Command, name: &str) -> Result<()> {
     let status = command
         .env_remove("STARLING_TOKEN")
         .stdout(stderr())

@@ -8,34 +8,42 @@ use std::{
 use anyhow::{Context, Error, Result, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use starling_bucket::PACKAGE_FILES_MAX;
+use starling_bucket::{FUNCTIONS_SUFFIX, ManifestFile, PACKAGE_FILES_MAX};
 use starling_functions::{AssetSettings, IgnoredFiles, Options};
 use starling_proto::settings::formats::is_name;
 
 use super::{
     bundle::{Code, bundle},
-    warn,
-    wrangler::{Assets, Config},
+    pages, warn,
+    wrangler::{Assets, Config, Namespace},
 };
-use crate::push::scan::{Blocks, read_optional, scan};
+use crate::{
+    Body, Client, ClientError, escape,
+    functions::{CHANGE_TIMEOUT, is_bound},
+    push::{
+        Remote,
+        scan::{Blocks, read_optional, scan},
+    },
+};
 
+const CONCURRENCY: u8 = 16;
 /// These are no assets, even if the directory of assets is that of the project.
 const PRIVATE: &str = "/_headers\n/_redirects\n/wrangler.json*\n/wrangler.toml\n/node_modules\n.wrangler\n.git\n.env\n.env.*\n.envrc\n.npmrc\n.dev.vars*";
 const CODE_ENDINGS: [&str; 8] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "cts", "tsx"];
 
 pub struct Project {
-    pub request: Value,
-    pub blocks: Blocks,
+    request: Value,
+    blocks: Blocks,
 }
 
 impl Project {
-    /// `function` has the options of the command line, which go before those of the file.
-    pub fn read(config: &Config, function: Value) -> Result<Self> {
+    /// `function` has the options of the command line, which go before those of the file. `current` is the version that runs.
+    pub fn read(config: &Config, function: Value, current: Option<&Options>) -> Result<Self> {
         let request = json!({ "function": function, "keep_variables": config.keep_vars });
         let mut project = Self { request, blocks: Blocks::default() };
-        project.add_bindings(config);
+        project.add_bindings(config, current);
         project.raise_limits(config);
-        let main = config.main.as_ref().map(|main| built(config, main)).transpose()?;
+        let main = config.main.as_ref().map(|main| config.built(main)).transpose()?;
         let Code { entry, mut modules, mut inputs } =
             main.as_ref().map(|main| bundle(config, main)).transpose()?.unwrap_or_default();
         project.request["function"]["file"] = entry.into();
@@ -45,8 +53,7 @@ impl Project {
         project.request["modules"] =
             modules.iter().map(|(name, source)| json!({ "name": name, "source": source })).collect();
         if let Some(assets) = &config.assets {
-            let dir = built(
-                config,
+            let dir = config.built(
                 assets.directory.as_ref().context("`assets` has no `directory`: build the project first")?,
             )?;
             // A script that lies elsewhere may share modules with its pages.
@@ -59,12 +66,27 @@ impl Project {
         Ok(project)
     }
 
-    fn add_bindings(&mut self, config: &Config) {
+    /// Removes a secret from the function, unless this version sets it.
+    pub fn drop_secret(&mut self, name: &str) {
+        if let Some(secrets) = self.request["function"]["secrets"].as_object_mut() {
+            secrets.entry(name).or_insert(Value::Null);
+        }
+    }
+
+    /// Uploads the assets that the mesh lacks, and makes the version.
+    pub async fn upload(&self, client: Client, service: &str, name: &str) -> Result<Value, ClientError> {
+        let service = escape(service);
+        let path = format!("/v1/functions/{service}/{}/project", escape(name));
+        let remote = Remote { client, base: format!("/v1/buckets/{service}{FUNCTIONS_SUFFIX}") };
+        let commit = async || remote.client.put(&path, Body::json(&self.request), CHANGE_TIMEOUT).await;
+        remote.publish(&self.blocks, Some(CONCURRENCY), commit).await
+    }
+
+    fn add_bindings(&mut self, config: &Config, current: Option<&Options>) {
         let function = &mut self.request["function"];
         let mut parsed = Vec::new();
         let mut bind = |kind: &str, name: &str, value: String| {
-            let is_free =
-                ["variables", "secrets", "kv"].iter().all(|kind| function[kind].get(name).is_none());
+            let is_free = !is_bound(function, name);
             if is_free {
                 function[kind][name] = value.into();
             }
@@ -78,8 +100,7 @@ impl Project {
             }
         }
         for namespace in &config.kv_namespaces {
-            let name = namespace.id.as_ref().filter(|id| is_name(id)).unwrap_or(&namespace.binding);
-            bind("kv", &namespace.binding, name.clone());
+            bind("kv", &namespace.binding, namespace_name(config, namespace, current));
         }
         if let Some(is_enabled) = config.cache["enabled"].as_bool() {
             bind("variables", Options::CACHE, is_enabled.to_string());
@@ -115,12 +136,16 @@ impl Project {
         settings.redirects = read_optional(&dir.join("_redirects"))?;
         settings.ignore = read_optional(&dir.join(IgnoredFiles::FILE))?;
         settings.check().map_err(Error::msg)?.iter().for_each(warn);
-        let private = IgnoredFiles::parse(PRIVATE).map_err(Error::msg)?;
+        let of_pages = if config.pages_build_output_dir.is_some() { pages::PRIVATE } else { "" };
+        let private = IgnoredFiles::parse(&format!("{PRIVATE}\n{of_pages}")).map_err(Error::msg)?;
         let is_private = |key: &str| {
             private.contains(key, false) || code.contains(&dir.join(key.trim_end_matches(".map")))
         };
-        let files;
+        let mut files;
         (files, self.blocks) = scan(dir, true, &is_private)?;
+        if assets.adds_not_found_page {
+            files.push(ManifestFile { path: pages::NOT_FOUND_PAGE.to_owned(), blocks: Vec::new() });
+        }
         ensure!(
             config.main.is_some() || !files.is_empty(),
             "{} has no files: a version of it would empty the site",
@@ -136,10 +161,23 @@ impl Project {
     }
 }
 
-fn built(config: &Config, path: &Path) -> Result<PathBuf> {
-    config
-        .dir
-        .join(path)
-        .canonicalize()
-        .with_context(|| format!("build the project first: {} cannot be read", path.display()))
+/// Namespaces belong to the service, so environments share one only if they give it the same `id`.
+fn namespace_name(
+    config: &Config,
+    Namespace { binding, id }: &Namespace,
+    current: Option<&Options>,
+) -> String {
+    if let Some(id) = id
+        && is_name(id)
+    {
+        return id.clone();
+    }
+    if config.environment.is_top_function() {
+        return binding.clone();
+    }
+    // Wrangler too keeps the namespace that a binding has, and names a new one in this way.
+    let kept = current.and_then(|current| current.kv.get(binding)).cloned();
+    kept.unwrap_or_else(|| {
+        format!("{}-{}", config.environment.function, binding.to_lowercase().replace('_', "-"))
+    })
 }

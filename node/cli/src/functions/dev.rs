@@ -21,12 +21,11 @@ use tokio::{
 };
 use walkdir::{DirEntry, WalkDir};
 
-use super::{CHANGE_TIMEOUT, Settings, deployment};
+use super::{CHANGE_TIMEOUT, Settings, deployment, is_bound};
 use crate::{
-    Client, ClientError, DONE, FAILED,
-    deploy::{Built, is_project},
-    logs,
-    push::scan::read_optional,
+    Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT,
+    deploy::{Built, Project, Purpose, is_project, local_secrets},
+    items, logs,
 };
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -68,16 +67,20 @@ impl Drop for Scratch {
 
 pub(super) async fn run(options: DevOptions) -> Result<u8, ClientError> {
     let settings = options.settings.to_json()?;
-    if options.build()?.is_none() {
-        deployment(Value::Null, Some(&options.file))?;
-    }
+    let watched = match options.build()? {
+        Some(built) => built.config.root,
+        None => {
+            deployment(Value::Null, Some(&options.file))?;
+            options.file.clone()
+        }
+    };
     let interruption = crate::interruption()?;
     let scratch = Scratch::create().map_err(ClientError::Runtime)?;
     let (mut node, admin) = start(&options, &scratch.0).map_err(ClientError::Runtime)?;
     let admin = format!("http://{admin}");
     let client = Client::to(&admin, None, None)?;
     let code = tokio::select! {
-        () = follow(&client, &options, &settings, &admin) => FAILED,
+        () = follow(&client, &options, &settings, &admin, &watched) => FAILED,
         // The node has said why it ended.
         () = print_requests(node.stdout.take()) => FAILED,
         () = interruption => DONE,
@@ -111,7 +114,7 @@ fn start(options: &DevOptions, dir: &Path) -> io::Result<(Child, SocketAddr)> {
     ))
 }
 
-async fn follow(client: &Client, options: &DevOptions, settings: &Value, admin: &str) {
+async fn follow(client: &Client, options: &DevOptions, settings: &Value, admin: &str, watched: &Path) {
     while !client.is_ready().await.unwrap_or(false) {
         sleep(CHECK_EVERY).await;
     }
@@ -119,10 +122,10 @@ async fn follow(client: &Client, options: &DevOptions, settings: &Value, admin: 
     let mut known = None;
     loop {
         // An editor may remove the file for a moment.
-        if options.file.exists() && known != Some(fingerprint(options.watched())) {
+        if options.file.exists() && known != Some(fingerprint(watched)) {
             let built = options.build();
             // What the build has written is no change.
-            known = Some(fingerprint(options.watched()));
+            known = Some(fingerprint(watched));
             match load(built, options, settings, admin).await {
                 Ok(_) => print_line(format_args!("loaded {}", options.file.display())),
                 Err(error) => complain(format_args!("starling: {error}")),
@@ -143,30 +146,37 @@ async fn load(
         let body = deployment(settings.clone(), Some(&options.file))?;
         return client.put("/v1/functions/default/dev", body, CHANGE_TIMEOUT).await;
     };
-    built.deploy(client, ("default", "dev"), with_secrets(settings, options.watched())?).await
+
+    let mut settings = settings.clone();
+    for (name, value) in local_secrets(&built.config)? {
+        if !is_bound(&settings, &name) {
+            settings["secrets"][name] = value.into();
+        }
+    }
+    let mut project = Project::read(&built.config, settings, None)?;
+    // A secret outlives versions, so one that has left its file must be removed.
+    let listed = client.get("/v1/functions", NETWORK_TIMEOUT).await?;
+    for name in items(&listed["functions"][0]["secrets"]).filter_map(Value::as_str) {
+        project.drop_secret(name);
+    }
+    project.upload(client, "default", "dev").await
 }
 
 impl DevOptions {
     fn build(&self) -> Result<Option<Built>, ClientError> {
-        is_project(&self.file).then(|| Built::new(&self.file, self.env.as_deref())).transpose()
-    }
-
-    /// The script, or the directory of the project.
-    fn watched(&self) -> PathBuf {
-        if is_project(&self.file) && !self.file.is_dir() {
-            self.file.with_file_name(".")
-        } else {
-            self.file.clone()
-        }
+        is_project(&self.file)
+            .then(|| Built::new(&self.file, self.env.as_deref(), Purpose::Develop))
+            .transpose()
     }
 }
 
 /// Changes when a file at or below a path does. A log may hold the output of this command.
-fn fingerprint(path: PathBuf) -> u64 {
+fn fingerprint(path: &Path) -> u64 {
     let is_source = |entry: &DirEntry| {
-        !["node_modules", ".git", ".log", ".out"]
-            .iter()
-            .any(|end| entry.file_name().as_encoded_bytes().ends_with(end.as_bytes()))
+        entry.depth() == 0
+            || !["node_modules", ".git", ".log", ".out"]
+                .iter()
+                .any(|end| entry.file_name().as_encoded_bytes().ends_with(end.as_bytes()))
     };
     let mut hasher = DefaultHasher::new();
     for entry in WalkDir::new(path).into_iter().filter_entry(is_source).flatten() {
@@ -174,33 +184,6 @@ fn fingerprint(path: PathBuf) -> u64 {
         file.map(|file| (entry.path(), file.modified().ok(), file.len())).hash(&mut hasher);
     }
     hasher.finish()
-}
-
-/// Adds the lines `NAME=VALUE` of a project's `.dev.vars`.
-fn with_secrets(settings: &Value, dir: PathBuf) -> Result<Value, ClientError> {
-    let mut settings = settings.clone();
-    let text = read_optional(&dir.join(".dev.vars"))?;
-    for (number, line) in
-        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-    {
-        let secret =
-            line.split_once('=').and_then(|(name, value)| Some((name.trim(), unquoted(value.trim())?)));
-        let (name, value) = secret.ok_or_else(|| {
-            ClientError::Failed(format!(".dev.vars, line {number}: write NAME=VALUE on one line"))
-        })?;
-        if settings["secrets"].get(name).is_none() {
-            settings["secrets"][name] = value.into();
-        }
-    }
-    Ok(settings)
-}
-
-fn unquoted(value: &str) -> Option<String> {
-    Some(match value.split_at_checked(1) {
-        Some(("\"", rest)) => rest.rsplit_once('"')?.0.replace("\\n", "\n"),
-        Some(("'", rest)) => rest.rsplit_once('\'')?.0.to_owned(),
-        _ => value.split('#').next()?.trim_end().to_owned(),
-    })
 }
 
 async fn print_requests(output: Option<ChildStdout>) {

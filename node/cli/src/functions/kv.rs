@@ -4,10 +4,11 @@ use std::{io::Write, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use starling_base::{output::try_print_line, text::printable};
+use starling_functions::VALUE_BYTES_MAX;
 use starling_proto::settings::units::parse_duration;
 
-use super::{CHANGE_TIMEOUT, OfService};
-use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape, items, unreadable};
+use super::{CHANGE_TIMEOUT, OfService, read_at_most};
+use crate::{Body, Client, ClientError, DONE, FAILED, NETWORK_TIMEOUT, escape, items};
 
 #[derive(Debug, Subcommand)]
 pub enum KvCommand {
@@ -64,7 +65,7 @@ pub(super) async fn run(command: KvCommand) -> Result<u8, ClientError> {
             return Ok(out.write_all(&value).and_then(|()| out.flush()).map_or(FAILED, |()| DONE));
         }
         KvCommand::Put { key, value, file, duration } => {
-            let read = |file: PathBuf| std::fs::read(&file).map_err(unreadable(&file));
+            let read = |file: PathBuf| read_at_most(&file, VALUE_BYTES_MAX);
             let bytes = file.map_or_else(|| Ok(value.unwrap_or_default().into_bytes()), read)?.into();
             let (client, mut path) = key.locate().await?;
             path.extend(duration.map(|duration| format!("?ttl={}", duration.as_secs().max(1))));

@@ -5,6 +5,8 @@ mod kv;
 
 use std::{
     collections::BTreeMap,
+    fs::File,
+    io::{self, Read},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -13,12 +15,13 @@ use anyhow::Context;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
-use starling_functions::Options;
+use starling_base::text;
+use starling_functions::{Options, SCRIPT_BYTES_MAX, WASM_BYTES_MAX};
 use starling_proto::settings::units::{parse_bytes, parse_duration};
 
 use super::{
-    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, escape, items, read_file,
-    show,
+    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, at, escape, items, read_file,
+    show, unreadable,
 };
 
 pub(super) use self::dev::Scratch;
@@ -110,7 +113,7 @@ pub struct Settings {
     /// Remove a variable, secret or namespace from it
     #[arg(long, value_name = "NAME")]
     pub unset: Vec<String>,
-    /// The CPU time of a call [at first: 500ms]
+    /// The CPU time of a call [at first: 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub cpu: Option<Duration>,
     /// Its memory [at first: 128MiB]
@@ -202,14 +205,52 @@ fn deployment(mut settings: Value, file: Option<&Path>) -> Result<Body, ClientEr
                 file.display()
             )));
         }
-        match std::fs::read(file).ok().filter(|code| code.starts_with(WASM_MAGIC)) {
-            Some(code) => settings["wasm"] = BASE64_STANDARD.encode(code).into(),
-            None => settings["script"] = read_file(file)?.into(),
+        let mut input = open(file)?;
+        let mut start = Vec::new();
+        input.by_ref().take(WASM_MAGIC.len() as u64).read_to_end(&mut start).map_err(unreadable(file))?;
+        let code = start.as_slice().chain(input);
+        if start == WASM_MAGIC {
+            settings["wasm"] =
+                BASE64_STANDARD.encode(take(code, WASM_BYTES_MAX).map_err(unreadable(file))?).into();
+        } else {
+            let script = text::decode(take(code, SCRIPT_BYTES_MAX).map_err(unreadable(file))?);
+            settings["script"] = script
+                .ok_or("it is no text in UTF-8 or UTF-16, and no WebAssembly")
+                .map_err(at(file))?
+                .into();
         }
         settings["file"] =
             file.file_name().filter(|name| *name != "-").map(|name| name.to_string_lossy()).into();
     }
     Ok(Body::json(&settings))
+}
+
+/// Reads a file, or standard input for `-`. A longer one is refused without being read to its end.
+pub(super) fn read_at_most(file: &Path, bytes_max: usize) -> Result<Vec<u8>, ClientError> {
+    take(open(file)?, bytes_max).map_err(unreadable(file))
+}
+
+fn open(file: &Path) -> Result<Box<dyn Read>, ClientError> {
+    if file.as_os_str() == "-" {
+        return Ok(Box::new(io::stdin()));
+    }
+    Ok(Box::new(File::open(file).map_err(unreadable(file))?))
+}
+
+fn take(input: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if input.take(bytes_max as u64 + 1).read_to_end(&mut bytes)? > bytes_max {
+        return Err(io::Error::other(format!(
+            "it is larger than the limit of {}",
+            text::size(bytes_max as u64)
+        )));
+    }
+    Ok(bytes)
+}
+
+/// Whether the result of [`Settings::to_json`] sets or removes this name of `env`.
+pub(super) fn is_bound(settings: &Value, name: &str) -> bool {
+    ["variables", "secrets", "kv"].iter().any(|kind| settings[kind].get(name).is_some())
 }
 
 impl Settings {

@@ -31,6 +31,8 @@ async fn a_version_that_does_not_load_is_refused_and_a_rollback_keeps_the_secret
     let main = node.dir().join("main.js").display().to_string();
     for (arguments, message) in [
         (&["set", "second", &main][..], "takes all requests already"),
+        (&["set", "main", "/dev/zero"], "larger than the limit"),
+        (&["kv", "put", "DATA", "key", "--file", "/dev/zero"], "larger than the limit"),
         (&["set", "second"], "needs its code"),
         (&["set", "main", "--when", "http.response.code eq 200"], "before there is a response"),
         (&["set", "main", &main, "--service", "none"], "no service"),

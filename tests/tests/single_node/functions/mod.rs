@@ -10,6 +10,7 @@ mod requests;
 mod storage;
 mod wasm;
 mod workers;
+mod wrangler;
 
 use std::path::{Path, PathBuf};
 

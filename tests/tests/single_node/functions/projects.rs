@@ -15,7 +15,7 @@ const CONFIG: &str =
     "main = 'main.js'\nlimits.cpu_ms = 30000\n[assets]\ndirectory = '.'\nbinding = 'ASSETS'\n";
 
 /// Has these files, and these further ones whose text is their name.
-fn project(files: &[(&str, &str)], names: &str) -> TempDir {
+pub(super) fn project(files: &[(&str, &str)], names: &str) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in files.iter().copied().chain(names.split_whitespace().map(|name| (name, name))) {
         std::fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
@@ -24,7 +24,7 @@ fn project(files: &[(&str, &str)], names: &str) -> TempDir {
     dir
 }
 
-async fn send(node: &Node, command: &[&str], dir: &TempDir) -> Output {
+pub(super) async fn send(node: &Node, command: &[&str], dir: &TempDir) -> Output {
     starling(
         &[command, &[dir.path().to_str().unwrap(), "--service", "site", "--admin", &node.admin_url()]]
             .concat(),
@@ -32,13 +32,13 @@ async fn send(node: &Node, command: &[&str], dir: &TempDir) -> Output {
     .await
 }
 
-async fn deploy(node: &Node, dir: &TempDir) {
+pub(super) async fn deploy(node: &Node, dir: &TempDir) {
     let output = send(node, &["deploy"], dir).await;
     assert_eq!(output.code, Some(0), "{output:?}");
 }
 
 /// A case is a target, a status, and the location or the body.
-async fn expect(node: &Node, cases: &str) {
+pub(super) async fn expect(node: &Node, cases: &str) {
     for case in cases.split(';').map(str::trim) {
         let target = case.split(' ').next().unwrap();
         let response = get(node, target).await;
@@ -159,6 +159,7 @@ async fn what_a_node_lacks_is_refused_by_name_before_the_upload() {
         ("[[durable_objects.bindings]]\nname = 'ROOM'", "env.ROOM"),
         ("[images]\nbinding = 'IMAGES'", "env.IMAGES"),
         ("[triggers]\ncrons = ['* * * * *']", "`triggers`"),
+        ("[vars]\nASSETS = 'a'", "env.ASSETS is bound twice"),
         ("html_handling = 'pretty'", "`pretty`"),
         ("[build]\ncommand = 'exit 3'", "`build.command` has failed"),
     ] {
@@ -218,9 +219,19 @@ async fn esbuild_bundles_sources_and_leaves_the_modules_of_a_build_unchanged() {
     .unwrap();
     let output = send(&node, &["deploy", "--env", "test"], &dir).await;
     assert_eq!(get(&node, "/").await.text(), "undefined null", "{output:?}");
+    succeed(&node, &["delete", "main-test"]).await;
     std::fs::rename(dir.path().join("later"), dir.path().join(".wrangler")).unwrap();
     deploy(&node, &dir).await;
     assert_eq!(get(&node, "/").await.text(), "( a )=>a");
+
+    for (script, code) in [
+        ("import a from './a.wasm?module'; export default { fetch: () => a };", 1),
+        ("export default { fetch: () => import('./a.wasm') };", 0),
+    ] {
+        std::fs::write(dir.path().join("out/index.js"), script).unwrap();
+        let output = send(&node, &["deploy"], &dir).await;
+        assert!(output.code == Some(code) && output.stderr.contains("lacks WebAssembly"), "{output:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -244,7 +255,13 @@ async fn dev_follows_the_files_of_a_project() {
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut dev =
         Sidecar::start(&["functions", "dev", dir.path().to_str().unwrap(), "--listen", &address.to_string()]);
-    for (file, text, expected) in [(".dev.vars", "A='b'", r#"script "b""#), ("index.html", "page", "page")] {
+    for (file, text, expected) in [
+        (".env", "B=b\nA=${B}c", r#"script "bc""#),
+        (".dev.vars", r#"A="x" # the "old" key"#, r#"script "x""#),
+        (".dev.vars", "export A=`one\ntwo`", r#"script "one\ntwo""#),
+        (".dev.vars", "", "script undefined"),
+        ("index.html", "page", "page"),
+    ] {
         std::fs::write(dir.path().join(file), text).unwrap();
         until("the saved file takes effect", async || {
             let text = try_send(address, Request::get("/"))

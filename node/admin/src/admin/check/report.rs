@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
 use starling_edge::check::Depth;
+use starling_proto::settings::formats::is_dns_name;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -76,13 +77,16 @@ pub(crate) struct Parameters {
     /// The `id` of a change. The check waits up to five seconds for all nodes to apply it, and ten for new
     /// certificates.
     after: Option<String>,
+    /// A host of the service and a path, such as `example.org/api/`, to request in place of the front pages. Only a token that
+    /// may edit the service can give it.
+    page: Option<String>,
 }
 
 pub(crate) async fn check(
     api: Api,
     permit: Permit,
     Path(name): Path<String>,
-    Params(Parameters { after }): Params<Parameters>,
+    Params(Parameters { after, page }): Params<Parameters>,
 ) -> Answer<Json<CheckReport>> {
     permit.demand(&name)?;
     if let Some(id) = after {
@@ -91,7 +95,8 @@ pub(crate) async fn check(
         api.state.await_orders(&name).await;
     }
     api.state.known_service(&name)?;
-    api.state.check_hosts(Some(&name)).await.map(Json)
+    let page = page.map(|page| api.state.chosen_page(&permit, &name, &page)).transpose()?;
+    api.state.check_hosts(Some(&name), page).await.map(Json)
 }
 
 impl AdminState {
@@ -99,7 +104,7 @@ impl AdminState {
     pub(crate) async fn findings_of_requests(&self, service: Option<&str>) -> Vec<Finding> {
         let skipped =
             |problem| Finding::warning("requests", problem, "check one service at a time, with --service");
-        let report = match self.check_hosts(service).await {
+        let report = match self.check_hosts(service, None).await {
             Ok(report) => report,
             Err(error) => return vec![skipped(format!("the hosts were not requested: {}", error.message))],
         };
@@ -134,12 +139,27 @@ impl AdminState {
         }
     }
 
-    async fn check_hosts(&self, service: Option<&str>) -> Answer<CheckReport> {
-        let (checker, mut hosts) = (self.checker()?, self.hosts_of(service));
+    /// No log or limit sees a check, so only those who control a service choose what it requests.
+    fn chosen_page(&self, permit: &Permit, service: &str, written: &str) -> Answer<Page> {
+        if !permit.may_edit(service) {
+            return Err(ApiError::forbidden("only a token that may edit the service can choose the page"));
+        }
+        let invalid = || {
+            ApiError::field("page", "it must be a host of the service and a path, such as example.org/api/")
+        };
+        let (host, path) = written.split_once('/').ok_or_else(invalid)?;
+        let page = Page { path: format!("/{path}"), ..Page::of(&host.to_ascii_lowercase()) };
+        let is_own = self.service_views().for_host(&page.host).is_some_and(|owner| owner.name == service);
+        if is_own && is_dns_name(&page.host) { Ok(page) } else { Err(invalid()) }
+    }
+
+    async fn check_hosts(&self, service: Option<&str>, only: Option<Page>) -> Answer<CheckReport> {
+        let checker = self.checker()?;
+        let mut hosts = only.as_ref().map_or_else(|| self.hosts_of(service), |page| vec![page.host.clone()]);
         let mut pending = self.certificates.pending();
         pending.retain(|one| service.is_none() || hosts.contains(&one.host));
         let skipped_hosts = hosts.drain(hosts.len().min(HOSTS_MAX)..).count();
-        let pages = Vec::from_iter(hosts.iter().map(|host| Page::of(host)));
+        let pages = only.map_or_else(|| hosts.iter().map(|host| Page::of(host)).collect(), |page| vec![page]);
         let run = async {
             let _permit = checker.reports.acquire().await;
             let survey = self.survey_of(service, &pages).await;
