@@ -44,7 +44,7 @@ pub fn database(networks: impl IntoIterator<Item = (IpAddr, u8, Value)>) -> Vec<
         ("description", encode(&json!({}))),
         ("ip_version", field(5, 1, &[6])),
         ("languages", encode(&json!([]))),
-        ("node_count", encode(&json!(tree.len()))),
+        ("node_count", field(6, 4, &(tree.len() as u32).to_be_bytes())),
         ("record_size", field(5, 1, &[32])),
     ]);
     let nodes = tree.iter().flatten().flat_map(|branch| (pointer(branch) as u32).to_be_bytes()).collect();
@@ -55,6 +55,8 @@ fn encode(value: &Value) -> Vec<u8> {
     match value {
         Value::String(text) => field(2, text.len(), text.as_bytes()),
         Value::Number(number) => match number.as_u64() {
+            // Some writers choose the smallest type.
+            Some(whole @ ..=0xffff) => field(5, 2, &(whole as u16).to_be_bytes()),
             Some(whole) => field(6, 4, &(whole as u32).to_be_bytes()),
             None => field(3, 8, &number.as_f64().expect("it is a number").to_be_bytes()),
         },

@@ -129,13 +129,13 @@ impl Geo {
             .find::<&str>(address, &COUNTRY_PATHS)
             .and_then(|code| <[u8; 2]>::try_from(code.as_bytes()).ok());
         let number = Key("autonomous_system_number");
-        let as_text = || self.find::<&str>(address, &[&[Key("asn")]])?.trim_start_matches("AS").parse().ok();
-        Place {
-            country: country.filter(|code| code.iter().all(u8::is_ascii_alphanumeric)),
-            asn: self
-                .find(address, &[std::slice::from_ref(&number), &[Key("traits"), number.clone()]])
-                .or_else(as_text),
-        }
+        let paths = [std::slice::from_ref(&number), &[Key("traits"), number.clone()], &[Key("asn")]];
+        // A writer may store the number in any of the format's integer types, or as text.
+        let asn = self.find(address, &paths).and_then(|value: serde_json::Value| match value.as_str() {
+            Some(text) => text.trim_start_matches("AS").parse().ok(),
+            None => value.as_u64()?.try_into().ok(),
+        });
+        Place { country: country.filter(|code| code.iter().all(u8::is_ascii_alphanumeric)), asn }
     }
 
     fn find<'a, T: Deserialize<'a>>(&'a self, address: IpAddr, paths: &[&[PathElement<'_>]]) -> Option<T> {
