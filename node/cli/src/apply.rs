@@ -1,5 +1,7 @@
 //! `starling apply`: makes the services of the mesh match the files of a directory.
 
+pub(crate) mod redirects;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -7,10 +9,12 @@ use std::{
 };
 
 use clap::Args;
+use serde::Serialize;
 use serde_json::json;
 use starling_app::config;
 use starling_base::{output::complain, text};
 
+use self::redirects::RedirectList;
 use super::{
     Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, items,
     services::{as_toml, stored},
@@ -26,7 +30,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1_800);
     after_help = "Examples:\n  starling apply services/ --dry-run\n  starling apply services/ --prune\n  starling apply services/ --stage lon --for 10m --wait\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: it is not known which changes are committed."
 )]
 pub struct ApplyOptions {
-    /// The directory; each NAME.toml or NAME.json below it defines the service NAME, or those of its `[[services]]`
+    /// The directory; each NAME.toml or NAME.json below it defines the service NAME, or those of its `[[services]]`, and its `[[lists]]` of redirects
     pub dir: PathBuf,
     /// Show the differences, and change nothing
     #[arg(long, conflicts_with = "wait")]
@@ -40,19 +44,38 @@ pub struct ApplyOptions {
     pub client: ClientOptions,
 }
 
+/// The body of `/v1/apply`, apart from its staging.
+#[derive(Default, Serialize)]
+pub(crate) struct Wanted {
+    pub services: BTreeMap<String, String>,
+    /// Earlier releases refuse the member.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub redirects: BTreeMap<String, RedirectList>,
+    pub prune: bool,
+    pub dry_run: bool,
+}
+
 pub(super) async fn run(options: ApplyOptions) -> Result<u8, ClientError> {
     let ApplyOptions { dir, dry_run, prune, staging, client } = options;
-    let services = match read(&dir) {
-        Ok(services) => services,
+    match read(&dir) {
+        Ok(wanted) => send(Wanted { prune, dry_run, ..wanted }, &staging, &client).await,
         Err(problems) => {
             complain(format_args!("{}\nstarling: nothing was changed", problems.join("\n")));
-            return Ok(FAILED);
+            Ok(FAILED)
         }
-    };
-    let body = json!({ "services": services, "prune": prune, "dry_run": dry_run, "stage": staging.body() });
-    let node = Client::new(&client)?;
+    }
+}
+
+pub(crate) async fn send(
+    wanted: Wanted,
+    staging: &StageOptions,
+    client: &ClientOptions,
+) -> Result<u8, ClientError> {
+    let mut body = json!(wanted);
+    body["stage"] = json!(staging.body());
+    let node = Client::new(client)?;
     let answer = match node.post("/v1/apply", &body, APPLY_TIMEOUT).await {
-        Err(error) if error.is_outcome_unknown() && !dry_run => {
+        Err(error) if error.is_outcome_unknown() && !wanted.dry_run => {
             complain(format_args!(
                 "starling: it is not known which changes are committed ({error}); a retry does no harm"
             ));
@@ -70,15 +93,15 @@ pub(super) async fn run(options: ApplyOptions) -> Result<u8, ClientError> {
         items(&answer["changes"]).any(|change| change["name"] == name && change["action"] == "stage")
     };
     let awaited = items(&all["staged"]).filter_map(|change| {
-        let name = change["name"].as_str().filter(|name| services.contains_key(*name))?;
+        let name = change["name"].as_str().filter(|name| wanted.services.contains_key(*name))?;
         (is_new(name) || change["state"] == "running" || change["state"] == "waiting").then_some(name)
     });
-    staged::wait(&Vec::from_iter(awaited), &client).await
+    staged::wait(&Vec::from_iter(awaited), client).await
 }
 
-/// Returns the definitions by name, or a line for each problem.
-fn read(dir: &Path) -> Result<BTreeMap<String, String>, Vec<String>> {
-    let mut services = BTreeMap::new();
+/// Returns the definitions and lists, or a line for each problem.
+fn read(dir: &Path) -> Result<Wanted, Vec<String>> {
+    let mut wanted = Wanted::default();
     let mut paths = BTreeMap::new();
     let mut problems = Vec::new();
     let is_visible = |entry: &walkdir::DirEntry| {
@@ -99,8 +122,22 @@ fn read(dir: &Path) -> Result<BTreeMap<String, String>, Vec<String>> {
             continue;
         }
         let text = text::read(&path).map_err(|error| error.to_string()).and_then(as_toml);
-        let mut names = text.as_deref().map(config::service_names).unwrap_or_default();
-        if names.is_empty() {
+        let (text, lists) = match text.and_then(|text| redirects::split_off(text, &path)) {
+            Ok(parts) => parts,
+            Err(why) => {
+                problems.push(format!("{}: {why}", path.display()));
+                continue;
+            }
+        };
+        let has_only_lists = !lists.is_empty() && starling_rules::json::after_comments(&text).is_empty();
+        for list in lists {
+            if let Some(other) = wanted.redirects.insert(list.name.clone(), list) {
+                problems.push(format!("{}: the list {} is defined twice", path.display(), other.name));
+            }
+        }
+
+        let mut names = config::service_names(&text);
+        if names.is_empty() && !has_only_lists {
             names.push(path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
         }
         for name in names {
@@ -111,14 +148,11 @@ fn read(dir: &Path) -> Result<BTreeMap<String, String>, Vec<String>> {
                     other.display()
                 ));
             }
-            match &text {
-                Ok(text) => drop(services.insert(name.clone(), stored(&name, text.clone()))),
-                Err(why) => problems.push(format!("{}: {why}", path.display())),
-            }
+            wanted.services.insert(name.clone(), stored(&name, text.clone()));
         }
     }
-    if paths.is_empty() && problems.is_empty() {
+    if paths.is_empty() && wanted.redirects.is_empty() && problems.is_empty() {
         problems.push(format!("{}: it has no .toml or .json file", dir.display()));
     }
-    if problems.is_empty() { Ok(services) } else { Err(problems) }
+    if problems.is_empty() { Ok(wanted) } else { Err(problems) }
 }

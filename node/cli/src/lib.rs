@@ -47,6 +47,7 @@ mod settings;
 mod show;
 mod sign;
 mod staged;
+mod tables;
 mod team;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt, Wait};
 use starling_proto::{purge::EntryId, settings::units::parse_duration};
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, read_file, show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT, show, tables,
     why::unless_earlier_release,
 };
 
@@ -27,7 +27,7 @@ pub struct PurgeOptions {
     /// The same as --url
     #[arg(value_name = "URL")]
     pub urls: Vec<String>,
-    /// Purge the URLs in this file, one per line; `-` is standard input
+    /// Purge the URLs in this file, one per line or in a table such as CSV; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Purge all variants of this URL (repeatable)
@@ -139,7 +139,10 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     let wait = Wait::from(options.wait);
     let mut urls = [options.urls, options.url].concat();
     if let Some(file) = &options.file {
-        urls.extend(urls_in(&read_file(file)?));
+        tables::for_each_url_row(file, tables::BYTES_MAX, "and all are purged", |row| {
+            urls.extend(row.urls.iter().map(String::as_str).chain(row.other_readings()).map(str::to_owned));
+            Ok(())
+        })?;
     }
     let client = Client::new(&options.client)?;
     let whole = PurgeBody {
@@ -211,25 +214,6 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
         Some((failures, error)) if failures == count => Err(error),
         Some(_) => Ok(TIMED_OUT),
     }
-}
-
-/// The URLs of a list. Tabs, ` #` and a further URL end one. A number after a comma may be a column or a part of the URL,
-/// so both are purged.
-pub(super) fn urls_in(text: &str) -> Vec<String> {
-    let text = text.replace(" http://", "\thttp://").replace(" https://", "\thttps://");
-    let mut urls = Vec::new();
-    for line in text.split(['\n', '\r']).map(str::trim).filter(|line| !line.starts_with('#')) {
-        let line =
-            [" #", "\t#"].iter().filter_map(|mark| line.find(mark)).min().map_or(line, |at| &line[..at]);
-        let columns = line.split('\t').map(str::trim).enumerate();
-        for (_, url) in
-            columns.filter(|(at, column)| !column.is_empty() && (*at == 0 || column.contains("://")))
-        {
-            let first_column = url.rsplit_once(',').filter(|(_, last)| last.parse::<u64>().is_ok());
-            urls.extend([url].into_iter().chain(first_column.map(|(url, _)| url)).map(str::to_owned));
-        }
-    }
-    urls
 }
 
 /// Returns the host if it is an IP address or `localhost` without a port. Test sites rarely use the default port.

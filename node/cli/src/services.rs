@@ -9,11 +9,12 @@ use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use starling_base::output::complain;
+use starling_rules::json::{after_comments, without_comments};
 use starling_service::rules::ALL;
 
 use super::{
     Body, Client, ClientError, ClientOptions, ConditionalOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
-    escape, get_and_print, query, read_file, show,
+    apply, escape, get_and_print, query, read_file, show,
     staged::{self, StageOptions},
     unreadable,
 };
@@ -182,7 +183,24 @@ async fn set(
     staging: &StageOptions,
     options: &ConditionalOptions,
 ) -> Result<u8, ClientError> {
-    let definition = stored(name, read_toml(file)?);
+    let text = read_toml(file)?;
+    // An etag covers no list, so with one they are left out like the other sections of a node's file.
+    let (text, lists) = match options.if_match {
+        Some(_) => (text, Vec::new()),
+        None => apply::redirects::split_off(text, file).map_err(super::at(file))?,
+    };
+    let definition = stored(name, text);
+    if !lists.is_empty() {
+        let services = [(name.to_owned(), definition)].into();
+        let redirects = lists.into_iter().map(|list| (list.name.clone(), list)).collect();
+        return apply::send(
+            apply::Wanted { services, redirects, ..Default::default() },
+            staging,
+            &options.client,
+        )
+        .await;
+    }
+
     let client = Client::conditional(options)?;
     let Some(mut body) = staging.body() else {
         return match client.put(&path_of(name), body_of(definition), 2 * NETWORK_TIMEOUT).await {
@@ -272,12 +290,13 @@ pub(super) fn body_of(definition: String) -> Body {
 
 /// No TOML document begins with a brace, and every JSON object does.
 pub(super) fn as_toml(definition: String) -> Result<String, String> {
-    if !definition.trim_start().starts_with('{') {
+    if !after_comments(&definition).starts_with('{') {
         return Ok(definition);
     }
     let object: serde_json::Map<String, Value> =
-        serde_json::from_str(&definition).map_err(|error| format!("not JSON: {error}"))?;
-    toml::to_string(&object).map_err(|error| format!("it cannot be converted to TOML: {error}"))
+        serde_json::from_str(&without_comments(&definition)).map_err(|error| format!("not JSON: {error}"))?;
+    starling_state::services::definition::from_json(&object)
+        .map_err(|error| format!("it cannot be converted to TOML: {error}"))
 }
 
 #[cfg(test)]
@@ -312,6 +331,10 @@ mod tests {
     #[test]
     fn a_definition_is_sent_as_toml() {
         assert_eq!(as_toml(" {\"hosts\": []}".to_owned()).unwrap(), "hosts = []\n");
+        let commented = "// shop\n{ /* all */ \"origins\": \"http://a/#\" } # end";
+        assert_eq!(as_toml(commented.to_owned()).unwrap(), "origins = \"http://a/#\"\n");
+        let refusal = as_toml(r#"{"rules": [{}, {"ttl": null}]}"#.to_owned()).unwrap_err();
+        assert!(refusal.contains("`rules[1].ttl` is null"), "{refusal}");
         assert_eq!(as_toml("# {\nhosts = []\n".to_owned()).unwrap(), "# {\nhosts = []\n");
         assert_eq!(path_of("a/b"), "/v1/services/a%2Fb");
     }

@@ -92,10 +92,3 @@ fn there_is_a_man_page_for_each_command_and_a_script_for_each_shell() {
         assert!(manual::completions(shell).contains("purge"), "{shell}");
     }
 }
-
-#[test]
-fn a_list_of_urls_may_have_columns_and_comments() {
-    let text = "# https://h/0\rhttps://h/1\t0\t12\r\nhttps://h/2 # https://h/0\n\nhttps://h/3 https://h/a b\nh/4,200\nh/w_1,h_2";
-    let urls = ["https://h/1", "https://h/2", "https://h/3", "https://h/a b", "h/4,200", "h/4", "h/w_1,h_2"];
-    assert_eq!(super::purge::urls_in(text), urls);
-}

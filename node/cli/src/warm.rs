@@ -49,7 +49,7 @@ pub struct WarmOptions {
     /// What to fetch
     #[arg(value_name = "URL", group = "source")]
     urls: Vec<String>,
-    /// A list with one `URL [EXPECTED_REQUESTS [SIZE]]` per line; `-` is standard input
+    /// A list with one `URL [EXPECTED_REQUESTS [SIZE]]` per line, or a table such as CSV; `-` is standard input
     #[arg(long, visible_alias = "list", value_name = "FILE", group = "source")]
     file: Vec<PathBuf>,
     /// A sitemap or a sitemap index, plain or gzipped

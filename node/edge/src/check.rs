@@ -156,5 +156,5 @@ pub(crate) fn explain(
 fn takes_all(service: &Service, position: u32) -> bool {
     let mut earlier = service.rules.iter().take(position as usize).map(|(_, compiled)| &compiled.rule);
     service.rules.get(position).rule.when.uses().fields.is_empty()
-        && earlier.all(|rule| !rule.last && rule.redirect.is_none() && rule.respond.is_none())
+        && earlier.all(|rule| !rule.last && !rule.redirects() && rule.respond.is_none())
 }

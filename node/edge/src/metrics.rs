@@ -70,6 +70,13 @@ impl Collector for Edge {
                 counter starling_rule_matches_total = [(&[("service", service), ("rule", rule.name())][..], matches)];
             }
         }
+        for (list, parts) in self.protection().environment.lists.0.iter().take(RULE_SERIES_MAX) {
+            let entries: usize = parts.iter().map(|part| part.len).sum();
+            expose! { out;
+                /// The entries of a [list](lists.md) at this node, redirects included.
+                gauge starling_list_entries = [(&[("list", list.as_str())][..], entries as u64)];
+            }
+        }
         for service in services.iter().flat_map(|service| service.with_routes()) {
             out.with_label("service", &service.name, |out| match &service.route {
                 Some(route) => out.with_label("route", route, |out| service.pool.collect(out)),

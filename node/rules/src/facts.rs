@@ -446,6 +446,10 @@ impl Subject<Fact> for Facts<'_> {
         self.environment.lists.contains(list, value)
     }
 
+    fn has_redirect(&self, list: &str) -> bool {
+        self.environment.lists.redirect(list, self).is_some()
+    }
+
     fn reading(&self) -> Option<Reading<'_>> {
         Some(self.reading)
     }
@@ -455,6 +459,11 @@ impl Facts<'_> {
     #[inline]
     pub fn address(&self) -> IpAddr {
         self.request.peer.ip().to_canonical()
+    }
+
+    /// The status and the location that a list of redirects has for the request.
+    pub fn redirect(&self, list: &str) -> Option<(u16, String)> {
+        self.environment.lists.redirect(list, self).map(|found| (found.status(), found.location(self)))
     }
 
     pub fn is_crawler(&self) -> bool {

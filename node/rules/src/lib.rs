@@ -6,11 +6,14 @@ pub mod challenge;
 pub mod facts;
 pub mod geo;
 pub mod index;
+pub mod json;
 pub mod language;
 pub mod list;
 pub mod password;
 pub mod rate;
+pub mod redirects;
 pub mod signature;
+pub mod table;
 pub mod template;
 
 /// A condition on a request or its response.

@@ -1,7 +1,8 @@
-//! Named lists of networks and words, and the texts that they are read from.
+//! Named lists of networks, words and redirects, and the texts that they are read from.
 
 mod json;
 mod lines;
+mod names;
 mod reading;
 mod words;
 
@@ -13,8 +14,12 @@ use std::{
 
 use ipnet::IpNet;
 
-pub use self::reading::{Listed, read};
-use crate::language::Value;
+pub use self::reading::{Listed, read, read_despite_doubts};
+use crate::{
+    facts::Facts,
+    language::Value,
+    redirects::{self, Found, Redirects, Segment},
+};
 
 const ENTRY_BYTES_MAX: usize = 253;
 
@@ -35,6 +40,7 @@ pub struct Set {
     networks: Networks,
     /// Host names, countries and AS numbers, in lower case.
     words: HashSet<Vec<u8>>,
+    pub redirects: Redirects,
     pub len: usize,
 }
 
@@ -84,6 +90,14 @@ pub fn entry(text: &str) -> Result<String, String> {
     ))
 }
 
+/// The spelling of an entry that is being added. It refuses a mistake that lists may hold already.
+pub fn new_entry(text: &str) -> Result<String, String> {
+    if text.trim().eq_ignore_ascii_case("uk") {
+        return Err(format!("the list {}", names::NOT_A_COUNTRY));
+    }
+    entry(&names::with_joined_systems(text))
+}
+
 fn number_of(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().into(),
@@ -127,21 +141,46 @@ impl FromIterator<Range> for Networks {
 }
 
 impl<'a> FromIterator<&'a str> for Set {
-    /// Takes the results of [`entry`].
+    /// Takes the results of [`entry`], and the lines of redirects.
     fn from_iter<I: IntoIterator<Item = &'a str>>(entries: I) -> Self {
         let (mut ranges, mut set) = (Vec::new(), Self::default());
+        let mut lines = String::new();
         for entry in entries {
             set.len += 1;
             match range_of(entry) {
                 Some(range) => ranges.push(range),
+                None if redirects::is_entry(entry) => lines.extend([entry, "\n"]),
                 None => drop(set.words.insert(entry.into())),
             }
         }
-        Self { networks: ranges.into_iter().collect(), ..set }
+        let redirects = Redirects::new(vec![Arc::new(Segment::new(lines))]);
+        Self { networks: ranges.into_iter().collect(), redirects, ..set }
+    }
+}
+
+impl From<Redirects> for Set {
+    fn from(redirects: Redirects) -> Self {
+        Self { len: redirects.count(), redirects, ..Self::default() }
     }
 }
 
 impl Lists {
+    /// The most specific redirect of a list for a request. Of equal ones, that of the earlier part wins.
+    #[inline]
+    pub(crate) fn redirect<'a>(&'a self, list: &str, facts: &Facts<'a>) -> Option<Found<'a>> {
+        let mut best = None;
+        for part in self.0.get(list)? {
+            part.redirects.search(facts, &mut best);
+        }
+        best
+    }
+
+    /// Whether a list may have a redirect for a path that has only one spelling. Few other paths pass.
+    #[inline]
+    pub fn may_redirect(&self, list: &str, path: &str) -> bool {
+        self.0.get(list).is_some_and(|parts| parts.iter().any(|part| part.redirects.may_have(path)))
+    }
+
     pub fn contains(&self, list: &str, value: &Value<'_>) -> bool {
         let mut parts = self.0.get(list).into_iter().flatten();
         if let Value::Address(address) = value {

@@ -169,7 +169,10 @@ pub fn route<'a>(
     if service.settings.derives() && action.is_none() && cx.caller != Caller::Peer {
         action = note_recipe(service, cx, request, decision).err().map(Action::Answer);
     }
-    if !service.rules.is_empty() || (service.has_aliases && !cx.protection.functions.is_empty()) {
+    let is_plain_visit = cx.caller == Caller::Client && decision.trace.is_none();
+    let skips_rules =
+        service.rules.is_empty() || (is_plain_visit && service.rules.are_idle(request, cx.protection));
+    if !skips_rules || (service.has_aliases && !cx.protection.functions.is_empty()) {
         action = decision.decide(service, cx, request, action);
     }
     if action.is_none()

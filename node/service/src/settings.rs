@@ -219,7 +219,7 @@ impl ServiceSettings {
     /// Whether it has no source, and its rules or routes answer in the place of one.
     pub fn only_answers(&self) -> bool {
         let answers = |rule: &Arc<Rule>| {
-            (rule.redirect.is_some() || rule.respond.is_some_and(|status| status != 403))
+            (rule.redirects() || rule.respond.is_some_and(|status| status != 403))
                 && !rule.is_of_response()
                 && !rule.log_only
         };

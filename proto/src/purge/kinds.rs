@@ -70,6 +70,10 @@ pub const BAN: Kind = portable("ban", "list entries from limits", Unit::Lines).r
 pub const FEED: Kind = portable("feed", "list entries from URLs", Unit::Latest).read_by(Reader::Lists);
 pub const FEED_SOURCE: Kind =
     portable("feed-source", "the URLs of a list", Unit::Whole).read_by(Reader::Lists);
+pub const REDIRECT: Kind = Kind {
+    bytes_max: Catalog::BYTES_MAX / 2,
+    ..portable("redirect", "a part of a list's redirects", Unit::Whole).read_by(Reader::Lists)
+};
 pub const WAF_SET: Kind = portable("waf-set", "a set of WAF rules", Unit::Whole).read_by(Reader::Firewall);
 pub const WAF_EXCLUSION: Kind =
     portable("waf-exclusion", "a WAF exclusion", Unit::Whole).read_by(Reader::Firewall).naming(OF_SERVICE);
@@ -105,6 +109,7 @@ pub const ALL: &[Kind] = &[
     BAN,
     FEED,
     FEED_SOURCE,
+    REDIRECT,
     SERVICE,
     VERSION,
     STAGED,

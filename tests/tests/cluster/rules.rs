@@ -47,6 +47,7 @@ async fn all_nodes_enforce_the_same_rules_limits_and_lists() {
         r#"hosts = ["{HOST}"]
         origins = [{:?}]
         rules = [
+            {{ redirect_list = "moved" }},
             {{ when = 'ip.src in $banned or http.request.uri.path eq "/closed"', respond = 403 }},
             {{ name = "pop", when = 'http.request.uri.path eq "/pop"', limit = {{ requests = 100, per = "1h" }} }},
             {{ when = 'http.request.uri.path eq "/mesh"', limit = {{ requests = 5, per = "1h", scope = "mesh" }} }},
@@ -72,6 +73,13 @@ async fn all_nodes_enforce_the_same_rules_limits_and_lists() {
             .lines()
             .any(|line| line.split_whitespace().take(3).eq(["site", "pop", "213"]))
     );
+
+    let sources = ["/old/a", "/old/b", "/old/c"];
+    let add = async |(node, source)| command(node, &["lists", "add", "moved", source, "/new", "308"]).await;
+    join_all([a, b, far].into_iter().zip(sources).map(add)).await;
+    for source in sources {
+        everywhere(&mesh, source, "10.0.0.1", 308).await;
+    }
 
     command(far, &["lists", "add", "beta", "10.1.0.0/16"]).await;
     for node in mesh.running() {

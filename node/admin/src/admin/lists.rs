@@ -8,7 +8,7 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
+use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError, tasks::spawn_blocking};
 use starling_proto::purge::EntryId;
 use starling_rules::list;
 use starling_state::lists::{Entry, Feed, Lists, Origin, without_query};
@@ -21,7 +21,7 @@ use super::{
 
 const BODY_BYTES_MAX: usize = 8 << 20;
 /// The time to read a body, or to fetch the URLs of a list and commit it.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ListsReport {
@@ -34,6 +34,9 @@ pub struct ListsReport {
 pub struct ListStatus {
     pub name: String,
     pub entries: usize,
+    /// So many of the entries are redirects.
+    #[serde(default)]
+    pub redirects: usize,
     /// The URLs that it follows, without their queries.
     pub urls: Vec<String>,
     /// The time of their last fetch (RFC 3339).
@@ -61,6 +64,8 @@ pub struct ListEntry {
 pub(super) struct Page {
     /// The most entries to return. The default is all.
     limit: Option<usize>,
+    /// Only the entries with this text are returned and counted, whatever their letter case.
+    search: Option<String>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -90,9 +95,12 @@ pub struct ListChange {
 pub(super) async fn list(api: Api) -> Answer<Json<ListsReport>> {
     let lists = api.state.lists()?;
     let feeds = lists.feeds();
+    let protection = api.state.edge()?.protection();
     let status = |(name, entries): (String, usize)| {
         let feed = feeds.get(&name);
+        let parts = protection.environment.lists.0.get(&name).into_iter().flatten();
         ListStatus {
+            redirects: parts.map(|part| part.redirects.count()).sum(),
             urls: feed.iter().flat_map(|feed| &feed.urls).map(|url| without_query(url).to_owned()).collect(),
             fetched_at: feed.and_then(|feed| lists.fetched_at(&name, feed)).map(timestamp),
             name,
@@ -107,8 +115,17 @@ pub(super) async fn show(
     Path(name): Path<String>,
     Params(page): Params<Page>,
 ) -> Answer<(ETag, Json<ListEntries>)> {
-    let all = known(&api, &name)?.entries(&name);
-    let (total, tag) = (all.len(), tag_of(&all));
+    let lists = known(&api, &name)?.clone();
+    let found = spawn_blocking(move || {
+        let mut all = lists.entries(&name);
+        let tag = tag_of(&all);
+        if let Some(search) = page.search.map(|text| text.to_ascii_lowercase()) {
+            all.retain(|entry| entry.text.to_ascii_lowercase().contains(&search));
+        }
+        (all, tag)
+    });
+    let (all, tag) = found.await?;
+    let total = all.len();
     let entries = all.into_iter().take(page.limit.unwrap_or(total)).map(|entry| ListEntry {
         entry: entry.text,
         source: entry.origin.as_str().to_owned(),
@@ -124,10 +141,11 @@ pub(super) async fn edit(
     request: Request,
 ) -> Answer<Json<ListChange>> {
     let edit: ListEdit = json_within(request, BODY_BYTES_MAX, CHANGE_TIMEOUT).await?;
-    let entries = |field, texts: &[String]| -> Answer<Vec<_>> {
-        texts.iter().map(|text| list::entry(text).map_err(|why| ApiError::field(field, why))).collect()
+    let entries = |field, texts: &[String], spell: fn(&str) -> Result<String, String>| -> Answer<Vec<_>> {
+        texts.iter().map(|text| spell(text).map_err(|why| ApiError::field(field, why))).collect()
     };
-    let (add, mut remove) = (entries("add", &edit.add)?, entries("remove", &edit.remove)?);
+    let add = entries("add", &edit.add, list::new_entry)?;
+    let mut remove = entries("remove", &edit.remove, list::entry)?;
     remove.sort_unstable();
     let present = if remove.is_empty() { Vec::new() } else { api.state.lists()?.entries(&name) };
     let mut fixed = present.iter().filter(|entry| matches!(entry.origin, Origin::File | Origin::Url));
@@ -195,7 +213,7 @@ fn known<'a>(api: &'a Api, name: &str) -> Answer<&'a Lists> {
         .ok_or_else(|| ApiError::not_found(format!("there is no list {name:?}")))
 }
 
-async fn change<F: Future<Output = Result<Option<EntryId>, CommitError>> + Send + 'static>(
+pub(super) async fn change<F: Future<Output = Result<Option<EntryId>, CommitError>> + Send + 'static>(
     api: &Api,
     name: String,
     condition: IfMatch,

@@ -43,6 +43,7 @@ mod overview;
 mod plan;
 mod purge;
 mod records;
+mod redirects;
 mod reports;
 mod requests;
 mod review;

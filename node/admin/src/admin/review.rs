@@ -69,6 +69,15 @@ struct Review<'a> {
 
 /// Returns the warnings for edits that are made together.
 pub(super) async fn services(state: &AdminState, edits: Vec<Edit>) -> Answer<Vec<String>> {
+    services_with_lists(state, edits, Vec::new()).await
+}
+
+/// Returns the warnings for edits of services that are made after these lists have been filled.
+pub(super) async fn services_with_lists(
+    state: &AdminState,
+    edits: Vec<Edit>,
+    lists: Vec<String>,
+) -> Answer<Vec<String>> {
     let state = state.clone();
     let review = spawn_blocking(move || {
         let settings = |(name, text): &Edit| match text.as_deref()? {
@@ -78,6 +87,7 @@ pub(super) async fn services(state: &AdminState, edits: Vec<Edit>) -> Answer<Vec
         let changed: Vec<_> = edits.iter().filter_map(settings).collect();
         let names: Vec<_> = edits.iter().map(|(name, _)| name.clone()).collect();
         let Some(mut review) = Review::new(&state, &names, changed.clone()) else { return Ok(Vec::new()) };
+        review.lists.extend(lists);
         changed.iter().try_for_each(|service| review.service(service))?;
         edits.iter().filter(|(_, text)| text.is_none()).for_each(|(name, _)| review.deletion(name));
         Ok(review.warnings)

@@ -88,6 +88,16 @@ async fn a_live_or_unknown_node_is_not_removed() {
     node.stop().await;
 }
 
+#[tokio::test]
+async fn redirects_are_refused_while_a_node_may_not_understand_them() {
+    let node = Node::start(vec![]).await;
+    let json = [("content-type", "application/json")];
+    let (status, answer) =
+        node.send("POST", "/v1/lists/moved/redirects", &json, r#"{"add": ["/a /b"]}"#).await;
+    assert_eq!((status.as_u16(), &answer["error"]["code"]), (409, &json!("earlier-release")), "{answer}");
+    node.stop().await;
+}
+
 /// The view has this node and a suspect in London, and a node elsewhere that has left.
 fn view() -> View {
     let id = |number| NodeId::from_bytes([number; 32]);

@@ -43,9 +43,11 @@ impl Scene {
         let request =
             Request::get(scheme, authority.to_owned(), target.to_owned(), self.request.clone(), peer);
         let mut environment = Environment::default();
-        for (name, entries) in
-            [("office", ["192.0.2.0/28", "64500", "*.example.org"]), (CRAWLERS, ["203.0.113.1"; 3])]
-        {
+        for (name, entries) in [
+            ("office", ["192.0.2.0/28", "64500", "*.example.org"]),
+            (CRAWLERS, ["203.0.113.1"; 3]),
+            ("moved", ["/A%20b/1.css /b 301"; 3]),
+        ] {
             environment.lists.0.insert(name.to_owned(), vec![Arc::new(entries.into_iter().collect())]);
         }
         let target = self.rewritten.unwrap_or(target);

@@ -66,6 +66,7 @@ impl<F: Field> Check<F> {
             Self::Each { array, is_all, node } => {
                 array.any(subject, |element| node.holds(subject, &element) != *is_all) != *is_all
             }
+            Self::HasRedirect { list, .. } => subject.has_redirect(list),
             Self::PathIs(path) => subject.reading().is_some_and(|reading| reading.is(path)),
             Self::PathStartsWith(prefix) => {
                 subject.reading().is_some_and(|reading| reading.starts_with(prefix))
@@ -84,6 +85,7 @@ impl<F: Field> Check<F> {
                 });
                 format!("[{}]", elements.join(", "))
             }
+            Self::HasRedirect { url, .. } => subject.value(*url).to_string(),
             Self::PathIs(_) | Self::PathStartsWith(_) => {
                 subject.reading().map_or(Value::Missing, |reading| Value::of(reading.path())).to_string()
             }

@@ -64,6 +64,10 @@ pub trait Subject<F> {
         false
     }
 
+    fn has_redirect(&self, _list: &str) -> bool {
+        false
+    }
+
     /// The path, for the functions that compare it as origins do.
     fn reading(&self) -> Option<Reading<'_>> {
         None
@@ -148,6 +152,11 @@ pub(crate) enum Check<F> {
     },
     PathIs(String),
     PathStartsWith(String),
+    /// The list has a redirect for the request, whose URL the field holds.
+    HasRedirect {
+        list: String,
+        url: F,
+    },
 }
 
 pub(crate) enum Test {

@@ -43,8 +43,17 @@ pub(super) const OPERATORS: [(&str, &[&str], Operator, bool); 12] = [
 ];
 
 /// The functions whose result is true or false.
-pub(super) const PREDICATES: [&str; 8] =
-    ["any", "all", "starts_with", "ends_with", "has_key", "has_value", "path_is", "path_starts_with"];
+pub(super) const PREDICATES: [&str; 9] = [
+    "any",
+    "all",
+    "starts_with",
+    "ends_with",
+    "has_key",
+    "has_value",
+    "has_redirect",
+    "path_is",
+    "path_starts_with",
+];
 
 pub(super) struct Parser<'a, F> {
     rest: Scanner<'a>,
@@ -169,6 +178,12 @@ impl<F: Field> Parser<'_, F> {
                 let path = String::from_utf8_lossy(&self.text(Self::ESCAPES)?).into_owned();
                 if name == "path_is" { Check::PathIs(path) } else { Check::PathStartsWith(path) }
             }
+            "has_redirect" => {
+                let (url, _) = F::named("http.request.full_uri")?;
+                self.uses.fields.push(url);
+                self.rest.require("$")?;
+                Check::HasRedirect { list: self.list_name()?, url }
+            }
             "has_key" | "has_value" => {
                 let (mut array, shape) = self.field()?;
                 let wanted = if name == "has_key" { Shape::Map } else { Shape::Array };
@@ -285,17 +300,22 @@ impl<F: Field> Parser<'_, F> {
         })
     }
 
+    /// Reads what follows a `$`.
+    fn list_name(&mut self) -> Result<String, String> {
+        let name = self.rest.take(self.rest.word().len());
+        if name.starts_with("cf.") {
+            return Err(format!(
+                "`${name}` is a reputation list of Cloudflare, which Starling does not have"
+            ));
+        }
+        list::check_name(name)?;
+        self.uses.lists.push(name.to_owned());
+        Ok(name.to_owned())
+    }
+
     fn set(&mut self, kind: Type) -> Result<Test, String> {
         if !F::IS_TERSE && self.rest.symbol("$") {
-            let name = self.rest.take(self.rest.word().len());
-            if name.starts_with("cf.") {
-                return Err(format!(
-                    "`${name}` is a reputation list of Cloudflare, which Starling does not have"
-                ));
-            }
-            list::check_name(name)?;
-            self.uses.lists.push(name.to_owned());
-            return Ok(Test::Listed(name.to_owned()));
+            return self.list_name().map(Test::Listed);
         }
         self.rest.require("{")?;
         let mut items = Vec::new();

@@ -46,6 +46,7 @@ impl<F: Field> Node<F> {
                 nodes.iter().for_each(|node| node.visit(visit))
             }
             Self::Leaf(Check::Compare(term, _), _) => term.visit(visit),
+            Self::Leaf(Check::HasRedirect { url, .. }, _) => visit((*url, None)),
             Self::Leaf(Check::Each { array, node, .. }, _) => {
                 visit(array.read());
                 node.visit(visit);

@@ -3,9 +3,11 @@
 use serde_json::{Map, Value};
 
 use super::{
-    reading::{Listed, Stance, quoted},
-    words::{ENDS, Span, Word, mentions},
+    names::{NOT_A_COUNTRY, with_joined_systems},
+    reading::{Listed, Stance},
+    words::{ENDS, Span, Word},
 };
+use crate::table::{mentions, quoted};
 
 /// The members with these words in their keys describe a list or an entry.
 const REMARKS: &str = "comment description note notes version meta metadata";
@@ -77,6 +79,7 @@ impl Reader {
                 Word::Host(entry) | Word::System(entry) => self.add(entry, stance),
                 Word::Number(entry) if self.wanted == Wanted::Systems => self.add(entry, stance),
                 Word::Country(entry) if self.wanted == Wanted::Names => self.add(entry, stance),
+                Word::Plain(word) if word == "uk" => self.listed.doubt(|| format!("it {NOT_A_COUNTRY}")),
                 Word::Mistyped => return Err(format!("{} is a mistyped address", quoted(&item.to_string()))),
                 _ => self.listed.skip(|| quoted(item.as_str().unwrap_or(&item.to_string()))),
             }
@@ -142,7 +145,7 @@ impl Reader {
 
 fn word_of(value: &Value) -> Option<Word> {
     match value {
-        Value::String(text) => Some(Word::of(text.trim())),
+        Value::String(text) => Some(Word::of(&with_joined_systems(text.trim()))),
         Value::Number(number) => Some(Word::of(&number.to_string())),
         _ => None,
     }

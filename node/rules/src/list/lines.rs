@@ -1,14 +1,16 @@
 //! Lists in lines: plain ones, tables, hosts files, and the directives of servers and firewalls.
 //!
-//! A line that has an address before its comment is read or refused, and never skipped.
+//! A line that has an address before its comment is read or refused, and never skipped. Without a heading, the same
+//! holds for the countries, hosts and AS numbers after its first entry.
 
 use std::net::IpAddr;
 
 use super::{
-    number_of,
-    reading::{Listed, Stance, quoted},
-    words::{ENDS, Span, Word, mentions},
+    names, number_of,
+    reading::{Listed, Stance},
+    words::{ENDS, Span, Word},
 };
+use crate::table::{self, Row, mentions};
 
 /// These begin a line whose addresses follow.
 const DIRECTIVES: &str =
@@ -18,6 +20,8 @@ const FRAMES: &str = "order geo map default ranges create flush commit exitnode 
     :forward :output /ip /ipv6 <requireall> </requireall> <requireany> </requireany> <requirenone> </requirenone>";
 const HEADINGS: &str =
     "ip ips ipv4 ipv6 address addresses cidr network netblock prefix range domain host hostname asn country";
+/// The headings of columns whose entries are no addresses.
+const NAME_HEADINGS: &str = "domain host hostname asn country code";
 /// So many lines of titles may come before the first entry.
 const TITLES_MAX: usize = 5;
 
@@ -35,6 +39,8 @@ struct Reader<'a> {
     /// The first line with an entry of addresses.
     addresses_at: Option<usize>,
     has_heading: bool,
+    /// The separator of the heading, and its columns with one of the [`NAME_HEADINGS`].
+    columns: Option<(char, Vec<usize>)>,
     has_ranges: bool,
     is_negated: bool,
     /// The entries for the case that every address is followed by the length of its prefix.
@@ -42,16 +48,16 @@ struct Reader<'a> {
 }
 
 pub(super) fn read(text: &str) -> Result<Listed, String> {
-    let mut reader = Reader::default();
-    for (line, number) in text.lines().flat_map(|line| line.split('\r')).zip(1..) {
-        reader.line = (number, line.trim());
+    let mut reader = Reader { columns: commented_columns(text), ..Reader::default() };
+    for row in table::rows(text) {
+        reader.line = (row.line, row.text.trim());
         reader.read_line().map_err(|why| format!("{} {why}", place(reader.line)))?;
     }
     reader.finish()
 }
 
 fn place((number, line): (usize, &str)) -> String {
-    format!("line {number} ({})", quoted(line))
+    Row { line: number, text: line }.to_string()
 }
 
 fn is_among(word: &str, words: &str) -> bool {
@@ -64,6 +70,22 @@ fn words_of(text: &str) -> impl Iterator<Item = &str> {
 
 fn cells_of(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ';', '\t', '|']).map(|cell| cell.trim_matches([' ', '"', '\'']))
+}
+
+fn columns_of(heading: Row<'_>) -> Option<(char, Vec<usize>)> {
+    let separator = heading.separator()?;
+    let names = heading.cells(separator);
+    let has_names = |column: &usize| {
+        mentions(&names[*column], NAME_HEADINGS) && !mentions(&names[*column], "id rank numeric")
+    };
+    Some((separator, (0..names.len()).filter(has_names).collect()))
+}
+
+/// Some feeds have their heading in a comment at the top.
+fn commented_columns(text: &str) -> Option<(char, Vec<usize>)> {
+    let comments = text.lines().map_while(|line| line.strip_prefix('#'));
+    let is_heading = |line: &&str| mentions(line, HEADINGS) && cells_of(line).all(|name| !name.contains(' '));
+    comments.filter(is_heading).find_map(|text| columns_of(Row { line: 0, text }))
 }
 
 fn without_comment(line: &str) -> &str {
@@ -101,7 +123,7 @@ impl<'a> Reader<'a> {
     }
 
     fn read_statement(&mut self, text: &str) -> Result<(), &'static str> {
-        let joined = text.replace(" - ", "-").replace(" – ", "-");
+        let joined = names::with_joined_systems(text).replace(" - ", "-").replace(" – ", "-");
         // PeerGuardian writes `NAME:FIRST-LAST`.
         let named = joined.rsplit_once(':').filter(|(_, range)| range.contains('-') && range.contains('.'));
         if let Some(span) = named.and_then(|(_, range)| Span::parse(range.trim())) {
@@ -113,9 +135,19 @@ impl<'a> Reader<'a> {
         let Some(&first) = texts.first() else { return Ok(()) };
         let count = self.listed.entries.len();
         match words.iter().position(|word| word.span().is_some()) {
-            Some(at) => self.read_addresses(&joined, &texts, &words, at)?,
+            Some(at) => {
+                self.read_addresses(&joined, &texts, &words, at)?;
+                if (at == 0 || words[0].name().is_some())
+                    && !self.has_ranges
+                    && self.addresses_at.is_some()
+                    && self.columns.is_none()
+                    && !self.is_local_line()
+                {
+                    self.doubt(names::doubt(&texts, &words, cells_of(&joined).skip(1)));
+                }
+            }
             None if words.contains(&Word::Mistyped) => return Err("has a mistyped address"),
-            None => self.read_word(&texts, &words)?,
+            None => self.read_names(&joined, &texts, &words)?,
         }
         let stance = match texts[..] {
             [_, "not", ..] if is_among(first, "require") => Some(Stance::Denies),
@@ -246,7 +278,60 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A line without an address gives its first word.
+    /// A line without an address gives all of its names if they are of one kind, or else those of one column.
+    fn read_names(&mut self, text: &str, texts: &[&str], words: &[Word]) -> Result<(), &'static str> {
+        if names::has_uk(texts) {
+            self.doubt(Some(names::NOT_A_COUNTRY));
+        }
+        if let Some(entries) = self.names_in_column(text).or_else(|| names::enumeration(words)) {
+            self.listed.entries.extend(entries);
+            return Ok(());
+        }
+
+        let count = self.listed.entries.len();
+        self.read_word(texts, words)?;
+        if self.listed.entries.len() > count && self.columns.is_none() {
+            self.doubt(names::doubt(texts, words, cells_of(text).skip(1)));
+        } else if !self.has_heading && words.iter().filter(|word| word.name().is_some()).count() > 1 {
+            // A mistake among countries must not make a title of their line.
+            self.doubt(names::doubt(texts, words, cells_of(text)));
+        }
+        Ok(())
+    }
+
+    /// The entries in the first column whose heading announces some, and in further such columns of their kind.
+    fn names_in_column(&self, text: &str) -> Option<Vec<String>> {
+        let (separator, columns) = self.columns.as_ref()?;
+        let cells = Row { line: self.line.0, text }.cells(*separator);
+        let mut words = Vec::new();
+        for (column, cell) in cells.iter().enumerate() {
+            let own = Vec::from_iter(words_of(cell).map(Word::of));
+            if columns.contains(&column)
+                && words.is_empty()
+                && let [Word::Number(number)] = &own[..]
+            {
+                return Some(vec![number.clone()]);
+            }
+            let count = words.len();
+            words.extend(own);
+            if !(column == 0 || columns.contains(&column)) || names::enumeration(&words).is_none() {
+                words.truncate(count);
+            }
+        }
+        names::enumeration(&words).filter(|entries| !entries.is_empty())
+    }
+
+    fn is_local_line(&self) -> bool {
+        self.local.last().is_some_and(|(number, ..)| *number == self.line.0)
+    }
+
+    fn doubt(&mut self, why: Option<&str>) {
+        if let Some(why) = why {
+            self.listed.doubt(|| format!("{} {why}", place(self.line)));
+        }
+    }
+
+    /// Reads the first word of a line, which may also be a title or a heading.
     fn read_word(&mut self, texts: &[&str], words: &[Word]) -> Result<(), &'static str> {
         let (first, is_alone, (number, line)) = (texts[0], texts.len() == 1, self.line);
         let is_start = self.listed.entries.is_empty()
@@ -278,6 +363,7 @@ impl<'a> Reader<'a> {
             Word::Number(entry) => self.listed.entries.push(entry.clone()),
             _ if is_heading && (!is_alone || is_among(first, HEADINGS) || first.contains('_')) => {
                 self.has_heading = true;
+                self.columns = columns_of(Row { line: number, text: line });
                 self.has_ranges |= ENDS.iter().all(|end| texts.iter().any(|word| mentions(word, end)));
                 self.titles.push((number, line));
             }

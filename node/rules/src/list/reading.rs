@@ -4,6 +4,7 @@
 mod tests;
 
 use super::{json, lines, words::Word};
+use crate::json::{after_comments, without_comments};
 
 /// What a text lists.
 #[derive(Debug, Default)]
@@ -11,6 +12,8 @@ pub struct Listed {
     pub entries: Vec<String>,
     /// The number of lines or members that are neither entries nor comments, and a description of the first.
     skipped: (usize, String),
+    /// The first place that may mean more than was read, or something else.
+    doubt: Option<String>,
     /// The first place that allows an entry, and the first that denies one.
     stances: [Option<String>; 2],
 }
@@ -22,10 +25,16 @@ pub(super) enum Stance {
 }
 
 pub fn read(text: &str) -> Result<Listed, String> {
+    let mut listed = read_despite_doubts(text)?;
+    listed.doubt.take().map_or(Ok(listed), Err)
+}
+
+/// Reads a node's own file, where a doubt is only a [note](Listed::note): it must not keep an upgraded node down.
+pub fn read_despite_doubts(text: &str) -> Result<Listed, String> {
     let text = text.trim_start_matches('\u{feff}');
-    let first = text.split_whitespace().next().unwrap_or_default();
+    let first = after_comments(text).split_whitespace().next().unwrap_or_default();
     let is_json = first.starts_with(['{', '[']) && !matches!(Word::of(first), Word::Addresses(_));
-    let listed = if is_json { json::read(text)? } else { lines::read(text)? };
+    let listed = if is_json { json::read(&without_comments(text))? } else { lines::read(text)? };
     match &listed.stances {
         [Some(allows), Some(denies)] => {
             Err(format!("{allows} allows and {denies} denies, but a list does only one: make two lists"))
@@ -35,8 +44,11 @@ pub fn read(text: &str) -> Result<Listed, String> {
 }
 
 impl Listed {
-    /// Says what was skipped, if anything was.
+    /// Says what is doubtful or was skipped, if anything.
     pub fn note(&self) -> Option<String> {
+        if self.doubt.is_some() {
+            return self.doubt.clone();
+        }
         match &self.skipped {
             (0, _) => None,
             (1, first) => Some(format!("{first} is skipped, since it names no entry")),
@@ -62,6 +74,10 @@ impl Listed {
         self.skipped.0 += 1;
     }
 
+    pub(super) fn doubt(&mut self, message: impl FnOnce() -> String) {
+        self.doubt.get_or_insert_with(message);
+    }
+
     pub(super) fn take(&mut self, stance: Option<Stance>, place: impl FnOnce() -> String) {
         if let Some(stance) = stance {
             self.stances[stance as usize].get_or_insert_with(place);
@@ -78,9 +94,4 @@ impl Stance {
         is_among("deny denied denylist blacklist block blocked blocklist drop reject challenge")
             .then_some(Self::Denies)
     }
-}
-
-/// The start of a stranger's text, for a message.
-pub(super) fn quoted(text: &str) -> String {
-    format!("{:?}", &text[..text.floor_char_boundary(60)])
 }

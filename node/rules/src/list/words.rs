@@ -57,6 +57,14 @@ impl Word {
         }
     }
 
+    /// The entry of a word that can be nothing but a host, an AS number or a country.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Host(entry) | Self::System(entry) | Self::Country(entry) => Some(entry),
+            _ => None,
+        }
+    }
+
     pub fn span(&self) -> Option<Span> {
         if let Self::Addresses(span) = self { Some(*span) } else { None }
     }
@@ -116,16 +124,6 @@ fn address(text: &str) -> Option<IpAddr> {
 fn is_date(text: &str) -> bool {
     let numbers: Option<Vec<u16>> = text.split('.').map(|part| part.parse().ok()).collect();
     matches!(numbers.as_deref(), Some([1..=31, 1..=12, 1970..2100] | [1970..2100, 1..=12, 1..=31]))
-}
-
-/// Whether a heading or a key has one of these words in it, as `ip_start` and `startIp` have `start`.
-pub(super) fn mentions(name: &str, words: &str) -> bool {
-    let mut spaced = String::new();
-    for (c, before) in name.chars().zip(std::iter::once(' ').chain(name.chars())) {
-        spaced.extend((c.is_uppercase() && before.is_lowercase()).then_some(' '));
-        spaced.push(if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { ' ' });
-    }
-    spaced.split(' ').any(|part| words.split(' ').any(|word| word == part))
 }
 
 /// The headings and keys of the two ends of a range.

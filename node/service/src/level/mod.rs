@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use starling_proto::settings::{Declared, Key};
-use starling_rules::{Condition, facts::FACTS};
+use starling_rules::{Condition, facts::FACTS, redirects};
 use toml::{Table, Value};
 
 use crate::ServiceSettings;
@@ -56,6 +56,9 @@ pub fn needed_by(definition: &Table) -> (u8, String) {
         if let Some(name) = names.split(' ').find(|name| text.contains(name)) {
             demand(fact.level(), name);
         }
+    }
+    if text.contains("has_redirect") {
+        demand(redirects::LEVEL, "has_redirect");
     }
     needed
 }

@@ -17,7 +17,7 @@ const KEYS: [(u8, &str); 2] = [
          policy.harmless_cookies policy.ttl_max_ms waf.allow_methods waf.allow_content_types \
          waf.allow_extensions waf.allow_headers origin.http_version rules.urgency rules.cache_methods \
          rules.decode origin.sticky origin.ca origin.client_cert origin.client_key origin.s3.session_token \
-         origin.s3.credentials_file",
+         origin.s3.credentials_file rules.redirect_list",
     ),
 ];
 
@@ -71,6 +71,7 @@ fn a_definition_needs_the_level_of_its_newest_key() {
     assert_needs("rules = [{ rewrite = '/' }]", 1, "rules");
     let fallback = "rules = [{ when = 'http.response.code eq 404', rewrite = '/' }]";
     assert_needs(fallback, 3, "rewrite in a rule on the response");
+    assert_needs("rules = [{ when = 'has_redirect($moved)' }]", 3, "has_redirect");
     assert_needs("waf.rules = 'crs'", 1, "waf");
     assert_needs("steering.cdns = [{ weight = 10 }]", 2, "weight");
     assert_needs("rules = [{ signed.keys = [{ salt = 'a' }] }]", 2, "salt");

@@ -175,11 +175,15 @@ impl Rule {
         facts::retain_arguments(target, |name| passes(name, &self.keep_query, &self.drop_query))
     }
 
-    /// The response of `respond` or `redirect`.
+    /// The response of `respond`, `redirect` or `redirect_list`.
     #[inline]
     pub fn answer(&self, facts: &Facts<'_>) -> Option<Synthetic> {
         if let Some(template) = &self.redirect {
             return Some(Synthetic::redirect(self.redirect_status, &template.render(facts)));
+        }
+        if let Some(list) = &self.redirect_list {
+            let (status, location) = facts.redirect(list)?;
+            return Some(Synthetic::redirect(super::settings::status(status), &location));
         }
         let status = self.respond?;
         let mut answer = Synthetic::new(status, "rule", status.canonical_reason().unwrap_or("Refused"));

@@ -32,7 +32,7 @@ impl Simulator {
     /// A certain loop if there is one, and otherwise any.
     pub fn redirect_loop(&self, service: &Service) -> Option<RedirectLoop> {
         let rules = service.rules.iter().map(|(_, compiled)| &compiled.rule);
-        let mut redirects = rules.filter(|rule| rule.redirect.is_some()).peekable();
+        let mut redirects = rules.filter(|rule| rule.redirects()).peekable();
         redirects.peek()?;
         let paths: BTreeSet<_> =
             redirects.flat_map(|rule| paths_in(&rule.when)).take(PATHS_MAX).chain(["/", "/a"]).collect();

@@ -11,7 +11,7 @@ use std::{
 use http::HeaderName;
 use starling_base::per_core::PerCore;
 use starling_origin::{Pool, PoolError, PoolSettings};
-use starling_proto::FieldList;
+use starling_proto::{FieldList, cache::path::Readings};
 use starling_rules::{
     Expression,
     facts::{Fact, Facts},
@@ -64,6 +64,8 @@ pub struct Rules {
     may_key_by_cookies: bool,
     /// The key may have parts that are known only after the pass.
     pub(super) extends_key: bool,
+    /// The lists of the rules, if all rules do nothing but look up redirects.
+    only_redirect_lists: Option<Vec<String>>,
     /// The conditions of the rules with `store = false`.
     unstored: Vec<starling_rules::Condition>,
 }
@@ -172,7 +174,13 @@ impl Rules {
         let chooses_object = |one: &Compiled| {
             one.splits_key || one.is_last_for_some || one.rule.rewrite.is_some() || !one.rule.key.is_empty()
         };
+        let only_list = |one: &Compiled| {
+            let is_lookup =
+                one.rule.actions == ["redirect_list"] && !one.reads_visitor && !one.is_of_response;
+            if is_lookup { one.rule.redirect_list.clone() } else { None }
+        };
         Self {
+            only_redirect_lists: compiled().map(only_list).collect(),
             has_authenticator: authenticators().next().is_some(),
             copies_authorization: compiled().any(|one| {
                 one.input.reads("authorization")
@@ -203,6 +211,16 @@ impl Rules {
             reads_identity,
             filters_some_cookies,
         }
+    }
+
+    /// Whether the rules only look up redirects, and have none for this request. Its hit then needs no pass.
+    #[inline]
+    pub(crate) fn are_idle(&self, request: &RoutedRequest, protection: &Protection) -> bool {
+        let Some(lists) = &self.only_redirect_lists else { return false };
+        let readings = Readings::of(&request.target);
+        let Some(path) = readings.only() else { return false };
+        let is_as_sent = request.notes.target.is_none() && request.target.starts_with(path);
+        is_as_sent && !lists.iter().any(|list| protection.environment.lists.may_redirect(list, path))
     }
 
     pub(super) fn needs_identity(&self, compiled: &Compiled) -> bool {

@@ -18,6 +18,7 @@ use starling_rules::{
     facts::Fact,
     index,
     language::{Uses, wildcard::Wildcard},
+    list, redirects,
     signature::Signatures,
     template::Template,
 };
@@ -61,6 +62,7 @@ const ACTIONS: &[Action] = &[
     ("waf", Effect::Routing, |rule| rule.waf.is_some()),
     ("respond", Effect::Answer, |rule| rule.respond.is_some()),
     ("redirect", Effect::Answer, |rule| rule.redirect.is_some()),
+    ("redirect_list", Effect::Answer, |rule| rule.redirect_list.is_some()),
     ("origins", Effect::Fetch, |rule| rule.pool.is_some()),
     ("bypass", Effect::Routing, |rule| rule.bypass),
     ("store", Effect::Other, |rule| !rule.store),
@@ -93,9 +95,10 @@ const ACTIONS: &[Action] = &[
     ("last", Effect::Other, |rule| rule.last),
 ];
 /// Those of them that can wait for the response.
-const OF_RESPONSE: [&str; 9] = [
+const OF_RESPONSE: [&str; 10] = [
     "respond",
     "redirect",
+    "redirect_list",
     "origins",
     "rewrite",
     "limit",
@@ -123,6 +126,8 @@ starling_proto::settings! {
         redirect: Option<Template> = template().optional(),
         /// The redirect has this status: 301, 302, 303, 307 or 308.
         redirect_status: StatusCode = redirect_status(),
+        /// The node looks the request up in this [list of redirects](redirects.md). The rule applies only if that has one for it.
+        redirect_list: Option<String> = text().try_map(|name| list::check_name(&name).map(|()| name)).optional().since(redirects::LEVEL),
         /// The origin is asked for this [target](rules.md#redirects-and-rewrites). Purges may name either URL.
         rewrite: Option<Template> = template().optional(),
         pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
@@ -258,6 +263,11 @@ impl Rule {
         ACTIONS.iter().any(|(_, effect, is_used)| *effect == wanted && is_used(self))
     }
 
+    /// Whether it answers with a redirect.
+    pub fn redirects(&self) -> bool {
+        self.redirect.is_some() || self.redirect_list.is_some()
+    }
+
     /// Whether its condition reads the response.
     pub fn is_of_response(&self) -> bool {
         self.when.uses().fields.iter().any(|fact| fact.is_of_response())
@@ -291,6 +301,7 @@ impl Rule {
     }
 
     fn check(&mut self, section: &Section<'_>) {
+        self.confine_to_redirects(section);
         let keys: Vec<_> = ACTIONS.iter().map(|(key, ..)| *key).collect();
         self.actions = keys.iter().copied().filter(|key| section.is_set(key)).collect();
         let message = format!(
@@ -313,6 +324,9 @@ impl Rule {
             ("respond", "redirect"),
             ("signed", "respond"),
             ("signed", "redirect"),
+            ("respond", "redirect_list"),
+            ("redirect", "redirect_list"),
+            ("signed", "redirect_list"),
             ("query_allow", "query_deny"),
         ] {
             let message = format!("`{other}` is set too: put each into a rule of its own");
@@ -336,7 +350,9 @@ impl Rule {
             );
             section.problem(key, message);
         }
-        for key in ["respond", "redirect", "limit"].into_iter().filter(|key| section.is_set(key)) {
+        for key in
+            ["respond", "redirect", "redirect_list", "limit"].into_iter().filter(|key| section.is_set(key))
+        {
             section.ensure(!self.is_fallback(), key, "the rule asks again: put this into a rule of its own");
         }
         let reads_response =
@@ -356,6 +372,18 @@ impl Rule {
             self.query_allow.clone().map(QueryRule::Allow).or(self.query_deny.clone().map(QueryRule::Deny));
         self.key_rules = query.map(|query| KeyRules { query, ..KeyRules::default() });
         self.lifetime = self.ttl_ms.map(|ttl_ms| self.lifetime_of(ttl_ms));
+    }
+
+    /// Adds the lookup of `redirect_list` to the condition, so that the rule's other actions and its count follow it.
+    fn confine_to_redirects(&mut self, section: &Section<'_>) {
+        let Some(list) = &self.redirect_list else { return };
+        let text = match self.when.text() {
+            "true" => format!("has_redirect(${list})"),
+            written => format!("({written}) and has_redirect(${list})"),
+        };
+        if let Some(when) = section.ok("when", text.parse::<Condition>()) {
+            self.when = when;
+        }
     }
 
     pub(super) fn lifetime_of(&self, ttl_ms: u64) -> TtlOverride {

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | `settings` | the keys of `[[lists]]` and `[geo]` |
 //! | `segments` | the entries of lists as records |
+//! | `redirects` | the redirects of lists as records |
 //! | `feeds` | the URLs that a list follows |
 //! | `fetch` | the request for a URL |
 //! | `downloads` | copies of MMDB files |
@@ -17,6 +18,7 @@
 mod downloads;
 mod feeds;
 mod fetch;
+mod redirects;
 mod segments;
 mod settings;
 
@@ -38,7 +40,7 @@ use starling_proto::{
     NodeId, UnixMs,
     purge::{Catalog, EntryId, kinds::Reader},
 };
-use starling_rules::{facts::CRAWLERS, geo::Geo, list};
+use starling_rules::{facts::CRAWLERS, geo::Geo, list, redirects::source_in};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -50,6 +52,7 @@ pub use self::{
     downloads::GeoSource,
     feeds::Feed,
     fetch::without_query,
+    redirects::{RedirectChange, RedirectPlan},
     segments::Origin,
     settings::{GeoSettings, ListSettings, Settings},
 };
@@ -76,6 +79,8 @@ pub(crate) struct Inner {
     settings: watch::Sender<Arc<Settings>>,
     follower: Follower,
     built: Mutex<Built>,
+    /// It is replaced while `built` is held.
+    redirects: Mutex<redirects::Loaded>,
     /// Changes from this node follow each other, since they share its segments.
     writing: tokio::sync::Mutex<()>,
     problems: Mutex<BTreeMap<Subject, String>>,
@@ -86,6 +91,7 @@ pub(crate) struct Inner {
 enum Subject {
     Bans,
     Geo,
+    Redirects,
     Feed(String),
 }
 
@@ -112,6 +118,7 @@ impl Lists {
             settings: watch::Sender::default(),
             follower,
             built: Mutex::default(),
+            redirects: Mutex::default(),
             writing: Default::default(),
             problems: Mutex::default(),
         }));
@@ -142,8 +149,8 @@ impl Lists {
     pub fn sizes(&self) -> BTreeMap<String, usize> {
         let names = self.0.edge.current_services().needs().0.into_iter().chain(self.feeds().into_keys());
         let mut sizes: BTreeMap<_, _> = names.map(|name| (name, 0)).collect();
-        for ((name, _), (set, _)) in &self.0.built.lock().0 {
-            *sizes.entry(name.clone()).or_default() += set.len;
+        for (name, parts) in &self.0.edge.protection().environment.lists.0 {
+            sizes.insert(name.clone(), parts.iter().map(|part| part.len).sum());
         }
         sizes
     }
@@ -164,7 +171,36 @@ impl Lists {
             stored.sort_unstable_by_key(|&(text, until)| (std::cmp::Reverse(until), text));
             all.extend(stored.into_iter().map(entry));
         }
+
+        let segments = self.0.redirects.lock().segments_of(name);
+        let mut lines = Vec::from_iter(segments.iter().flat_map(|segment| segment.lines()));
+        lines.sort();
+        all.extend(lines.into_iter().map(|line| Entry {
+            text: line.to_owned(),
+            origin: Origin::Command,
+            expires: None,
+        }));
         all
+    }
+
+    /// One of these sources that has a redirect in the node's own file, and none in the mesh.
+    #[doc(hidden)]
+    pub fn source_in_file(&self, name: &str, sources: &[String]) -> Option<String> {
+        let wanted = BTreeSet::from_iter(sources.iter().map(String::as_str));
+        let settings = self.settings();
+        let of_file = settings.lists.iter().filter(|list| list.name == name).flat_map(|list| &list.entries);
+        let source = of_file.map(|line| source_in(line)).find(|source| wanted.contains(source))?;
+
+        let segments = self.0.redirects.lock().segments_of(name);
+        let is_in_mesh =
+            segments.iter().flat_map(|segment| segment.lines()).any(|line| source_in(line) == source);
+        (!is_in_mesh).then(|| source.to_owned())
+    }
+
+    /// Changes redirects on all nodes. Returns the last log entry, if anything changed.
+    #[doc(hidden)]
+    pub async fn change_redirects(&self, plan: RedirectPlan) -> Result<Option<EntryId>, CommitError> {
+        self.write(move |catalog| plan.writes_for(catalog)).await
     }
 
     /// Adds and removes entries on all nodes. Returns the last log entry, if anything changed.
@@ -288,7 +324,14 @@ impl Lists {
                 _ => built.0.insert((name, origin), (Arc::new(set), expires)),
             };
         }
-        let mut lists = list::Lists::default();
+
+        let mut redirects = self.0.redirects.lock().clone();
+        redirects.update(&catalog, &self.0.follower.settled());
+        self.note(Subject::Redirects, redirects.problem());
+        // The redirects of the mesh come first, so that they win over those of the file.
+        let first_parts = redirects.sets.iter().map(|(name, set)| (name.clone(), vec![Arc::clone(set)]));
+        let mut lists = list::Lists(first_parts.collect());
+        *self.0.redirects.lock() = redirects;
         for ((name, _), (set, _)) in &built.0 {
             lists.0.entry(name.clone()).or_default().push(Arc::clone(set));
         }

@@ -83,11 +83,12 @@ pub(super) fn changed(now: &Catalog, earlier: &Catalog) -> BTreeSet<(String, Ori
 }
 
 pub(super) fn deletions(catalog: &Catalog, list: &str) -> Vec<Write> {
-    let records = [SOURCE].into_iter().chain(Origin::STORED.map(Origin::kind)).flat_map(|kind| {
-        let own =
-            catalog.records(kind).filter(|record| record.value.is_some() && list_of(&record.key) == list);
-        own.map(move |record| (kind, record.key.clone(), None))
-    });
+    let records =
+        [SOURCE, kinds::REDIRECT.name].into_iter().chain(Origin::STORED.map(Origin::kind)).flat_map(|kind| {
+            let own =
+                catalog.records(kind).filter(|record| record.value.is_some() && list_of(&record.key) == list);
+            own.map(move |record| (kind, record.key.clone(), None))
+        });
     records.collect()
 }
 
@@ -178,7 +179,7 @@ pub(super) fn plan(
     Ok(writes)
 }
 
-fn list_of(key: &str) -> &str {
+pub(super) fn list_of(key: &str) -> &str {
     key.split('/').next().unwrap_or_default()
 }
 

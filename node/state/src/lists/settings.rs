@@ -4,7 +4,11 @@ use std::{fmt, fs, path::PathBuf, time::SystemTime};
 
 use starling_base::text;
 use starling_proto::settings::Section;
-use starling_rules::{geo::Geo, list};
+use starling_rules::{
+    geo::Geo,
+    list,
+    redirects::{self, Redirect},
+};
 
 use super::fetch::{REFRESH_MS_MIN, check_url};
 
@@ -22,8 +26,8 @@ starling_proto::settings! {
     pub struct ListSettings {
         /// The name has letters, digits and `_`.
         name: String = text().try_map(|name| list::check_name(&name).map(|()| name)).required(),
-        /// These are addresses, networks, AS numbers, countries or hosts.
-        entries: Vec<String> = text().try_map(|text| list::entry(&text)).list(),
+        /// These are addresses, networks, AS numbers, countries, hosts or [redirects](redirects.md).
+        entries: Vec<String> = text().try_map(|text| spell_entry(&text)).list(),
         /// More entries are read from this file, at each start and reload.
         file: Option<PathBuf> = file().optional(),
         /// One node fetches more entries from these URLs for the whole mesh.
@@ -67,11 +71,26 @@ impl ListSettings {
     fn check(&mut self, section: &Section<'_>) {
         let listed = self.read_file().and_then(|read| section.ok("file", read));
         self.entries.extend(listed.into_iter().flat_map(|listed| listed.entries));
+        let lines = self.entries.iter().map(String::as_str).filter(|entry| redirects::is_entry(entry));
+        section.ok("entries", redirects::check(&Vec::from_iter(lines)));
     }
 
     fn read_file(&self) -> Option<Result<list::Listed, String>> {
-        self.file.as_ref().map(|file| text::read_configured(file).and_then(|text| list::read(&text)))
+        self.file.as_ref().map(|file| text::read_configured(file).and_then(|text| read_entries(&text)))
     }
+}
+
+fn spell_entry(text: &str) -> Result<String, String> {
+    if redirects::is_entry(text) { Ok(text.parse::<Redirect>()?.to_string()) } else { list::entry(text) }
+}
+
+fn read_entries(text: &str) -> Result<list::Listed, String> {
+    if !redirects::is_table(text) {
+        return list::read_despite_doubts(text);
+    }
+    let mut listed = list::Listed::default();
+    listed.entries.extend(redirects::read(text)?.iter().map(Redirect::to_string));
+    Ok(listed)
 }
 
 impl GeoSettings {

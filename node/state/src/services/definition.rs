@@ -5,10 +5,32 @@
 
 use std::ops::Range;
 
+use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
 /// This definition stands for that of each node's file. Earlier releases cannot parse it, and use the file after a restart.
 pub const FROM_FILE: &str = "from_file = true\n";
+
+/// Converts a definition from JSON. TOML has no `null`, so the error names the key that has one.
+pub fn from_json(object: &serde_json::Map<String, Value>) -> Result<String, String> {
+    match object.iter().find_map(|(key, value)| Some(format!("{key}{}", path_to_null(value)?))) {
+        Some(path) => Err(format!("`{path}` is null: give it a value, or leave it out")),
+        None => toml::to_string(object).map_err(|error| error.to_string()),
+    }
+}
+
+fn path_to_null(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        Value::Array(items) => {
+            items.iter().zip(0..).find_map(|(item, index)| Some(format!("[{index}]{}", path_to_null(item)?)))
+        }
+        Value::Object(members) => {
+            members.iter().find_map(|(key, value)| Some(format!(".{key}{}", path_to_null(value)?)))
+        }
+        _ => None,
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Definition {

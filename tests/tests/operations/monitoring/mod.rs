@@ -49,6 +49,9 @@ origins = ["{}"]
 esi = true
 rules = [{{ tags = ["all"] }}]
 steering = {{ cdns = [{{ name = "own" }}, {{ name = "other", cname = "other.test", url = "http://127.0.0.1:{authority}" }}] }}
+[[lists]]
+name = "moved"
+entries = ["/old /new"]
 [[store.shares]]
 service = "shop"
 percent = 10

@@ -20,7 +20,7 @@ pub static FEATURES: LazyLock<BTreeMap<String, Feature>> =
     LazyLock::new(|| toml::from_str(include_str!("features.toml")).unwrap());
 
 /// No feature has these keys and tables of a service.
-const LEFT_OUT: [&str; 5] = [
+const LEFT_OUT: [&str; 6] = [
     // They concern connections, other CDNs or storage.
     "health steering purge_ids origin.s3 routes.origin routes.health rules.origin rules.health origin.connect_timeout \
      origin.head_timeout origin.body_idle_timeout origin.keep_alive origin.connection_age_max \
@@ -39,6 +39,8 @@ const LEFT_OUT: [&str; 5] = [
      waf.allow_methods waf.allow_content_types waf.allow_extensions waf.allow_headers",
     // It changes the state of other services.
     "rules.limit.list",
+    // It needs a list of the mesh, and answers where `redirect` does.
+    "rules.redirect_list",
     // They concern codings and methods that this origin does not have.
     "rules.decode rules.cache_methods",
 ];

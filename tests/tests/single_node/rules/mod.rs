@@ -10,8 +10,10 @@ mod mirrors;
 pub(crate) mod places;
 mod presets;
 mod protection;
+mod redirects;
 mod sessions;
 mod spelling;
+mod tables;
 mod variants;
 
 use starling_tests::{Node, Output, Received, Reply, Request, Response, TestOrigin, starling};

@@ -73,7 +73,7 @@ pub(super) fn routes() -> Vec<Route> {
             .statuses(BODY_ERRORS)
             .status(200, "The changes are committed, or would be made.")
             .status(409, "Another change is staged, or a node cannot serve a definition.")
-            .status(413, "The body is incomplete or larger than 8 MiB.")
+            .status(413, "The body is incomplete or larger than 48 MiB.")
             .statuses(COMMIT_ERRORS),
         route(Method::GET, "/v1/audit", Global(&[Admin]), audit_log::list)
             .named("listAuditEntries", "List who purged or changed what, in the whole mesh")

@@ -9,7 +9,7 @@ use super::row::{
 };
 use crate::admin::{
     describe::{BODY_ERRORS, JSON, schema},
-    lists, rules,
+    lists, redirects, rules,
 };
 
 pub(super) fn routes() -> Vec<Route> {
@@ -47,6 +47,13 @@ pub(super) fn routes() -> Vec<Route> {
             .accepts(JSON, schema::<lists::ListEdit>)
             .statuses(BODY_ERRORS)
             .status(413, "The body is incomplete or larger than 8 MiB.")
+            .with(changes_a_list),
+        route(Method::POST, "/v1/lists/{name}/redirects", Global(&[Admin]), redirects::edit)
+            .named("editRedirects", "Add, remove and replace the redirects of a list on all nodes")
+            .accepts(JSON, schema::<redirects::RedirectEdit>)
+            .statuses(BODY_ERRORS)
+            .status(409, "A node of an earlier release is in the mesh.")
+            .status(413, "The body is incomplete or larger than 40 MiB.")
             .with(changes_a_list),
         route(Method::PUT, "/v1/lists/{name}/feed", Global(&[Admin]), lists::follow)
             .named("followUrls", "Fill a list from URLs, now and at an interval")

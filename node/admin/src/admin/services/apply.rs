@@ -1,4 +1,4 @@
-//! `/v1/apply`: makes the services of the mesh match a set of definitions.
+//! `/v1/apply`: makes the services of the mesh and their redirects match a set of definitions.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,6 +12,7 @@ use starling_base::tasks::spawn_blocking;
 use starling_proto::{purge::Catalog, settings::formats::NAME_RULE, ticket::is_name};
 use starling_state::{
     audit::AuditEntry,
+    lists::RedirectPlan,
     services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
 };
 
@@ -25,11 +26,12 @@ use crate::admin::{
     dashboard_service::defines_dashboard,
     extract::json_within,
     levels::demand_enforcement,
+    redirects::{self, RedirectEdit},
     review::{self, Reviewed},
 };
 
 /// JSON escapes the line ends and quotes of the definitions.
-const BODY_BYTES_MAX: usize = 2 * Catalog::TEXT_BYTES_MAX;
+const BODY_BYTES_MAX: usize = 2 * Catalog::TEXT_BYTES_MAX + redirects::BODY_BYTES_MAX;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize, JsonSchema)]
@@ -37,6 +39,9 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Apply {
     /// Each definition is one `[[services]]` table, as TOML.
     services: BTreeMap<String, String>,
+    /// Changes of lists of redirects, by name. They are made before those of the services.
+    #[serde(default)]
+    redirects: BTreeMap<String, RedirectEdit>,
     /// Other services that were set at run time are deleted, or return to the node's file if that has them.
     #[serde(default)]
     prune: bool,
@@ -57,18 +62,19 @@ pub struct ApplyReport {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AppliedChange {
+    /// A service, or a list as rules name it: `$NAME`.
     pub name: String,
     /// `unstage` ends a staged change of a service whose current definition is the wanted one.
     #[schemars(extend("enum" = ["create", "change", "delete", "reset", "stage", "unstage"]))]
     pub action: String,
-    /// The hunks of a unified diff.
+    /// The hunks of a unified diff. For a list, these are the first lines that it loses and gains.
     pub diff: String,
     /// The new version. A dry run and a staged change have none.
     pub version: Option<u64>,
 }
 
 pub(crate) async fn apply(api: Api, request: Request) -> Answer<Json<Reviewed<ApplyReport>>> {
-    let Apply { services, prune, dry_run, stage } =
+    let Apply { services, redirects, prune, dry_run, stage } =
         json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     // Each change gets an entry of its own.
     audit::skip();
@@ -76,7 +82,17 @@ pub(crate) async fn apply(api: Api, request: Request) -> Answer<Json<Reviewed<Ap
     let (services, mut warnings) = read(&api, services).await?;
     let catalog = api.state.records.catalog();
     let (edits, mut unchanged) = check(&api, &catalog, services, prune).await?;
-    warnings.extend(review::services(&api.state, edits.clone()).await?);
+    let filled = redirects.keys().cloned().collect();
+    warnings.extend(review::services_with_lists(&api.state, edits.clone(), filled).await?);
+
+    let Reviewed { result: mut lists, warnings: of_lists } = redirects::plan(&api, redirects).await?;
+    warnings.extend(of_lists);
+    unchanged.extend(lists.extract_if(.., |plan| plan.is_empty()).map(|plan| format!("${}", plan.list)));
+    let mut changes = Vec::new();
+    for plan in &lists {
+        changes.push(list_change(&api, plan, stage.as_ref())?);
+    }
+
     let template = match &stage {
         Some(stage) => Some(stage.template(&api).await?),
         None => None,
@@ -110,10 +126,48 @@ pub(crate) async fn apply(api: Api, request: Request) -> Answer<Json<Reviewed<Ap
     }
     if !dry_run {
         staged::add_baselines(&api, &mut records).await?;
+        commit_lists(&api, lists).await?;
         execute(&api, &catalog, &mut planned, records).await?;
     }
-    let changes = planned.into_iter().map(|(change, _)| change).collect();
+    changes.extend(planned.into_iter().map(|(change, _)| change));
     Ok(Json(Reviewed { result: ApplyReport { dry_run, changes, unchanged }, warnings }))
+}
+
+/// Describes the change of a list. All PoPs share it, so a staged change can bring only one that no rule reads yet.
+fn list_change(api: &Api, plan: &RedirectPlan, stage: Option<&Staging>) -> Answer<AppliedChange> {
+    let edge = api.state.edge()?;
+    if stage.is_some() && edge.current_services().needs().0.contains(&plan.list) {
+        return Err(ApiError::invalid(format!(
+            "list {}: rules read it at all PoPs, so its change cannot be staged: give the new list another name",
+            plan.list
+        )));
+    }
+    let action =
+        if edge.protection().environment.lists.0.contains_key(&plan.list) { "change" } else { "create" };
+    Ok(AppliedChange {
+        name: format!("${}", plan.list),
+        action: action.to_owned(),
+        diff: plan.diff(),
+        version: None,
+    })
+}
+
+async fn commit_lists(api: &Api, plans: Vec<RedirectPlan>) -> Answer<()> {
+    for plan in plans {
+        let subject = format!("list {}", plan.list);
+        let pending =
+            api.state.audit.begin(AuditEntry { detail: Some(subject.clone()), ..audit::current() }, true);
+        let outcome = redirects::commit(api, plan, IfMatch::default()).await;
+        pending.end(outcome.as_ref().map_or_else(|error| error.status, |_| http::StatusCode::OK));
+        outcome.map_err(|error| ApiError {
+            message: format!(
+                "{subject}: {}; no service is changed, and a retry makes the rest",
+                error.message
+            ),
+            ..error
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns the stored forms, and the warnings about them. An invalid text stays, so that one check reports all problems.

@@ -41,7 +41,7 @@ pub(crate) async fn definition_of(request: Request<Body>) -> Result<String, ApiE
         ..error
     })?;
     let body: serde_json::Map<String, serde_json::Value> = json(request).await?;
-    toml::to_string(&body).map_err(|error| {
+    starling_state::services::definition::from_json(&body).map_err(|error| {
         let message = format!("the body cannot be converted to TOML: {error}");
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "json", message)
     })

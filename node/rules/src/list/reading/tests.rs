@@ -184,3 +184,48 @@ fn skipped_lines_are_counted_and_a_notice_is_told_from_a_list() {
         assert_eq!(read(text).unwrap().could_be_a_notice(), is_notice, "{text}");
     }
 }
+
+#[test]
+fn several_names_on_a_line_are_all_read_or_refused() {
+    let names = ["DE", "fr", "a.example", "*.b.example", "AS64500", "AS 64501", "192.0.2.7"];
+    for separator in [" ", ",", ", ", ";", "\t", " | "] {
+        for (first, second) in names.iter().flat_map(|first| names.map(|second| (*first, second))) {
+            let text = [first, second].join(separator);
+            let Ok(listed) = read(&text) else { continue };
+            for name in [first, second] {
+                assert!(
+                    listed.entries.contains(&entry(&name.replace(' ', "")).unwrap()),
+                    "{text}: {listed:?}"
+                );
+            }
+        }
+        assert_eq!(entries(&["DE", "FR", "GB"].join(separator)), "de fr gb");
+    }
+}
+
+#[test]
+fn remarks_and_columns_are_told_from_names() {
+    for (text, expected) in [
+        ("AS 64500\nASN 64501 Example AG\nAS3356 Level 3\nAS", "64500 64501 3356 as"),
+        ("DE it is no error\na.example # or b.example", "de a.example"),
+        ("Name;Country code\n\"Korea;\nSouth\";KR\nBoth;DE, FR", "kr de fr"),
+        ("sep=,\nrank,domain,country\n1,a.example,US\n2,b.example,DE\n,,", "a.example b.example"),
+        ("ASN,Country\n64500,US", "64500"),
+        ("# ip,country\n192.0.2.7,US", "192.0.2.7"),
+        ("// ours\n[\"192.0.2.7\" /* , \"192.0.2.8\" */]", "192.0.2.7"),
+    ] {
+        assert_eq!(entries(text), expected, "{text}");
+    }
+    for (text, why) in [
+        ("UK", "write GB"),
+        ("DE, UK", "write GB"),
+        ("[\"DE\", \"UK\"]", "write GB"),
+        ("DE and FR", "could be entries"),
+        ("ZZ, DE, FR\nGB", "could be entries"),
+        ("64500, 64501", "could be entries"),
+        ("AS64500,US,Example", "could be entries"),
+    ] {
+        assert!(read(text).is_err_and(|found| found.contains(why)), "{text}: {:?}", read(text));
+        assert!(read_despite_doubts(text).unwrap().note().unwrap().contains(why), "{text}");
+    }
+}
