@@ -8,6 +8,7 @@ import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
 import { ChangeButton } from '../site/change.jsx';
 import { ALL } from '../site/definition.js';
 import { withRules } from '../site/rules.jsx';
+import { RedirectLists } from './redirects.jsx';
 
 const ENTRIES_MAX = 10_000;
 /** The node reads this list without a rule. */
@@ -49,16 +50,22 @@ export function Lists({ report }) {
     },
     { title: 'Actions', kind: 'actions', cell: actions },
   ];
+  const lists = data?.lists.map(withReaders);
+  const hasRedirects = ({ name, redirects }) =>
+    redirects > 0 || report?.rules.some(({ when }) => when.includes(`has_redirect($${name})`));
   return (
-    <Card title="Lists" actions={mayChange && <DialogButton label="Add to a list" dialog={Add} />}>
-      <Failure error={error} />
-      <Table
-        columns={columns}
-        rows={data?.lists.map(withReaders)}
-        rowKey={({ name }) => name}
-        empty="There is no list yet."
-      />
-    </Card>
+    <>
+      <Card title="Lists" actions={mayChange && <DialogButton label="Add to a list" dialog={Add} />}>
+        <Failure error={error} />
+        <Table
+          columns={columns}
+          rows={lists?.filter((list) => list.entries > list.redirects || !hasRedirects(list))}
+          rowKey={({ name }) => name}
+          empty="There is no list yet."
+        />
+      </Card>
+      <RedirectLists lists={lists?.filter(hasRedirects)} mayChange={mayChange} />
+    </>
   );
 }
 

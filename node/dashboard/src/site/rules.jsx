@@ -21,6 +21,11 @@ const KINDS = {
     names: ['redirect', 'redirect_status'],
     note: 'The target is a path or a URL. End it with {uri} to keep the requested path and query.',
   },
+  redirects: {
+    label: 'Redirect by list',
+    names: ['redirect_list'],
+    note: 'The page Rules fills such a list, by a form or from a CSV file.',
+  },
   header: { label: 'Set a header', rule: { response_headers: [{}] } },
   rewrite: { label: 'Rewrite a path', test: 'Path is', names: ['rewrite'] },
   limit: {

@@ -145,7 +145,7 @@ function Rules({ site }) {
         site={site}
         title="Rules and redirects"
         note="They run from top to bottom."
-        kinds={['redirect', 'header', 'rewrite', 'other']}
+        kinds={['redirect', 'redirects', 'header', 'rewrite', 'other']}
         empty="The site has no rule yet."
       />
       {others.length > 0 && (
