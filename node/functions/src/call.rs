@@ -257,7 +257,14 @@ impl Running {
             Failure::Memory => Outcome::Memory,
             Failure::Overload => Outcome::Overload,
         };
-        self.fail(outcome, failure == Failure::Tolerated, why);
+        let remedy = match failure {
+            Failure::Cpu => "; `--cpu` of `starling deploy` or `starling functions set` raises the limit",
+            Failure::Memory => {
+                "; `--memory` of `starling deploy` or `starling functions set` raises the limit"
+            }
+            Failure::Exception | Failure::Tolerated | Failure::Overload => "",
+        };
+        self.fail(outcome, failure == Failure::Tolerated, &format!("{why}{remedy}"));
     }
 
     pub fn fail(&self, outcome: Outcome, is_tolerated: bool, why: &str) {

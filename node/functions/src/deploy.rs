@@ -50,7 +50,7 @@ pub struct Deployment {
     pub secrets: BTreeMap<String, Option<String>>,
     /// The key-value namespace behind each binding.
     pub kv: BTreeMap<String, Option<String>>,
-    /// The CPU time of a call. The default is 500.
+    /// The CPU time of a call. The default is 5000.
     pub cpu_ms: Option<u64>,
     /// The heap of a script, or the memory of one call of a component. The default is 128 MiB.
     pub memory_bytes: Option<u64>,

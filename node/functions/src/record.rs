@@ -86,7 +86,8 @@ impl Default for Options {
             when: None,
             variables: BTreeMap::new(),
             kv: BTreeMap::new(),
-            cpu_ms: 500,
+            // An interpreter takes about five times as long as V8, and a framework sets itself up in its first call.
+            cpu_ms: 5_000,
             memory_bytes: 128 << 20,
             subrequests: 50,
             timeout_ms: 60_000,

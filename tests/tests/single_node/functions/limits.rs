@@ -48,7 +48,14 @@ async fn each_fault_fails_its_own_request_and_harms_no_other() {
             assert_eq!(node.send(Request::get("/").host(OTHER)).await.text(), calls.to_string());
         }
     }
-    for text in ["stack size", "Too many subrequests", "WebSocketPair is not defined", "main.js:13"] {
+    for text in [
+        "stack size",
+        "Too many subrequests",
+        "WebSocketPair is not defined",
+        "main.js:13",
+        "`--cpu`",
+        "`--memory`",
+    ] {
         assert_eq!(printed(&node, text).await["function"], "main");
     }
     assert!(node.try_send(Request::get("/open").host(HOST)).await.is_err());
