@@ -46,6 +46,10 @@ const VALUE_READERS = {
   stream: (response) => response.body,
 };
 
+async function readKeys(keys, read) {
+  return new Map(await Promise.all(keys.map(async (key) => [key, await read(key)])));
+}
+
 class KvNamespace {
   #binding;
 
@@ -63,16 +67,22 @@ class KvNamespace {
   }
 
   async get(key, options) {
-    if (!Array.isArray(key)) return (await this.getWithMetadata(key, options)).value;
-    return new Map(await Promise.all(key.map(async (one) => [one, await this.get(one, options)])));
+    const read = async (one) => (await this.#read(one, options))?.value ?? null;
+    return Array.isArray(key) ? readKeys(key, read) : read(key);
   }
 
   async getWithMetadata(key, options) {
+    if (Array.isArray(key)) return readKeys(key, (one) => this.#read(one, options));
+    return { value: null, metadata: null, ...(await this.#read(key, options)), cacheStatus: null };
+  }
+
+  /** Returns `null` for a missing key. */
+  async #read(key, options) {
     const type = (typeof options === 'string' ? options : options?.type) ?? 'text';
     if (!Object.hasOwn(VALUE_READERS, type)) throw new TypeError(`Unknown response type: ${type}`);
     const response = await this.#send('GET', key);
     const metadata = JSON.parse(response?.headers.get('metadata') ?? 'null');
-    return { value: response && (await VALUE_READERS[type](response)), metadata, cacheStatus: null };
+    return response && { value: await VALUE_READERS[type](response), metadata };
   }
 
   async put(key, value, options) {

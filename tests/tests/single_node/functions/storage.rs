@@ -205,6 +205,7 @@ async fn values_have_metadata_pages_and_an_end_and_belong_to_their_service() {
           await env.KV.getWithMetadata("a/1", "json"), await env.KV.get("a/2"), (await env.KV.get("a/3", "arrayBuffer")).byteLength,
           await env.KV.get("a/4"), first.keys, first.list_complete, second.keys, second.list_complete,
           await env.KV.put("k".repeat(513), "").catch((error) => error.message),
+          [...await env.KV.getWithMetadata(["a/1", "a/4"], "json")], [...await env.KV.get(["a/2", "a/4"])],
         ]);"#;
     let secret = format!("KEY={}", write(&node, "key", "hidden\n").display());
     set(&node, script, &["--kv", "KV=data", "--secret", &secret]).await;
@@ -214,6 +215,7 @@ async fn values_have_metadata_pages_and_an_end_and_belong_to_their_service() {
         { "value": { "é": 1 }, "metadata": metadata, "cacheStatus": null }, "", 300_000, null,
         [{ "name": "a/1", "metadata": metadata }, { "name": "a/2" }], false, [{ "name": "a/3" }], true,
         "KV PUT failed: a key has 1 to 512 bytes, not 513",
+        [["a/1", { "value": { "é": 1 }, "metadata": metadata }], ["a/4", null]], [["a/2", ""], ["a/4", null]],
     ]);
     assert_eq!(
         serde_json::from_slice::<Value>(&get(&node, "/fill").await.expect_status(200).body).unwrap(),
