@@ -13,21 +13,29 @@ const PACKAGES = `
   web-streams-polyfill assert/ assert/build/internal/util/comparisons node-inspect-extracted path-browserify
   readable-stream string_decoder/ util/
   unenv/node/internal/buffer/buffer unenv/node/internal/process/process unenv/node/internal/process/hrtime
+  unenv/node/internal/http/request unenv/node/internal/http/response
   unenv/node/diagnostics_channel unenv/node/events unenv/node/os unenv/node/perf_hooks unenv/node/punycode
   unenv/node/querystring unenv/node/tty unenv/node/url
   @formatjs/intl-getcanonicallocales @formatjs/intl-listformat @formatjs/intl-locale @formatjs/intl-localematcher
   @formatjs/intl-pluralrules @formatjs/intl-relativetimeformat @formatjs/intl-segmenter`.match(/\S+/g);
 const functions = (names) => Object.fromEntries(names.split(' ').map((name) => [name, Function]));
 const CLOUDFLARE = {
+  'cloudflare:email': functions('EmailMessage'),
+  'cloudflare:node': functions('handleAsNodeRequest httpServerHandler'),
   'cloudflare:sockets': functions('connect'),
   'cloudflare:workers': {
     ...functions('DurableObject RpcStub RpcTarget WorkerEntrypoint WorkflowEntrypoint waitUntil withEnv withExports'),
     ...{ env: null, exports: null, cache: null, tracing: null },
   },
+  'cloudflare:workflows': functions('NonRetryableError'),
 };
 /** Without template literals, the output is one line. */
 const MINIFIED = { minify: true, legalComments: 'none', supported: { 'template-literal': false } };
-const LOCALES = read('data/locales.txt').match(/^\S+(?=\t)/gm);
+/** The locales that have formats for dates and numbers. */
+const LOCALES = read('data/locales.txt')
+  .match(/^.+(?=\t\{)/gm)
+  .join(' ')
+  .split(' ');
 const bundled = new Set();
 
 /** Leaves other parts and the modules of Node.js to `require`. */
@@ -58,15 +66,19 @@ async function bundle(name) {
   return `${name}\t${start}{${outputFiles[0].text.trim()}}return module.exports`;
 }
 
-/** Each returns a function that adds the data of one locale to the `Intl` that it gets. */
+/** Each returns the data of a class of FormatJS for one locale. Locales with equal data share a row. */
 function localeParts(name, isWanted) {
   const directory = `node_modules/${name}/locale-data`;
   const locales = readdirSync(directory).flatMap((file) => /(.*)\.js$/.exec(file)?.[1] ?? []);
-  const row = async (locale) => {
-    const { code } = await transform(read(`${directory}/${locale}.js`), { ...MINIFIED, charset: 'utf8' });
-    return `${name}/${locale}\treturn Intl=>{${code.trim()}}`;
-  };
-  return locales.filter(isWanted).sort().map(row);
+  const namesByData = new Map();
+  for (const locale of locales.filter(isWanted).sort()) {
+    const [, data] = /\(\{\s*"data":(.*),\s*"locale":/s.exec(read(`${directory}/${locale}.js`));
+    namesByData.set(data, [...(namesByData.get(data) ?? []), `${name}/${locale}`]);
+  }
+  return Array.from(namesByData, async ([data, names]) => {
+    const { code } = await transform(`return (${data})`, { ...MINIFIED, charset: 'utf8' });
+    return `${names.join(' ')}\t${code.trim()}`;
+  });
 }
 
 /** A row for each module, with its exports as JSON: `"()"` for a function, the value of a constant, or else `null`. */
@@ -98,7 +110,7 @@ function licence(directory) {
   return `${name} ${version}\n\n${read(`${directory}/${file}`)}\n`;
 }
 
-const isListed = (locale) => [...LOCALES, 'zh-Hant', 'zh-Hant-HK'].includes(locale);
+const isListed = (locale) => LOCALES.includes(locale);
 const files = {
   'dist/packages.txt': await Promise.all([
     ...PACKAGES.map(bundle),

@@ -1,12 +1,21 @@
-// Writes `locales.txt` from the CLDR of Node.js, and `zones.txt` from the tzdata in TZDIR with `zic`: node generate.mjs
+// Writes `locales.txt` from the CLDR of Node.js, and `zones.txt` from the tzdata in TZDIR with `zic`:
+// npm ci && node data/generate.mjs
 
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 
-const LOCALES =
-  `en en-AU en-CA en-GB en-IN cs da de de-CH el es es-AR es-CL es-CO es-MX fi fr fr-CA he hu id it ja ko nb
-  nl pl pt pt-PT ro ru sv th tr uk vi zh zh-HK zh-TW`.split(/\s+/);
+/** The languages that get formats, for all their regions and scripts. */
+const LANGUAGES =
+  `af am ar bg ca cs da de el en es et fi fil fr gu he hi hr hu id it ja kn ko lt lv ml ms nb nl no pl pt ro ru
+  sk sl sr sv sw ta te th tr uk ur vi zh`.split(/\s+/);
+/** One zone for each name that some locale abbreviates. */
+const ABBREVIATED_ZONES = `Africa/Johannesburg Africa/Lagos Africa/Maputo Africa/Nairobi America/Adak America/Anchorage
+  America/Bogota America/Buenos_Aires America/Caracas America/Chicago America/Denver America/Guayaquil America/Guyana
+  America/Halifax America/La_Paz America/Lima America/Los_Angeles America/Manaus America/Montevideo America/New_York
+  America/Santiago America/Sao_Paulo America/St_Johns Asia/Dubai Asia/Hong_Kong Asia/Jakarta Asia/Jayapura Asia/Kolkata
+  Asia/Kuala_Lumpur Asia/Makassar Asia/Singapore Asia/Tokyo Australia/Adelaide Australia/Perth Australia/Sydney Europe/Athens
+  Europe/Berlin Europe/Dublin Europe/Lisbon Europe/London Pacific/Auckland Pacific/Honolulu`.split(/\s+/);
 const CURRENCIES = Intl.supportedValuesOf('currency');
 const STYLES = ['full', 'long', 'medium', 'short'];
 const DIGITS = [undefined, 'numeric', '2-digit'];
@@ -52,6 +61,7 @@ function dates(locale) {
   const weekday = [undefined, 'short', 'long'];
   return {
     dates: patterns({ weekday, year: DIGITS.slice(0, 2), month: [...DIGITS, 'short', 'long'], day: DIGITS }),
+    shortestDate: pattern({ year: '2-digit', month: 'numeric', day: 'numeric' }),
     times: patterns({ hourCycle, hour: DIGITS, minute: DIGITS, second: DIGITS.slice(0, 2) }),
     zoned: pattern({ timeStyle: 'long' }).startsWith('%z') ? '%z {time}' : '{time} %z',
     dateStyles: patterns({ dateStyle: STYLES }),
@@ -64,33 +74,119 @@ function dates(locale) {
     hourCycle: formatter({ hour: 'numeric' }).resolvedOptions().hourCycle,
     yearOffset: formatter({ year: 'numeric' }).format(SAMPLE).match(/\d+/)[0] - 2021,
     names,
+    hasEnglishEras: pattern({ ...day, month: 'long', era: 'long' }).endsWith('%y Anno Domini'),
   };
 }
 
-function numbers(locale) {
-  const parts = (number, options, tag = locale) => new Intl.NumberFormat(tag, options).formatToParts(number);
-  const part = (type, ...given) => parts(...given).find((one) => one.type === type)?.value;
+/** What a locale calls each of `ABBREVIATED_ZONES`, in January and in July. */
+function seasonalNames(locale, timeZoneName) {
+  return ABBREVIATED_ZONES.flatMap((timeZone) => {
+    const format = new Intl.DateTimeFormat(locale, { timeZone, timeZoneName });
+    const parts = [0, 6].flatMap((month) => format.formatToParts(Date.UTC(2025, month)));
+    return parts.filter(({ type }) => type === 'timeZoneName').map(({ value }) => value);
+  });
+}
+
+const ENGLISH_ZONE_NAMES = seasonalNames('en', 'long');
+
+function zoneAbbreviations(locale) {
+  const pairs = seasonalNames(locale, 'short').map((short, at) => [ENGLISH_ZONE_NAMES[at], short]);
+  return Object.fromEntries(pairs.filter(([, short]) => !/\d/.test(short)));
+}
+
+/** The entries of `own` that `base` lacks. */
+function differences(own, base) {
+  const differs = ([key, value]) => JSON.stringify(value) !== JSON.stringify(base[key]);
+  return Object.fromEntries(Object.entries(own).filter(differs));
+}
+
+/** How one style writes numbers. It has a pattern for positive ones, and one for negative ones. */
+function layout(locale, options) {
+  const format = new Intl.NumberFormat(locale, { ...options, minimumFractionDigits: 0, maximumFractionDigits: 1 });
+  const unit = options.style === 'percent' ? 0.01 : 1;
+  const parts = (number) => format.formatToParts(number * unit);
+  const values = (type, number) => parts(number).flatMap((one) => (one.type === type ? one.value : []));
   const token = ({ type, value }) => ({ integer: '#', currency: '¤', minusSign: '-' })[type] ?? value;
-  const pattern = (options) => [1, -1].map((number) => parts(number, options).map(token).join(''));
-  const symbol = (currency, tag) => part('currency', 1, { style: 'currency', currency }, tag);
-  const own = CURRENCIES.filter((code) => symbol(code) !== (locale === 'en' ? code : symbol(code, 'en')));
   return {
-    point: part('decimal', 0.5),
-    group: part('group', 1e6),
-    minus: part('minusSign', -1),
-    groupsFrom: part('group', 1000) ? 4 : 5,
-    groupDigits: parts(1e6)[2].value.length,
-    decimal: pattern(),
-    percent: pattern({ style: 'percent' }),
-    currency: pattern({ style: 'currency', currency: 'JPY', currencyDisplay: 'narrowSymbol' }),
-    symbols: Object.fromEntries(own.map((code) => [code, symbol(code)])),
+    point: values('decimal', 0.5)[0],
+    group: values('group', 1e6)[0],
+    minus: values('minusSign', -1)[0],
+    groupsFrom: values('group', 1000).length > 0 ? 4 : 5,
+    groupDigits: values('integer', 1e6)[1].length,
+    patterns: [1, -1].map((number) => parts(number).map(token).join('')),
   };
+}
+
+function symbols(locale) {
+  const symbol = (currency) => {
+    const parts = new Intl.NumberFormat(locale, { style: 'currency', currency }).formatToParts(1);
+    return [currency, parts.find(({ type }) => type === 'currency')?.value ?? ''];
+  };
+  return Object.fromEntries(CURRENCIES.map(symbol));
+}
+
+const CODES = Object.fromEntries(CURRENCIES.map((code) => [code, code]));
+const ENGLISH_SYMBOLS = symbols('en');
+
+function compactSamples(locale) {
+  const formats = ['short', 'long'].map(
+    (compactDisplay) => new Intl.NumberFormat(locale, { notation: 'compact', compactDisplay }),
+  );
+  return formats.flatMap(({ format }) => [1e3, 1e5, 1e6, 1e9, 1e12].map(format)).join();
+}
+
+function numbers(locale) {
+  const money = (currency) => layout(locale, { style: 'currency', currency, currencyDisplay: 'narrowSymbol' });
+  const decimal = layout(locale, {});
+  const currency = money('KRW');
+  return {
+    decimal,
+    percent: differences(layout(locale, { style: 'percent' }), decimal),
+    currency: differences(currency, decimal),
+    euro: differences(money('EUR'), currency),
+    symbols: differences(symbols(locale), locale === 'en' ? CODES : ENGLISH_SYMBOLS),
+    hasEnglishCompacts: compactSamples(locale) === compactSamples('en'),
+  };
+}
+
+/** Returns `null` for another language, and for digits or a calendar that the runtime lacks. */
+function formats(locale) {
+  const { calendar, numberingSystem } = new Intl.DateTimeFormat(locale).resolvedOptions();
+  const isWritable = numberingSystem === 'latn' && ['gregory', 'buddhist'].includes(calendar);
+  if (!isWritable || !LANGUAGES.includes(locale.split('-')[0])) return null;
+  return { ...dates(locale), zoneAbbreviations: zoneAbbreviations(locale), ...numbers(locale) };
+}
+
+/** All locales of CLDR, each after its language. ICU cannot list them, but FormatJS has a file for each. */
+function allLocales() {
+  const files = readdirSync(new URL('../node_modules/@formatjs/intl-listformat/locale-data', import.meta.url));
+  const tags = files.flatMap((file) => /(.*)\.js$/.exec(file)?.[1] ?? []);
+  const withRegion = (tag) => {
+    const { language, region } = new Intl.Locale(tag).maximize();
+    return region ? `${language}-${region}` : language;
+  };
+  return Intl.DateTimeFormat.supportedLocalesOf([...tags, ...tags.map(withRegion)]).sort();
+}
+
+/** The row of a region or script has only what differs from its language. Locales with equal rows share a line. */
+function localeLines() {
+  const languages = new Map();
+  const rows = new Map();
+  for (const locale of allLocales()) {
+    const own = formats(locale);
+    const language = languages.get(locale.split('-')[0]);
+    if (language === null) continue;
+    if (!language) languages.set(locale, own);
+    const row = JSON.stringify(own && differences(own, language ?? {}));
+    rows.set(row, [...(rows.get(row) ?? []), locale]);
+  }
+  return Array.from(rows, ([row, locales]) => `${locales.join(' ')}\t${row}`);
 }
 
 const write = (name, lines) => writeFileSync(new URL(name, import.meta.url), `${lines.join('\n')}\n`);
 write('locales.txt', [
   `# Generated from CLDR ${process.versions.cldr}. Copyright Unicode, Inc. SPDX-License-Identifier: Unicode-3.0`,
-  ...LOCALES.map((locale) => `${locale}\t${JSON.stringify({ ...dates(locale), ...numbers(locale) })}`),
+  ...localeLines(),
 ]);
 
 /** Reads a slim TZif file (RFC 8536 section 3): the periods of the past with their ends, and the present rule. */

@@ -18,6 +18,10 @@ use crate::{arguments::Arguments, host::Pure};
 
 /// As in Workers. The CPU limit cannot interrupt a derivation.
 const ITERATIONS_MAX: u32 = 100_000;
+/// The largest `N * r * p` of scrypt, as in Workers. Each unit takes up to 128 bytes.
+const SCRYPT_COST_MAX: u64 = 1 << 20;
+/// The largest `r * p * length`. Scrypt hashes `r * p` blocks again for each 32 bytes of its key.
+const SCRYPT_OUTPUT_COST_MAX: u64 = 1 << 22;
 
 type Outcome = std::result::Result<Vec<u8>, Unspecified>;
 
@@ -55,6 +59,7 @@ pub const FUNCTIONS: &[(&str, Pure)] = &[
         pbkdf2::derive(hash(given)?.1, rounds, &given.bytes(2)?, &given.bytes(1)?, &mut key);
         given.give_bytes(&key)
     }),
+    ("scrypt", scrypt),
     ("aes", |given| {
         let [key, iv, data, extra] = [given.bytes(1)?, given.bytes(2)?, given.bytes(3)?, given.bytes(4)?];
         let encrypts = given.get(5)?;
@@ -116,6 +121,44 @@ fn hash(given: &Arguments<'_>) -> Result<(hmac::Algorithm, pbkdf2::Algorithm)> {
         "SHA-512" => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
         _ => return Err(unknown(given)),
     })
+}
+
+/// Takes a password, a salt, `N`, `r`, `p`, the length of the key, and the most bytes to use (RFC 7914).
+fn scrypt<'js>(given: &Arguments<'js>) -> Result<Value<'js>> {
+    let password = given.bytes(0)?;
+    let salt = given.bytes(1)?;
+    let cost: u64 = given.get(2)?;
+    let block_size: u64 = given.get(3)?;
+    let parallelization: u64 = given.get(4)?;
+    let key_bytes: u64 = given.get(5)?;
+    let memory_bytes_max: usize = given.get(6)?;
+
+    let blocks = block_size.saturating_mul(parallelization).max(1);
+    if cost > SCRYPT_COST_MAX / blocks || key_bytes > SCRYPT_OUTPUT_COST_MAX / blocks {
+        let limits = format!(
+            "scrypt takes N * r * p up to {SCRYPT_COST_MAX}, and r * p * keylen up to {SCRYPT_OUTPUT_COST_MAX}"
+        );
+        return Err(rquickjs::Exception::throw_range(&given.ctx, &limits));
+    }
+
+    let mut key = vec![0; key_bytes as usize];
+    // SAFETY: each pointer comes with the length of its vector, which outlives the call. The library checks the numbers.
+    #[expect(unsafe_code, reason = "aws-lc-rs does not wrap scrypt")]
+    let status = unsafe {
+        aws_lc_sys::EVP_PBE_scrypt(
+            password.as_ptr().cast(),
+            password.len(),
+            salt.as_ptr(),
+            salt.len(),
+            cost,
+            block_size,
+            parallelization,
+            memory_bytes_max,
+            key.as_mut_ptr(),
+            key.len(),
+        )
+    };
+    if status == 1 { given.give_bytes(&key) } else { given.give(()) }
 }
 
 /// Takes a curve and a private number.

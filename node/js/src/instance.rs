@@ -207,7 +207,10 @@ fn evaluate<'js>(
     let is_module: bool = entry.call(("prepare", &*source, variables, program.stores.clone()))?;
     let exports = if is_module {
         lazy::declare_modules(ctx, &entry, &source)?;
-        let (module, evaluated) = bytecode::declare(ctx, program, compiled)?.eval()?;
+        let module = bytecode::declare(ctx, program, compiled)?;
+        // Compiling cannot be interrupted, and for a framework's bundle it would use up most of the limit.
+        watch.deadline.set(cpu_time() + LOAD_CPU);
+        let (module, evaluated) = module.eval()?;
         evaluated.finish::<()>()?;
         module.namespace()?
     } else {

@@ -25,6 +25,7 @@ const PARTS: &[(&str, &str)] = &[
             include_str!("web/node/crypto.js"),
         ),
     ),
+    ("node/http", include_str!("web/node/http.js")),
     ("node/stream", include_str!("web/node/stream.js")),
     ("node/timers", include_str!("web/node/timers.js")),
     ("node/zlib", include_str!("web/node/zlib.js")),

@@ -5,6 +5,7 @@ mod applications;
 mod certificates;
 mod containers;
 mod fleet;
+mod functions;
 mod memory;
 mod mirrors;
 mod monitoring;

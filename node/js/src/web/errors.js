@@ -7,6 +7,21 @@ const WORDINGS = [
   [/^Date value is NaN$/, 'Invalid time value'],
 ];
 
+/** Gives the engine's call sites V8's other methods, which `depd` calls. The engine records no receivers. */
+function completeCallSites() {
+  Error.prepareStackTrace = (_, sites) => sites;
+  const prototype = Object.getPrototypeOf(new Error().stack[0]);
+  Error.prepareStackTrace = undefined;
+  for (const name of ['isAsync', 'isEval', 'isPromiseAll', 'isToplevel']) prototype[name] ??= () => false;
+  for (const name of ['getMethodName', 'getPromiseIndex', 'getTypeName']) prototype[name] ??= () => null;
+  for (const name of ['getEvalOrigin', 'getThis']) prototype[name] ??= () => undefined;
+  prototype.getScriptNameOrSourceURL ??= prototype.getFileName;
+  prototype.toString = function () {
+    return `${this.getFunctionName() || '<anonymous>'} (${this.getFileName()}:${this.getLineNumber()}:${this.getColumnNumber()})`;
+  };
+}
+completeCallSites();
+
 function prepareStackTrace(error, sites) {
   // The engine drops an interruption that arrives in here. The hook then stays off, so that the next one ends the call.
   Error.prepareStackTrace = undefined;
@@ -15,7 +30,7 @@ function prepareStackTrace(error, sites) {
     for (const site of sites) {
       const file = site.getFileName();
       if (!file || file === '<starling>') continue;
-      stack += `\n    at ${site.getFunctionName() || '<anonymous>'} (${file}:${site.getLineNumber()}:${site.getColumnNumber()})`;
+      stack += `\n    at ${site}`;
     }
     reword(error);
     stack = Error.prototype.toString.call(error) + stack;

@@ -55,6 +55,29 @@ async fn concurrent_calls_keep_their_stores_and_what_is_missing_fails_by_name() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_locale_without_formats_throws_unless_the_script_names_a_fallback() {
+    let origin = TestOrigin::start(echo).await;
+    let node = builder(&origin, "").start().await;
+    let script = r#"
+        const format = async () => new Date("2026-03-08").toLocaleDateString(path.slice(1).split(","));
+        return new Response(await format().catch((error) => error.name));"#;
+    set(&node, script, &[]).await;
+    for target in ["/fa", "/ar-EG", "/xx,is-IS", "/hi-u-nu-deva", "/th-u-ca-gregory"] {
+        assert_eq!(get(&node, target).await.text(), "NotSupportedError", "{target}");
+    }
+    assert_eq!(get(&node, "/fa,de").await.text(), "8.3.2026");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_of_node_is_refused_as_a_missing_feature() {
+    let origin = TestOrigin::start(echo).await;
+    let node = builder(&origin, "").start().await;
+    let script = "import { httpServerHandler } from 'cloudflare:node'; export default httpServerHandler({ port: 80 });";
+    let output = functions(&node, &["set", "main", write(&node, "main.js", script).to_str().unwrap()]).await;
+    assert!(output.stderr.contains("cloudflare:node.httpServerHandler is not supported"), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_request_passes_through_a_script_and_the_cache_over_all_versions() {
     let (origin, ca, dir) = (TestOrigin::start(echo).await, TestCa::new(), tempfile::tempdir().unwrap());
     let node = builder(&origin, "").certificate(&ca.issue(dir.path(), "edge", &[HOST])).start().await;

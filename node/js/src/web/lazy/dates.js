@@ -5,16 +5,6 @@ const STYLES = ['full', 'long', 'medium', 'short'];
 const DIGITS = [undefined, 'numeric', '2-digit'];
 const ERAS = { narrow: ['B', 'A'], short: ['BC', 'AD'], long: ['Before Christ', 'Anno Domini'] };
 const MINUTE_MS = 60_000;
-/** The abbreviations of zones that each locale uses, by the zone's name and abbreviation. */
-const AMERICAN = /^(America|US|Canada|Pacific)\/.* ([AECMPH]|AK)[SD]T$/;
-const ABBREVIATED = {
-  en: AMERICAN,
-  'en-CA': AMERICAN,
-  'en-AU': / (A[ECW]|NZ)[SD]T$/,
-  'en-GB': / ([WCE]ES?T|BST|GMT)$/,
-  'en-IN': /(Kolkata|Calcutta) IST$/,
-  ja: / JST$/,
-};
 
 function minutesOf(text) {
   const [, sign, hours, minutes = 0] = /([+-]?)(\d\d?):?(\d\d)?/.exec(text);
@@ -58,9 +48,10 @@ function padded(number, length = 2) {
 
 function zoneText(zone, time, style, locale) {
   const [offset, abbreviation] = zone.at(time);
-  const isUsual = abbreviation === 'UTC' || ABBREVIATED[locale.name]?.test(`${zone.name} ${abbreviation}`);
-  if (style === 'short' && isUsual) return abbreviation;
-  if (style === 'long' && locale.name.startsWith('en') && zone.names?.[offset]) return zone.names[offset];
+  const englishName = zone.names?.[offset];
+  const localAbbreviation = abbreviation === 'UTC' ? abbreviation : locale.zoneAbbreviations[englishName];
+  if (style === 'short' && localAbbreviation) return localAbbreviation;
+  if (style === 'long' && locale.language === 'en' && englishName) return englishName;
   const [start, hours, minutes] = [
     offset < 0 ? 'GMT-' : 'GMT+',
     Math.trunc(Math.abs(offset) / 60),
@@ -68,6 +59,10 @@ function zoneText(zone, time, style, locale) {
   ];
   if (style.startsWith('long')) return `${start}${padded(hours)}:${padded(minutes)}`;
   return start + hours + (minutes ? `:${minutes}` : '');
+}
+
+function calendarOf(locale) {
+  return locale.yearOffset ? 'buddhist' : 'gregory';
 }
 
 function patternOf(locale, options, is24) {
@@ -80,8 +75,8 @@ function patternOf(locale, options, is24) {
   const pick = (list, at) => locale[list].split('|')[at];
   position('dayPeriod', [undefined]);
   position('numberingSystem', [undefined, 'latn']);
-  position('era', [undefined, ...(year && locale.name === 'en' ? Object.keys(ERAS) : [])]);
-  position('calendar', [undefined, locale.yearOffset ? 'buddhist' : 'gregory']);
+  position('era', [undefined, ...(year && locale.hasEnglishEras ? Object.keys(ERAS) : [])]);
+  position('calendar', [undefined, calendarOf(locale)]);
   let date, time, join;
   if (dateStyle || timeStyle) {
     date = dateStyle && pick('dateStyles', (join = position('dateStyle', STYLES)));
@@ -99,8 +94,9 @@ function patternOf(locale, options, is24) {
         18 * is24 + 6 * position('hour', DIGITS) + 2 * position('minute', DIGITS) + (second ? 1 : 0),
       );
     if (options.era) date = date.replace('%y', '%y %e');
+    else if (`${year} ${month} ${day}` === '2-digit numeric numeric' && !weekday) date = locale.shortestDate;
     if (year === '2-digit') date = date.replace('%y', '%Y');
-    if (options.fractionalSecondDigits) time = time?.replace(/%s/i, `$&${locale.point}%f`);
+    if (options.fractionalSecondDigits) time = time?.replace(/%s/i, `$&${locale.decimal.point}%f`);
     if (options.timeZoneName) time = time ? locale.zoned.replace('{time}', time) : '%z';
     join = { long: 4, short: 5 }[month] ?? (year || month || day ? 6 : 7);
   }
@@ -121,11 +117,12 @@ function withDefaults(options, kind) {
 }
 
 function dateFormat(locales, given = {}, kind) {
-  const [locale, options] = [localeOf(locales), withDefaults(given, kind)];
-  if (/-ca-(?!gregory)/.test(locale.tag)) throw api.unsupported(`The calendar of ${locale.tag}`);
+  const [locale, options] = [localeOf('DateTimeFormat', locales), withDefaults(given, kind)];
+  const calendar = /-u-(?:.*-)?ca-(\w+)/.exec(locale.tag)?.[1];
+  if (calendar && calendar !== calendarOf(locale)) throw api.unsupported(`The calendar of ${locale.tag}`);
   const { timeZone = 'UTC', hour12, hourCycle = /-hc-(h\d\d)/.exec(locale.tag)?.[1] ?? locale.hourCycle } = options;
   const zone = zoneOf(String(timeZone));
-  const cycle = hour12 === undefined ? hourCycle : !hour12 ? 'h23' : locale.name === 'ja' ? 'h11' : 'h12';
+  const cycle = hour12 === undefined ? hourCycle : !hour12 ? 'h23' : locale.language === 'ja' ? 'h11' : 'h12';
   const hours = cycle >= 'h23' ? 24 : 12;
   const tokens = patternOf(locale, options, hours === 24).match(/%.|[^%]+/g);
   const zoneStyle = options.timeZoneName ?? (options.timeStyle === 'full' ? 'long' : 'short');
@@ -157,7 +154,7 @@ function dateFormat(locales, given = {}, kind) {
   };
   return formatter(partsOf, {
     locale: locale.tag,
-    calendar: 'gregory',
+    calendar: calendarOf(locale),
     numberingSystem: 'latn',
     ...options,
     ...((options.hour || options.timeStyle) && { hourCycle: cycle, hour12: hours === 12 }),

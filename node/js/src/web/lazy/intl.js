@@ -5,8 +5,14 @@ const { part, unsupported, missing, console } = api;
 const WITHOUT_CENTS =
   'AFN ALL BIF CLP COP DJF GNF HUF IDR IQD IRR ISK JPY KMF KPW KRW LAK LBP MGA MMK PKR PYG RWF SLL SOS SYP UGX VND VUV XAF XOF XPF YER';
 const WITH_MILLS = 'BHD JOD KWD LYD OMR TND';
-const HOME_REGIONS =
-  /^((..)-\2|cs-CZ|da-DK|el-GR|en-US|he-IL|ja-JP|ko-KR|nb-NO|pt-BR|sv-SE|uk-UA|vi-VN|zh-CN|zh-Hans)$/i;
+/** FormatJS has these locales only with their script. */
+const WITH_SCRIPT = {
+  'sr-BA': 'sr-Cyrl-BA',
+  'sr-ME': 'sr-Latn',
+  'zh-HK': 'zh-Hant-HK',
+  'zh-MO': 'zh-Hant-MO',
+  'zh-TW': 'zh-Hant',
+};
 const COMPACT = { short: ['', 'K', 'M', 'B', 'T'], long: ['', ' thousand', ' million', ' billion', ' trillion'] };
 
 /** Keeps recent results. Clients may choose the keys, so their number and length are bounded. */
@@ -21,22 +27,48 @@ function remembering(compute, count) {
   };
 }
 
+/** The first result of `find` for a tag or for one of its beginnings, from the longest (RFC 4647 section 3.4). */
+function lookUp(tag, find) {
+  for (const subtags = tag.split('-', 4); subtags.length > 0; subtags.pop()) {
+    const found = find(subtags.join('-'));
+    if (found) return found;
+  }
+}
+
+/** Returns nothing for a locale without formats. */
 const tablesOf = remembering((tag) => {
-  if (!/^([a-z]{2,3}|[a-z]{5,8})(-[a-z\d]{1,8})*$/i.test(tag)) throw new RangeError(`Invalid language tag: ${tag}`);
-  const [language, region] = tag.replace(/^no\b/, 'nb').replace('-Hant', '-TW').replace('default', 'en').split('-');
-  const row = host.locale(`${language}-${region}`) ?? host.locale(language);
-  if (!row) console.warn(`The locale ${tag} is not supported.`);
-  else if (row[0] === language && region?.length > 1 && !HOME_REGIONS.test(`${language}-${region}`))
-    console.warn(`The locale ${tag} gets the formats of ${language}.`);
-  return row && { ...JSON.parse(row[1]), tag, name: row[0] };
+  const [name, row] = rowOf(tag) ?? [];
+  const own = row && JSON.parse(row);
+  if (!own) return undefined;
+  const [language] = name.split('-');
+  return { ...JSON.parse(host.locale(language)[1]), ...own, tag, language };
 }, 64);
+
+/** Returns nothing for a language that CLDR does not know. */
+function rowOf(tag) {
+  if (!/^([a-z]{2,3}|[a-z]{5,8})(-[a-z\d]{1,8})*$/i.test(tag)) throw new RangeError(`Invalid language tag: ${tag}`);
+  if (tag === 'default') return undefined;
+  // Only a rare tag, such as `iw` or `en-UK`, has to load the table of aliases.
+  return host.locale(tag.split('-u-')[0]) ?? lookUp(Intl.getCanonicalLocales(tag)[0], host.locale);
+}
 
 function supportedLocalesOf(locales = []) {
   return [locales].flat().map(String).filter(tablesOf);
 }
 
-function localeOf(locales) {
-  return tablesOf(supportedLocalesOf(locales)[0] ?? 'en-US');
+/** The first of the locales that `Intl[name]` supports. As in ICU, only unknown languages get the default. */
+function chooseLocale(name, supportedOf, locales = []) {
+  const [supported] = supportedOf(locales);
+  if (supported) return supported;
+  const known = [locales].flat().map(String).find(rowOf);
+  if (known) throw unsupported(`Intl.${name} in ${known}, without a fallback as in ["${known}", "en"],`);
+  return 'en-US';
+}
+
+function localeOf(name, locales) {
+  const locale = tablesOf(chooseLocale(name, supportedLocalesOf, locales));
+  if (/-u-(.*-)?nu-(?!latn)/i.test(locale.tag)) throw unsupported(`The numbering system of ${locale.tag}`);
+  return locale;
 }
 
 /** The digits of `number` times ten to the `shift`. As in ICU, it rounds the shortest decimal form. */
@@ -51,12 +83,12 @@ function magnitude(number) {
 }
 
 function numberFormat(locales, options = {}) {
-  const locale = localeOf(locales);
+  const locale = localeOf('NumberFormat', locales);
   const { style = 'decimal', notation = 'standard', signDisplay, useGrouping = true } = options;
   const { minimumFractionDigits: least, maximumFractionDigits: most, minimumSignificantDigits } = options;
   const known = {
     style: ['decimal', 'percent', 'currency'],
-    notation: locale.name === 'en' ? ['standard', 'compact'] : ['standard'],
+    notation: locale.hasEnglishCompacts ? ['standard', 'compact'] : ['standard'],
     currencyDisplay: ['symbol', 'narrowSymbol', 'code'],
     currencySign: ['standard'],
     roundingMode: ['halfExpand'],
@@ -74,6 +106,7 @@ function numberFormat(locales, options = {}) {
     style === 'currency' ? options.currency.toUpperCase() : undefined,
     notation === 'compact',
   ];
+  const layout = { ...locale.decimal, ...locale[style], ...(currency === 'EUR' && locale.euro) };
   const cents = !currency || isCompact || WITHOUT_CENTS.includes(currency) ? 0 : WITH_MILLS.includes(currency) ? 3 : 2;
   const minimum = Number(least ?? Math.min(cents, most ?? cents));
   const maximum = Number(most ?? Math.max(minimum, style === 'decimal' ? 3 : cents));
@@ -100,14 +133,14 @@ function numberFormat(locales, options = {}) {
     const fraction = digits.slice(point).replace(/0+$/, '').padEnd(kept, '0');
     const parts = fraction
       ? [
-          ['decimal', locale.point],
+          ['decimal', layout.point],
           ['fraction', fraction],
         ]
       : [];
     if (thousands > 0) parts.push(['compact', COMPACT[options.compactDisplay ?? 'short'][thousands]]);
-    const isGrouped = useGrouping && whole.length >= locale.groupsFrom;
-    for (let size = 3; isGrouped && whole.length > size; size = locale.groupDigits) {
-      parts.unshift(['group', locale.group], ['integer', whole.slice(-size)]);
+    const isGrouped = useGrouping && whole.length >= layout.groupsFrom;
+    for (let size = 3; isGrouped && whole.length > size; size = layout.groupDigits) {
+      parts.unshift(['group', layout.group], ['integer', whole.slice(-size)]);
       whole = whole.slice(0, -size);
     }
     return [['integer', whole], ...parts];
@@ -118,10 +151,10 @@ function numberFormat(locales, options = {}) {
     const digits = /\d/.test(number) ? digitsOf(number) : [number ? ['infinity', '∞'] : ['nan', 'NaN']];
     const [isNegative, isZero] = [number < 0 || Object.is(number, -0), !/[1-9∞]/.test(digits)];
     const signs = { always: true, never: false, exceptZero: !isZero, negative: isNegative && !isZero };
-    const pattern = locale[style][Number(signs[signDisplay] ?? isNegative)];
+    const pattern = layout.patterns[Number(signs[signDisplay] ?? isNegative)];
     const marks = {
       '#': digits,
-      '-': [isNegative ? ['minusSign', locale.minus] : ['plusSign', '+']],
+      '-': [isNegative ? ['minusSign', layout.minus] : ['plusSign', '+']],
       '%': [['percentSign', '%']],
       '¤': [['currency', symbol]],
     };
@@ -194,6 +227,12 @@ function formatJs(name) {
   return exports[name] ?? exports.default;
 }
 
+/** The package gets one text at a time, because it can mistake a list for a `Locale`. */
+function getCanonicalLocales(locales = []) {
+  const canonical = [locales].flat().flatMap((tag) => formatJs('getCanonicalLocales')(String(tag)));
+  return [...new Set(canonical)];
+}
+
 /** A class of FormatJS. It is loaded at its first use, because many libraries only check that it exists. */
 function deferredClass(name, prepare = (first) => first) {
   function Class(first, options) {
@@ -207,17 +246,15 @@ function deferredClass(name, prepare = (first) => first) {
 
 /** Such a class that also loads the data of each locale when it is first asked for. */
 function localizedClass(name) {
-  const add = remembering((tag) => {
-    const subtags = tag.replace(/^zh-(TW|HK)/, 'zh-Hant-$1').split('-', 3);
-    for (; subtags.length > 0; subtags.pop()) {
-      const addTo = part(`@formatjs/intl-${name.toLowerCase()}/${subtags.join('-')}`);
-      addTo?.({ [name]: formatJs(name) });
-      if (addTo) return subtags.join('-');
-    }
-    console.warn(`Intl.${name} does not support the locale ${tag}.`);
-  }, 64);
+  const addExactly = (tag) => {
+    const locale = WITH_SCRIPT[tag] ?? tag;
+    const data = part(`@formatjs/intl-${name.toLowerCase()}/${locale}`);
+    if (data) formatJs(name).__addLocaleData({ data, locale });
+    return data && locale;
+  };
+  const add = remembering((tag) => lookUp(tag, addExactly), 64);
   const supportedLocalesOf = (locales) => Intl.getCanonicalLocales(locales).filter(add);
-  const Class = deferredClass(name, (locales) => add(supportedLocalesOf(locales)[0] ?? 'en'));
+  const Class = deferredClass(name, (locales) => add(chooseLocale(name, supportedLocalesOf, locales)));
   return Object.assign(Class, { supportedLocalesOf });
 }
 
@@ -243,7 +280,7 @@ const Intl = {
   RelativeTimeFormat: localizedClass('RelativeTimeFormat'),
   Locale: deferredClass('Locale'),
   Segmenter: deferredClass('Segmenter'),
-  getCanonicalLocales: (locales) => formatJs('getCanonicalLocales')(locales),
+  getCanonicalLocales,
   ...missing('Intl', 'DisplayNames DurationFormat supportedValuesOf'),
 };
 

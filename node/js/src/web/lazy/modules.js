@@ -85,7 +85,14 @@ function makeUtil() {
 
 function makeModule() {
   const require = (name) => imported(name) ?? missing('require', name)[name]();
-  return { createRequire: () => require, isBuiltin: (name) => host.outline(name)?.[0] === name };
+  // As in Node.js the exports are a class, whose `require` Next.js wraps while it loads.
+  const { Module } = missing('node:module', 'Module');
+  Module.prototype.require = require;
+  return Object.assign(Module, {
+    Module,
+    createRequire: () => require,
+    isBuiltin: (name) => host.outline(name)?.[0] === name,
+  });
 }
 
 function makeConsumers() {
@@ -95,8 +102,6 @@ function makeConsumers() {
 }
 
 const hasTag = (tag) => (value) => value?.[Symbol.toStringTag] === tag;
-/** Libraries make one while they load. The requests that would use it fail. */
-const makeHttp = () => ({ Agent: class Agent extends builtin('events') {} });
 
 const MAKERS = {
   'cloudflare:workers': () => ({ ...bindings(), WorkerEntrypoint, cache: missing('cache', 'purge') }),
@@ -110,8 +115,8 @@ const MAKERS = {
   dns: () => ({ promises: builtin('dns/promises') }),
   events: makeEvents,
   fs: () => ({ promises: builtin('fs/promises'), existsSync: () => false }),
-  http: makeHttp,
-  https: makeHttp,
+  http: own,
+  https: () => ({ Agent: class Agent extends own('http').Agent {} }),
   module: makeModule,
   os: () => ({ ...unenv('os'), cpus: () => [], availableParallelism: () => 1, networkInterfaces: () => ({}) }),
   path: () => Object.assign(part('path-browserify'), { win32: builtin('path/win32') }),

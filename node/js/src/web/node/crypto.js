@@ -71,6 +71,21 @@ function pbkdf2Sync(password, salt, rounds, length, digest) {
   return Buffer.from(host.pbkdf2(hashName(digest), forHost(bytesOf(password)), forHost(bytesOf(salt)), rounds, length));
 }
 
+function scryptSync(password, salt, length, options) {
+  // As in Node.js, zero stands for the default.
+  const N = options?.N || options?.cost || 16384;
+  const r = options?.r || options?.blockSize || 8;
+  const p = options?.p || options?.parallelization || 1;
+  const maxmem = options?.maxmem || 32 << 20;
+  for (const [name, value] of Object.entries({ N, r, p, maxmem, keylen: length })) {
+    if (!Number.isSafeInteger(value) || value < 0) throw new RangeError(`The value of "${name}" is out of range.`);
+  }
+  const key = host.scrypt(forHost(bytesOf(password)), forHost(bytesOf(salt)), N, r, p, length, maxmem);
+  if (!key)
+    throw new Error('Scrypt failed: N must be a power of 2 below 2^(16 * r), and maxmem above 128 * r * (N + p)');
+  return Buffer.from(key);
+}
+
 function hkdfSync(digest, key, salt, info, length) {
   return api.part('crypto').hkdf(hashName(digest), secretOf(key), bytesOf(salt), bytesOf(info), length).buffer;
 }
@@ -102,7 +117,7 @@ const orWithCallback =
 
 return {
   ...{ KeyObject, createPrivateKey, createPublicKey, generateKeyPairSync },
-  ...{ hash, createHmac, pbkdf2Sync, hkdfSync, randomFillSync },
+  ...{ hash, createHmac, pbkdf2Sync, scryptSync, hkdfSync, randomFillSync },
   webcrypto: crypto,
   subtle: crypto.subtle,
   getRandomValues: crypto.getRandomValues,
@@ -124,5 +139,6 @@ return {
   randomInt: orWithCallback(randomInt),
   randomFill: withCallback(randomFillSync),
   pbkdf2: withCallback(pbkdf2Sync),
+  scrypt: withCallback(scryptSync),
   hkdf: withCallback(hkdfSync),
 };
