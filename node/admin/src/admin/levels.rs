@@ -37,8 +37,10 @@ pub(super) async fn demand_level(state: &AdminState, level: u8, ability: &str) -
     let awaited = |catalog: &Catalog| {
         below_level(level, &view, catalog).into_iter().filter(|id| view.members[id].status == Status::Alive)
     };
-    let are_enrolled =
-        |catalog: &Catalog| awaited(catalog).all(|id| Roster::of(catalog).nodes.contains_key(&id));
+    let are_enrolled = |catalog: &Catalog| {
+        let roster = Roster::of(catalog);
+        awaited(catalog).all(|id| roster.nodes.contains_key(&id))
+    };
     let mut catalogs = state.records.watch();
     let _ = timeout(ENROLMENT_WAIT, seen(&mut catalogs, |catalog| are_enrolled(catalog))).await;
     let _ = timeout(UPGRADE_WAIT, seen(&mut catalogs, |catalog| awaited(catalog).next().is_none())).await;
