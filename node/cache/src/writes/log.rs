@@ -25,7 +25,10 @@ use starling_proto::{
     members::Status,
     purge::{Mode, Purge, Selector},
 };
-use tokio::sync::Semaphore;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::timeout,
+};
 
 use super::marks::WrittenUrl;
 use crate::{background::Background, mesh::Mesh, metrics::WriteCounters};
@@ -47,6 +50,8 @@ const RETRY_MS: u64 = 5_000;
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Visitors take only so many of the node's places for commits, so that an operator's purge need not queue.
 const COMMITS_MAX: usize = 8;
+/// The longest that a writer's response waits for other nodes and the log.
+pub(super) const WRITER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct WriteLog {
     purges: Purges,
@@ -56,6 +61,7 @@ pub(super) struct WriteLog {
     counters: Arc<WriteCounters>,
     state: Mutex<State>,
     commits: Semaphore,
+    commit_ended: Notify,
 }
 
 #[derive(Default)]
@@ -180,7 +186,16 @@ impl WriteLog {
         counters: Arc<WriteCounters>,
     ) -> Self {
         let commits = Semaphore::new(COMMITS_MAX);
-        Self { purges, clock, mesh, background, counters, state: Mutex::default(), commits }
+        Self {
+            purges,
+            clock,
+            mesh,
+            background,
+            counters,
+            state: Mutex::default(),
+            commits,
+            commit_ended: Notify::new(),
+        }
     }
 
     /// Adds URLs to the backlogs, and commits what the budgets allow.
@@ -189,18 +204,38 @@ impl WriteLog {
             return;
         }
         let at = self.moment();
+        let services: BTreeSet<String> = urls.iter().map(|written| written.service.clone()).collect();
         {
             let mut state = self.state.lock();
             for WrittenUrl { service, url } in urls {
                 state.services.entry(service).or_default().add(url, at);
             }
         }
-        self.commit_due_writes().await;
+        // The URLs may have to wait for an entry that is under way, and another caller may then take them along. If their writers
+        // went on before that, the purge would remove what they read next, and the origin would be asked twice.
+        for _ in 0..2 {
+            self.commit_due_writes().await;
+            let _ = timeout(WRITER_WAIT_MAX, self.commits_ended(&services)).await;
+        }
 
         let mut state = self.state.lock();
         if !state.has_task && !state.services.values().all(Backlog::is_empty) {
             state.has_task = true;
             self.background.spawn(Arc::clone(self).commit_later(self.live_members()));
+        }
+    }
+
+    /// Waits until no entry of these services is being committed.
+    async fn commits_ended(&self, services: &BTreeSet<String>) {
+        let is_committing = |service: &String| {
+            self.state.lock().services.get(service).is_some_and(|backlog| backlog.is_committing)
+        };
+        loop {
+            let ended = self.commit_ended.notified();
+            if !services.iter().any(is_committing) {
+                return;
+            }
+            ended.await;
         }
     }
 
@@ -264,6 +299,7 @@ impl WriteLog {
         let mut state = self.state.lock();
         let backlog = state.services.entry(service).or_default();
         backlog.is_committing = false;
+        self.commit_ended.notify_waiters();
         if committed.is_ok() {
             counter.increment();
         } else {

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    log::WriteLog,
+    log::{WRITER_WAIT_MAX, WriteLog},
     marks::{Marks, WrittenUrl},
     notice::{self, Notice, Notifier},
 };
@@ -36,8 +36,6 @@ const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// For this long after a write, a peer may not have received its notice. Later the peer judges its own objects, whose
 /// times it knows exactly.
 const SPREAD_MS: u64 = 2_000;
-/// The longest that a writer's response waits for other nodes and the log.
-const WRITER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub struct Writes {
     store: Store,

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use http::Method;
-use tokio::{sync::Semaphore, task::JoinSet};
+use starling_proto::purge::{Purged, Subject};
+use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
 
 use super::{
     fixture::{Fault, Setup, TestMesh, ask, soon},
@@ -118,6 +119,27 @@ async fn a_fetch_that_a_write_overtakes_serves_no_later_request_and_is_not_store
         assert_eq!(world.get(node, &path).await.whole(), "1", "{}", world.name(node));
     }
     assert_eq!(log_entries(&world, 0), 0);
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_writer_waits_for_its_purge_although_another_is_being_committed() {
+    let world = scanned(TestMesh::new(1).await).await;
+    // Long URLs fill several batches at once.
+    let paths = Vec::from_iter((0..24).map(|number| format!("/{number:04000}")));
+    for path in &paths {
+        world.origin.put(path, version(0));
+        world.get(0, path).await;
+    }
+    let stamp = world.stores[0].stamp();
+    let write = async |path: &String| {
+        let begun = Instant::now();
+        assert_eq!(world.ask(0, Method::PUT, path, &[]).await.status, 200);
+        let subject = Subject { service: "shop", url: &format!("shop.test{path}"), tags: &[] };
+        let has_given_up = begun.elapsed() >= Duration::from_millis(500);
+        assert!(world.stores[0].purged_subject(subject, &stamp) == Purged::Hard || has_given_up);
+    };
+    futures_util::future::join_all(paths.iter().map(write)).await;
     world.close().await;
 }
 
