@@ -8,6 +8,7 @@ use super::{
     dial::Dialer,
     error::FetchErrorKind,
     exchange::Connection,
+    framing,
     http1::Http1,
     http2::Shared,
     metrics::Counters,
@@ -20,6 +21,7 @@ use super::{
 };
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
+use starling_proto::FieldList;
 use std::{
     collections::{HashMap, VecDeque},
     sync::{
@@ -43,6 +45,9 @@ const AGE_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Connections are kept warm for this long after a response.
 const WARM_FOR: Duration = Duration::from_secs(600);
+
+/// An idle connection that may hold a worker of the origin waits this long for another request. A busy node still reuses it.
+pub(super) const BRIEF_IDLE: Duration = Duration::from_millis(50);
 
 /// The requests that a connection serves.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -153,6 +158,26 @@ impl Connections {
         }
     }
 
+    /// How long an HTTP/1.1 connection may idle after a response with these fields.
+    pub(super) fn idle_max_after(&self, fields: &FieldList, owner: &Owner) -> Duration {
+        if owner.must_close(fields) {
+            return Duration::ZERO;
+        }
+        let granted = framing::keep_alive(fields, self.keep_alive);
+        // Apache counts an idle connection against its workers, so those of a few idle nodes would keep all others waiting.
+        let holds_worker = fields
+            .get("server")
+            .is_some_and(|server| server.split(|byte| *byte == b'/').next() == Some(b"Apache"));
+        // A client's login lasts only as long as its connection.
+        let is_wanted = self.warms_http1 || matches!(owner, Owner::Client(_));
+        if holds_worker && !is_wanted { granted.min(BRIEF_IDLE) } else { granted }
+    }
+
+    /// Closes the idle HTTP/1.1 connections whose time is over.
+    pub(super) fn close_expired(&self, now: Instant) {
+        self.idle.lock().retain_mut(|connection| !connection.is_over(now));
+    }
+
     /// Returns a connection to the pool. One that was opened for an upgrade to an HTTP/2 origin is dropped.
     pub(super) fn put_back(&self, connection: Box<Http1>, idle_max: Duration) {
         if !self.is_http1() && connection.name.owner == Owner::Everybody {
@@ -180,7 +205,7 @@ impl Connections {
     /// Drops expired, closed and surplus connections, and renews the addresses. Called periodically.
     pub(super) fn prune(&self, now: Instant) {
         self.dialer.addresses.renew_if_due();
-        self.idle.lock().retain_mut(|connection| !connection.is_over(now));
+        self.close_expired(now);
         let is_over = |since: Instant| now.saturating_duration_since(since) >= self.keep_alive;
         let (mut all, mut idle) = (self.shared.lock(), 0);
         all.sort_by_cached_key(|shared| std::cmp::Reverse(shared.idle_since()));

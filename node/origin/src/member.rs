@@ -4,7 +4,7 @@ use super::{
     Interim, RequestBody,
     breaker::{Admission, Breaker},
     budget::Budget,
-    connections::Connections,
+    connections::{BRIEF_IDLE, Connections},
     error::{BadResponse, FetchError, FetchErrorKind},
     exchange::{Connection, ExchangeError, Head, Incoming, SendState},
     framing::{self, Framing},
@@ -57,7 +57,6 @@ pub(super) struct Member {
     pub(super) counters: Arc<Counters>,
     pub(super) head_timeout: Duration,
     pub(super) body_idle_timeout: Duration,
-    pub(super) keep_alive: Duration,
     pub(super) s3: Option<Arc<Signer>>,
     pub(super) has_host_header: bool,
     pub(super) replace_location: Vec<LocationPair>,
@@ -152,6 +151,14 @@ impl ActiveRequest {
     /// Returns the connection and releases the permit after a complete response.
     pub(super) fn put_back(self, connection: Box<Http1>, idle_max: Duration) {
         self.member.connections.put_back(connection, idle_max);
+        // The periodic pruning would come far too late.
+        if !idle_max.is_zero() && idle_max <= BRIEF_IDLE {
+            let member = Arc::clone(&self.member);
+            self.member.connections.tasks.spawn(async move {
+                tokio::time::sleep(idle_max).await;
+                member.connections.close_expired(Instant::now());
+            });
+        }
     }
 
     /// The request or its response failed.
@@ -408,10 +415,7 @@ impl Member {
             if is_redirect { names.destination(&head.headers, outgoing.target.as_str()) } else { None };
         names.relocate(&mut head.headers, &self.replace_location);
         outgoing.owner.restrict(&mut head.headers);
-        let idle_max = match outgoing.owner.must_close(&head.headers) {
-            true => Duration::ZERO,
-            false => framing::keep_alive(&head.headers, self.keep_alive),
-        };
+        let idle_max = self.connections.idle_max_after(&head.headers, &outgoing.owner);
         let is_call = is_call(&connection, outgoing);
         // An origin that refuses a request does not want its body (RFC 9112 section 9.5), nor one that ends a call.
         let outlasts_response = head.status.is_success() && !is_call;

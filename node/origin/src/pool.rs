@@ -124,7 +124,6 @@ impl Pool {
                 counters,
                 head_timeout: settings.head_timeout,
                 body_idle_timeout: settings.body_idle_timeout,
-                keep_alive: settings.keep_alive,
                 s3: s3.clone(),
                 has_host_header: host_header.is_some(),
                 replace_location: settings.replace_location.clone(),

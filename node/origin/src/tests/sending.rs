@@ -108,6 +108,25 @@ async fn a_connection_past_its_keep_alive_timeout_is_not_reused() {
 }
 
 #[tokio::test]
+async fn an_idle_connection_to_apache_is_closed_unless_the_operator_wants_it() {
+    for (server, warm_connections, kept) in [
+        ("Apache/2.4.62 (Debian)", None, 0),
+        ("Apache", None, 0),
+        ("Apache", Some(1), 1),
+        ("Apache-Coyote/1.1", None, 1),
+    ] {
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nServer: {server}\r\n\r\n");
+        let origin = Scripted::start(vec![send_raw(head)]).await;
+        let pool = pool_of(&[&origin.url], |settings| settings.warm_connections = warm_connections);
+        text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::resume();
+        assert_eq!(pool.health()[0].idle_connections, kept, "{server}");
+    }
+}
+
+#[tokio::test]
 async fn a_connection_that_is_old_takes_no_more_requests() {
     let http1_origin = Scripted::start(vec![ok("")]).await;
     let http2_origin = Secure::start(b"h2", |stream, count| http2(stream, count, 0)).await;

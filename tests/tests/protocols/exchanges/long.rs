@@ -21,15 +21,16 @@ const FILES: [(&str, &str); 4] = [
     ("page", "ok"),
     (
         "apache.conf",
-        "LoadModule mpm_event_module /usr/lib/apache2/modules/mod_mpm_event.so
+        "LoadModule mpm_${MPM}_module /usr/lib/apache2/modules/mod_mpm_${MPM}.so
          LoadModule authz_core_module /usr/lib/apache2/modules/mod_authz_core.so
-         ServerName origin.test\nDocumentRoot .\nPidFile apache.pid\nErrorLog apache.log
-         StartServers 1\nServerLimit 1\nThreadsPerChild 2\nMaxRequestWorkers 2\n",
+         ServerName origin.test\nDocumentRoot .\nPidFile ${MPM}.pid\nErrorLog ${MPM}.log
+         <IfModule mpm_event_module>\nStartServers 1\nServerLimit 1\nThreadsPerChild 2\n</IfModule>
+         MaxRequestWorkers 2\n",
     ),
 ];
 
 /// Each listens at `ADDRESS`.
-const SERVERS: [(&str, &str); 5] = [
+const SERVERS: [(&str, &str); 6] = [
     ("gunicorn", "gunicorn --workers 2 --bind ADDRESS app"),
     ("gunicorn-threads", "gunicorn --threads 2 --bind ADDRESS app"),
     (
@@ -37,7 +38,8 @@ const SERVERS: [(&str, &str); 5] = [
         "uwsgi --plugin python3 --master --die-on-term --processes 2 --http-socket ADDRESS --module app",
     ),
     ("puma", "puma --threads 2:2 --bind tcp://ADDRESS"),
-    ("apache", "apache2 -d $PWD -f apache.conf -C 'Listen ADDRESS' -DFOREGROUND"),
+    ("apache-event", "env MPM=event apache2 -d $PWD -f apache.conf -C 'Listen ADDRESS' -DFOREGROUND"),
+    ("apache-prefork", "env MPM=prefork apache2 -d $PWD -f apache.conf -C 'Listen ADDRESS' -DFOREGROUND"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,8 +83,13 @@ async fn an_idle_mesh_holds_no_worker_of_a_small_server() {
         for _ in 0..2 {
             direct = direct.max(slowest(vec![*address; mesh.running().count()], request).await);
             through = through.max(slowest(mesh.running().map(Node::http).collect(), request).await);
-            sleep(IDLE_TIME * 3 / 2).await;
-            assert_eq!(silent_connections(address.port()).await, 0, "at {name}");
+            sleep(IDLE_TIME / 2).await;
+            if name.starts_with("apache") {
+                assert_eq!(connections(address.port()).await, "", "each holds a worker of {name}");
+            }
+            sleep(IDLE_TIME).await;
+            let open = connections(address.port()).await;
+            assert!(open.lines().all(|line| line.contains("bytes_sent:")), "one is silent at {name}: {open}");
         }
         println!("{name}: at most {direct:?} directly, and {through:?} through a node");
     }
@@ -101,9 +108,9 @@ async fn slowest(addresses: Vec<SocketAddr>, request: &Request) -> Duration {
     slowest
 }
 
-/// The connections to this port on which the kernel has seen no byte.
-async fn silent_connections(port: u16) -> usize {
+/// A line of the kernel's counters for each connection to this port.
+async fn connections(port: u16) -> String {
     let filter = format!("dport = :{port}");
     let listed = Command::new("ss").args(["-HOti", "state", "established", &filter]).output().await.unwrap();
-    String::from_utf8_lossy(&listed.stdout).lines().filter(|line| !line.contains("bytes_sent:")).count()
+    String::from_utf8_lossy(&listed.stdout).into_owned()
 }
