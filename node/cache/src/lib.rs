@@ -8,6 +8,7 @@ mod changes;
 pub mod coding;
 mod collapse;
 mod delivery;
+mod downloads;
 mod exchange;
 mod fill;
 mod futility;

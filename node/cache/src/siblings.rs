@@ -57,7 +57,12 @@ fn stored_with(cache: &Cache, object: &Object) -> Option<Arc<Variants>> {
     if object.head.rules.no_cache { None } else { cache.store.peek(&object.key) }
 }
 
-pub async fn make(cache: &Cache, object: &Arc<Object>, coding: Coding, refill: Arc<Refill>) -> Arc<Object> {
+pub async fn make(
+    cache: &Arc<Cache>,
+    object: &Arc<Object>,
+    coding: Coding,
+    refill: Arc<Refill>,
+) -> Arc<Object> {
     let mut head = object.head.clone();
     head.headers = encoding::encoded_headers(&head.headers.to_map(), coding).into();
     let (sibling, mut writer) = cache.store.begin(NewObject {
@@ -85,6 +90,7 @@ pub async fn make(cache: &Cache, object: &Arc<Object>, coding: Coding, refill: A
     }
     let request_id = refill.requester.request_id;
     let source = FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(refill)).into_stream();
-    cache.background.spawn(pump(ReplyBody::made(encoded(source, coding)), writer, request_id, |_| ()));
+    let body = ReplyBody::made(encoded(source, coding));
+    cache.background.spawn(pump(Arc::clone(cache), sibling.body.id(), body, writer, request_id));
     sibling
 }

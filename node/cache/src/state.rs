@@ -18,6 +18,7 @@ use crate::{
     changes::Changes,
     coding::Stream,
     collapse::InFlightFetches,
+    downloads::Downloads,
     lookup::batch::Batches,
     mesh::{Mesh, MeshParts},
     reply::{Reply, ReplyBody},
@@ -58,6 +59,7 @@ pub struct Cache {
     pub background: Background,
     pub whereabouts: whereabouts::Table,
     pub(crate) changes: Changes,
+    pub(crate) downloads: Downloads,
     pub(crate) fills: InFlightFetches,
     pub(crate) lookups: Option<Batches>,
     /// Limits the bytes that were read before a head and wait for their client.
@@ -88,6 +90,7 @@ impl Cache {
             background,
             whereabouts: whereabouts::Table::default(),
             changes: Changes::default(),
+            downloads: Downloads::default(),
             fills: InFlightFetches::default(),
             first_bytes: Arc::new(Semaphore::new(FIRST_BYTES_MAX)),
             waiting_fills: Arc::new(Semaphore::new(WAITING_FILLS_MAX)),

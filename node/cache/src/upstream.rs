@@ -43,6 +43,7 @@ use tokio::{
 
 use crate::{
     ask::{Requester, Sent, request_for_peers},
+    downloads::{DownloadId, Route},
     mesh::Mesh,
     peers::Accepted,
     reply::Reply,
@@ -236,6 +237,23 @@ impl Upstream {
         Self { candidates: vec![Candidate::Previous(node)], is_copy: true, ..self }
     }
 
+    /// The candidates that are left, if the best one is an owner or a shield.
+    pub fn route(&self) -> Option<Route> {
+        let is_of_peer = hop_of(*self.candidates.first()?) < Hop::Origin;
+        is_of_peer.then(|| Route { hop: self.hop, candidates: self.candidates.clone() })
+    }
+
+    /// Takes the route of an earlier fetch instead of the shard's.
+    pub fn follow(&mut self, route: &Route) {
+        self.hop = route.hop;
+        self.candidates.clone_from(&route.candidates);
+        self.shard_end = u64::MAX;
+    }
+
+    pub fn download_id(&self, key: Key) -> DownloadId {
+        DownloadId::of(key, &self.requester)
+    }
+
     pub fn request_id(&self) -> u64 {
         self.requester.request_id
     }
@@ -281,12 +299,6 @@ impl Upstream {
     /// Skips all candidates but the origin.
     pub fn go_to_origin(&mut self) {
         self.candidates.clear();
-    }
-
-    /// Goes to the origin, and ignores shard boundaries.
-    pub fn go_whole(&mut self) {
-        self.go_to_origin();
-        self.shard_end = u64::MAX;
     }
 
     /// Skips the current candidate after an unusable response.

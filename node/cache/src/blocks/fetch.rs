@@ -38,6 +38,7 @@ use super::{
 use crate::{
     ask::{Ask, Requester},
     collapse::UpstreamStatus,
+    downloads::Download,
     gate::Permission,
     reply::{Reply, content_length},
     sharing::check_sharing,
@@ -60,7 +61,7 @@ pub enum RefillError {
     #[error("the origin sent {0} instead of the missing range")]
     NoRange(StatusCode),
     /// With the time that its `Retry-After` names.
-    #[error("the origin sent {0} instead of the missing range")]
+    #[error("the origin refuses the missing range for the moment, with {0}")]
     Busy(StatusCode, Option<Duration>),
 }
 
@@ -137,7 +138,12 @@ impl Refill {
     pub(super) fn blocks(&self, gap: Range<u64>, span: u64, end: u64) -> Range<u64> {
         let block = self.cache.store.slice_bytes();
         let until = (gap.start + span.max(block)) / block * block;
-        gap.start..until.min(end.min(gap.end).next_multiple_of(block)).min(gap.end)
+        gap.start..until.min(self.needed_end(&gap, end))
+    }
+
+    /// The end of the last block of a gap that a reader needs which stops at `end`.
+    fn needed_end(&self, gap: &Range<u64>, end: u64) -> u64 {
+        end.min(gap.end).next_multiple_of(self.cache.store.slice_bytes()).min(gap.end)
     }
 
     /// Claims and fetches `range`, up to the end of its shard, for a reader that stops at `reader_end`. Returns `None` if another
@@ -151,6 +157,13 @@ impl Refill {
     ) -> Option<Started> {
         let mut upstream =
             Upstream::new(&self.cache, &self.service, &self.requester, object.key, &object.url, range.start);
+        let download = self.cache.downloads.find(upstream.download_id(object.key), range.start);
+        if let Some(download) = &download
+            && let Some(route) = &download.route
+        {
+            download.note_block();
+            upstream.follow(route);
+        }
         // The previous candidate accepts requests but delivers nothing.
         match failures {
             0..=2 => {}
@@ -163,14 +176,14 @@ impl Refill {
         let writer =
             object.body.writer(range.start..range.end.min(upstream.shard_end()), upstream.fed_by())?;
         let end = writer.range().end;
-        let asked =
-            range.start..gap.map_or(end, |gap| self.blocks(gap, u64::MAX >> 2, reader_end).end.max(end));
+        let gap_end = gap.map_or(end, |gap| self.needed_end(&gap, reader_end));
+        let asked = range.start..gap_end.max(end);
         let (sender, answer) = oneshot::channel();
         let refill = Arc::clone(self);
         let object = Arc::clone(object);
         self.cache.background.spawn(async move {
             // Nobody waits for a fetch ahead of its reader.
-            match Box::pin(refill.begin(upstream, object, writer, asked, failures > 0)).await {
+            match Box::pin(refill.begin(upstream, download, object, writer, asked, failures > 0)).await {
                 Ok((status, pump)) => {
                     let _ = sender.send(Ok(status));
                     pump.run().await;
@@ -184,6 +197,7 @@ impl Refill {
     async fn begin(
         &self,
         mut upstream: Upstream,
+        download: Option<Arc<Download>>,
         object: Arc<Object>,
         mut writer: BodyWriter,
         asked: Range<u64>,
@@ -206,6 +220,10 @@ impl Refill {
                 return Err(error);
             }
         };
+        // Another candidate has taken over, so further blocks need not try the one that failed.
+        if let Some(download) = download.filter(|download| download.route != upstream.route()) {
+            self.cache.downloads.forget(&download);
+        }
         self.has_failed.fetch_or(reply.status == StatusCode::OK, Relaxed);
         reply.verify_digest();
         let is_kept = are_kept(&object, &upstream, &reply);
@@ -214,8 +232,21 @@ impl Refill {
         let status = UpstreamStatus::of(&reply, is_kept && !object.body.is_transient());
         let cache = Arc::clone(&self.cache);
         let service = Arc::clone(&self.service);
-        let may_be_link = self.may_be_link(&object);
-        Ok((status, Pump { cache, service, object, writer, body: reply.body, rest, may_be_link, request_id }))
+        let waits_for_reader = joining::waits_for_reader(&service, &self.request, &object.head);
+        Ok((
+            status,
+            Pump {
+                cache,
+                service,
+                object,
+                writer,
+                body: reply.body,
+                rest,
+                waits_for_reader,
+                download: None,
+                request_id,
+            },
+        ))
     }
 
     /// Returns a response of the object's version that has the first byte of `range`, and the bytes that it has.

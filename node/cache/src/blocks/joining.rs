@@ -14,6 +14,8 @@ use crate::{reply::Reply, state::Cache, upstream::Upstream};
 pub const SMALL_BYTES_MAX: u64 = 4 << 20;
 /// Sums of offsets cannot overflow below this.
 const TOTAL_BYTES_MAX: u64 = 1 << 60;
+/// A shorter token could be guessed.
+const TOKEN_BYTES_MIN: usize = 16;
 
 /// Whether ranges of further responses may be joined to this one.
 pub fn can_join(service: &Service, head: &StoredHead, total: Option<u64>) -> bool {
@@ -52,6 +54,20 @@ pub fn may_be_link(request: &RoutedRequest, head: &StoredHead) -> bool {
     head.rules.no_cache || split_query(request.origin_target()).1.is_some_and(|query| query.contains('='))
 }
 
+/// Whether a response stays open for as long as a reader needs it, because its rest may not be had again. A token in the path looks
+/// like the hash in the name of a public file, so it has only this effect, and the file is still sharded.
+pub fn waits_for_reader(service: &Service, request: &RoutedRequest, head: &StoredHead) -> bool {
+    may_be_link(request, head) || (!service.is_immutable && has_token(split_query(request.origin_target()).0))
+}
+
+/// Whether a path has a long word with a digit or a capital, as a UUID has, and a signature in hexadecimal or Base64.
+fn has_token(path: &str) -> bool {
+    path.split(['/', '.']).any(|word| {
+        word.len() >= TOKEN_BYTES_MIN
+            && word.bytes().any(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase())
+    })
+}
+
 pub fn is_large(total: Option<u64>) -> bool {
     total.is_some_and(|total| total > SMALL_BYTES_MAX)
 }
@@ -77,5 +93,18 @@ impl Cache {
         total == object.body.total()
             && head.headers.lines(&coding).eq(fields.lines(&coding))
             && (is_validated || (service.is_immutable && self.store.purged(object) == Purged::No))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_token;
+
+    #[test]
+    fn signatures_and_uuids_are_tokens_and_words_are_not() {
+        assert!(has_token("/p/5e814704a28d9bc1914ff19fa0c4a00a/film.mp4"));
+        assert!(has_token("/s/_eXNcCidu-kzWRmAbTBBNw/film.mp4"));
+        assert!(has_token("/exports/123e4567-e89b-12d3-a456-426614174000.zip"));
+        assert!(!has_token("/films/2026/a-long-day-in-the-country.mp4"));
     }
 }

@@ -11,7 +11,7 @@
 pub mod fetch;
 mod files;
 pub mod joining;
-mod pace;
+pub mod pace;
 mod patience;
 pub mod pump;
 pub mod reader;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const WINDOW_BYTES_MIN: u64 = 2 << 20;
-const WINDOW_BYTES_MAX: u64 = 32 << 20;
+pub const WINDOW_BYTES_MAX: u64 = 32 << 20;
 /// The window holds about what the reader has taken in this time. It thus doubles with each round trip that limits the reader.
 const RECENT: Duration = Duration::from_secs(2);
 

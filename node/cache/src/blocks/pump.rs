@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{reply::ReplyBody, state::Cache};
+use crate::{downloads::Download, reply::ReplyBody, state::Cache};
 
 /// A response takes one of the node's places for waiting fills once it has waited this long in all.
 const GRACE: Duration = Duration::from_secs(1);
@@ -35,7 +35,9 @@ pub struct Pump {
     /// The bytes that `body` has yet to bring. They include the writer's range.
     pub rest: Range<u64>,
     /// The rest may not be had again, so the response waits for as long as a reader needs it.
-    pub may_be_link: bool,
+    pub waits_for_reader: bool,
+    /// Set for a first response that blocks may continue.
+    pub download: Option<Arc<Download>>,
     pub request_id: u64,
 }
 
@@ -48,8 +50,11 @@ struct Waiting {
 impl Pump {
     pub async fn run(mut self) {
         let failure = self.copy().await.err();
-        if let Some(server) = self.body.server().filter(|_| failure.is_some_and(|why| why != STORE_FAILED)) {
-            self.cache.whereabouts.avoid(self.object.body.id(), server);
+        if failure.is_some_and(|why| why != STORE_FAILED) {
+            avoid_server(&self.cache, self.object.body.id(), &self.body);
+        }
+        if let Some(download) = &self.download {
+            self.cache.downloads.end_response(download);
         }
         drop(self.body);
         if let Some(why) = failure {
@@ -79,7 +84,7 @@ impl Pump {
             } else if chunk.is_empty() {
                 chunk = tokio::select! {
                     biased;
-                    () = self.writer.deserted(), if may_leave => return Ok(()),
+                    () = deserted(&self.writer, self.download.as_deref()), if may_leave => return Ok(()),
                     next = self.body.next() => next.ok_or(BAD_RESPONSE)?.map_err(|error| error.why)?,
                 };
                 let unwanted = (self.writer.position() - self.rest.start).min(chunk.len() as u64);
@@ -88,7 +93,7 @@ impl Pump {
                     return Err(BAD_RESPONSE);
                 }
                 chunk = chunk.slice(unwanted as usize..);
-            } else if may_leave && self.writer.deserted().now_or_never().is_some() {
+            } else if may_leave && deserted(&self.writer, self.download.as_deref()).now_or_never().is_some() {
                 return Ok(());
             } else {
                 let claimed = chunk.split_to(room.min(block_rest_bytes).min(chunk.len() as u64) as usize);
@@ -114,31 +119,54 @@ impl Pump {
             let is_claimed = tokio::select! {
                 biased;
                 () = self.writer.claimed() => true,
-                () = self.writer.deserted() => return false,
+                () = deserted(&self.writer, self.download.as_deref()) => return false,
                 () = sleep(GRACE) => false,
             };
             waiting.total = before + since.elapsed();
-            if waiting.total >= GRACE && !self.may_be_link {
+            if waiting.total >= GRACE && !self.waits_for_reader {
                 let take = || Arc::clone(&self.cache.waiting_fills).try_acquire_owned().ok();
                 waiting.place = waiting.place.take().or_else(take);
                 if waiting.place.is_none() || self.service.pool.is_saturated() {
                     return false;
                 }
             }
-            if is_claimed || !self.writer.is_followed() || (since.elapsed() >= PAUSE_MAX && !self.may_be_link)
-            {
+            if is_claimed || !self.may_pause(since.elapsed()) {
                 return is_claimed;
             }
         }
     }
+
+    fn may_pause(&self, paused: Duration) -> bool {
+        if self.writer.is_followed() {
+            return self.waits_for_reader || paused < PAUSE_MAX;
+        }
+        let is_stopping = self.cache.background.tasks.is_closed();
+        self.download.as_deref().is_some_and(Download::awaits_blocks) && paused < PAUSE_MAX && !is_stopping
+    }
 }
 
-/// Copies all of a body into the store, with back-pressure. A server that breaks it off is passed to `avoid`.
+/// Waits until all readers have left. A download in blocks has no reader between two blocks, so that does not end it.
+async fn deserted(writer: &BodyWriter, download: Option<&Download>) {
+    writer.deserted().await;
+    if download.is_some_and(Download::awaits_blocks) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// The rest of a body that a server has broken off is asked for at another one.
+fn avoid_server(cache: &Cache, body_id: u64, broken: &ReplyBody) {
+    if let Some(server) = broken.server() {
+        cache.whereabouts.avoid(body_id, server);
+    }
+}
+
+/// Copies all of a body into the store, with back-pressure.
 pub async fn pump(
+    cache: Arc<Cache>,
+    body_id: u64,
     mut body: ReplyBody,
     mut writer: BodyWriter,
     request_id: u64,
-    avoid: impl FnOnce(&Arc<str>),
 ) {
     while let Some(chunk) = body.next().await {
         let pushed = match chunk {
@@ -146,9 +174,7 @@ pub async fn pump(
             Ok(chunk) => writer.push(chunk).await,
             Err(error) => {
                 tracing::debug!(%error, request_id, "a fill ended early");
-                if let Some(server) = body.server() {
-                    avoid(server);
-                }
+                avoid_server(&cache, body_id, &body);
                 // Only readers that have begun learn the reason.
                 tokio::task::yield_now().await;
                 if error.why == BAD_RESPONSE {

@@ -38,6 +38,7 @@ pub struct FillingReader {
     /// `None` if gaps must not be filled.
     refill: Option<Arc<Refill>>,
     pub(super) pace: Pace,
+    may_be_link: bool,
     /// The position at which it looks ahead again.
     look_at: u64,
     /// The end of what its own fetches have claimed.
@@ -62,6 +63,7 @@ impl FillingReader {
             pace: refill
                 .as_ref()
                 .map_or_else(|| Pace::new(false, Instant::now()), |refill| refill.pace(&range)),
+            may_be_link: refill.as_ref().is_some_and(|refill| refill.may_be_link(&object)),
             end: range.end,
             look_at: 0,
             fetched_until: 0,
@@ -158,8 +160,7 @@ impl FillingReader {
         let (position, block) = (self.reader.position(), refill.cache.store.slice_bytes());
         self.look_at = (position + 1).next_multiple_of(block);
         let has_failed = refill.has_failed.load(Relaxed);
-        let may_be_link = refill.may_be_link(&self.object);
-        if has_failed || may_be_link {
+        if has_failed || self.may_be_link {
             self.pace.use_few_lanes();
         }
         if self.object.body.is_in_transit() {
@@ -177,7 +178,8 @@ impl FillingReader {
                 continue;
             }
             let fetches = Arc::strong_count(refill) as u64 - 1;
-            if has_failed || (may_be_link && fetches > 0) || !is_resumable(&refill.service, &self.object) {
+            if has_failed || (self.may_be_link && fetches > 0) || !is_resumable(&refill.service, &self.object)
+            {
                 break;
             }
             if gap.start < self.fetched_until {
@@ -201,7 +203,10 @@ impl FillingReader {
     /// Lets a response in progress fill the gap at `at`, unless the blocks are to come over further connections.
     fn extend_fill(&self, refill: &Refill, at: u64) -> Option<u64> {
         let block = refill.cache.store.slice_bytes();
-        let reach_max = if refill.has_failed.load(Relaxed) || refill.may_be_link(&self.object) {
+        // Only an origin of immutable files gets more connections than its visitors would open.
+        let is_only_response =
+            self.may_be_link || (!refill.service.is_immutable && self.object.body.comes_from_origin(at));
+        let reach_max = if is_only_response || refill.has_failed.load(Relaxed) {
             u64::MAX
         } else if refill.is_for_blocks {
             self.end
@@ -249,6 +254,10 @@ impl FillingReader {
                 self.fetched_until = started.end;
                 self.reader.follow(at + self.pace.window().max(1));
                 if let Err(why) = started.answer.await.map_err(|_| failed("the node is stopping"))? {
+                    // The response that this fetch was to replace may still be there.
+                    if self.extend_fill(refill, at).is_some() {
+                        return Ok(());
+                    }
                     let timeout =
                         (!self.is_before_head).then_some(refill.service.settings.pool.body_idle_timeout);
                     let patience = patience.get_or_insert_with(|| Patience::new(timeout, Instant::now()));

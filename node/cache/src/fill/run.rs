@@ -160,7 +160,7 @@ impl Fill {
             if reply.status != StatusCode::NOT_MODIFIED || is_as_sent {
                 match self.receive(reply, stored, &upstream, inflight).await {
                     // A truncated range does not satisfy the client's request.
-                    FillResult::Unstored(reply, _) if reply.is_cut() => upstream.go_whole(),
+                    FillResult::Unstored(reply, _) if reply.is_cut() => upstream.go_to_origin(),
                     filled => return filled,
                 }
             } else if let Some(old) = attempt.validated {

@@ -82,7 +82,7 @@ impl Fill {
             if let Some(found) = reply.whereabouts(&self.service) {
                 self.cache.whereabouts.note(&self.service, &object, found);
             }
-            self.pump_as_claimed(object, writer, reply.body, part);
+            self.pump_as_claimed(object, writer, reply.body, part, upstream);
         } else {
             self.pump_all(&object, writer, reply.body, total);
         }
@@ -109,21 +109,31 @@ impl Fill {
         !self.forget_if_outdated(object, reply, inflight).await
     }
 
-    fn pump_as_claimed(&self, object: Arc<Object>, writer: BodyWriter, body: ReplyBody, rest: Range<u64>) {
+    fn pump_as_claimed(
+        &self,
+        object: Arc<Object>,
+        writer: BodyWriter,
+        body: ReplyBody,
+        rest: Range<u64>,
+        upstream: &Upstream,
+    ) {
         let cache = Arc::clone(&self.cache);
         let service = Arc::clone(&self.service);
         let request_id = self.upstream.request_id();
-        let may_be_link = joining::may_be_link(&self.request, &object.head);
-        self.cache
-            .background
-            .spawn(Pump { cache, service, object, writer, body, rest, may_be_link, request_id }.run());
+        let waits_for_reader = joining::waits_for_reader(&service, &self.request, &object.head);
+        let may_go_on_in_blocks = cache.mesh.is_some() && !joining::may_be_link(&self.request, &object.head);
+        let download = may_go_on_in_blocks.then(|| {
+            cache.downloads.begin(upstream.download_id(object.key), &object, rest.clone(), upstream.route())
+        });
+        self.cache.background.spawn(
+            Pump { cache, service, object, writer, body, rest, waits_for_reader, download, request_id }.run(),
+        );
     }
 
     fn pump_all(&self, object: &Object, writer: BodyWriter, body: ReplyBody, total: Option<u64>) {
-        let (cache, id) = (Arc::clone(&self.cache), object.body.id());
-        let avoid = move |server: &Arc<str>| cache.whereabouts.avoid(id, server);
+        let cache = Arc::clone(&self.cache);
         // A body that came with its head needs no task, and leaves with the client's head.
-        let mut rest = Box::pin(pump(body, writer, self.upstream.request_id(), avoid));
+        let mut rest = Box::pin(pump(cache, object.body.id(), body, writer, self.upstream.request_id()));
         if total.is_none() || rest.as_mut().now_or_never().is_none() {
             self.cache.background.spawn(rest);
         }

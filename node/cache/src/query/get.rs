@@ -34,7 +34,8 @@ impl Cache {
                     Step::Lookup
                 }
             }
-            Want::Object(_) | Want::Original | Want::Nothing => Step::Lookup,
+            Want::Object(_) => query.continue_download().unwrap_or(Step::Lookup),
+            Want::Original | Want::Nothing => Step::Lookup,
         };
 
         // In a flood of misses, a client's miss lets the hits of its thread go first.

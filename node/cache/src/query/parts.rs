@@ -26,8 +26,10 @@ use crate::{
     blocks::{
         fetch::{Refill, RefillError},
         joining::{self, SMALL_BYTES_MAX},
+        pace::WINDOW_BYTES_MAX,
     },
     collapse::Part,
+    downloads::DownloadId,
     gate::Permission,
     selection::cut_at,
 };
@@ -95,6 +97,28 @@ impl Query<'_> {
         let missing =
             |part: Range<u64>| Some((part.clone(), object.body.first_missing(part, self.ask.requester.hop)?));
         self.wanted(object).into_iter().find_map(missing)
+    }
+
+    /// Serves a peer's blocks of a [download](crate::downloads) from the object of its first response. That object may have expired
+    /// meanwhile, which would not have ended the response either.
+    pub(super) fn continue_download(&self) -> Option<Step> {
+        if self.ask.purpose() != Purpose::Blocks {
+            return None;
+        }
+        let download = self
+            .cache
+            .downloads
+            .find(DownloadId::of(self.ask.key.key, &self.ask.requester), self.offset())?;
+        download.note_block();
+        let object = download.object.upgrade()?;
+        if !self.exchange().selects_object(&object) || self.exchange().purged(&object) != Purged::No {
+            return None;
+        }
+        // Blocks that were asked for side by side arrive in any order, so this one may be a whole window ahead.
+        for part in self.wanted(&object) {
+            object.body.claim_from_origin(part.end, WINDOW_BYTES_MAX);
+        }
+        Some(self.deliver(object, self.cache.hit()))
     }
 
     /// The step that serves a usable object.

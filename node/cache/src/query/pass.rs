@@ -112,7 +112,13 @@ impl Query<'_> {
         writer.pace_by_first_reader();
         writer.set_admission(Admission::Popular, false);
         self.cache.store.commit(&object).await;
-        self.cache.background.spawn(pump(reply.body, writer, self.ask.requester.request_id, |_| ()));
+        self.cache.background.spawn(pump(
+            Arc::clone(self.cache),
+            object.body.id(),
+            reply.body,
+            writer,
+            self.ask.requester.request_id,
+        ));
         Step::Deliver(object, result)
     }
 

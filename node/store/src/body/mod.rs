@@ -205,6 +205,18 @@ impl Body {
         self.with_extents(|extents| extents.has_response_across(at)).unwrap_or_default()
     }
 
+    /// Whether a response of the origin is in progress, and about to reach the gap at `at`.
+    #[doc(hidden)]
+    pub fn comes_from_origin(&self, at: u64) -> bool {
+        self.with_extents(|extents| extents.comes_from_origin(at)).unwrap_or_default()
+    }
+
+    /// Lets a response of the origin go on to `until`, if that is at most `bytes_max` beyond its claim.
+    #[doc(hidden)]
+    pub fn claim_from_origin(&self, until: u64, bytes_max: u64) {
+        self.with_extents(|extents| extents.claim_from_origin(until, bytes_max));
+    }
+
     /// Whether some of its slices wait for their readers in memory instead of on the disk.
     #[doc(hidden)]
     pub fn is_in_transit(&self) -> bool {

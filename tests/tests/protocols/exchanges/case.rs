@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 /// The shards of the mesh have this size, so a large file has several.
 pub const SHARD_BYTES: usize = 2 << 20;
 /// Above 4 MiB, a body is fetched in blocks.
-const LARGE_BYTES: std::ops::Range<usize> = 5 << 20..7 << 20;
+pub const LARGE_BYTES: std::ops::Range<usize> = 5 << 20..7 << 20;
 
 static CONTENT: LazyLock<Bytes> = LazyLock::new(|| starling_tests::content(1, LARGE_BYTES.end + 1_000));
 
@@ -25,6 +25,8 @@ pub struct Case {
     pub origin_speaks_http2: bool,
     pub cache_control: &'static str,
     pub etag: &'static str,
+    /// The origin sends the start of a large file so slowly that nodes try further connections.
+    pub is_origin_slow: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -166,14 +168,8 @@ impl Case {
                 pick(&["max-age=600", "no-cache", "private"], random)
             },
             etag: if is_plain { "\"1\"" } else { pick(&["\"1\"", "W/\"1\""], random) },
+            is_origin_slow: LARGE_BYTES.contains(&bytes) && random.random(),
         }
-    }
-
-    /// A starved node takes its upstream for a slow link, and fetches the blocks of a large file side by side. These habits then
-    /// cost more requests, and a link whose token is in its path can break.
-    pub fn needs_quiet_machine(&self) -> bool {
-        let minds_lanes = matches!(self.habit, Habit::LinksWorkOnce(Link::InPath) | Habit::Redirects(_));
-        self.bytes >= LARGE_BYTES.start && (minds_lanes || self.habit.needs_resuming())
     }
 
     /// The file, or the upload.

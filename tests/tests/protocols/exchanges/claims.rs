@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fs, io, sync::LazyLock, time::Duration};
 
 use super::{
-    case::{Case, Client, Exchange, Habit, Link},
+    case::{Case, Client, Exchange, Habit},
     client::Seen,
     origin::{Role, Work},
     wire::Fields,
@@ -84,7 +84,7 @@ pub fn contradicted(case: &Case, direct: &Run, through: &Run) -> Vec<(&'static s
                 format!("{} failures", work.failures),
             );
         }
-        Habit::LinksWorkOnce(Link::InQuery | Link::Unkeyed) if case.client != Client::Cancelling => {
+        Habit::LinksWorkOnce(_) if case.client != Client::Cancelling => {
             let [wanted, cost] =
                 [direct, through].map(|run| (run.first_work.requests.len(), run.first_work.sent_bytes));
             claim(

@@ -21,10 +21,13 @@ use std::{collections::BTreeMap, env, io, net::Ipv4Addr, ops::Range, time::Durat
 
 use futures_util::{StreamExt, stream};
 use starling_tests::{Mesh, Node, TEST_TIMEOUT, TestCa, free_port, long_mode};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 
 use self::{
-    case::{Case, Habit, Protocol, SHARD_BYTES},
+    case::{Case, Habit, LARGE_BYTES, Protocol, SHARD_BYTES},
     claims::Run,
     client::{Endpoint, visit},
     origin::{NEW_ADDRESS, Origin},
@@ -34,6 +37,8 @@ use self::{
 const CASES_PER_MESH: usize = 250;
 /// Most of them wait most of the time.
 const CASES_AT_ONCE: usize = 40;
+/// More would share two cores so thinly that even a direct download could time out.
+const LARGE_CASES_AT_ONCE: usize = 8;
 const NAMES: [&str; 3] = ["lon-1", "lon-2", "ams-1"];
 /// A resolver's fault lasts this long before the second visitor comes, so that no node has an answer within its TTL.
 const BEYOND_TTL: Duration = Duration::from_secs(TTL_S as u64 + 5);
@@ -57,10 +62,7 @@ async fn explore(nodes: usize, seeds: Range<u64>) {
         None => number(&text)..number(&text) + 1,
     });
     // Large files take most of the time, and have their own paths mainly in a mesh.
-    let mut cases = Vec::from_iter(seeds.map(|seed| Case::draw(seed, if nodes == 1 { 0.1 } else { 0.5 })));
-    if !long_mode() && env::var_os("STARLING_SEEDS").is_none() {
-        cases.retain(|case| !case.needs_quiet_machine());
-    }
+    let cases = Vec::from_iter(seeds.map(|seed| Case::draw(seed, if nodes == 1 { 0.1 } else { 0.5 })));
     let mut failures = BTreeMap::<_, Vec<u64>>::new();
     for batch in cases.chunks(CASES_PER_MESH) {
         for (case, claim, evidence) in run_batch(batch, nodes).await {
@@ -117,15 +119,17 @@ async fn run_batch(cases: &[Case], size: usize) -> Vec<(Case, &'static str, Stri
     };
 
     let nodes = &nodes;
-    let compare = |origin| async move {
+    let large_turns = &Semaphore::new(LARGE_CASES_AT_ONCE);
+    let compare = async |origin: &Origin| {
+        let case = &origin.site.case;
+        let _turn = large_turns.acquire_many(LARGE_BYTES.contains(&case.bytes).into()).await.unwrap();
         let (direct, through) =
             tokio::join!(run_directly(origin, ca), run_through(origin, nodes, resolver, ca));
-        let case = &origin.site.case;
         let found = claims::contradicted(case, &direct, &through);
         let asked = origin.site.work().describe();
-        stream::iter(found.into_iter().map(move |(claim, evidence)| (case.clone(), claim, evidence + &asked)))
+        Vec::from_iter(found.into_iter().map(|(claim, evidence)| (case.clone(), claim, evidence + &asked)))
     };
-    stream::iter(&origins).map(compare).buffer_unordered(CASES_AT_ONCE).flatten().collect().await
+    stream::iter(&origins).map(compare).buffer_unordered(CASES_AT_ONCE).concat().await
 }
 
 async fn run_directly(of_nodes: &Origin, ca: &TestCa) -> Run {

@@ -25,6 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A response that has no head yet waits little longer for an origin.
 const RESTART_TIME: Duration = Duration::from_secs(1);
 const PIECE_BYTES: usize = 64 << 10;
+/// A slow origin sends 256 KiB/s for its first two seconds.
+const SLOW_PIECES: usize = 8;
+const SLOW_PIECE_TIME: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Role {
@@ -247,6 +250,9 @@ impl Site {
         let end = fails_at.map_or(part.end, |at| at.clamp(part.start, part.end));
         for start in (part.start..end).step_by(PIECE_BYTES) {
             let piece = self.file.slice(start..end.min(start + PIECE_BYTES));
+            if self.case.is_origin_slow && self.work().sent_bytes < SLOW_PIECES * PIECE_BYTES {
+                sleep(SLOW_PIECE_TIME).await;
+            }
             self.work().sent_bytes += piece.len();
             peer.write(piece).await?;
         }

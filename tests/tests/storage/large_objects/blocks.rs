@@ -230,14 +230,14 @@ async fn no_range_completes_a_body_that_differs_from_its_digest() {
 }
 
 #[tokio::test]
-async fn a_slow_connection_gets_others_beside_it() {
-    let setup = Setup::with("").await;
+async fn a_slow_connection_for_an_immutable_file_gets_others_beside_it() {
+    let setup = Setup::with(IMMUTABLE).await;
     let film = setup.film.clone();
     setup.origin.answer(move |request| match request.header("range") {
         None => film.reply(request).drip(16 << 10, Duration::from_millis(50)),
         Some(_) => film.reply(request),
     });
-    assert!(setup.node.get("/strong/a").await.body == setup.film.body(0));
+    assert!(setup.node.get("/immutable/a").await.body == setup.film.body(0));
     assert!(setup.origin.total() > 8 && setup.origin.body_bytes() < (TOTAL * 11 / 10) as u64);
 }
 

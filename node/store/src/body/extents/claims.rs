@@ -14,6 +14,8 @@ use super::{Extents, Fill};
 
 /// A claim grows over this many bytes that a reader does not need, which is cheaper than another fetch.
 const NEAR_BYTES: u64 = 512 << 10;
+/// Only the origin feeds a fill from above this hop.
+const LAST_NODE: Hop = Hop::Shield;
 
 impl Extents {
     /// The first gap that overlaps `range`, in all of its length but not before the block that `range` begins in.
@@ -36,7 +38,11 @@ impl Extents {
         let mut at = range.start;
         while at < range.end.min(self.total.unwrap_or(u64::MAX)) {
             let claimed = || self.claimant(at, hop).filter(|fill| fill.is_answered).map(|fill| fill.until);
-            match self.present_from(at).or_else(claimed).or_else(|| Some(self.reaching(at, hop)?.1)) {
+            match self
+                .present_from(at)
+                .or_else(claimed)
+                .or_else(|| Some(self.reaching(at, hop, NEAR_BYTES)?.1))
+            {
                 Some(end) => at = end,
                 None => return Some(at),
             }
@@ -58,10 +64,10 @@ impl Extents {
         self.fills.iter().find(|fill| fill.fed_by > hop && (fill.at..fill.until).contains(&at))
     }
 
-    /// The index of the fill whose claim can grow over the byte at `at`, and how far it can grow.
-    fn reaching(&self, at: u64, hop: Hop) -> Option<(usize, u64)> {
+    /// The index of the fill whose claim ends at most `near_bytes` before `at` and can grow over it, and how far it can grow.
+    fn reaching(&self, at: u64, hop: Hop, near_bytes: u64) -> Option<(usize, u64)> {
         self.fills.iter().enumerate().find_map(|(index, fill)| {
-            (fill.fed_by > hop && at.checked_sub(fill.until)? <= NEAR_BYTES).then_some(())?;
+            (fill.fed_by > hop && at.checked_sub(fill.until)? <= near_bytes).then_some(())?;
             let end = self.gap_in(fill.until..fill.reach)?.end;
             (at < end).then_some((index, end))
         })
@@ -69,13 +75,26 @@ impl Extents {
 
     /// Lets the claim before the gap at `at` grow towards `until`, unless it could grow beyond `reach_max`. Returns how far it could.
     pub fn extend(&mut self, at: u64, until: u64, reach_max: u64, hop: Hop) -> Option<u64> {
-        let (index, end) = self.reaching(at, hop).filter(|(_, end)| *end <= reach_max)?;
+        let (index, end) = self.reaching(at, hop, NEAR_BYTES).filter(|(_, end)| *end <= reach_max)?;
         let fill = &mut self.fills[index];
         if until > fill.until {
             fill.until = until.min(end);
             self.changed.notify_waiters();
         }
         Some(end)
+    }
+
+    pub fn comes_from_origin(&self, at: u64) -> bool {
+        self.reaching(at, LAST_NODE, NEAR_BYTES).is_some()
+    }
+
+    pub fn claim_from_origin(&mut self, until: u64, bytes_max: u64) {
+        if let Some((index, _)) =
+            until.checked_sub(1).and_then(|last| self.reaching(last, LAST_NODE, bytes_max))
+        {
+            self.fills[index].until = until;
+            self.changed.notify_waiters();
+        }
     }
 
     /// Notes the response of a fill that has written nothing, and limits its claim to `until`.
