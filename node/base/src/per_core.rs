@@ -13,10 +13,10 @@ use std::{
 use quick_cache::DefaultHashBuilder;
 use starling_proto::Key;
 
+use crate::machine::{Machine, cores};
+
 /// A cache key is a cryptographic hash already, so a cheap hasher with a random seed is enough for it.
 pub type KeyMap<V> = HashMap<Key, V, DefaultHashBuilder>;
-
-use crate::machine::{Machine, cores};
 
 /// Threads take slots in turn. There are spare ones, since not only the runtime's workers do.
 static SLOTS: LazyLock<usize> = LazyLock::new(|| (2 * cores()).next_power_of_two());
