@@ -12,8 +12,6 @@ const APP = `${given.tools}/app`;
 const ROWS = Array.from({ length: 200 }, (_, at) => `Row <${at}> é😀`);
 /** These belong to the connection or to the CDN. */
 const SERVER_HEADERS = /^(cache-status|connection|content-(encoding|length)|date|keep-alive|transfer-encoding|via)$/;
-/** A function's fetch does not reach the function itself, so on a node an action's redirect loads a whole page. */
-const LOAD_AFTER_REDIRECT = '200 /account';
 const MASKS = [
   // A node marks the responses that it may compress.
   [/^etag: W\/"(.*)-starling"$/m, 'etag: "$1"'],
@@ -133,7 +131,7 @@ async function record(browser, options, visit) {
   page.on('response', (response) => {
     const line = `${response.status()} ${new URL(response.url()).pathname}`;
     if (response.status() >= 500) faults.push(line);
-    if (response.request().isNavigationRequest() && line !== LOAD_AFTER_REDIRECT) seen.push(line);
+    if (response.request().isNavigationRequest()) seen.push(line);
   });
   await visit(page, async (text) => {
     await page.locator('main').getByText(text).waitFor();

@@ -86,6 +86,10 @@ impl Function for Program {
         &self.parts.name
     }
 
+    fn fetches_publicly(&self) -> bool {
+        self.parts.options.variables.get(crate::Options::PUBLIC_FETCH).is_some_and(|value| value == "true")
+    }
+
     fn skips_guards(&self) -> bool {
         self.parts.options.skips_guards()
     }

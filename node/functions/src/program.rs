@@ -193,6 +193,7 @@ impl ProgramParts {
         let memory_bytes = memory_bytes.min(starling_base::memory::budget().use_bytes_max());
         variables.remove(Options::SKIP_GUARDS);
         variables.remove(Options::CACHE);
+        variables.remove(Options::PUBLIC_FETCH);
         let (variables, stores) =
             (variables.into_iter().chain(self.secrets.clone()).collect(), kv.into_keys().collect());
         let program = wire::Program { file, code, variables, stores, cpu_ms, memory_bytes };

@@ -99,7 +99,8 @@ impl Project {
         options.set_bindings(&kept);
         options.kv.clear();
         options.variables.retain(|name, _| {
-            name != Options::ASSETS && (self.keep_variables || name.starts_with("STARLING_"))
+            let follows_from_project = name == Options::ASSETS || name == Options::PUBLIC_FETCH;
+            !follows_from_project && (self.keep_variables || name.starts_with("STARLING_"))
         });
         options.variables.extend(self.package.clone().map(|id| (Options::ASSETS.to_owned(), id)));
         let assets = self.assets.as_ref().and_then(|assets| Some((assets.binding.clone()?, Binding::Assets)));

@@ -104,6 +104,9 @@ impl Options {
     /// This variable is `true` in a version that has the cache in front of it. An earlier release just runs the function.
     #[doc(hidden)]
     pub const CACHE: &str = "STARLING_CACHE";
+    /// This variable is `true` in a version that may fetch itself. In an earlier release those fetches reach the origin.
+    #[doc(hidden)]
+    pub const PUBLIC_FETCH: &str = "STARLING_PUBLIC_FETCH";
     /// Only a project sets this variable and the next.
     #[doc(hidden)]
     pub const ASSETS: &str = "STARLING_ASSETS";

@@ -336,7 +336,8 @@ fn function<'a>(
     let arrived = if decision.is_edited() { &decision.arrived(request) } else { &request.head };
     let holds = |when: &Condition, target: &str| scene.matches(when, arrived, target) != 0;
     let takes_client = |trigger: &Trigger| {
-        cx.visitor.is_none() && trigger.when.as_ref().is_none_or(|when| holds(when, &arrived.target))
+        cx.visitor.is_none_or(|visitor| visitor.reenters_functions)
+            && trigger.when.as_ref().is_none_or(|when| holds(when, &arrived.target))
     };
     let takes_other_name = |Trigger { name, when, skips_guards, .. }: &Trigger| {
         let has_run = cx.visitor.is_some_and(|visitor| visitor.functions.contains(name));

@@ -16,6 +16,8 @@ pub struct Visitor {
     pub request: Request,
     /// The functions that the request has passed.
     pub functions: Vec<String>,
+    /// Functions get its inner requests like those of a client, even a function that it has passed.
+    pub reenters_functions: bool,
     /// The rules by which its response depends on the visitor.
     pub depends_on: Vec<u32>,
     /// It has missed the cache in front of its function, and has thus passed the checks of misses.
@@ -45,6 +47,7 @@ impl Visitor {
         Self {
             functions: outer.clone().flat_map(|outer| &outer.functions).cloned().collect(),
             depends_on: decision.dependence.rules.to_vec(),
+            reenters_functions: false,
             has_missed: false,
             can_be_challenged: outer.clone().all(|outer| outer.can_be_challenged),
             names: names.chain(outer.clone().flat_map(|outer| &outer.names)).cloned().collect(),

@@ -105,6 +105,9 @@ impl Project {
         if let Some(is_enabled) = config.cache["enabled"].as_bool() {
             bind("variables", Options::CACHE, is_enabled.to_string());
         }
+        if config.compatibility_flags.iter().any(|flag| flag == "global_fetch_strictly_public") {
+            bind("variables", Options::PUBLIC_FETCH, true.to_string());
+        }
         self.request["json_variables"] = json!(parsed);
     }
 

@@ -24,6 +24,9 @@ use crate::{
     subrequest::parent::{FUNCTION, Gathered, Parent, Reentry, Sender},
 };
 
+/// A function that fetches itself nests this deep, as when an action loads a page that calls an API. Further fetches reach the origin.
+const NESTED_CALLS_MAX: usize = 3;
+
 /// The functions of each service. The first whose condition holds gets a request.
 pub type Functions = HashMap<String, Vec<(Option<Condition>, Arc<dyn Function>)>>;
 
@@ -34,6 +37,11 @@ pub trait Function: Send + Sync {
     /// default keeps the behaviour of 0.3.0.
     fn skips_guards(&self) -> bool {
         true
+    }
+
+    /// Whether its fetches of the service's hosts reach the function that a client would get, which may be itself.
+    fn fetches_publicly(&self) -> bool {
+        false
     }
 
     /// Puts the cache in front of the function for this request. The text is its name, a space, and a word that differs
@@ -83,6 +91,8 @@ impl Call {
         let mut parent =
             Parent::new(pipeline, exchange, Arc::clone(service), requester, decision, sender, caller);
         parent.visitor.functions.push(function.name().to_owned());
+        parent.visitor.reenters_functions =
+            function.fetches_publicly() && parent.visitor.functions.len() < NESTED_CALLS_MAX;
         parent.visitor.has_missed = sender.is_none();
 
         let request = exchange.request;

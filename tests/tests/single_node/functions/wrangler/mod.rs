@@ -173,3 +173,28 @@ async fn only_the_optional_bindings_of_opennext_are_left_out() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_project_fetches_itself_only_with_its_flag_and_within_guards() {
+    let script = "export default { async fetch(request) {
+        const next = { '/action': '/page', '/loop': '/loop', '/sneak': '/closed' }[new URL(request.url).pathname];
+        if (!next) return new Response('page');
+        const inner = await fetch(new URL(next, request.url));
+        return new Response('>' + (inner.ok ? await inner.text() : inner.status));
+    } };";
+    let origin = TestOrigin::start(|_| Reply::cacheable("origin")).await;
+    let service = format!(
+        "[[services]]\nname = 'site'\nhosts = ['example.org']\norigins = ['{}']
+         rules = [{{ when = 'http.request.uri.path eq \"/closed\" and ip.src ne 192.0.2.1', respond = 403 }}]",
+        origin.url()
+    );
+    let node = Node::builder().toml(service).start().await;
+    for (flags, cases) in [
+        ("['global_fetch_strictly_public']", "/action 200 >page; /loop 200 >>>origin; /sneak 200 >403"),
+        ("[]", "/action 200 >origin; /loop 200 >origin"),
+    ] {
+        let config = format!("main = 'main.js'\ncompatibility_flags = {flags}");
+        deploy(&node, &project(&[("wrangler.toml", &config), ("main.js", script)], "")).await;
+        expect(&node, cases).await;
+    }
+}
