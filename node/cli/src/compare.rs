@@ -6,8 +6,10 @@
 //! | `server` | the connections to one address, at a bounded rate |
 //! | `response` | a response, without what only its transport decides |
 //! | `differences` | what two responses disagree on |
+//! | `announced` | which of that a node does on purpose |
 //! | `report` | the groups, as text and JSON |
 
+mod announced;
 mod differences;
 mod report;
 mod requests;
@@ -35,6 +37,7 @@ use tokio::{
 };
 
 use self::{
+    announced::Announced,
     report::{Outcome, Report},
     requests::Replay,
     server::{Address, Connection, Server},
@@ -50,7 +53,7 @@ const EXAMPLES: &str = "Examples:
   starling compare access.log --old 192.0.2.1 --new 192.0.2.7 --base https://example.org
   starling compare access.log.gz --old http://127.0.0.1:80 --new http://127.0.0.1:8080 --limit 500 --json
 
-Exit codes: 0 no difference, 1 differences or a failure, 2 usage, 3 interrupted before any difference.";
+Exit codes: 0 no difference but announced ones, 1 other differences or a failure, 2 usage, 3 interrupted before any difference.";
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// A page that shows the time has changed after this long.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
@@ -90,6 +93,9 @@ pub(super) struct CompareOptions {
     /// Do not compare this header of responses
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     ignore_header: Vec<HeaderName>,
+    /// Also fail for the differences that an import announces, such as the node's own error pages
+    #[arg(long)]
+    strict: bool,
     /// Compare so much of each body, and download no more
     #[arg(long, value_name = "SIZE", default_value = "16MiB", value_parser = parse_bytes)]
     body_max: u64,
@@ -119,7 +125,8 @@ pub(super) async fn run(options: CompareOptions) -> Result<u8, ClientError> {
         ensure!(!old.is_at(&new), "--old and --new are the same address");
         let (replays, reading) = requests::read(Arc::clone(&options), Arc::clone(&tally));
         let replays = Mutex::new(replays);
-        try_join_all((0..options.concurrency.get()).map(|_| work([&old, &new], &replays, &report))).await?;
+        try_join_all((0..options.concurrency.get()).map(|_| work([&old, &new], &replays, &report, &options)))
+            .await?;
         reading.await??;
         ensure!(report.borrow().requests > 0, "the logs are empty");
         Ok(())
@@ -152,17 +159,23 @@ async fn work(
     servers: [&Server<'_>; 2],
     replays: &Mutex<mpsc::Receiver<Replay>>,
     report: &RefCell<Report>,
+    options: &CompareOptions,
 ) -> Result<()> {
     let [mut old, mut new] = servers.map(Connection::to);
     loop {
         let Some(replay) = replays.lock().await.recv().await else { return Ok(()) };
-        let outcome = compare(&mut old, &mut new, &replay).await;
+        let outcome = compare(&mut old, &mut new, &replay, options).await;
         report.borrow_mut().add(&replay, outcome);
         servers.iter().try_for_each(|server| server.check())?;
     }
 }
 
-async fn compare(old: &mut Connection<'_>, new: &mut Connection<'_>, replay: &Replay) -> Outcome {
+async fn compare(
+    old: &mut Connection<'_>,
+    new: &mut Connection<'_>,
+    replay: &Replay,
+    options: &CompareOptions,
+) -> Outcome {
     let before = old.send(replay).await;
     let tick = Instant::now() + CLOCK_TICK;
     let (before, after) = match (before, new.send(replay).await) {
@@ -174,8 +187,9 @@ async fn compare(old: &mut Connection<'_>, new: &mut Connection<'_>, replay: &Re
     if found.is_empty() {
         return Outcome::Same { is_partial };
     }
+    let announcement = |one: &_| if options.strict { None } else { Announced::of(one, &before, &after) };
     // What the old server changes between two of its own responses is no difference.
-    if found.iter().any(|one| one.may_be_chance()) {
+    if found.iter().any(|one| one.may_be_chance() && announcement(one).is_none()) {
         if before.body.hash != after.body.hash && before.status == after.status {
             sleep_until(tick).await;
         }
@@ -183,7 +197,12 @@ async fn compare(old: &mut Connection<'_>, new: &mut Connection<'_>, replay: &Re
             found = differences::between(&before, &after, Some(&again));
         }
     }
-    if found.is_empty() { Outcome::Varies } else { Outcome::Differs(found) }
+    if found.is_empty() {
+        return Outcome::Varies;
+    }
+    let announced = found.iter().filter_map(announcement).collect();
+    found.retain(|one| announcement(one).is_none());
+    Outcome::Differs { found, announced }
 }
 
 /// Returns the time between two requests.

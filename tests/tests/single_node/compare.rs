@@ -20,7 +20,7 @@ fn site(request: &Received) -> Reply {
 }
 
 /// Writes a log in the combined format, and returns its path.
-fn log(node: &Node, requests: &[impl AsRef<str>]) -> String {
+pub(crate) fn log(node: &Node, requests: &[impl AsRef<str>]) -> String {
     let line = |request: &str| {
         format!(
             "192.0.2.7 - - [03/Mar/2026:10:00:00 +0000] \"{request} HTTP/1.1\" 200 5 \"-\" \"Browser/1\"\n"
@@ -105,6 +105,35 @@ async fn differences_are_grouped() {
     ];
     assert_eq!((code, found), (Some(1), expected.map(str::to_owned).into()), "{report:#}");
     assert!(report.to_string().contains("Sign in"), "{report:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn announced_differences_come_last_and_fail_only_a_strict_comparison() {
+    let old = TestOrigin::start(|request| match request.path() {
+        "/closed" => Reply::new(403).header("content-type", "text/html").body("Forbidden"),
+        _ => site(request),
+    })
+    .await;
+    let service = "[[services]]\nname = 'site'\nhosts = ['*']\nrules = [
+        { when = 'path_is(\"/moved\")', redirect = 'http://127.0.0.1:1/elsewhere', redirect_status = 302 },
+        { respond = 403 },
+    ]";
+    let node = Node::builder().toml(service).start().await;
+    let log = log(&node, &["GET /closed", "GET /moved", "GET /open"]);
+    let new = node.http().to_string();
+    let (code, report) = compare(&log, &old.url(), &new, &["--exclude=open"]).await;
+    assert_eq!((code, &report["announced"], groups(&report)), (Some(0), &2.into(), vec![]), "{report:#}");
+    let (code, report) = compare(&log, &old.url(), &new, &["--exclude=open|closed", "--strict"]).await;
+    assert_eq!((code, groups(&report)), (Some(1), vec!["1 added-header cache-control".to_owned()]));
+
+    let Output { code, stdout, .. } =
+        starling(&["compare", &log, "--old", &old.url(), "--new", &new, "--base=http://a.test"]).await;
+    assert!(code == Some(1) && stdout.starts_with("1 x status 200 -> 403"), "{stdout}");
+    assert!(
+        stdout.contains("1 x the node has its own page")
+            && stdout.contains("1 different, 0 failed, 2 as announced"),
+        "{stdout}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

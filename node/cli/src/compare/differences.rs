@@ -157,12 +157,18 @@ fn describe(body: &Body, at: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::response::Source, *};
 
     fn page(policy: &str, text: &str) -> Response {
         let (bytes, hash) = (text.len() as u64, blake3::hash(text.as_bytes()));
         let body = Body { start: text.into(), bytes, hash, is_partial: false, size: Some(bytes) };
-        Response { status: 200, headers: [("policy".to_owned(), policy.to_owned())].into(), body }
+        Response {
+            status: 200,
+            headers: [("policy".to_owned(), policy.to_owned())].into(),
+            body,
+            source: Source::Origin,
+            local_target: None,
+        }
     }
 
     #[test]

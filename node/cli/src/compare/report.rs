@@ -1,11 +1,15 @@
 //! Counts the results, and groups the differences with a few examples each.
 
-use std::fmt;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde::Serialize;
 use starling_base::text::printable;
 
 use super::{
+    announced::Announced,
     differences::{Difference, Kind},
     requests::Replay,
 };
@@ -22,7 +26,10 @@ pub(super) enum Outcome {
     },
     /// It differs only where two responses of the old server do.
     Varies,
-    Differs(Vec<Difference>),
+    Differs {
+        found: Vec<Difference>,
+        announced: BTreeSet<Announced>,
+    },
     Failed(Difference),
 }
 
@@ -35,9 +42,12 @@ pub(super) struct Report {
     varying: u64,
     different: u64,
     failed: u64,
+    /// The requests with no other differences than announced ones.
+    announced: u64,
     /// The part of `same` whose bodies were not read to their end.
     partly_compared: u64,
     groups: Vec<Group>,
+    announced_groups: BTreeMap<Announced, AnnouncedGroup>,
     skipped: Vec<Skipped>,
 }
 
@@ -47,6 +57,12 @@ struct Group {
     subject: String,
     requests: u64,
     examples: Vec<Example>,
+}
+
+#[derive(Serialize)]
+struct AnnouncedGroup {
+    requests: u64,
+    example: String,
 }
 
 #[derive(Serialize)]
@@ -65,8 +81,19 @@ impl Report {
                 self.partly_compared += u64::from(is_partial);
             }
             Outcome::Varies => self.varying += 1,
-            Outcome::Differs(found) => {
-                self.different += 1;
+            Outcome::Differs { found, announced } => {
+                if found.is_empty() {
+                    self.announced += 1;
+                } else {
+                    self.different += 1;
+                }
+                for kind in announced {
+                    let first = || AnnouncedGroup {
+                        requests: 0,
+                        example: format!("{} {}", replay.method, replay.url),
+                    };
+                    self.announced_groups.entry(kind).or_insert_with(first).requests += 1;
+                }
                 found.into_iter().for_each(|one| self.group(replay, one));
             }
             Outcome::Failed(failure) => {
@@ -83,9 +110,10 @@ impl Report {
     }
 
     pub fn summary(&self) -> String {
-        let Self { requests, same, varying, different, failed, .. } = self;
+        let Self { requests, same, varying, different, failed, announced, .. } = self;
+        let announced = if *announced > 0 { format!(", {announced} as announced") } else { String::new() };
         format!(
-            "{requests} requests compared: {same} same, {varying} varying, {different} different, {failed} failed"
+            "{requests} requests compared: {same} same, {varying} varying, {different} different, {failed} failed{announced}"
         )
     }
 
@@ -145,6 +173,13 @@ impl fmt::Display for Report {
                 {
                     writeln!(f, "    {side}: {}", printable(value))?;
                 }
+            }
+            writeln!(f)?;
+        }
+        if !self.announced_groups.is_empty() {
+            writeln!(f, "announced differences, which fail only with --strict:")?;
+            for (kind, AnnouncedGroup { requests, example }) in &self.announced_groups {
+                writeln!(f, "  {requests} x {}, as for {}", kind.title(), printable(example))?;
             }
             writeln!(f)?;
         }

@@ -26,6 +26,24 @@ pub(super) struct Response {
     pub status: u16,
     pub headers: BTreeMap<String, String>,
     pub body: Body,
+    pub source: Source,
+    /// The path and query in `Location`, if that leads back to the same listener.
+    pub local_target: Option<String>,
+}
+
+/// Who has made a response that a node has sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Origin,
+    Node,
+    Bucket,
+}
+
+/// Where a request was sent.
+#[derive(Clone, Copy)]
+pub(super) struct Listener {
+    pub is_tls: bool,
+    pub port: u16,
 }
 
 pub(super) struct Body {
@@ -43,12 +61,15 @@ impl Response {
     pub async fn read(
         response: http::Response<Incoming>,
         replay: &Replay,
+        listener: Listener,
         options: &CompareOptions,
     ) -> Result<Self> {
         let (mut head, body) = response.into_parts();
         let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let coding = text(header::CONTENT_ENCODING).to_ascii_lowercase();
         let stated = if coding.is_empty() { text(header::CONTENT_LENGTH).parse().ok() } else { None };
+        let source = Source::of(&head.headers);
+        let local_target = listener.target_in(text(header::LOCATION), &replay.url);
         let is_endless = text(header::CONTENT_TYPE).starts_with("text/event-stream");
         let mut body = if is_endless {
             Body { is_partial: true, size: None, ..Body::empty() }
@@ -62,7 +83,43 @@ impl Response {
             head.headers.remove(header::CONTENT_TYPE);
         }
         options.ignore_header.iter().for_each(|name| drop(head.headers.remove(name)));
-        Ok(Self { status: head.status.as_u16(), headers: comparable(&head.headers, &replay.url), body })
+        Ok(Self {
+            status: head.status.as_u16(),
+            headers: comparable(&head.headers, &replay.url),
+            body,
+            source,
+            local_target,
+        })
+    }
+}
+
+impl Source {
+    fn of(headers: &HeaderMap) -> Self {
+        let last = |name| {
+            headers.get_all(name).iter().next_back().and_then(|value| value.to_str().ok()).unwrap_or_default()
+        };
+        // The node that the client has reached comes last (RFC 9211 section 2).
+        let result = last("cache-status").rsplit(',').next().unwrap_or_default();
+        if result.contains("; detail=") && !result.contains("; hit") && !result.contains("; fwd=") {
+            return Self::Node;
+        }
+        // A bucket does not name itself, but these are its default lifetime and the form of its tags.
+        let has_marks = last("cdn-cache-control") == "max-age=86400" || last("etag").ends_with("-1\"");
+        let is_of_server =
+            headers.contains_key(header::SERVER) || headers.contains_key(header::LAST_MODIFIED);
+        if has_marks && !is_of_server { Self::Bucket } else { Self::Origin }
+    }
+}
+
+impl Listener {
+    /// nginx completes a path with the scheme and port of its listener, which may not be those of the visitor's URL.
+    fn target_in(self, location: &str, url: &Uri) -> Option<String> {
+        let site = format!("{}://{}", if self.is_tls { "https" } else { "http" }, url.host()?);
+        let target = match location.strip_prefix(&site) {
+            Some(rest) => rest.strip_prefix(&format!(":{}", self.port)).unwrap_or(rest),
+            None => location,
+        };
+        (target.starts_with('/') && !target.starts_with("//")).then(|| target.to_owned())
     }
 }
 
@@ -123,7 +180,7 @@ fn comparable(headers: &HeaderMap, url: &Uri) -> BTreeMap<String, String> {
             }
             "content-type" => joined.to_ascii_lowercase().replace(' ', "").replace(';', "; "),
             // Servers mark the tag of a compressed body.
-            "etag" => ["-gzip\"", "-br\"", "-zstd\""]
+            "etag" => ["-gzip\"", "-br\"", "-zstd\"", "-starling\""]
                 .iter()
                 .fold(joined.trim_start_matches("W/").to_owned(), |tag, mark| tag.replace(mark, "\"")),
             "expires" if time(&joined) > texts("date").next().and_then(|date| time(&date)) => {
@@ -184,6 +241,7 @@ mod tests {
             ("vary: Accept-Encoding, Cookie", "vary: Accept-Encoding", false),
             ("content-type: text/html;charset=UTF-8", "content-type: text/html; charset=utf-8", true),
             ("etag: \"1-gzip\"", "etag: W/\"1\"", true),
+            ("etag: \"1\"", "etag: W/\"1-starling\"", true),
             ("expires: Tue, 03 Mar 2026 11:00:00 GMT", "expires: Tue, 03 Mar 2026 11:00:01 GMT", true),
             ("expires: Tue, 03 Mar 2026 11:00:00 GMT", "expires: 0", false),
             ("location: /c", "location: https://a.test/c", true),

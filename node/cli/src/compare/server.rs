@@ -28,7 +28,11 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use super::{CompareOptions, requests::Replay, response::Response};
+use super::{
+    CompareOptions,
+    requests::Replay,
+    response::{Listener, Response},
+};
 
 /// The comparison ends when a server has failed so many requests in a row.
 const FAILURES_MAX: u32 = 20;
@@ -152,8 +156,12 @@ impl<'a> Server<'a> {
         sleep_until(start).await;
     }
 
+    fn port(&self, is_tls: bool) -> u16 {
+        self.listener.map_or(if is_tls { 443 } else { 80 }, |(_, port)| port)
+    }
+
     async fn dial(&self, is_tls: bool) -> Result<TcpStream> {
-        let port = self.listener.map_or(if is_tls { 443 } else { 80 }, |(_, port)| port);
+        let port = self.port(is_tls);
         let addresses: Vec<_> =
             self.addresses.iter().map(|address| SocketAddr::new(*address, port)).collect();
         TcpStream::connect(&addresses[..]).await.map_err(|error| anyhow!("port {port}: {error}"))
@@ -227,7 +235,8 @@ impl<'a> Connection<'a> {
                 // The server may have closed the idle connection.
                 Err(_) if is_reused => {}
                 head => {
-                    let response = Response::read(head?, replay, self.server.options).await?;
+                    let listener = Listener { is_tls, port: self.server.port(is_tls) };
+                    let response = Response::read(head?, replay, listener, self.server.options).await?;
                     self.open = if response.body.is_partial { None } else { Some(open) };
                     return Ok(response);
                 }
