@@ -315,6 +315,6 @@ pub enum ImportCommand {
 
 impl From<ImportCommand> for import::ImportCommand {
     fn from(ImportCommand::Nginx { file }: ImportCommand) -> Self {
-        Self::Nginx { file, fallback: Vec::new(), listen: Vec::new() }
+        Self::Nginx { file, fallback: Vec::new(), listen: Vec::new(), cache: false, bucket: false }
     }
 }

@@ -1,14 +1,19 @@
 //! Cache rules, and what Cloudflare caches without any.
+//!
+//! For each setting, the last rule that matches wins, at Cloudflare and in Starling. But no rule of Starling can take a setting
+//! back, as `respect_origin` does. So a rule excludes the later ones that would leave some of its effect in place, and that can
+//! match the same request. Excluding all later ones would make the service grow with the square of the rules.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use starling_rules::language::quote;
+use starling_rules::{index::reads_ending, language::quote};
 
 use super::{
     condition::{self, all, unless},
     headers::Edited,
+    overlap::Outline,
     step::{Step, Verdict, read, seconds},
 };
 use crate::CheckDraft;
@@ -25,6 +30,24 @@ const TUNING: &str = "additional_cacheable_ports cache_reserve origin_cache_cont
 /// The armor against cache deception refuses these types under other endings.
 const PAGES: [(&str, &str); 3] =
     [("text/html", "html"), ("application/json", "json"), ("application/xml", "xml")];
+
+/// What earlier rules have to know of a cache rule.
+struct Rival {
+    when: String,
+    outline: Outline,
+    /// Its rules apply to all requests that it may match.
+    is_exact: bool,
+    reads_ending: bool,
+    settings: Map<String, Value>,
+    /// The TTL that it gives each status.
+    ttls: BTreeMap<u16, i64>,
+}
+
+/// A cache rule, and the later ones that may match the same request.
+struct Contest<'a> {
+    own: &'a Rival,
+    later: Vec<&'a Rival>,
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -113,10 +136,13 @@ pub(super) fn defaults(steps: &[Step], check_draft: CheckDraft) -> Step {
         "http.request.uri.path.extension in {{{extensions}}} or http.request.uri.path eq \"/robots.txt\""
     );
     step.add(&condition::not(&is_static), json!({ "bypass": true }));
-    let needs_header = steps.iter().enumerate().filter_map(|(index, step)| {
-        let mode = &step.rule.action_parameters.get("edge_ttl")?["mode"];
-        (mode == "bypass_by_default").then(|| decisive(&step.when.wide, "edge_ttl", &steps[index + 1..]))
-    });
+    let rivals: Vec<_> = steps.iter().map(Rival::of).collect();
+    let has_no_default = |one: &Rival| one.mode("edge_ttl") == "bypass_by_default";
+    let needs_header =
+        rivals.iter().enumerate().filter(|(_, own)| has_no_default(own)).map(|(index, own)| {
+            let needs_no_default = |later: &Rival| later.mode("edge_ttl") != "respect_origin";
+            Contest::of(&rivals[index..]).decisive(&own.when, "edge_ttl", needs_no_default)
+        });
     let when = unless("true", needs_header);
     for (statuses, lifetime) in LIFETIMES {
         step.add(&when, json!({ "default_ttl": seconds(lifetime), "ttl_statuses": statuses }));
@@ -125,21 +151,78 @@ pub(super) fn defaults(steps: &[Step], check_draft: CheckDraft) -> Step {
 }
 
 pub(super) fn translate(steps: &mut [Step], edited: &Edited) {
-    for index in 0..steps.len() {
-        let [step, later @ ..] = &mut steps[index..] else { continue };
-        step.attempt(|step| settings(step, later, edited), Step::leave_uncached);
+    let rivals: Vec<_> = steps.iter().map(Rival::of).collect();
+    for (index, step) in steps.iter_mut().enumerate() {
+        step.attempt(|step| settings(step, &Contest::of(&rivals[index..]), edited), Step::leave_uncached);
     }
 }
 
-/// Where a rule is the last to set a setting.
-fn decisive(when: &str, setting: &str, later: &[Step]) -> String {
-    unless(
-        when,
-        later.iter().filter(|one| one.rule.action_parameters.contains_key(setting)).map(|one| &one.when.wide),
-    )
+/// The report's line on what is cached.
+pub(super) fn summary(steps: &[Step]) -> String {
+    let caches = |step: &&Step| {
+        step.verdict != Verdict::Uncached && step.rule.action_parameters.get("cache") == Some(&json!(true))
+    };
+    match steps.iter().filter(caches).count() {
+        0 => "the service caches only static files, as Cloudflare does".to_owned(),
+        count => format!("the service caches static files, and the requests of {count} of its cache rules"),
+    }
 }
 
-fn settings(step: &mut Step, later: &[Step], edited: &Edited) -> Result<(), String> {
+impl Rival {
+    fn of(step: &Step) -> Self {
+        let settings = step.rule.action_parameters.clone();
+        let lines = settings.get("edge_ttl").and_then(|value| read(value.clone()).and_then(edge_ttls).ok());
+        let ttls = lines
+            .into_iter()
+            .flatten()
+            .flat_map(|(statuses, ttl)| statuses.into_iter().map(move |status| (status, ttl)));
+        Self {
+            when: step.when.wide.clone(),
+            outline: Outline::of(&step.when.wide),
+            is_exact: step.when.wide == step.when.narrow,
+            reads_ending: step.when.wide.parse().is_ok_and(|when| reads_ending(&when)),
+            ttls: ttls.collect(),
+            settings,
+        }
+    }
+
+    fn mode(&self, setting: &str) -> &str {
+        self.settings.get(setting).and_then(|value| value["mode"].as_str()).unwrap_or_default()
+    }
+}
+
+impl<'a> Contest<'a> {
+    /// The contest of the first of these rules.
+    fn of(rivals: &'a [Rival]) -> Self {
+        let own = &rivals[0];
+        Self {
+            own,
+            later: rivals[1..].iter().filter(|later| !own.outline.excludes(&later.outline)).collect(),
+        }
+    }
+
+    /// Where the rule's setting may apply. `replaces` says whether a later rule leaves nothing of it.
+    fn decisive(&self, when: &str, setting: &str, replaces: impl Fn(&Rival) -> bool) -> String {
+        let setting = self.later.iter().filter(|later| later.settings.contains_key(setting));
+        unless(when, setting.filter(|later| !later.is_exact || !replaces(later)).map(|later| &later.when))
+    }
+
+    /// Where the rule's TTL for these statuses may apply.
+    fn decisive_for(&self, when: &str, statuses: &[u16]) -> String {
+        // The TTL of a rule on file endings spares pages for visitors with cookies, which must not get this rule's instead.
+        // Excluding one such rule makes this one spare them too.
+        let sparing = self
+            .later
+            .iter()
+            .find(|later| later.reads_ending && !later.ttls.is_empty() && !self.own.reads_ending);
+        self.decisive(when, "edge_ttl", |later| {
+            sparing.is_none_or(|sparing| !std::ptr::eq(*sparing, later))
+                && statuses.iter().all(|status| later.ttls.contains_key(status))
+        })
+    }
+}
+
+fn settings(step: &mut Step, contest: &Contest<'_>, edited: &Edited) -> Result<(), String> {
     if let Some(why) = edited.read_in(&step.when.wide) {
         let wide = step.when.wide.parse::<starling_rules::Condition>()?.relaxed(|fact| fact.is_of_visitor());
         step.when.wide = wide.text().to_owned();
@@ -149,11 +232,17 @@ fn settings(step: &mut Step, later: &[Step], edited: &Edited) -> Result<(), Stri
     let narrow = step.when.narrow.clone();
     for (setting, value) in step.parameters::<Map<String, Value>>("set_cache_settings")? {
         match &*setting {
-            "cache" if read(value.clone())? => step.add(&narrow, json!({ "bypass": false })),
+            "cache" if read(value.clone())? => step.merge(&narrow, json!({ "bypass": false })),
             "cache" => step.add(&wide, json!({ "bypass": true })),
-            "edge_ttl" => edge_lifetime(step, &decisive(&narrow, &setting, later), read(value)?)?,
-            "browser_ttl" => browser_lifetime(step, &decisive(&narrow, &setting, later), read(value)?)?,
-            "cache_key" => key(step, &wide, later, read(value)?, edited)?,
+            "edge_ttl" => edge_lifetime(step, &narrow, contest, read(value)?)?,
+            "browser_ttl" => {
+                let replaces = |later: &Rival| {
+                    later.mode(&setting) == contest.own.mode(&setting)
+                        || later.mode(&setting).starts_with("bypass")
+                };
+                browser_lifetime(step, &contest.decisive(&narrow, &setting, replaces), read(value)?)?;
+            }
+            "cache_key" => key(step, &wide, contest, read(value)?, edited)?,
             _ if TUNING.split(' ').any(|known| known == setting) => {
                 step.note(Verdict::Differs, format!("`{setting}` is left out"))
             }
@@ -163,7 +252,8 @@ fn settings(step: &mut Step, later: &[Step], edited: &Edited) -> Result<(), Stri
     Ok(())
 }
 
-fn edge_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(), String> {
+/// The statuses for which a rule sets each TTL. A later line wins.
+fn edge_ttls(lifetime: Lifetime) -> Result<Vec<(Vec<u16>, i64)>, String> {
     let mut lines = match (&*lifetime.mode, lifetime.default) {
         ("override_origin", Some(ttl)) => {
             vec![(
@@ -178,9 +268,19 @@ fn edge_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(), 
         let Range { from, to } = status_code_range.unwrap_or(Range { from: status_code, to: status_code });
         lines.push((Vec::from_iter(from.unwrap_or(0).max(200)..=to.unwrap_or(599).min(599)), value));
     }
-    for (statuses, ttl) in lines.into_iter().filter(|(statuses, _)| !statuses.is_empty()) {
-        step.add(
-            when,
+    lines.retain(|(statuses, _)| !statuses.is_empty());
+    Ok(lines)
+}
+
+fn edge_lifetime(
+    step: &mut Step,
+    when: &str,
+    contest: &Contest<'_>,
+    lifetime: Lifetime,
+) -> Result<(), String> {
+    for (statuses, ttl) in edge_ttls(lifetime)? {
+        step.merge(
+            &contest.decisive_for(when, &statuses),
             json!({ "ttl": seconds(ttl.max(0)), "ttl_statuses": statuses, "ignore_no_cache": ttl > 0 }),
         );
         if ttl > 0 {
@@ -188,7 +288,13 @@ fn edge_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(), 
         } else if ttl < 0 {
             let is_status =
                 format!("http.response.code in {{{}..{}}}", statuses[0], statuses[statuses.len() - 1]);
-            step.add(&all([when, &is_status]), json!({ "store": false }));
+            let stores_none = |later: &Rival| {
+                statuses.iter().all(|status| later.ttls.get(status).is_some_and(|ttl| *ttl < 0))
+            };
+            step.add(
+                &all([contest.decisive(when, "edge_ttl", stores_none), is_status]),
+                json!({ "store": false }),
+            );
         }
     }
     Ok(())
@@ -197,7 +303,7 @@ fn edge_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(), 
 fn browser_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(), String> {
     match (&*lifetime.mode, lifetime.default) {
         ("override_origin", Some(ttl)) => {
-            step.add(when, json!({ "browser_ttl": seconds(ttl) }));
+            step.merge(when, json!({ "browser_ttl": seconds(ttl) }));
             step.note(
                 Verdict::Differs,
                 "errors and responses with `private` or `no-store` keep their Cache-Control",
@@ -215,7 +321,7 @@ fn browser_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(
 }
 
 /// A key may have more parts than Cloudflare's, and never fewer. So only the choice of parameters gives way to later rules.
-fn key(step: &mut Step, when: &str, later: &[Step], key: Key, edited: &Edited) -> Result<(), String> {
+fn key(step: &mut Step, when: &str, contest: &Contest<'_>, key: Key, edited: &Edited) -> Result<(), String> {
     let CustomKey { query_string, header, cookie, user, host } = key.custom_key;
     let mut parts = Vec::new();
     for (map, names, separator) in [("headers", &header, ","), ("cookies", &cookie, ";")] {
@@ -252,7 +358,9 @@ fn key(step: &mut Step, when: &str, later: &[Step], key: Key, edited: &Edited) -
         step.add(when, json!({ "key": parts }));
     }
     if let Some(keys) = parameters(&query_string)? {
-        step.add(&decisive(&step.when.narrow, "cache_key", later), keys);
+        let own = json!(query_string);
+        let is_same = |later: &Rival| later.settings["cache_key"]["custom_key"]["query_string"] == own;
+        step.merge(&contest.decisive(&step.when.narrow, "cache_key", is_same), keys);
     }
     if key.cache_deception_armor {
         let is_disguised = PAGES.map(|(kind, ending)| {

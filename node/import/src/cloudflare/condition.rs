@@ -8,6 +8,10 @@ use std::{collections::BTreeSet, ops::Range};
 use starling_rules::{Condition, Expression, facts::Fact};
 
 const DEPTH_MAX: usize = 64;
+const OTHER_BOTS: &str = "Starling verifies only search engines, so other bots pass: name them instead, as in \
+    `http.user_agent matches \"GPTBot|ClaudeBot|CCBot\"`";
+const LEAKS: &str = "Starling knows no leaked credentials, so they pass: limit failed logins instead, as with \
+    `limit = { requests = 5, per = \"1m\", statuses = [401] }`";
 
 #[derive(Clone, Default)]
 pub(super) struct Bounds {
@@ -17,6 +21,16 @@ pub(super) struct Bounds {
     pub unknown: BTreeSet<String>,
     /// Where the bounds differ only for unusual requests.
     pub doubts: BTreeSet<String>,
+    /// Which detections of Cloudflare count as finding nothing, and what can replace them.
+    pub undetected: BTreeSet<&'static str>,
+}
+
+/// What a part of an expression does to a request for which it holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Refuses,
+    Admits,
+    Other,
 }
 
 /// A part of an expression, as the places of its words, strings and symbols.
@@ -28,11 +42,21 @@ struct Tokens<'a> {
 
 impl Bounds {
     pub fn of(expression: &str) -> Self {
+        Self::with_effect(expression, Effect::Other)
+    }
+
+    /// The bounds for a rule that blocks, challenges or limits. To refuse a bot that names itself, or a leaked password,
+    /// keeps no page private. Such a comparison is left out, since its wide bound would refuse all visitors.
+    pub fn of_refusal(expression: &str) -> Self {
+        Self::with_effect(expression, Effect::Refuses)
+    }
+
+    fn with_effect(expression: &str, effect: Effect) -> Self {
         let text = without_score(expression);
         let mut bounds = Self::default();
         let tokens = Tokens { text: &text, places: &places(&text) };
-        [bounds.wide, bounds.narrow] = bounds.of_part(tokens, 0);
-        if bounds.unknown.is_empty() && bounds.doubts.is_empty() {
+        [bounds.wide, bounds.narrow] = bounds.of_part(tokens, effect, 0);
+        if bounds.unknown.is_empty() && bounds.doubts.is_empty() && bounds.undetected.is_empty() {
             [bounds.wide, bounds.narrow] = [text.trim().to_owned(), text.trim().to_owned()];
         }
         if text != expression {
@@ -47,6 +71,7 @@ impl Bounds {
             narrow: all([&self.narrow, &other.narrow]),
             unknown: &self.unknown | &other.unknown,
             doubts: &self.doubts | &other.doubts,
+            undetected: &self.undetected | &other.undetected,
         }
     }
 
@@ -66,11 +91,13 @@ impl Bounds {
         Self { wide: wide.unwrap_or_else(|_| "true".to_owned()), narrow: "false".to_owned(), ..self.clone() }
     }
 
-    fn of_part(&mut self, tokens: Tokens<'_>, depth: usize) -> [String; 2] {
+    fn of_part(&mut self, tokens: Tokens<'_>, effect: Effect, depth: usize) -> [String; 2] {
         for operator in [["or", "||"], ["xor", "^^"], ["and", "&&"]] {
             let parts = tokens.split(operator);
             if parts.len() > 1 {
-                let bounds: Vec<_> = parts.into_iter().map(|part| self.of_part(part, depth)).collect();
+                let effect = if operator[0] == "xor" { Effect::Other } else { effect };
+                let bounds: Vec<_> =
+                    parts.into_iter().map(|part| self.of_part(part, effect, depth)).collect();
                 let side = |side: usize| bounds.iter().map(move |both| &both[side]);
                 return match operator[0] {
                     "or" => [any(side(0)), any(side(1))],
@@ -82,14 +109,25 @@ impl Bounds {
         }
         match tokens.iter().next() {
             Some("not" | "!") if depth < DEPTH_MAX => {
+                let effect = match effect {
+                    Effect::Refuses => Effect::Admits,
+                    Effect::Admits => Effect::Refuses,
+                    Effect::Other => Effect::Other,
+                };
                 let [wide, narrow] =
-                    self.of_part(Tokens { places: &tokens.places[1..], ..tokens }, depth + 1);
+                    self.of_part(Tokens { places: &tokens.places[1..], ..tokens }, effect, depth + 1);
                 [not(&narrow), not(&wide)]
             }
             _ if depth < DEPTH_MAX
                 && let Some(inner) = tokens.enclosed() =>
             {
-                self.of_part(inner, depth + 1)
+                self.of_part(inner, effect, depth + 1)
+            }
+            _ if effect == Effect::Refuses
+                && let Some((rest, note)) = without_detection(tokens) =>
+            {
+                self.undetected.insert(note);
+                [rest, rest].map(str::to_owned)
             }
             _ => self.of_comparison(tokens),
         }
@@ -243,6 +281,21 @@ pub(super) fn with_fields(text: &str, replace: impl Fn(&str) -> Option<String>) 
         }
     }
     result + &text[end..]
+}
+
+/// For a comparison that holds only if Cloudflare detects something: what Starling can test of it, and a note on the rest.
+fn without_detection(tokens: Tokens<'_>) -> Option<(&'static str, &'static str)> {
+    const SEARCH_ENGINE: &str = "\"Search Engine Crawler\"";
+    match &Vec::from_iter(tokens.iter())[..] {
+        [field] if field.starts_with("cf.waf.credential_check.") => Some(("false", LEAKS)),
+        ["cf.verified_bot_category", "ne" | "!=", "\"\""] => Some(("cf.client.bot", OTHER_BOTS)),
+        ["cf.verified_bot_category", "eq" | "=" | "in", values @ ..] if !values.contains(&"\"\"") => {
+            let names_others = values.iter().any(|value| value.ends_with('"') && *value != SEARCH_ENGINE);
+            let rest = if values.contains(&SEARCH_ENGINE) { "cf.client.bot" } else { "false" };
+            names_others.then_some((rest, OTHER_BOTS))
+        }
+        _ => None,
+    }
 }
 
 fn without_score(text: &str) -> String {

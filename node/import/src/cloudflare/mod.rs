@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `export` | rulesets and lists, as the API returns them |
 //! | `condition` | the requests that an expression may match, and those that it surely does |
+//! | `overlap` | which conditions exclude each other |
 //! | `step` | one rule of Cloudflare, and what became of it |
 //! | `urls` | redirects and rewrites |
 //! | `protection` | custom rules, rate limits, managed rules and configuration rules |
@@ -17,6 +18,7 @@ mod condition;
 mod export;
 mod headers;
 mod origins;
+mod overlap;
 mod protection;
 mod step;
 mod urls;
@@ -34,7 +36,7 @@ use self::{
     export::{Export, Ruleset},
     step::{Step, Verdict, table},
 };
-use crate::CheckDraft;
+use crate::{CheckDraft, Checks, lists::RedirectLists};
 
 /// These phases hold Cloudflare's own heuristics, or change nothing about who gets which content.
 const HARMLESS: &str = "ddos_l4 ddos_l7 http_custom_errors http_log_custom_fields http_request_sanitize http_request_sbfm \
@@ -42,13 +44,8 @@ const HARMLESS: &str = "ddos_l4 ddos_l7 http_custom_errors http_log_custom_field
 
 /// Prints the service of a zone, and reports each rule on standard error. `files` hold the rulesets in JSON, and `lists` names
 /// the items of each list as `NAME=FILE`.
-pub fn run(
-    zone: &str,
-    origin: &Uri,
-    files: &[PathBuf],
-    lists: &[String],
-    check_draft: CheckDraft,
-) -> Result<()> {
+pub fn run(zone: &str, origin: &Uri, files: &[PathBuf], lists: &[String], checks: Checks) -> Result<()> {
+    let check_draft = checks.draft;
     let zone = zone.trim_end_matches('.').to_ascii_lowercase();
     ensure!(
         matches!(origin.scheme_str(), Some("http" | "https")) && origin.path() == "/",
@@ -82,7 +79,8 @@ pub fn run(
     if protection::managed(&mut managed, &skips) {
         service["waf"] = json!({ "rules": protection::WAF_SET, "mode": "block" });
     }
-    urls::bulk_redirects(&mut bulk, &export, &zone)?;
+    let mut redirect_lists = RedirectLists::new(checks.redirects);
+    urls::bulk_redirects(&mut bulk, &export, &zone, &mut redirect_lists)?;
     let edited = headers::of_requests(&mut requests);
     cache::translate(&mut caching, &edited);
     headers::of_responses(&mut responses, &edited);
@@ -98,7 +96,13 @@ pub fn run(
         .flatten()
         .collect();
     let rules: String = all.iter().map(Step::toml).collect();
-    finish(format!("{}{rules}", table("services", &zone, None, &service)), &all, &export, check_draft)
+    finish(
+        format!("{}{rules}", table("services", &zone, None, &service)),
+        &all,
+        &export,
+        &redirect_lists,
+        checks,
+    )
 }
 
 /// Takes the enabled rules of a phase: first the account's, then the zone's.
@@ -121,9 +125,14 @@ fn add_steps(
 ) -> Result<()> {
     let rulesets = [outer, &[format!("{}/{}", ruleset.kind, ruleset.id)]].concat();
     for rule in ruleset.rules.iter().flatten().filter(|rule| rule.enabled != Some(false)) {
-        let when = gate.and(&Bounds::of(&rule.expression));
         let parameters = &rule.action_parameters;
         let is_custom = matches!(&*ruleset.phase, "http_request_firewall_custom" | "http_ratelimit");
+        let refuses = is_custom && protection::refuses(&rule.action);
+        let when = gate.and(&if refuses {
+            Bounds::of_refusal(&rule.expression)
+        } else {
+            Bounds::of(&rule.expression)
+        });
         match parameters.get("id").and_then(|id| id.as_str()) {
             Some(id)
                 if is_custom
@@ -169,14 +178,23 @@ fn other_phases(export: &mut Export, check_draft: CheckDraft) -> Result<(Vec<Ste
 }
 
 /// Adds the lists that the service reads, checks it, and prints it with the report.
-fn finish(mut text: String, steps: &[Step], export: &Export, check_draft: CheckDraft) -> Result<()> {
-    let services = check_draft("the result", &text)?;
+fn finish(
+    mut text: String,
+    steps: &[Step],
+    export: &Export,
+    redirects: &RedirectLists,
+    checks: Checks,
+) -> Result<()> {
+    let services = (checks.draft)("the result", &text)?;
+    let refusal = checks.refusal(&services[0].name, &text, redirects);
     let uses = || services.iter().flat_map(|service| service.rules.iter()).flat_map(|rule| rule.uses());
-    let lists: BTreeSet<_> = uses().flat_map(|uses| &uses.lists).collect();
+    let lists: BTreeSet<_> =
+        uses().flat_map(|uses| &uses.lists).filter(|name| !redirects.has(name)).collect();
     for name in &lists {
         text += &table("lists", name, None, &json!({ "entries": export.entries(name)? }));
     }
-    check_draft("the result", &text).context("a list cannot be used")?;
+    (checks.draft)("the result", &text).context("a list cannot be used")?;
+    text += &redirects.toml();
 
     let reported = || steps.iter().filter(|step| !step.rulesets.is_empty());
     reported().for_each(complain);
@@ -200,9 +218,13 @@ fn finish(mut text: String, steps: &[Step], export: &Export, check_draft: CheckD
             complain(format_args!("the service needs {need}"));
         }
     }
+    complain(cache::summary(steps));
     let count = |verdict| reported().filter(|step| step.verdict == verdict).count();
     let counts = Verdict::ALL.map(|verdict| format!("{} {verdict}", count(verdict)));
     complain(format_args!("{} rules: {}", reported().count(), counts.join(", ")));
+    if let Some(refusal) = refusal {
+        complain(format_args!("the service cannot be applied: {refusal}"));
+    }
     print_line(text.trim());
     match count(Verdict::Closed) + count(Verdict::Uncached) {
         0 => Ok(()),

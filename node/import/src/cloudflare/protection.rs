@@ -141,6 +141,10 @@ pub(super) fn custom(steps: &mut [Step]) -> Skips {
     skips
 }
 
+pub(super) fn refuses(action: &str) -> bool {
+    action == "block" || CHALLENGES.contains(&action)
+}
+
 fn log(step: &mut Step) -> Result<(), String> {
     step.add(&step.when.known()?, json!({ "log_only": true }));
     Ok(())
@@ -182,6 +186,9 @@ pub(super) fn limits(steps: &mut [Step], skips: &Skips) {
 
 fn limit(step: &mut Step, matching: &str, skips: &Skips) -> Result<(), String> {
     let limit: Limit = read(step.rule.others.remove("ratelimit").ok_or("it has no `ratelimit`")?)?;
+    if matching == "false" {
+        return Ok(());
+    }
     let action = step.rule.action.clone();
     let is_challenge = CHALLENGES.contains(&&*action);
     let response =
@@ -209,7 +216,11 @@ fn limit(step: &mut Step, matching: &str, skips: &Skips) -> Result<(), String> {
     let mut when = matching.to_owned();
     let mut statuses = None;
     if !limit.counting_expression.trim().is_empty() {
-        let bounds = Bounds::of(&limit.counting_expression);
+        let bounds = Bounds::of_refusal(&limit.counting_expression);
+        step.when.undetected.extend(&bounds.undetected);
+        if bounds.wide == "false" {
+            return Ok(());
+        }
         let counted;
         (counted, statuses) = split_statuses(&bounds.wide)?;
         let parts = |text: &str| BTreeSet::from_iter(conjuncts(text));

@@ -78,6 +78,18 @@ impl Step {
         }
     }
 
+    /// Adds keys to its last rule if that has this condition and none of them. Their order must not matter.
+    pub fn merge(&mut self, when: &str, mut keys: Value) {
+        match (self.rules.last_mut(), &mut keys) {
+            (Some((known_when, Value::Object(known))), Value::Object(new))
+                if known_when == when && new.keys().all(|key| !known.contains_key(key)) =>
+            {
+                known.append(new)
+            }
+            _ => self.add(when, keys),
+        }
+    }
+
     pub fn note(&mut self, verdict: Verdict, note: impl Into<String>) {
         let note = note.into();
         self.verdict = self.verdict.max(verdict);
@@ -109,6 +121,9 @@ impl Step {
             otherwise(self, why);
         }
         self.when.doubts.clone().into_iter().for_each(|doubt| self.note(Verdict::Differs, doubt));
+        for note in self.when.undetected.clone() {
+            self.note(Verdict::Unsupported, note);
+        }
     }
 
     pub fn close(&mut self, why: String) {

@@ -1,20 +1,24 @@
 //! Single redirects, bulk redirects and URL rewrites.
 
-use std::cmp::Reverse;
-
 use anyhow::Result;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use starling_proto::cache::{key, path};
-use starling_rules::language::quote;
+use starling_rules::{
+    language::quote,
+    redirects::{self, Options},
+};
 
 use super::{
     condition::{self, Bounds, all, any, conjuncts, with_fields},
     export::Export,
-    step::{Step, Verdict, read},
+    step::{Step, Verdict},
 };
+use crate::lists::RedirectLists;
 
 const PATH: &str = "http.request.uri.path";
+/// The request's query with its `?`, if it has one.
+const QUERY: &str = r#"if(http.request.uri.query eq "", "", concat("?", http.request.uri.query))"#;
 
 /// Fixed text, or an expression.
 #[derive(Deserialize)]
@@ -39,20 +43,13 @@ enum Redirect {
     },
 }
 
-#[derive(Deserialize)]
-struct Listed {
-    source_url: String,
-    target_url: String,
-    status_code: Option<u16>,
-    #[serde(default)]
-    include_subdomains: bool,
-    #[serde(default)]
-    subpath_matching: bool,
-    #[serde(default)]
-    preserve_query_string: bool,
-    preserve_path_suffix: Option<bool>,
-    #[serde(flatten)]
-    others: Map<String, Value>,
+/// An item of a list of redirects.
+struct Listed<'a> {
+    source: &'a str,
+    target: &'a str,
+    status: u16,
+    options: Options,
+    unknown_key: Option<&'a str>,
 }
 
 #[derive(Deserialize)]
@@ -72,7 +69,7 @@ fn redirect(step: &mut Step) -> Result<(), String> {
         return Err("`from_list` belongs to bulk redirects".to_owned());
     };
     let target = match target_url {
-        Text::Value(url) => fixed_target(&url, preserve_query_string.then_some(""), quote),
+        Text::Value(url) => fixed_target(&url, preserve_query_string),
         Text::Expression(text) if preserve_query_string => {
             let expression = condition::value(&text)?;
             let text = expression.text();
@@ -81,9 +78,9 @@ fn redirect(step: &mut Step) -> Result<(), String> {
             }
             // The request's query replaces that of the target.
             if text.contains('?') || expression.uses().fields.iter().any(|fact| fact.has_query()) {
-                format!("concat(regex_group({text}, \"^[^?]*\", 0), {})", query(""))
+                format!("concat(regex_group({text}, \"^[^?]*\", 0), {QUERY})")
             } else {
-                format!("concat({text}, {})", query(""))
+                format!("concat({text}, {QUERY})")
             }
         }
         text => text.expression()?,
@@ -95,12 +92,17 @@ fn redirect(step: &mut Step) -> Result<(), String> {
     Ok(())
 }
 
-/// Each redirect of a list becomes a rule, the most specific first.
-pub(super) fn bulk_redirects(steps: &mut [Step], export: &Export, zone: &str) -> Result<()> {
+/// Each rule gets a list with the redirects for this zone.
+pub(super) fn bulk_redirects(
+    steps: &mut [Step],
+    export: &Export,
+    zone: &str,
+    lists: &mut RedirectLists,
+) -> Result<()> {
     for step in steps {
         let name = step.rule.action_parameters.get("from_list").and_then(|list| list["name"].as_str());
         let items = name.map(|name| export.items(name)).transpose()?.unwrap_or_default();
-        // The rules of the list say themselves which URLs it has.
+        // `redirect_list` makes this look-up itself.
         let lookup = ["full_uri", "in", &format!("${}", name.unwrap_or_default())].join(" ");
         let is_lookup = |part: &String| {
             Vec::from_iter(part.split_whitespace())
@@ -110,84 +112,106 @@ pub(super) fn bulk_redirects(steps: &mut [Step], export: &Export, zone: &str) ->
                 == Some(&lookup)
         };
         step.when = Bounds::of(&all(conjuncts(&step.rule.expression).iter().filter(|part| !is_lookup(part))));
-        step.attempt(|step| bulk_redirect(step, items, zone), Step::close);
+        step.attempt(|step| bulk_redirect(step, items, zone, lists), Step::close);
     }
     Ok(())
 }
 
-fn bulk_redirect(step: &mut Step, items: &[Value], zone: &str) -> Result<(), String> {
+fn bulk_redirect(
+    step: &mut Step,
+    items: &[Value],
+    zone: &str,
+    lists: &mut RedirectLists,
+) -> Result<(), String> {
     let raw = match step.parameters("redirect")? {
-        Redirect::FromList { key, .. } if key == "http.request.full_uri" => "",
-        Redirect::FromList { key, .. } if key == "raw.http.request.full_uri" => "raw.",
+        Redirect::FromList { key, .. } if key == "http.request.full_uri" => false,
+        Redirect::FromList { key, .. } if key == "raw.http.request.full_uri" => true,
         Redirect::FromList { name, key } => return Err(format!("the list {name} is searched for `{key}`")),
         Redirect::FromValue { .. } => return Err("`from_value` belongs to single redirects".to_owned()),
     };
-    let mut rules = Vec::new();
-    let field = format!("{raw}{PATH}");
+    let when = step.when.wide.clone();
+    let mut redirects = Vec::new();
+    let mut refused = Vec::new();
     for item in items {
-        let one: Listed = read(item["redirect"].clone())?;
-        let (scheme, rest) = match one.source_url.split_once("://") {
-            Some((scheme, rest)) if !scheme.contains('/') => (scheme.to_ascii_lowercase(), rest),
-            _ => (String::new(), &*one.source_url),
-        };
-        let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-        let host = host.to_ascii_lowercase();
-        let path = key::encode(path);
+        let one =
+            Listed::read(&item["redirect"]).ok_or_else(|| format!("this item is no redirect: {item}"))?;
+        let (scheme, host, path) = one.source_parts();
         // An account's list may serve other zones too.
-        if !(is_within(&host, zone) || (one.include_subdomains && is_within(zone, &host))) {
+        if !(is_within(&host, zone) || (one.options.include_subdomains && is_within(zone, &host))) {
             continue;
         }
-        let path = if raw.is_empty() { path::normalised(&path) } else { path.into_owned() };
-        let is_path = format!("{field} eq {}", quote(&path));
-        let folder = path.trim_end_matches('/');
-        let subdomains = format!("ends_with(http.host, {})", quote(&format!(".{host}")));
-        let subpaths = format!("starts_with({field}, {})", quote(&format!("{folder}/")));
-        let when = all([
-            any([format!("http.host eq {}", quote(&host))]
-                .into_iter()
-                .chain(one.include_subdomains.then_some(subdomains))),
-            any([is_path.clone()].into_iter().chain(one.subpath_matching.then_some(subpaths))),
-            if scheme.is_empty() {
-                "true".to_owned()
-            } else {
-                format!("http.request.scheme eq {}", quote(&scheme))
-            },
-        ]);
-        let target = fixed_target(&one.target_url, one.preserve_query_string.then_some(raw), |url| {
-            let longer =
-                format!("concat({}, substring({field}, {}))", quote(url.trim_end_matches('/')), folder.len());
-            if one.subpath_matching && one.preserve_path_suffix != Some(false) {
-                format!("if({is_path}, {}, {longer})", quote(url))
-            } else {
-                quote(url)
-            }
-        });
-        let rank = (
-            Reverse(path.len()),
-            one.include_subdomains,
-            Reverse(host.len()),
-            scheme.is_empty(),
-            one.subpath_matching,
-        );
-        let keys = match one.others.keys().next() {
-            None => json!({ "redirect": target, "redirect_status": one.status_code.unwrap_or(301) }),
-            Some(key) => {
-                step.note(Verdict::Closed, format!("the redirects with the unknown key `{key}` get 403"));
-                json!({ "respond": 403 })
-            }
-        };
-        rules.push((rank, when, keys));
+        if let Some(key) = one.unknown_key {
+            step.note(Verdict::Closed, format!("the redirects with the unknown key `{key}` get 403"));
+            step.add(&all([&one.condition(), &when]), json!({ "respond": 403 }));
+            continue;
+        }
+        let source = [scheme, &host, path].concat();
+        match redirects::Redirect::new(&source, one.target, one.status, Options { raw, ..one.options }) {
+            Ok(redirect) => redirects.push(redirect),
+            Err(why) => refused.push(format!("{source} ({why})")),
+        }
     }
-    rules.sort_by_key(|(rank, ..)| *rank);
+
     step.note(
         Verdict::Translated,
-        format!("{} of the list's {} redirects are for this zone", rules.len(), items.len()),
+        format!("{} of the list's {} redirects are for this zone", redirects.len(), items.len()),
     );
+    if let Some(first) = refused.first() {
+        step.note(Verdict::Unsupported, format!("{} more are left out, such as {first}", refused.len()));
+    }
     step.note_unknown(Verdict::Closed);
-    for (_, when, keys) in rules {
-        step.add(&all([&when, &step.when.wide]), keys);
+    if !redirects.is_empty() {
+        step.add(&when, json!({ "redirect_list": lists.add(zone, redirects.iter()) }));
     }
     Ok(())
+}
+
+impl<'a> Listed<'a> {
+    fn read(item: &'a Value) -> Option<Self> {
+        let options = Options { preserve_path_suffix: true, ..Options::default() };
+        let mut one = Self { source: "", target: "", status: 301, options, unknown_key: None };
+        for (key, value) in item.as_object()? {
+            match key.as_str() {
+                "source_url" => one.source = value.as_str()?,
+                "target_url" => one.target = value.as_str()?,
+                "status_code" => one.status = value.as_u64()?.try_into().ok()?,
+                "include_subdomains" => one.options.include_subdomains = value.as_bool()?,
+                "subpath_matching" => one.options.subpath_matching = value.as_bool()?,
+                "preserve_query_string" => one.options.preserve_query_string = value.as_bool()?,
+                "preserve_path_suffix" => one.options.preserve_path_suffix = value.as_bool()?,
+                other => one.unknown_key = Some(other),
+            }
+        }
+        one.options.preserve_path_suffix &= one.options.subpath_matching;
+        (!one.source.is_empty() && !one.target.is_empty()).then_some(one)
+    }
+
+    /// The scheme with its `://` if there is one, the host and the path.
+    fn source_parts(&self) -> (&'a str, String, &'a str) {
+        let has = |scheme: &&str| {
+            self.source.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme))
+        };
+        let scheme = ["https://", "http://"].into_iter().find(has).unwrap_or_default();
+        let rest = &self.source[scheme.len()..];
+        let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+        (scheme, host.to_ascii_lowercase(), path)
+    }
+
+    /// The requests that it may match.
+    fn condition(&self) -> String {
+        let (_, host, path) = self.source_parts();
+        let path = path::normalised(&key::encode(path));
+        let mut hosts = vec![format!("http.host eq {}", quote(&host))];
+        if self.options.include_subdomains {
+            hosts.push(format!("ends_with(http.host, {})", quote(&format!(".{host}"))));
+        }
+        let mut paths = vec![format!("{PATH} eq {}", quote(&path))];
+        if self.options.subpath_matching {
+            paths
+                .push(format!("starts_with({PATH}, {})", quote(&format!("{}/", path.trim_end_matches('/')))));
+        }
+        all([any(hosts), any(paths)])
+    }
 }
 
 /// All rewrites read the URL as it came, and the last change of its path and of its query wins. Later phases see only the result.
@@ -234,22 +258,20 @@ impl Text {
     }
 }
 
-/// A fixed URL as an expression. `start` writes what precedes its query. `preserved` is the prefix of the field that replaces
-/// that query.
-fn fixed_target(url: &str, preserved: Option<&str>, start: impl FnOnce(&str) -> String) -> String {
+/// A fixed URL as an expression. A query that is preserved replaces its own.
+fn fixed_target(url: &str, preserves_query: bool) -> String {
     let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
     let (url, own) = url.split_at(url.find('?').unwrap_or(url.len()));
     // A rule takes two slashes at the start of its target for a path.
     let scheme = if url.starts_with("//") { r#"http.request.scheme, ":""# } else { r#""""# };
-    let mut parts =
-        vec![scheme.to_owned(), start(url), preserved.map_or_else(|| quote(own), query), quote(fragment)];
+    let mut parts = vec![
+        scheme.to_owned(),
+        quote(url),
+        if preserves_query { QUERY.to_owned() } else { quote(own) },
+        quote(fragment),
+    ];
     parts.retain(|part| part != "\"\"");
     if parts.len() == 1 { parts.remove(0) } else { format!("concat({})", parts.join(", ")) }
-}
-
-/// The request's query with its `?`, if it has one.
-fn query(raw: &str) -> String {
-    format!(r#"if({raw}http.request.uri.query eq "", "", concat("?", {raw}http.request.uri.query))"#)
 }
 
 fn is_within(host: &str, domain: &str) -> bool {

@@ -235,10 +235,12 @@ impl<'a> Importer<'a> {
             state.setting("auth_basic_user_file").ok_or((line, "there is no auth_basic_user_file".into()))?;
         let path = self.directory.join(file.argument(0));
         let path = std::path::absolute(&path).unwrap_or(path);
-        text::read_configured(&path)
-            .and_then(|text| User::all_in(&text))
-            .map_err(|why| (file, why.into()))?;
-        self.report.translated(file);
+        let text = text::read_configured(&path).map_err(|why| (file, why.into()))?;
+        User::all_in(&text).map_err(|why| (file, why.into()))?;
+        // A service that is set at run time names no files.
+        let users = text.lines().filter(|user| !user.starts_with('#') && User::parse(user).is_ok());
+        let users = list(users.map(|user| string(user.trim())));
+        self.report.differs(file, "its users are copied, so a change of the file needs a new import");
         let cases = realm.cases().unwrap_or_else(|| vec![(Test::Is(true), realm.clone())]);
         let mut realms: Vec<_> =
             cases.iter().map(|(_, realm)| realm.text()).filter(|realm| *realm != Some("off")).collect();
@@ -250,13 +252,7 @@ impl<'a> Importer<'a> {
         let realm = realm
             .unwrap_or("Restricted")
             .replace(|c: char| !matches!(c, ' '..='~') || "\"\\".contains(c), "");
-        Ok((
-            line,
-            vec![(
-                "basic_auth",
-                format!("{{ realm = {}, file = {} }}", string(&realm), string(&path.display().to_string())),
-            )],
-        ))
+        Ok((line, vec![("basic_auth", format!("{{ realm = {}, users = {users} }}", string(&realm)))]))
     }
 
     /// The server may decide by any field, so it must get all that nginx sets.

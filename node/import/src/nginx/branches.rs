@@ -7,6 +7,7 @@ use super::{
     Fault, Importer, State, directives,
     plan::Plan,
     report::Outcome,
+    sharing::Progress,
     syntax::Directive,
     values::{Doubt, Test},
     variables::mentioned,
@@ -71,6 +72,7 @@ impl<'a> Importer<'a> {
             _ => Test::any(self.report.muted(beyond).into_iter().map(|plan| plan.exposed)),
         };
         Plan::gap(source, doubt, exposed)
+            .serving(state, self.caching_of_gap(source, state, Progress::Unfinished))
     }
 
     /// A gap after which a request may reach any location.

@@ -3,9 +3,9 @@
 use super::{
     Fault, Importer, State,
     directives::is_handler,
-    plan::{Keys, Plan, Target, string},
-    report::Outcome,
+    plan::{Keys, Plan, string},
     script::changes_status,
+    sharing::Progress,
     syntax::Directive,
     values::{Doubt, Test, Value},
 };
@@ -27,7 +27,11 @@ impl<'a> Importer<'a> {
                 match self.divert(line, state.clone()) {
                     plan if plan.rules.is_empty() => (line, "its location leads nowhere"),
                     plan => {
-                        self.report.differs(line, "no file is tried, so the origin must serve the files too");
+                        for line in [line].into_iter().chain(state.setting("alias").or(state.setting("root")))
+                        {
+                            self.report
+                                .differs(line, "no file is tried, so the origin must serve the files too");
+                        }
                         return plan;
                     }
                 }
@@ -49,9 +53,8 @@ impl<'a> Importer<'a> {
                     self.report.differs(state.location(), "without a root, requests for files get 404");
                     return self.status(state.location(), state, 404);
                 }
-                Some(line) if state.server.has_programs => (line, "the files include programs"),
-                Some(line) if tried.is_some_and(|line| !self.stays_in_files(line, &state)) => {
-                    (line, "a node has no files to try")
+                Some(line) if !self.options.bucket => {
+                    (line, "a node has no files, unless --bucket gives it a copy")
                 }
                 Some(line) => match self.bucket(line, state.clone()) {
                     Ok(plan) => return plan,
@@ -64,7 +67,8 @@ impl<'a> Importer<'a> {
 
     /// A gap in the content phase, from which nginx may still redirect internally.
     pub(super) fn unserved(&self, state: &State<'a>, fault: Fault<'a>) -> Plan<'a> {
-        self.gap(state, fault, || {
+        let caching = self.caching_of_gap(fault.0, state, Progress::Admitted);
+        let plan = self.gap(state, fault, || {
             let pages = state.inherited("error_page").into_iter().filter(|page| changes_status(page));
             let mut plans: Vec<_> = state
                 .block()
@@ -96,7 +100,8 @@ impl<'a> Importer<'a> {
                 plans.extend(self.indexes(state));
             }
             plans
-        })
+        });
+        plan.serving(state, caching)
     }
 
     /// A path with a last slash leads to the location of an index file.
@@ -115,30 +120,6 @@ impl<'a> Importer<'a> {
             Plan { exposed: is_folder.clone().and(self.restart(state, uri).exposed), ..Plan::none() }
         };
         if is_folder == Test::Is(false) { Vec::new() } else { names.map(follow).collect() }
-    }
-
-    fn stays_in_files(&self, tried: &'a Directive, state: &State<'a>) -> bool {
-        let plan = self.report.muted(|| self.divert(tried, state.clone()));
-        plan.rules.iter().all(|rule| matches!(rule.target, Target::Bucket | Target::Nowhere))
-    }
-
-    fn bucket(&self, source: &'a Directive, mut state: State<'a>) -> Result<Plan<'a>, Fault<'a>> {
-        let mut remark = "the files come from the service's bucket, under the paths of their URLs; a refusal of /a.html covers /a".to_owned();
-        if let Some(page) =
-            source.arguments.last().filter(|last| source.is("try_files") && last.starts_with('/'))
-        {
-            let start = state.uri.start();
-            remark += &format!("; for other paths its `_redirects` needs the line `{start}* {page} 200`");
-        }
-        self.report.differs(source, &remark);
-        if let Some(one) = state.setting("autoindex") {
-            self.report.note(one, Outcome::Unnecessary, "a bucket lists no directory");
-        }
-        let mut keys = rewriting(&state, (!state.is_as_sent).then(|| state.uri.escaped()))
-            .map_err(|doubt| (source, doubt))?;
-        let is_rewritten = !keys.is_empty();
-        keys.extend(self.response_headers(&mut state, Vec::new(), None, is_rewritten)?);
-        Ok(Plan::last(source, keys, Target::Bucket))
     }
 }
 

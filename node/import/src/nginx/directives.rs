@@ -110,6 +110,7 @@ pub(super) fn is_known(directive: &Directive) -> bool {
     harmless(directive).is_some()
         || (is_among(&directive.name, TRANSLATED) && !is_missing(directive))
         || is_handler(directive)
+        || directive.table.is_some()
 }
 
 /// Whether it names the source of a location's responses.
@@ -149,6 +150,9 @@ pub(super) fn caveat(directive: &Directive) -> Option<&'static str> {
         "set_real_ip_from" => {
             "put the addresses of set_real_ip_from into node.trusted_proxies, or limits and origins take a proxy for the client; \
              the node reads X-Forwarded-For, Forwarded and the PROXY protocol, whatever real_ip_header says"
+        }
+        "auth_basic_user_file" => {
+            "the output has the users of auth_basic_user_file with their hashes, so keep it private"
         }
         "listen" if directive.has("proxy_protocol") => {
             "the node needs node.trusted_proxies and node.proxy_protocol, and a fallback needs a listener without proxy_protocol"

@@ -128,6 +128,13 @@ impl<'a> Listeners<'a> {
         self.fallbacks.iter().any(Option::is_some)
     }
 
+    /// The scheme and port of each fallback that visitors would not reach by a URL without a port.
+    pub fn unusual_fallbacks(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        let parsed = self.fallbacks.iter().flatten().filter_map(|url| parse_fallback(url).ok());
+        let all = parsed.map(|(is_tls, address)| (if is_tls { "https" } else { "http" }, address.port));
+        all.filter(|listener| !matches!(listener, ("http", 80) | ("https", 443)))
+    }
+
     /// The clients that could not connect to nginx.
     pub fn outsiders(&self) -> Test {
         match self.reach {

@@ -14,6 +14,7 @@ use super::{
     directives::{is_among, is_handler},
     patterns::Groups,
     plan::Plan,
+    redirects::OF_LOCATIONS,
     syntax::Directive,
     values::{Test, Value},
     variables::{PATH, QUERY},
@@ -134,7 +135,11 @@ impl<'a> Importer<'a> {
         }
         let bytes = state.server.body_bytes_max;
         self.limit_body(state.levels[1], bytes, state, |state| {
-            self.search(&state, state.levels[..].into(), &[], None)
+            let search = || self.search(&state, state.levels[..].into(), &[], None);
+            match state.levels[1].one(OF_LOCATIONS) {
+                Some(line) => self.look_up(line, &state, search),
+                None => search(),
+            }
         })
     }
 
@@ -274,11 +279,7 @@ impl<'a> Importer<'a> {
             if !lacks_slash {
                 return self.enter(state);
             }
-            let query = Value::choice(
-                [(state.query.equals(""), Value::default())],
-                Value::of("?").then(&state.query),
-            );
-            let target = state.uri.escaped().then(&Value::of("/")).then(&query);
+            let target = state.uri.escaped().then(&Value::of("/")).then(&state.query.behind("?"));
             self.redirect(block, state, 301, target)
         })
     }

@@ -6,18 +6,22 @@
 //! | file | what it holds |
 //! | --- | --- |
 //! | `syntax`, `directives` | directives with their includes, and which of them are known |
+//! | `folding`, `redirects` | many redirects as one table, and the rule that looks a request up in it |
 //! | `values`, `patterns`, `variables` | texts and conditions as expressions |
 //! | `plan`, `branches` | lists of rules, how they fork, and what must not reach the old nginx |
 //! | `listeners` | which server answers for which host and scheme |
 //! | `script`, `locations`, `access`, `content` | nginx's phases, in their order |
 //! | `proxy`, `cache`, `headers` | the keys of a rule that passes requests on |
-//! | `output`, `report` | the services with their verdicts, and what became of each directive |
+//! | `sharing`, `bucket` | what `--cache` may store of the old nginx, and the files of `--bucket` |
+//! | `output`, `verdict`, `report` | the services, and what became of each site and each directive |
 
 mod access;
 mod branches;
+mod bucket;
 mod cache;
 mod content;
 mod directives;
+mod folding;
 mod headers;
 mod listeners;
 mod locations;
@@ -25,11 +29,14 @@ mod output;
 mod patterns;
 mod plan;
 mod proxy;
+mod redirects;
 mod report;
 mod script;
+mod sharing;
 mod syntax;
 mod values;
 mod variables;
+mod verdict;
 
 use std::{
     cell::{Cell, RefCell},
@@ -50,7 +57,18 @@ use self::{
     values::{Doubt, Test, Value},
     variables::Definitions,
 };
-use crate::CheckDraft;
+use crate::{Checks, lists::RedirectLists};
+
+pub struct Options {
+    /// The URLs of the old nginx.
+    pub fallback: Vec<String>,
+    /// The addresses whose servers are imported.
+    pub listen: Vec<String>,
+    /// Files and public responses are cached, also where nginx caches nothing.
+    pub cache: bool,
+    /// Files come from a bucket.
+    pub bucket: bool,
+}
 
 /// What the translation of all servers shares.
 struct Importer<'a> {
@@ -60,7 +78,11 @@ struct Importer<'a> {
     definitions: Definitions<'a>,
     listeners: Listeners<'a>,
     report: Report,
-    check_draft: CheckDraft,
+    options: &'a Options,
+    checks: Checks,
+    lists: RefCell<RedirectLists>,
+    /// New lists are named after the present service.
+    service_name: RefCell<String>,
     patterns: RefCell<HashMap<PatternText, Result<Pattern, String>>>,
     /// So many more ways through the present server are followed.
     budget: Cell<usize>,
@@ -107,19 +129,25 @@ struct State<'a> {
     forks: usize,
 }
 
-/// Prints the services, and reports each line and each site on standard error. `fallback` has the URLs of the old nginx, and
-/// `listen` the addresses whose servers are imported.
-pub fn run(file: &Path, fallback: &[String], listen: &[String], check_draft: CheckDraft) -> Result<()> {
-    let (top, directory) = syntax::read(file)?;
+/// Prints the services, and reports each line and each site on standard error.
+pub fn run(file: &Path, options: &Options, checks: Checks) -> Result<()> {
+    let (mut top, directory) = syntax::read(file)?;
+    match top.block.iter_mut().rfind(|one| one.is("http")) {
+        Some(http) => folding::fold_redirects(http),
+        None => folding::fold_redirects(&mut top),
+    }
     let http = top.one("http").unwrap_or(&top);
     ensure!(http.one("server").is_some(), "{} has no `server` block for HTTP", file.display());
     let importer = Importer {
         http,
         directory,
         definitions: Definitions::of(http),
-        listeners: Listeners::of(http, fallback, listen)?,
+        listeners: Listeners::of(http, &options.fallback, &options.listen)?,
         report: Report::default(),
-        check_draft,
+        options,
+        checks,
+        lists: RedirectLists::new(checks.redirects).into(),
+        service_name: RefCell::default(),
         patterns: RefCell::default(),
         budget: Cell::default(),
         reads_cookies: Cell::default(),
@@ -129,7 +157,8 @@ pub fn run(file: &Path, fallback: &[String], listen: &[String], check_draft: Che
     let verdicts = services.iter().flat_map(|service| service.verdict.clone()).chain(importer.left_out());
     let verdicts: Vec<_> = verdicts.collect();
     complain([importer.report.lines(&top, http), verdicts].concat().join("\n"));
-    print_line(services.iter().map(|service| &*service.text).collect::<Vec<_>>().join("\n").trim_end());
+    let text = services.iter().map(|service| &*service.text).collect::<Vec<_>>().join("\n");
+    print_line((text + &importer.lists.borrow().toml()).trim_end());
     let closed = services.iter().filter(|service| service.is_closed).count();
     ensure!(closed == 0, "{closed} of {} sites refuse requests that nginx serves", services.len());
     ensure!(!services.is_empty(), "no server of {} has a host that can be translated", file.display());

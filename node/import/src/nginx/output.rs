@@ -1,4 +1,4 @@
-//! Writes the service of each site, and its verdict.
+//! Writes the service of each site.
 
 use std::{collections::BTreeSet, fmt::Write};
 
@@ -6,7 +6,8 @@ use starling_rules::language::quote;
 
 use super::{
     Importer,
-    directives::{caveat, is_among},
+    cache::Caching,
+    directives::caveat,
     listeners::{Choice, Reach, is_local},
     locations::{Kind, Location},
     patterns::literal_start,
@@ -15,30 +16,19 @@ use super::{
     syntax::Directive,
     values::{Test, Value},
     variables::{PATH, host_pattern},
+    verdict::{Findings, cause},
 };
 
 /// The raw paths that nginx refuses, or in which it finds other segments than rules do.
 const AMBIGUOUS: &str = r"(?i)\\|%5c|%0[0a]|%(.?$|[^0-9a-f]|.[^0-9a-f])|(/|%2f)(\.|%2e){1,2};|(^((/|%2f)(\.|%2e))*|(/|%2f)(/|%2f|(\.|%2e){2}).*)(/|%2f)(\.|%2e){2}(/|%2f|$)|(/|%2f){2}(\.|%2e){2}(/|%2f|$)";
 /// Doubled slashes are merged after so many prefixes.
 const FOLDERS_MAX: usize = 64;
-/// A verdict names so many lines of each kind.
-const CAUSES_MAX: usize = 8;
-const REAL_ADDRESS: &str = "nginx sees the node's address: give it `set_real_ip_from NODE; real_ip_header X-Forwarded-For;`, \
-    or an origin's X-Accel-Redirect to a location that is not internal passes its rules on addresses";
 
 pub(super) struct Service {
     pub text: String,
     pub verdict: Vec<String>,
     /// It refuses requests because they are not translated.
     pub is_closed: bool,
-}
-
-/// The lines for which requests do not take the usual way.
-#[derive(Default)]
-struct Findings {
-    closed: Vec<String>,
-    passed: Vec<String>,
-    guarded: Vec<String>,
 }
 
 impl<'a> Importer<'a> {
@@ -88,6 +78,7 @@ impl<'a> Importer<'a> {
         let servers: Vec<_> = plain.iter().chain(secure).map(|(at, _)| self.listeners.servers[*at]).collect();
         let is_tls = Test::of("ssl");
         let mut notes = Vec::new();
+        self.service_name.replace(name.to_owned());
         let plan = match (plain.is_empty(), secure.is_empty()) {
             (false, false) if plain != secure => Plan::choice(vec![
                 (is_tls.clone().not(), self.site(plain, Test::Is(false), size)),
@@ -111,12 +102,15 @@ impl<'a> Importer<'a> {
         let mut findings = Findings::default();
         let mut rules = Vec::new();
         plan.rules.into_iter().for_each(|rule| self.resolve(rule, &mut findings, &mut rules));
+        if !findings.passed.is_empty() {
+            rules.splice(..0, self.without_fallback_port(hosts, servers[0]).rules);
+        }
         // A service without a source is valid only if some rule does more than forbid.
         if rules.iter().all(|rule| matches!(rule.target, Target::Nowhere)) {
             rules.extend(Plan::last(servers[0], vec![("respond", "404".to_owned())], Target::Nowhere).rules);
         }
         let mut text = self.write(name, hosts, &rules, &servers);
-        if let Err(error) = (self.check_draft)("its rules", &text) {
+        if let Err(error) = (self.checks.draft)("its rules", &text) {
             let error = error.to_string();
             findings = Findings {
                 closed: vec![error[..error.floor_char_boundary(400)].replace(char::is_control, " ")],
@@ -126,42 +120,35 @@ impl<'a> Importer<'a> {
             text = self.write(name, hosts, &rules, &servers);
         }
 
-        let has_files = rules.iter().any(|rule| matches!(rule.target, Target::Bucket));
-        let is_served = |rule: &Rule<'_>| {
-            !matches!(rule.target, Target::Nowhere)
-                || rule.keys.iter().any(|(key, _)| matches!(*key, "redirect" | "body"))
-        };
-        let summary = match findings {
-            _ if !findings.closed.is_empty() && rules.iter().any(is_served) => "partly closed",
-            _ if !findings.closed.is_empty() => "closed",
-            _ if has_files => "works once `starling push` has filled its bucket",
-            _ if !findings.passed.is_empty() => "works with the old nginx behind it",
-            _ => "works",
-        };
-        let mut verdict = vec![format!("site {name} ({}): {summary}", hosts.join(" "))];
-        notes.extend((!findings.passed.is_empty()).then(|| REAL_ADDRESS.to_owned()));
         notes
             .extend((self.listeners.reach != Reach::Everybody).then(|| {
                 "only local clients get in, as at nginx's listener; --listen admits all".to_owned()
             }));
         let lines = servers.iter().flat_map(|server| server.descendants()).chain(&self.http.block);
         notes.extend(lines.filter_map(caveat).map(str::to_owned).collect::<BTreeSet<_>>());
-        let kinds = [
-            ("503 for", findings.closed),
-            ("403 for clients that a rule on addresses may exclude behind", findings.guarded),
-            ("nginx serves", findings.passed),
-        ];
-        for (words, mut causes) in kinds {
-            let mut seen = BTreeSet::new();
-            causes.retain(|cause| seen.insert(cause.clone()));
-            verdict.extend(causes.iter().take(CAUSES_MAX).map(|cause| format!("  {words} {cause}")));
-            verdict.extend(
-                (causes.len() > CAUSES_MAX)
-                    .then(|| format!("  {words} {} more lines", causes.len() - CAUSES_MAX)),
-            );
-        }
-        verdict.extend(notes.iter().map(|note| format!("  {note}")));
-        Service { text, verdict, is_closed: summary.ends_with("closed") }
+        findings.notes = notes;
+        findings.refusal = self.checks.refusal(name, &text, &self.lists.borrow());
+        let is_closed = !findings.closed.is_empty();
+        Service { verdict: self.verdict(name, hosts, &rules, findings), text, is_closed }
+    }
+
+    /// nginx names its own port when it adds the slash to a directory, which would lead visitors past the node.
+    fn without_fallback_port(&self, hosts: &[String], source: &'a Directive) -> Plan<'a> {
+        let location = "http.response.headers[\"location\"][0]";
+        let hosts =
+            Vec::from_iter(hosts.iter().map(|host| regex::escape(host).replace(r"\*", "[^/]+"))).join("|");
+        let names_port = self.listeners.unusual_fallbacks().map(|(scheme, port)| {
+            let pattern = format!("^{scheme}://({hosts}):{port}/[^/?][^?]*/([?]|$)");
+            Test::of(format!("{location} matches {}", quote(&pattern)))
+        });
+        let is_fetched = Test::of("http.response.code eq 301 and http.response.cache_status ne \"answered\"");
+        let path = string(&format!("regex_replace({location}, \"^https?://[^/]+\", \"\")"));
+        let edit = format!("{{ set = \"location\", expression = {path} }}");
+        Plan::none().after(
+            source,
+            is_fetched.and(Test::any(names_port)),
+            vec![("response_headers", list([edit]))],
+        )
     }
 
     /// The rules of the servers that a host may have.
@@ -240,12 +227,7 @@ impl<'a> Importer<'a> {
     /// Turns a gap into rules that pass its requests to the old nginx, or refuse them.
     fn resolve(&self, rule: Rule<'a>, findings: &mut Findings, rules: &mut Vec<Rule<'a>>) {
         let Target::Gap { doubt, exposed } = &rule.target else { return rules.push(rule) };
-        let cause = format!(
-            "{}: {} ({})",
-            rule.source.place(),
-            rule.source,
-            doubt.why.replace(char::is_control, " ")
-        );
+        let cause = cause(rule.source, doubt);
         let derived = |tests: &[&Test], keys: Keys, target| {
             let added = tests
                 .iter()
@@ -257,6 +239,7 @@ impl<'a> Importer<'a> {
                 conditions: added.chain(rule.conditions.iter().cloned()).collect(),
                 keys,
                 target,
+                served: None,
             }
         };
         let refusal = |tests: &[&Test], status: u16| {
@@ -290,11 +273,11 @@ impl<'a> Importer<'a> {
                             .then(|| ("origin.tls_verify", "false".to_owned())),
                     );
                     findings.passed.push(cause.clone());
-                    rules.push(derived(
-                        &[scheme],
-                        vec![("bypass", "true".to_owned())],
-                        Target::Origins(pool),
-                    ));
+                    let keys = rule.served.as_ref().map_or(&Caching::Off, |served| &served.caching).keys();
+                    rules.push(Rule {
+                        served: rule.served.clone(),
+                        ..derived(&[scheme], keys, Target::Origins(pool))
+                    });
                 }
                 _ => {
                     findings.closed.push(if *exposed == Test::Is(true) {
@@ -322,7 +305,7 @@ impl<'a> Importer<'a> {
         };
         let last_pool = rules.iter().rev().map(pool_of).find(|pool| !pool.is_empty());
         // A location with files must not reach an origin that nginx keeps it from.
-        let has_files = rules.iter().any(|rule| matches!(rule.target, Target::Bucket));
+        let has_files = rules.iter().any(|rule| matches!(rule.target, Target::Bucket(_)));
         let shared =
             if has_files { "bucket = {}\n".to_owned() } else { last_pool.clone().unwrap_or_default() };
         text += &shared;
@@ -335,7 +318,9 @@ impl<'a> Importer<'a> {
                 ("response_headers", list(hidden)),
             ]);
         }
-        if is_cached(rules) {
+        if is_cached(rules) && self.options.cache {
+            text += "preset = \"auto\"\npolicy.store_set_cookie = \"never\"\n";
+        } else if is_cached(rules) {
             text += "policy.heuristic_percent = 0\npolicy.store_set_cookie = \"never\"\n";
             let mut lines = servers.iter().flat_map(|server| server.descendants()).chain(&self.http.block);
             if !lines.any(|one| one.is("proxy_cache_use_stale") && one.has("error")) {
@@ -361,24 +346,35 @@ impl<'a> Importer<'a> {
 
 fn is_cached(rules: &[Rule<'_>]) -> bool {
     rules.iter().any(|rule| {
-        matches!(rule.target, Target::Origins(_)) && rule.keys.iter().all(|(key, _)| *key != "bypass")
+        !matches!(rule.target, Target::Bucket(_))
+            && rule.served.as_ref().is_some_and(|served| matches!(served.caching, Caching::On(_)))
     })
 }
 
 /// The patterns of the paths after which a second slash would hide a location or a rewrite.
 fn folders(servers: &[&Directive]) -> Vec<String> {
-    let mut all = BTreeSet::from([(0, "")]);
-    for one in servers
-        .iter()
-        .flat_map(|server| server.descendants())
-        .filter(|one| is_among(&one.name, "location rewrite"))
-    {
-        let (text, is_pattern) = match Location::of(one) {
-            Location { kind, text, .. } if one.is("location") => (text, kind == Kind::Pattern),
-            _ => (one.argument(0), true),
-        };
-        let start = if is_pattern { literal_start(text) } else { text };
-        all.extend(start.match_indices('/').map(|(at, _)| (at, &start[..at])));
+    fn folders_of(path: &str) -> impl Iterator<Item = (usize, &str)> {
+        path.match_indices('/').map(|(at, _)| (at, &path[..at]))
     }
-    all.into_iter().take(FOLDERS_MAX).map(|(_, folder)| regex::escape(folder)).collect()
+    let mut all = BTreeSet::from([(0, "")]);
+    let mut of_redirects = BTreeSet::new();
+    for one in servers.iter().flat_map(|server| server.descendants()) {
+        let start = match Location::of(one) {
+            Location { kind: Kind::Pattern, text, .. } if one.is("location") => literal_start(text),
+            Location { text, .. } if one.is("location") => text,
+            _ if one.is("rewrite") => literal_start(one.argument(0)),
+            _ => {
+                let rows = one.table.iter().flat_map(|table| &table.rows).take(FOLDERS_MAX);
+                let folders = rows.filter(|row| !row.options.raw).flat_map(|row| folders_of(&row.path));
+                of_redirects.extend(folders);
+                continue;
+            }
+        };
+        all.extend(folders_of(start));
+    }
+    all.iter()
+        .chain(of_redirects.difference(&all))
+        .take(FOLDERS_MAX)
+        .map(|(_, folder)| regex::escape(folder))
+        .collect()
 }

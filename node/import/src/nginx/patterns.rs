@@ -57,6 +57,10 @@ impl Pattern {
         }
     }
 
+    pub fn may_match(&self, text: &str) -> bool {
+        self.regex.is_match(text.as_bytes())
+    }
+
     /// The groups in a value that matches.
     pub fn groups(&self, value: &Value) -> Groups {
         let constant = value.text().map(|text| self.regex.captures(text.as_bytes()));
@@ -141,6 +145,25 @@ pub(super) fn literal_start(pattern: &str) -> &str {
     let length =
         rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"/-_".contains(byte)).count();
     &rest[..length.saturating_sub(rest[length..].starts_with(['?', '*', '{']).into())]
+}
+
+/// The paths of a pattern such as `^/a\.html$` or `^/a/?$`. A bare `.` counts as the dot that its author means.
+pub(super) fn literal_paths(pattern: &str) -> Option<Vec<String>> {
+    let inner = pattern.strip_prefix('^')?.strip_suffix('$')?;
+    let without_slash = inner.strip_suffix("/?");
+    let mut path = Vec::with_capacity(inner.len());
+    let mut rest = without_slash.unwrap_or(inner).as_bytes().iter();
+    while let Some(byte) = rest.next() {
+        path.push(match byte {
+            b'\\' => *rest.next().filter(|escaped| !escaped.is_ascii_alphanumeric())?,
+            b'^' | b'$' | b'*' | b'+' | b'?' | b'|' | b'(' | b')' | b'[' | b'{' => return None,
+            // In `/..$` or `/v./`, it stands for any character.
+            b'.' if !rest.as_slice().first().is_some_and(u8::is_ascii_alphanumeric) => return None,
+            _ => *byte,
+        });
+    }
+    let path = String::from_utf8(path).ok()?;
+    Some(if without_slash.is_some() { vec![format!("{path}/"), path] } else { vec![path] })
 }
 
 /// Splits a pattern such as `^/(?!a|b)c`, whose look-ahead has a fixed position, into what must match and what must not.

@@ -4,6 +4,9 @@
 //! All conditions read the request as it came: only such a last rule rewrites it.
 
 use super::{
+    Fault, State,
+    bucket::Folder,
+    cache::Caching,
     syntax::Directive,
     values::{BYTES_MAX, Doubt, Test},
 };
@@ -27,6 +30,14 @@ pub(super) struct Rule<'a> {
     pub conditions: Vec<String>,
     pub keys: Keys,
     pub target: Target,
+    /// Set if it gives its requests content.
+    pub served: Option<Served<'a>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Served<'a> {
+    pub location: &'a Directive,
+    pub caching: Caching<'a>,
 }
 
 /// Where a rule sends its requests.
@@ -34,7 +45,7 @@ pub(super) struct Rule<'a> {
 pub(super) enum Target {
     Nowhere,
     Origins(Keys),
-    Bucket,
+    Bucket(Folder),
     /// Its source is not translated. The old nginx may take the requests, except those that are `exposed`.
     Gap {
         doubt: Doubt,
@@ -45,7 +56,10 @@ pub(super) enum Target {
 impl<'a> Plan<'a> {
     pub fn last(source: &'a Directive, mut keys: Keys, target: Target) -> Self {
         keys.push(("last", "true".to_owned()));
-        Self { rules: vec![Rule { source, conditions: Vec::new(), keys, target }], ..Self::none() }
+        Self {
+            rules: vec![Rule { source, conditions: Vec::new(), keys, target, served: None }],
+            ..Self::none()
+        }
     }
 
     /// The plan for requests that nginx has dealt with on another way.
@@ -86,9 +100,34 @@ impl<'a> Plan<'a> {
     pub fn after(mut self, source: &'a Directive, test: Test, keys: Keys) -> Self {
         if test != Test::Is(false) {
             let conditions = Vec::from_iter((test != Test::Is(true)).then(|| test.text().to_owned()));
-            self.rules.insert(0, Rule { source, conditions, keys, target: Target::Nowhere });
+            self.rules.insert(0, Rule { source, conditions, keys, target: Target::Nowhere, served: None });
         }
         self
+    }
+
+    /// Joins a plan whose rules choose their own requests with the plan for all others.
+    pub fn before(mut self, others: Self) -> Self {
+        self.rules.extend(others.rules);
+        Self {
+            rules: self.rules,
+            exposed: at_most(self.exposed.or(others.exposed)),
+            is_refusal: self.is_refusal && others.is_refusal,
+        }
+    }
+
+    /// Says how the requests of its last rule use the cache.
+    pub fn serving(mut self, state: &State<'a>, caching: Caching<'a>) -> Self {
+        if let Some(rule) = self.rules.last_mut() {
+            rule.served = Some(Served { location: state.location(), caching });
+        }
+        self
+    }
+
+    pub fn first_gap(&self) -> Option<Fault<'a>> {
+        self.rules.iter().find_map(|rule| match &rule.target {
+            Target::Gap { doubt, .. } => Some((rule.source, doubt.clone())),
+            _ => None,
+        })
     }
 
     /// Keeps all of its requests from the old nginx.

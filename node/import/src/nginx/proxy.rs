@@ -77,6 +77,11 @@ impl<'a> Importer<'a> {
             _ => format!("h2c://{}", start.trim_start_matches("grpc://")),
         };
         let (upstream, path) = self.upstream(pass, &start)?;
+        if self.listeners.has_fallback()
+            && upstream.servers.iter().any(|server| server.url.starts_with("unix:"))
+        {
+            return Err(here("only nginx's machine has this socket".into()));
+        }
         if path.is_empty() && rest.text().is_none() && !rest.start().starts_with('/') {
             return Err(here("its address depends on the request".into()));
         }
@@ -123,9 +128,10 @@ impl<'a> Importer<'a> {
         pool.extend(self.redirects(&mut state)?);
         keys.extend(edits);
         keys.extend(self.replacements(&mut state)?);
-        let earlier = self.cache(&mut state, &mut keys);
+        let (caching, earlier) = self.cache(&mut state);
+        keys.extend(caching.keys());
         keys.extend(self.response_headers(&mut state, Vec::new(), Some(module), is_rewritten)?);
-        let plan = Plan::last(state.block(), keys, Target::Origins(pool));
+        let plan = Plan::last(state.block(), keys, Target::Origins(pool)).serving(&state, caching);
         let plan = earlier.into_iter().fold(plan, |plan, (line, test, keys)| plan.after(line, test, keys));
 
         // This failure guards nothing, so a bucket's other names for a path must not cause it.

@@ -67,6 +67,10 @@ impl Report {
         result
     }
 
+    pub fn is_muted(&self) -> bool {
+        self.is_muted.get()
+    }
+
     pub fn lines(&self, top: &Directive, http: &Directive) -> Vec<String> {
         let mut lines = Vec::new();
         let mut counts = [0; 4];

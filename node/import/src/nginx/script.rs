@@ -5,12 +5,13 @@ use super::{
     content::target_of,
     directives::is_handler,
     plan::{Keys, Plan, Target, string},
+    redirects::IN_SCRIPT,
     syntax::Directive,
     values::{Test, Value},
     variables::name_of,
 };
 
-const OF_SCRIPT: [&str; 5] = ["set", "if", "return", "rewrite", "break"];
+pub(super) const OF_SCRIPT: [&str; 6] = ["set", "if", "return", "rewrite", "break", IN_SCRIPT];
 /// `mime.types` gives the text of a `return` the type of the path's ending.
 const TYPES: [(&str, &str); 5] = [
     (".txt", "text/plain"),
@@ -50,6 +51,13 @@ impl<'a> Importer<'a> {
             lines = rest;
             let (test, taken) = match &*line.name {
                 "return" => break self.returned(line, state.clone()),
+                IN_SCRIPT => {
+                    // A pattern that does not match clears the groups.
+                    if line.table.as_ref().is_some_and(|table| table.has_patterns) {
+                        state.capture(Vec::new());
+                    }
+                    break self.look_up(line, &state, || self.script(state.clone(), rest, outer));
+                }
                 "break" => break self.stop(state.clone()),
                 "set" => match self.set(line, &mut state) {
                     Ok(()) => continue,
@@ -124,17 +132,7 @@ impl<'a> Importer<'a> {
 
     /// The condition of an `if`, and the state where it holds.
     fn condition(&self, line: &'a Directive, state: &mut State<'a>) -> (Test, State<'a>) {
-        let mut words: Vec<&str> = line.arguments.iter().map(String::as_str).collect();
-        let last = words.len().saturating_sub(1);
-        if let Some(first) = words.first().and_then(|first| first.strip_prefix('(')) {
-            words[0] = first;
-            words[last] = words[last].strip_suffix(')').unwrap_or(words[last]);
-            words = words
-                .get(usize::from(words[0].is_empty())..last + usize::from(!words[last].is_empty()))
-                .unwrap_or_default()
-                .to_vec();
-        }
-        let test = match words[..] {
+        let test = match condition_words(line)[..] {
             [only] => self.value(only, state).is_set(),
             [left, operator @ ("=" | "!="), right] => {
                 let left = self.value(left, state);
@@ -223,20 +221,10 @@ impl<'a> Importer<'a> {
             text.strip_suffix('?').map_or((text, state.query.clone()), |bare| (bare, Value::default()));
         let (path, written) = text.split_once('?').map_or((text, None), |(path, query)| (path, Some(query)));
         let path = self.value(path, &mut state);
-        let behind = |separator| {
-            Value::choice([(kept.equals(""), Value::default())], Value::of(separator).then(&kept))
-        };
-        let query = written.map(|written| self.value(written, &mut state).then(&behind("&")));
-        if matches!(flag, "redirect" | "permanent")
-            || ["http://", "https://", "$scheme"].iter().any(|start| text.starts_with(start))
-        {
-            let query = query.map_or_else(|| behind("?"), |query| Value::of("?").then(&query));
-            return self.redirect(
-                line,
-                state,
-                if flag == "permanent" { 301 } else { 302 },
-                path.then(&query),
-            );
+        let query = written.map(|written| self.value(written, &mut state).then(&kept.behind("&")));
+        if let Some(status) = rewrite_status(line) {
+            let query = query.map_or_else(|| kept.behind("?"), |query| Value::of("?").then(&query));
+            return self.redirect(line, state, status, path.then(&query));
         }
         (state.uri, state.query) = (path, query.unwrap_or(kept).bounded());
         (state.is_as_sent, state.is_internal, state.is_changed) = (false, true, true);
@@ -256,10 +244,7 @@ impl<'a> Importer<'a> {
     }
 
     fn returned(&self, line: &'a Directive, mut state: State<'a>) -> Plan<'a> {
-        let (status, text) = line
-            .argument(0)
-            .parse()
-            .map_or((302, line.argument(0)), |status: u16| (status, line.argument(1)));
+        let (status, text) = status_and_text(line);
         let value = self.value(text, &mut state);
         match (status, value.text()) {
             (301..=303 | 307 | 308, Some("")) | (..200 | 600.., _) => {
@@ -332,8 +317,7 @@ impl<'a> Importer<'a> {
         status: u16,
         next: impl FnOnce(State<'a>) -> Plan<'a>,
     ) -> Plan<'a> {
-        let page = state.inherited("error_page").into_iter().find(|page| page.has(&status.to_string()));
-        match page.filter(|page| changes_status(page)) {
+        match state.replacing_page(status) {
             Some(page) => {
                 let fault = (page, "it replaces a response by that of another URL".into());
                 self.gap(&state, fault, || vec![self.divert(page, state.clone()), next(state.clone())])
@@ -371,6 +355,44 @@ impl<'a> Importer<'a> {
             Err(fault) => self.gap(&state, fault, Vec::new),
         };
         Plan { is_refusal: status >= 300, ..plan }
+    }
+}
+
+impl<'a> State<'a> {
+    /// The `error_page` that turns this status into another response.
+    pub fn replacing_page(&self, status: u16) -> Option<&'a Directive> {
+        let page = self.inherited("error_page").into_iter().find(|page| page.has(&status.to_string()));
+        page.filter(|page| changes_status(page))
+    }
+}
+
+/// The arguments of an `if`, without their parentheses.
+pub(super) fn condition_words(line: &Directive) -> Vec<&str> {
+    let mut words: Vec<&str> = line.arguments.iter().map(String::as_str).collect();
+    let Some(first) = words.first().and_then(|first| first.strip_prefix('(')) else { return words };
+    let last = words.len() - 1;
+    words[0] = first;
+    words[last] = words[last].strip_suffix(')').unwrap_or(words[last]);
+    words
+        .get(usize::from(words[0].is_empty())..last + usize::from(!words[last].is_empty()))
+        .unwrap_or_default()
+        .to_vec()
+}
+
+/// The status of a `return`, and its target or body.
+pub(super) fn status_and_text(line: &Directive) -> (u16, &str) {
+    line.argument(0).parse().map_or((302, line.argument(0)), |status| (status, line.argument(1)))
+}
+
+/// The status of a `rewrite` that redirects the client.
+pub(super) fn rewrite_status(line: &Directive) -> Option<u16> {
+    match line.argument(2) {
+        "permanent" => Some(301),
+        "redirect" => Some(302),
+        _ => ["http://", "https://", "$scheme"]
+            .iter()
+            .any(|start| line.argument(1).starts_with(start))
+            .then_some(302),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt, fs,
-    iter::Peekable,
+    io::{self, Read},
     path::{Path, PathBuf},
     rc::Rc,
     str::Chars,
@@ -13,6 +13,9 @@ use anyhow::{Context, Result, bail, ensure};
 use starling_base::text;
 use starling_rules::language::wildcard::Wildcard;
 
+use super::redirects::Table;
+
+const FILE_BYTES_MAX: u64 = 64 << 20;
 const DEPTH_MAX: usize = 32;
 const FILES_MAX: usize = 10_000;
 
@@ -29,17 +32,26 @@ pub(super) struct Directive {
     pub line: usize,
     /// It is an `include` whose files were read. Their directives follow it.
     pub is_resolved: bool,
+    /// It stands for many lines, which have these redirects.
+    pub table: Option<Box<Table>>,
     /// The positions in `block` for each name, so that no look-up walks through a long table.
     index: BTreeMap<String, Vec<usize>>,
 }
 
 struct Reader<'a> {
-    rest: Peekable<Chars<'a>>,
+    rest: Chars<'a>,
     file: Rc<str>,
     line: usize,
+    files: &'a mut Files,
+}
+
+/// What the readers of all files share.
+struct Files {
     /// The directories in which relative includes are looked for.
-    roots: &'a [PathBuf],
-    files: &'a mut usize,
+    roots: Vec<PathBuf>,
+    count: usize,
+    /// The present file and those that include it.
+    open: Vec<PathBuf>,
 }
 
 enum Token {
@@ -49,27 +61,47 @@ enum Token {
 
 /// Returns a block with all directives of the file, and nginx's directory.
 pub(super) fn read(file: &Path) -> Result<(Directive, PathBuf)> {
-    let text = text::read_or_input(file).with_context(|| format!("{} cannot be read", file.display()))?;
     // A site's file lies one level below nginx's directory.
     let directory = file.parent().unwrap_or(Path::new("")).to_owned();
     let is_site = ["sites-enabled", "sites-available", "conf.d"].iter().any(|name| directory.ends_with(name));
     let roots: Vec<_> = is_site.then(|| directory.join("..")).into_iter().chain([directory]).collect();
     let mut top = Directive::default();
-    top.fill(parse(&text, &file.display().to_string(), &roots, &mut 0, 0)?);
-    Ok((top, roots[0].clone()))
+    let mut files = Files { roots, count: 0, open: Vec::new() };
+    top.fill(files.read(file, 0)?);
+    Ok((top, files.roots.swap_remove(0)))
 }
 
-fn parse(
-    text: &str,
-    file: &str,
-    roots: &[PathBuf],
-    files: &mut usize,
-    depth: usize,
-) -> Result<Vec<Directive>> {
-    *files += 1;
-    ensure!(*files <= FILES_MAX, "the configuration has more than {FILES_MAX} files");
-    let mut reader = Reader { rest: text.chars().peekable(), file: file.into(), line: 1, roots, files };
-    reader.block(depth, false).with_context(|| format!("{file}:{}", reader.line))
+impl Files {
+    fn read(&mut self, path: &Path, depth: usize) -> Result<Vec<Directive>> {
+        let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        ensure!(
+            !self.open.contains(&real),
+            "{} includes itself: remove or narrow this `include`",
+            path.display()
+        );
+        let text = read_lossy(path).with_context(|| format!("{} cannot be read", path.display()))?;
+        self.open.push(real);
+        let block = self.parse(&text, &path.display().to_string(), depth);
+        self.open.pop();
+        block
+    }
+
+    fn parse(&mut self, text: &str, file: &str, depth: usize) -> Result<Vec<Directive>> {
+        self.count += 1;
+        ensure!(self.count <= FILES_MAX, "the configuration has more than {FILES_MAX} files");
+        let mut reader = Reader { rest: text.chars(), file: file.into(), line: 1, files: self };
+        reader.block(depth, false).with_context(|| format!("{file}:{}", reader.line))
+    }
+}
+
+/// Reads a file, or standard input for `-`. nginx does not decode comments, so they may have any encoding.
+fn read_lossy(path: &Path) -> Result<String> {
+    let source: Box<dyn Read> =
+        if path == "-" { Box::new(io::stdin()) } else { Box::new(fs::File::open(path)?) };
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than {} MiB", FILE_BYTES_MAX >> 20);
+    Ok(text::lossy(bytes))
 }
 
 impl Reader<'_> {
@@ -81,6 +113,10 @@ impl Reader<'_> {
         loop {
             let end = match self.token()? {
                 Some(Token::Word(word)) => {
+                    ensure!(
+                        word.is_ascii() || !word.contains(char::REPLACEMENT_CHARACTER),
+                        "this directive is not in UTF-8: convert the file, as by `iconv -f latin1 -t utf-8`"
+                    );
                     line = if words.is_empty() { self.line } else { line };
                     words.push(word);
                     continue;
@@ -115,17 +151,14 @@ impl Reader<'_> {
         if name.ends_with("mime.types") || name.contains(['?', '[']) {
             return Ok(None);
         }
-        let Some(mut paths) = self.roots.iter().find_map(|root| matching(&root.join(name))) else {
+        let Some(mut paths) = self.files.roots.iter().find_map(|root| matching(&root.join(name))) else {
             let is_known = name.ends_with("proxy_params");
-            return is_known
-                .then(|| parse(PROXY_PARAMS, name, self.roots, self.files, depth + 1))
-                .transpose();
+            return is_known.then(|| self.files.parse(PROXY_PARAMS, name, depth + 1)).transpose();
         };
         paths.sort();
         let mut all = Vec::new();
         for path in paths {
-            let text = text::read(&path).with_context(|| format!("{} cannot be read", path.display()))?;
-            all.extend(parse(&text, &path.display().to_string(), self.roots, self.files, depth + 1)?);
+            all.extend(self.files.read(&path, depth + 1)?);
         }
         Ok(Some(all))
     }
@@ -147,14 +180,17 @@ impl Reader<'_> {
         let mut word = String::new();
         loop {
             let is_in_variable = word.ends_with('$');
-            let ends_word = |c: &char| c.is_whitespace() || *c == ';' || (*c == '{' && !is_in_variable);
-            if !word.is_empty() && self.rest.peek().is_none_or(ends_word) {
+            let ends_word = |c: char| c.is_whitespace() || c == ';' || (c == '{' && !is_in_variable);
+            if !word.is_empty() && self.rest.clone().next().is_none_or(ends_word) {
                 return Ok(Some(Token::Word(word)));
             }
             match self.next() {
                 None => return Ok(None),
                 Some('\\') => self.escape(&mut word),
-                Some(c) if !word.is_empty() => word.push(c),
+                Some(c) if !word.is_empty() => {
+                    word.push(c);
+                    self.take_plain(&mut word);
+                }
                 Some('#') => while self.next().is_some_and(|c| c != '\n') {},
                 Some(end @ (';' | '{' | '}')) => return Ok(Some(Token::End(end))),
                 Some(quote @ ('"' | '\'')) => loop {
@@ -167,6 +203,15 @@ impl Reader<'_> {
                 Some(c) => word.extend((!c.is_whitespace()).then_some(c)),
             }
         }
+    }
+
+    /// Takes at once the characters that mean nothing within a word, since a file may have megabytes of them.
+    fn take_plain(&mut self, word: &mut String) {
+        let rest = self.rest.as_str();
+        let is_special = |byte: &u8| matches!(*byte, 0..=b' ' | b';' | b'{' | b'\\' | 0x80..);
+        let (plain, rest) = rest.split_at(rest.as_bytes().iter().position(is_special).unwrap_or(rest.len()));
+        word.push_str(plain);
+        self.rest = rest.chars();
     }
 
     fn escape(&mut self, word: &mut String) {
@@ -240,7 +285,20 @@ impl Directive {
         format!("{}:{}", self.file.replace(char::is_control, " "), self.line)
     }
 
-    fn fill(&mut self, block: Vec<Self>) {
+    /// A directive at the same place that stands for so many lines.
+    pub fn with_table(&self, name: &str, lines: usize, table: Table) -> Self {
+        Self {
+            name: name.to_owned(),
+            arguments: vec![format!("of {lines} lines")],
+            file: Rc::clone(&self.file),
+            line: self.line,
+            table: Some(Box::new(table)),
+            ..Self::default()
+        }
+    }
+
+    pub fn fill(&mut self, block: Vec<Self>) {
+        self.index.clear();
         for (at, directive) in block.iter().enumerate() {
             self.index.entry(directive.name.clone()).or_default().push(at);
         }

@@ -178,6 +178,11 @@ impl Value {
         Self::join(self.0.iter().chain(&other.0).cloned())
     }
 
+    /// A query behind its separator, or nothing if it is empty.
+    pub fn behind(&self, separator: &str) -> Self {
+        Self::choice([(self.equals(""), Self::default())], Self::of(separator).then(self))
+    }
+
     /// The value of the first case that holds. What all cases begin with stands only once, so that appending to a variable
     /// under many conditions does not double it each time.
     pub fn choice(cases: impl IntoIterator<Item = (Test, Self)>, otherwise: Self) -> Self {

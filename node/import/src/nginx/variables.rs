@@ -1,7 +1,7 @@
 //! nginx's variables, with those of `map`, `geo` and `valid_referers`.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     net::IpAddr,
 };
 
@@ -43,6 +43,8 @@ pub(super) struct Definitions<'a> {
     assigned: HashSet<String>,
     /// They are computed from the client's address.
     of_address: HashSet<String>,
+    /// The variables that each one is computed from.
+    inputs: HashMap<String, HashSet<String>>,
 }
 
 struct Table<'a> {
@@ -87,6 +89,9 @@ impl<'a> Definitions<'a> {
             }
             all.assigned.extend(directive.arguments.iter().flat_map(|argument| group_names(argument)));
         }
+        for (name, reads) in &flows {
+            all.inputs.entry(name.clone()).or_default().extend(reads.iter().cloned());
+        }
         while let Some(at) =
             flows.iter().position(|(_, reads)| reads.iter().any(|name| all.reads_address(name)))
         {
@@ -108,7 +113,23 @@ impl<'a> Definitions<'a> {
         mentioned(directive).any(|name| self.reads_address(&name))
     }
 
-    fn reads_address(&self, name: &str) -> bool {
+    /// Follows variables through `map` and `set`, back to those of nginx itself and those that depend on the address.
+    pub fn inputs_of(&self, names: impl Iterator<Item = String>) -> BTreeSet<String> {
+        let mut open: Vec<_> = names.collect();
+        let mut all = BTreeSet::new();
+        while let Some(name) = open.pop() {
+            if all.insert(name.clone()) {
+                open.extend(self.inputs.get(&name).into_iter().flatten().cloned());
+            }
+        }
+        let is_computed =
+            |name: &str| self.is_table(name) || self.assigned.contains(name) || name.parse::<u8>().is_ok();
+        // The `$` at the end of a pattern has no name.
+        all.retain(|name| !name.is_empty() && (!is_computed(name) || self.reads_address(name)));
+        all
+    }
+
+    pub fn reads_address(&self, name: &str) -> bool {
         self.of_address.contains(name)
             || name.starts_with("geoip")
             || ["remote_addr", "forwarded_for", "proxy_protocol_addr"].iter().any(|end| name.ends_with(end))

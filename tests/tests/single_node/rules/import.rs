@@ -3,8 +3,10 @@
 //! Each file of `nginx/` is the inside of an `http` block. `LISTEN` and `ORIGIN` stand for addresses, and each comment of the
 //! form `#> METHOD TARGET [NAME=VALUE]...` is a request. `STARLING_NGINX_FILES` names another directory of such files.
 
+mod files;
 mod generated;
 mod generator;
+mod redirects;
 
 use std::{fs, net::SocketAddr, path::Path, process::Stdio};
 
@@ -34,6 +36,57 @@ async fn nginx(dir: &Path, address: SocketAddr) -> Child {
     })
     .await;
     nginx
+}
+
+/// A running nginx whose site is imported.
+struct Old {
+    _process: Child,
+    dir: tempfile::TempDir,
+    address: SocketAddr,
+}
+
+impl Old {
+    async fn start(text: &str) -> Self {
+        require("nginx");
+        let dir = tempfile::tempdir().expect("a directory can be made");
+        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let text = format!("error_log stderr emerg; {}", text.replace("LISTEN", &address.to_string()));
+        fs::write(dir.path().join("site.conf"), text).expect("the file can be written");
+        Self { _process: nginx(dir.path(), address).await, dir, address }
+    }
+
+    async fn import(&self, options: &[&str]) -> Output {
+        let file = self.dir.path().join("site.conf").display().to_string();
+        starling(&[&["import", "nginx", &file, "--listen", &self.address.to_string()], options].concat())
+            .await
+    }
+
+    /// Expects `starling compare` to pass these URLs.
+    async fn expect_same(&self, node: &Node, urls: &[String], options: &[&str]) {
+        let log = crate::compare::log(node, &Vec::from_iter(urls.iter().map(|url| format!("GET {url}"))));
+        let [old, new] = [self.address, node.http()].map(|address| address.to_string());
+        let base = format!("--base=http://{HOST}");
+        let arguments = ["compare", &log, "--old", &old, "--new", &new, &base, "--rate=10000"];
+        let Output { code, stdout, stderr } = starling(&[&arguments, options].concat()).await;
+        assert_eq!(code, Some(0), "{options:?}: {stdout}{stderr}");
+        assert_has(&stdout, &[&format!("{} requests compared", urls.len())]);
+    }
+}
+
+/// A node whose only service is in no import's way.
+async fn spare_node() -> Node {
+    Node::builder()
+        .toml("[[services]]\nname = 'spare'\nhosts = ['spare.test']\nrules = [{ respond = 204 }]")
+        .start()
+        .await
+}
+
+/// A node that has got the output of an import by `starling apply`.
+pub(super) async fn applied(imported: &Output) -> Node {
+    assert_eq!(imported.code, Some(0), "{}", imported.stderr);
+    let node = spare_node().await;
+    command(&node, &["apply", &write(&node, "services.toml", &imported.stdout)]).await;
+    node
 }
 
 /// What the client and the origin see of one request.
@@ -112,7 +165,7 @@ async fn an_import_treats_requests_as_nginx_does() {
         fs::write(&site, text.replace("ORIGIN", &origin.address().to_string()))
             .expect("the file can be written");
         fs::write(dir.path().join("users"), "ann:{PLAIN}secret\n").expect("the file can be written");
-        let imported = starling(&["import", "nginx", &site.display().to_string()]).await;
+        let imported = starling(&["import", "nginx", &site.display().to_string(), "--bucket"]).await;
         assert_eq!(imported.code, Some(0), "{}: {}", path.display(), imported.stderr);
         let (node, _nginx) =
             tokio::join!(Node::builder().toml(&imported.stdout).start(), nginx(dir.path(), address));
@@ -202,6 +255,22 @@ async fn an_untranslated_line_closes_its_location_or_goes_to_the_fallback() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_comments_may_have_another_encoding_and_no_file_includes_itself() {
+    let dir = tempfile::tempdir().expect("a directory can be made");
+    let file = dir.path().join("site.conf").display().to_string();
+    for (text, code, message) in [
+        (&b"# caf\xe9\nserver { return 204; }"[..], 0, "works"),
+        (b"server {\nreturn 200 caf\xe9;\n}", 1, "site.conf:2: this directive is not in UTF-8"),
+        (b"include *.conf;", 1, "site.conf includes itself"),
+    ] {
+        fs::write(&file, text).expect("the file can be written");
+        let imported = starling(&["import", "nginx", &file]).await;
+        assert_has(&imported.stderr, &[message]);
+        assert!(imported.code == Some(code) && imported.stderr.matches(&file).count() <= 2, "{imported:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_internal_site_becomes_public() {
     let (public, inner) =
         ("server { listen 80; return 200 public; }", "server { listen 127.0.0.1:80; return 200 inner; }");
@@ -287,7 +356,7 @@ async fn an_import_caches_and_keeps_the_cookies_of_an_authenticating_server() {
         location = /auth { internal; proxy_pass ORIGIN; proxy_set_header X-Original-URI $request_uri; }
         location /files/ { alias /srv/; add_header Cache-Control immutable; try_files $uri /files/index.html; }
     }";
-    let imported = import(&text.replace("ORIGIN", &origin.url()), &[]).await;
+    let imported = import(&text.replace("ORIGIN", &origin.url()), &["--bucket"]).await;
     assert_has(&imported.stderr, &["works once `starling push`", "`/files/* /files/index.html 200`"]);
     assert_has(&imported.stdout, &["{ set = \"cache-control\", value = \"immutable\""]);
     let node = node_of(&imported).await;

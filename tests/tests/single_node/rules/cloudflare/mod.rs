@@ -1,6 +1,7 @@
 //! `starling import cloudflare`. The expected results follow Cloudflare's documents.
 
 mod generated;
+mod growth;
 mod inputs;
 
 use serde_json::{Value, json};
@@ -469,6 +470,30 @@ async fn what_is_not_understood_is_closed_or_uncached() {
     {
         assert_eq!(is_cached(&origin, &node, target).await, expected, "{target}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_of_named_bots_or_leaked_passwords_closes_nothing_else() {
+    let blocks = [
+        format!("cf.verified_bot_category eq \"AI Crawler\" or {}", at("/secret")),
+        "(cf.verified_bot_category in {\"AI Search\" \"Search Engine Crawler\"})".to_owned(),
+    ];
+    let custom = |when: &[String]| {
+        ruleset(
+            "http_request_firewall_custom",
+            when.iter().map(|when| rule(when, "block", Value::Null)).collect(),
+        )
+    };
+    let mut limit = rule("(cf.waf.credential_check.password_leaked)", "block", Value::Null);
+    limit["ratelimit"] = json!({ "characteristics": ["ip.src"], "period": 600, "requests_per_period": 1 });
+    let (_origin, node, report) =
+        imported(&[custom(&blocks), ruleset("http_ratelimit", json!([limit]))], &[], 0).await;
+    assert_has(&report, &["3 unsupported", "http.user_agent matches", "limit failed logins"]);
+    expect_outcomes(&node, &[("/", "200 /"), ("/", "200 /"), ("/secret", "403")]).await;
+
+    let only_bots = format!("{} and not cf.verified_bot_category eq \"Webhooks\"", at("/hook"));
+    let (_origin, node, _) = imported(&[custom(&[only_bots])], &[], 1).await;
+    expect_outcomes(&node, &[("/", "200 /"), ("/hook", "403")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

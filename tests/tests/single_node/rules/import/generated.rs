@@ -1,7 +1,8 @@
 //! Generated configurations, with nginx as the judge. `STARLING_SEEDS=A..B` chooses them, and a failure prints its configuration.
 //!
-//! Each is imported alone, half of them with a fallback. One nginx and one node then serve a batch of them: nginx has each at an
-//! address of its own, and the node under a domain of its own. A difference counts unless the import has reported it.
+//! Each is imported alone, half of them with a fallback and a quarter with a bucket. One nginx and one node then serve a batch of
+//! them: nginx has each at an address of its own, and the node under a domain of its own.
+//! A difference counts unless the import has reported it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -163,9 +164,13 @@ impl Bench {
         fs::write(&file, format!("http {{ {shared}{written} }}")).unwrap();
         let urls = [("http", 0), ("https", 1)]
             .map(|(scheme, at)| format!("--fallback={scheme}://{}:{}", address_of(seed), self.ports[at]));
-        let fallback = urls.iter().map(String::as_str).filter(|_| seed % 2 == 1);
+        let options = match seed % 4 {
+            0 => vec!["--bucket"],
+            2 => Vec::new(),
+            _ => urls.iter().map(String::as_str).collect(),
+        };
         let Output { code, stdout, stderr } =
-            starling(&["import", "nginx", &file].into_iter().chain(fallback).collect::<Vec<_>>()).await;
+            starling(&["import", "nginx", &file].into_iter().chain(options).collect::<Vec<_>>()).await;
         assert_eq!(code, Some(stderr.contains("  503 for").into()), "seed {seed}:\n{text}\n{stderr}");
         assert!(
             !stderr.contains("  503 for its rules"),
@@ -186,7 +191,12 @@ impl Bench {
                     hosts.replace("\"*\"", &others.join(", ")).replace("localhost", &format!("local{seed}"))
                 )
             }
-            None => line.replace("name = \"", &format!("name = \"{seed}-")) + "\n",
+            None => {
+                ["name = \"", "redirect_list = \""]
+                    .iter()
+                    .fold(line.to_owned(), |line, key| line.replace(key, &format!("{key}{seed}x")))
+                    + "\n"
+            }
         };
         Site { seed, text, generator, services: stdout.lines().map(hosts).collect(), report: stderr }
     }
@@ -423,7 +433,7 @@ fn judge(
         {
             "refused for the node's address"
         }
-        404 | 405 if is_refusal && !is_by_rule && says("bucket") => "in the bucket",
+        404 | 405 if is_refusal && !is_by_rule && says("starling push") => "in the bucket",
         404 if is_refusal && says("without a root") && wanted.status >= 400 => "without a root",
         502 if is_refusal && visit.fields[0].1 == "download" => "X-Accel-Redirect",
         502 if is_refusal && wanted.status == 444 && says("nginx serves") => "closed by nginx",
