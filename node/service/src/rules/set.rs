@@ -11,7 +11,7 @@ use std::{
 use http::HeaderName;
 use starling_base::per_core::PerCore;
 use starling_origin::{Pool, PoolError, PoolSettings};
-use starling_proto::{FieldList, cache::path::Readings};
+use starling_proto::FieldList;
 use starling_rules::{
     Expression,
     facts::{Fact, Facts},
@@ -23,7 +23,7 @@ use starling_rules::{
 use super::{
     Protection, Rule, Source,
     compiled::{Compiled, Earlier},
-    readings::{Paths, Scene},
+    readings::{Paths, Scene, plain_path},
 };
 use crate::{RoutedRequest, Service};
 
@@ -217,10 +217,9 @@ impl Rules {
     #[inline]
     pub(crate) fn are_idle(&self, request: &RoutedRequest, protection: &Protection) -> bool {
         let Some(lists) = &self.only_redirect_lists else { return false };
-        let readings = Readings::of(&request.target);
-        let Some(path) = readings.only() else { return false };
-        let is_as_sent = request.notes.target.is_none() && request.target.starts_with(path);
-        is_as_sent && !lists.iter().any(|list| protection.environment.lists.may_redirect(list, path))
+        let Some(path) = plain_path(&request.target) else { return false };
+        request.notes.target.is_none()
+            && !lists.iter().any(|list| protection.environment.lists.may_redirect(list, path))
     }
 
     pub(super) fn needs_identity(&self, compiled: &Compiled) -> bool {
