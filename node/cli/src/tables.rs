@@ -31,7 +31,8 @@ pub(crate) fn for_each_url_row(
 ) -> Result<()> {
     let mut doubt = None;
     let skipped = urls::read(&read(file, bytes_max)?, |row| {
-        if doubt.is_none() && row.other_readings().iter().any(|url| !url.contains(' ')) {
+        // Spaces alone need no note, since `URL REQUESTS SIZE` is the usual line of a prefill.
+        if doubt.is_none() && row.row.text.contains([',', ';', '|']) && !row.other_readings().is_empty() {
             doubt =
                 Some(format!("{} has several readings, {choice}; a heading or quotes leave one", row.row));
         }
