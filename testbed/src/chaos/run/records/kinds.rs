@@ -52,6 +52,8 @@ pub enum ItemKind {
     Invite,
     /// A table of the setting `pops`, which is edited like the hosts of a service.
     Setting,
+    /// A redirect of one list.
+    Redirect,
 }
 
 /// The node refused a change because of a concurrent one, which P14 allows.
@@ -98,6 +100,7 @@ impl ItemKind {
             Self::Blackhole => &["blackhole"],
             Self::Invite => &["invite"],
             Self::Setting => &["setting"],
+            Self::Redirect => &["redirect"],
         }
     }
 
@@ -113,7 +116,7 @@ impl ItemKind {
                 format!("198.18.{}.{}", number / 256 % 256, number % 256)
             }
             Self::Secret | Self::Feed => format!("n{number}"),
-            Self::Exclusion => format!("/{number}"),
+            Self::Exclusion | Self::Redirect => format!("/{number}"),
             _ => format!("{}-{number}", self.name()),
         }
     }
@@ -166,6 +169,9 @@ impl Api<'_> {
                 post(&format!("services/{id}/staged"), body).await?
             }
             ItemKind::List => post("lists/shared", json!({ "add": [id] })).await?,
+            ItemKind::Redirect => {
+                post("lists/moved/redirects", json!({ "add": [format!("{id} /new")] })).await?
+            }
             ItemKind::Ban => return self.provoke_ban(id).await.map(|()| id.to_owned()),
             ItemKind::Feed => {
                 let body =
@@ -205,6 +211,9 @@ impl Api<'_> {
             ItemKind::Staged => (Method::POST, format!("services/{id}/staged/abort"), json!({})),
             ItemKind::List => (Method::POST, "lists/shared".to_owned(), json!({ "remove": [id] })),
             ItemKind::Ban => (Method::POST, "lists/banned".to_owned(), json!({ "remove": [id] })),
+            ItemKind::Redirect => {
+                (Method::POST, "lists/moved/redirects".to_owned(), json!({ "remove": [id] }))
+            }
             ItemKind::Feed => below("lists"),
             ItemKind::Function => below("functions/app"),
             ItemKind::Secret => {
@@ -232,6 +241,7 @@ impl Api<'_> {
             ItemKind::Staged => ("staged", "staged", "/name"),
             ItemKind::List => ("lists/shared", "entries", "/entry"),
             ItemKind::Ban => ("lists/banned", "entries", "/entry"),
+            ItemKind::Redirect => ("lists/moved", "entries", ""),
             ItemKind::Feed => ("lists", "lists", "/name"),
             ItemKind::Function => ("functions", "functions", "/name"),
             ItemKind::Secret => ("functions", "functions", ""),
@@ -252,6 +262,7 @@ impl Api<'_> {
             ItemKind::Staged => items.retain(|change| change["state"] != "aborted"),
             ItemKind::Invite => items.retain(|invite| invite["state"] != "revoked"),
             ItemKind::Setting => items = values_of(&items),
+            ItemKind::Redirect => items = items.iter().filter_map(source_of).collect(),
             _ => {}
         }
         Ok(items
@@ -280,13 +291,18 @@ impl Api<'_> {
         Ok(())
     }
 
-    /// The kinds for whose shared record the node reports a conflict. Only a whole service or setting may lose an edit that way.
+    /// The kinds for whose shared record the node reports a conflict. Only a service, a setting or redirects may lose an edit that way.
     pub async fn conflicts(self) -> Result<Vec<String>> {
         let problems = elements(&self.get("status").await?.json::<Value>()?["diagnosis"]);
         let is_reported = |name: &str| {
             problems.iter().map(Value::to_string).any(|text| text.contains("Conflict") && text.contains(name))
         };
-        let shared = [(ItemKind::Host, "edited"), (ItemKind::Setting, "setting/pops")].into_iter();
+        let shared = [
+            (ItemKind::Host, "edited"),
+            (ItemKind::Setting, "setting/pops"),
+            (ItemKind::Redirect, "redirect/moved"),
+        ]
+        .into_iter();
         Ok(shared.filter(|(_, name)| is_reported(name)).map(|(kind, _)| kind.name()).collect())
     }
 
@@ -397,6 +413,10 @@ impl Api<'_> {
 
 fn elements(array: &Value) -> Vec<Value> {
     array.as_array().cloned().unwrap_or_default()
+}
+
+fn source_of(redirect: &Value) -> Option<Value> {
+    Some(redirect["entry"].as_str()?.split(' ').next()?.into())
 }
 
 /// The values in lines of the form `key = value`.
