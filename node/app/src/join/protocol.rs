@@ -201,18 +201,29 @@ async fn ask_one(
     Ok(Answer::Granted(Box::new(Granted { grant, ticket, local: connection.local.ip().to_canonical() })))
 }
 
+struct Greeting {
+    connection: JoinConnection,
+    proof: io::Result<Vec<u8>>,
+}
+
 /// A node closes a connection whose handshake is slow, as on a machine that has just booted. Nothing has been sent by then, so
-/// the handshake is repeated.
-async fn connect(address: &str, keypair: &Keypair) -> io::Result<JoinConnection> {
+/// the handshake is repeated. This side ends its handshake first, and may learn of the close only when it reads the node's proof.
+async fn connect(address: &str, keypair: &Keypair) -> io::Result<Greeting> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
     for _ in 1..HANDSHAKES_MAX {
-        match JoinConnection::open(address, keypair).await {
-            Err(error)
+        match greet(address, keypair).await {
+            Err(error) | Ok(Greeting { proof: Err(error), .. })
                 if matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof) => {}
             opened => return opened,
         }
     }
-    JoinConnection::open(address, keypair).await
+    greet(address, keypair).await
+}
+
+async fn greet(address: &str, keypair: &Keypair) -> io::Result<Greeting> {
+    let mut connection = JoinConnection::open(address, keypair).await?;
+    let proof = connection.receive(REQUEST_BYTES_MAX).await;
+    Ok(Greeting { connection, proof })
 }
 
 /// Connects, and returns the other side's proof.
@@ -222,14 +233,13 @@ pub(super) async fn open(
     within: Duration,
 ) -> anyhow::Result<(JoinConnection, Vec<u8>)> {
     let opened = timeout(within, async {
-        let connection = connect(address, keypair).await;
-        let mut connection = connection.map_err(|error| match error.kind() {
+        let greeting = connect(address, keypair).await;
+        let Greeting { connection, proof } = greeting.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => {
                 anyhow::Error::new(error).context("is not a node that takes invites")
             }
             _ => anyhow::Error::new(error).context("cannot be reached"),
         })?;
-        let proof = connection.receive(REQUEST_BYTES_MAX).await;
         let proof = proof.ok().context("admits no machines, because it does not hold the cluster key")?;
         anyhow::Ok((connection, proof))
     });
