@@ -160,7 +160,9 @@ async fn a_withdrawal_that_is_refused_does_not_put_the_route_back() {
 #[tokio::test]
 async fn an_absent_or_hanging_bird_is_reported() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = settings(directory.path());
+    let mut settings = settings(directory.path());
+    // The limit on bytes is to end an endless answer, however slow the machine is.
+    settings.answer_ms = 60_000;
     let error = reconfigure(&settings, "").await.unwrap_err().to_string();
     assert!(error.contains("bird.ctl") && error.contains("No such file"), "{error}");
     let endless = |text: &'static str| {

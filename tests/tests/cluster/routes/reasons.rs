@@ -38,7 +38,10 @@ async fn every_route_weight_and_pop_is_reported_with_its_reason() {
     let all = routes(node, "that both PoPs announce and are well", |routes| {
         let pops = routes["pops"].as_array().expect("pops");
         let is_on = |pop: &Value| pop["is_announced"] == true && pop["fitness"] == "well";
+        // A PoP can be reported as well while its weight still counts it as degraded.
+        let weights = routes["weights"]["pops"].as_array().into_iter().flatten();
         pops.len() == 2
+            && weights.filter(|pop| pop["weight"] != 0).count() == 2
             && pops.iter().all(is_on)
             && routes["routers"][0]["told"].as_array().is_some_and(|told| told.len() == 2)
     })

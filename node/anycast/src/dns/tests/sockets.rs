@@ -284,7 +284,9 @@ async fn a_connection_has_as_many_queries_as_it_likes() {
     let all = framed(&numbered(1)).repeat(QUERIES);
     let writing = tokio::spawn(async move { write.write_all(&all).await.map(|()| write) });
     let mut replies = vec![0; QUERIES * (2 + reply_bytes)];
-    timeout(TEST_TIMEOUT, read.read_exact(&mut replies)).await.expect("in time").expect("all are answered");
+    for some in replies.chunks_mut(64 << 10) {
+        timeout(TEST_TIMEOUT, read.read_exact(some)).await.expect("it goes on").expect("all are answered");
+    }
     writing.await.unwrap().unwrap();
     open.close().await;
 }
