@@ -184,7 +184,7 @@ async fn a_project_fetches_itself_only_with_its_flag_and_within_guards() {
     } };";
     let origin = TestOrigin::start(|_| Reply::cacheable("origin")).await;
     let service = format!(
-        "[[services]]\nname = 'site'\nhosts = ['example.org']\norigins = ['{}']
+        "[[services]]\nname = 'site'\nhosts = ['{HOST}']\norigins = ['{}']
          rules = [{{ when = 'http.request.uri.path eq \"/closed\" and ip.src ne 192.0.2.1', respond = 403 }}]",
         origin.url()
     );
