@@ -320,6 +320,10 @@ function rememberMatches() {
 const now = performance.now.bind(performance);
 expose({ performance: { now, timeOrigin: Date.now() - now() } });
 
+// The engine counts references, so it would finalise an object at once, where V8 takes far longer than a request. Next.js would then
+// cancel the body of a response that it is about to read. The language allows that a finaliser is never called.
+FinalizationRegistry.prototype.register = function register() {};
+
 // As in V8, the text of a time names its zone.
 for (const name of ['toString', 'toTimeString']) {
   const plain = Date.prototype[name];
