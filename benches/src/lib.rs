@@ -1,5 +1,5 @@
 //! Shared code of `side-by-side`, which compares a node with other caches, and of the simulators
-//! `mesh-sim` and `purge-sim`.
+//! `purge-sim`.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -22,7 +22,6 @@
 //! | [`report`], [`table`], [`plot`] | tables, JSON and charts |
 //! | [`trace`] | reads traces of requests |
 //! | [`policies`] | eviction policies to compare with |
-//! | [`mesh`] | a simulated mesh, phase by phase |
 //! | [`modsecurity`] | the firewall's engine beside ModSecurity |
 //! | [`push`] | simulated purge propagation |
 //!
@@ -37,7 +36,6 @@ pub mod h2load;
 pub mod interrupt;
 pub mod load;
 pub mod machine;
-pub mod mesh;
 pub mod modsecurity;
 pub mod origin;
 pub mod plot;

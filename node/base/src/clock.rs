@@ -2,11 +2,13 @@
 
 use std::{
     sync::LazyLock,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use starling_proto::UnixMs;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+use crate::simulation::host;
 
 /// Wall time as it was at start, carried on by the monotonic clock.
 ///
@@ -25,12 +27,7 @@ pub struct Clock {
 impl Clock {
     /// Reads the machine's clocks.
     pub fn start() -> Self {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self {
-            started: Instant::now(),
-            started_ms: millis(since_epoch),
-            really_started: std::time::Instant::now(),
-        }
+        Self { started: Instant::now(), started_ms: unix_ms(), really_started: std::time::Instant::now() }
     }
 
     /// Milliseconds since the Unix epoch.
@@ -40,7 +37,8 @@ impl Clock {
 
     /// How far the machine's clock has been set since the start. Less than a second counts as 0.
     pub fn step_ms(&self) -> i64 {
-        let expected_ms = self.started_ms + millis(self.really_started.elapsed());
+        let elapsed = if host().is_some() { self.started.elapsed() } else { self.really_started.elapsed() };
+        let expected_ms = self.started_ms + millis(elapsed);
         let step_ms = unix_ms().wrapping_sub(expected_ms).cast_signed();
         if step_ms.abs() < 1_000 { 0 } else { step_ms }
     }
@@ -60,7 +58,7 @@ impl Clock {
 /// wake an idle node together. A tick that was missed is skipped.
 pub fn ticks(period: Duration) -> Interval {
     static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (first, now) = (*FIRST, Instant::now());
+    let (first, now) = (host().map_or_else(|| *FIRST, |host| host.started()), Instant::now());
     let late_ns = now.saturating_duration_since(first).as_nanos() % period.as_nanos();
     let mut ticks = interval_at(now - Duration::from_nanos(late_ns as u64), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -70,7 +68,7 @@ pub fn ticks(period: Duration) -> Interval {
 /// The machine's time since the Unix epoch, which may step. Logs, traces and alerts carry it.
 #[inline]
 pub fn unix_now() -> std::time::Duration {
-    UNIX_EPOCH.elapsed().unwrap_or_default()
+    host().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), |host| host.wall_time())
 }
 
 /// The same in milliseconds.

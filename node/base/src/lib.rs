@@ -23,6 +23,7 @@ pub mod problem;
 pub mod records;
 pub mod secret;
 pub mod sigv4;
+pub mod simulation;
 pub mod tasks;
 pub mod tcp;
 pub mod text;

@@ -4,12 +4,18 @@
 
 use std::{any::Any, collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc};
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, Either, OptionFuture},
+};
 use parking_lot::Mutex;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::problem::Problem;
+use crate::{
+    problem::Problem,
+    simulation::{host, hosted},
+};
 
 tokio::task_local! {
     static SUPERVISOR: Supervisor;
@@ -41,13 +47,13 @@ pub trait Tasks: Sized {
 
 impl Tasks for &TaskTracker {
     fn start_boxed(self, task: BoxFuture<'static, ()>) {
-        self.spawn(task);
+        self.spawn(hosted(task));
     }
 }
 
 impl Tasks for &mut JoinSet<()> {
     fn start_boxed(self, task: BoxFuture<'static, ()>) {
-        self.spawn(task);
+        self.spawn(hosted(task));
     }
 }
 
@@ -108,12 +114,38 @@ fn until(stop: &CancellationToken, task: BoxFuture<'static, ()>) -> BoxFuture<'s
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> BoxFuture<'static, Result<T, JoinError>> {
-    let task = spawn_boxed(Box::new(|| Box::new(work())));
+    outcome(spawn_boxed(Box::new(|| Box::new(work()))))
+}
+
+/// The same for work that syncs the disk, and then publishes that itself. A simulation lets the time of the sync pass first.
+pub fn spawn_syncing<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> BoxFuture<'static, Result<T, JoinError>> {
+    outcome(spawn_boxed_syncing(Box::new(|| Box::new(work()))))
+}
+
+type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
+type Started =
+    Either<JoinHandle<Box<dyn Any + Send>>, BoxFuture<'static, Result<Box<dyn Any + Send>, JoinError>>>;
+
+fn outcome<T: Send + 'static>(task: Started) -> BoxFuture<'static, Result<T, JoinError>> {
     Box::pin(async { Ok(*task.await?.downcast().expect("the work returns this type")) })
 }
 
-fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
-    tokio::task::spawn_blocking(work)
+fn spawn_boxed(work: Work) -> Started {
+    let Some(host) = host() else { return Either::Left(tokio::task::spawn_blocking(work)) };
+    let syncs = host.syncs();
+    let done = work();
+    let sync = (host.syncs() > syncs).then(|| host.sync());
+    Either::Right(Box::pin(OptionFuture::from(sync).map(|_| Ok(done))))
+}
+
+#[expect(clippy::disallowed_methods, reason = "it stands for a thread, which nobody can stop either")]
+fn spawn_boxed_syncing(work: Work) -> Started {
+    match host() {
+        Some(host) => Either::Left(tokio::spawn(hosted(host.sync().map(|()| work())))),
+        None => spawn_boxed(work),
+    }
 }
 
 #[cfg(test)]

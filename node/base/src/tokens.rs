@@ -7,6 +7,7 @@
 
 mod issued;
 pub mod released;
+pub mod sessions;
 
 use std::{fmt, sync::Arc};
 

@@ -87,16 +87,9 @@ impl Inner {
     /// The node to call through, and the number of detours to `to` that have failed.
     fn third_node(&self, to: NodeId, call: &Call) -> Option<(Peer, usize)> {
         let view = may_detour(call).then(|| self.current_view())??;
-        let there =
-            &view.members.get(&to).filter(|member| member.status == Status::Suspect)?.profile.ticket.claim;
-        let mut nodes: Vec<_> = view
-            .reachable()
-            .filter(|(id, member)| member.status == Status::Alive && may_pass(&view, id, call))
-            .map(|(id, member)| (member.profile.ticket.claim.region != there.region, *id))
-            .collect();
-        nodes.sort_unstable();
+        let nodes = third_nodes(&view, to, call)?;
         let turn = self.peers.of(to).detour.load(Relaxed);
-        Some((Peer::of(&view, nodes[turn.checked_rem(nodes.len())?].1)?, turn))
+        Some((Peer::of(&view, nodes[turn.checked_rem(nodes.len())?])?, turn))
     }
 
     async fn call_through(self: &Arc<Self>, third: Peer, to: NodeId, call: &Call, within: Duration) -> Reply {
@@ -123,6 +116,20 @@ impl Inner {
     fn current_view(&self) -> Option<Arc<View>> {
         self.view.get().map(|view| view.borrow().clone())
     }
+}
+
+/// The nodes through which a call may go, the best first. It is `None` if the call goes directly.
+pub fn third_nodes(view: &View, to: NodeId, call: &Call) -> Option<Vec<NodeId>> {
+    let suspect =
+        view.members.get(&to).filter(|member| member.status == Status::Suspect && may_detour(call))?;
+    let region = &suspect.profile.ticket.claim.region;
+    let mut nodes: Vec<_> = view
+        .reachable()
+        .filter(|(id, member)| member.status == Status::Alive && may_pass(view, id, call))
+        .map(|(id, member)| (member.profile.ticket.claim.region != *region, *id))
+        .collect();
+    nodes.sort_unstable();
+    Some(nodes.into_iter().map(|(_, id)| id).collect())
 }
 
 /// Probes test the direct path, and requests have other nodes to turn to.

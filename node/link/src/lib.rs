@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`settings`] | peer addresses, settings and limits |
 //! | [`client`] | sends requests and reads responses |
+//! | [`caller`] | the trait through which the cluster calls |
 //! | [`rpc`] | typed calls to one node or to many |
 //! | [`server`] | sends keep-alives and responses |
 //! | [`accept`] | inbound connections and their shutdown |
@@ -27,6 +28,7 @@ mod accept;
 mod ack;
 mod auth;
 mod brake;
+mod caller;
 mod client;
 mod connections;
 mod control;
@@ -73,8 +75,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub use caller::Caller;
 pub use client::{Answered, Body, PendingResponse};
 pub use control::ControlPlane;
+pub use detour::third_nodes;
 pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
 pub use join::JoinConnection;

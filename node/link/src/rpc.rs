@@ -11,7 +11,7 @@ use starling_proto::{
     wire::{self, Call, Lease, Reach, Refusal, Reply},
 };
 
-use super::{AskErrorKind, Link, Peer};
+use super::{AskErrorKind, Caller, Link, Peer};
 
 /// The nodes that one caller asks at a time.
 const CONCURRENCY: usize = 64;
@@ -50,7 +50,7 @@ pub enum CallError {
 
 /// Calls a peer. `timeout` includes connecting.
 pub async fn call<R: Rpc>(
-    link: &Link,
+    link: &dyn Caller,
     to: Peer,
     request: R,
     timeout: Duration,

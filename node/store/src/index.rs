@@ -48,7 +48,8 @@ const OBJECT_KEY_BYTES: usize = 24;
 
 pub(super) use handle::Failure;
 use handle::{DbGuard, Handle, Opened};
-pub(super) use logs::{Advance, AppliedState, StartupState};
+pub use logs::{Advance, AppliedState, Dropped, StartupState};
+pub use marks::IsInTable;
 pub(super) use rows::Change;
 use startup::Checkpoint;
 pub(super) use tuning::Tuning;

@@ -1,15 +1,14 @@
 //! Reopens the index after a failed write, once the disk recovers.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
-use starling_base::{channels::seen, tasks::spawn_blocking};
+use starling_base::{clock, tasks::spawn_syncing};
 use starling_proto::Backoff;
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, sleep};
 
-use super::{index::Index, purges::Purges, tiers::Tiers};
+use super::{Logs, index::Index};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The pauses before the index is reopened.
 const RETRY: Backoff = Backoff::from_millis(1_000, 10_000);
@@ -17,36 +16,23 @@ const RETRY: Backoff = Backoff::from_millis(1_000, 10_000);
 /// The backoff resets after this long without a failure.
 const HEALED: Duration = Duration::from_secs(60);
 
-pub(super) struct IndexRecovery {
-    pub tiers: Arc<Tiers>,
-    pub purges: Arc<Purges>,
-}
-
-impl IndexRecovery {
-    pub async fn run(self, stop: CancellationToken) {
-        let work = async {
-            let mut failure = self.tiers.index.failure();
-            let mut backoff = RETRY;
-            loop {
-                let since = Instant::now();
-                if seen(&mut failure, Option::is_some).await.is_err() {
-                    return;
-                }
-                if since.elapsed() >= HEALED {
-                    backoff.reset();
-                }
-                tokio::time::sleep(backoff.advance()).await;
-                if failure.borrow().as_ref().is_some_and(|failure| failure.is_damage) {
-                    self.tiers.volumes.outdate_others();
-                }
-                let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
-                // The result is logged and shown in the status.
-                let _ = spawn_blocking(move || purges.reopen(&tiers.index)).await;
+impl Logs {
+    /// Runs for ever, and calls `prepare` before each attempt.
+    pub(crate) async fn recover(self, prepare: impl Fn()) {
+        let (mut backoff, mut ticks) = (RETRY, clock::ticks(LOOK_EVERY));
+        loop {
+            let since = Instant::now();
+            while !self.0.index.has_failed() {
+                ticks.tick().await;
             }
-        };
-        tokio::select! {
-            () = work => {}
-            () = stop.cancelled() => {}
+            if since.elapsed() >= HEALED {
+                backoff.reset();
+            }
+            sleep(backoff.advance()).await;
+            prepare();
+            let inner = self.0.clone();
+            // The result is logged and shown in the status.
+            let _ = spawn_syncing(move || inner.purges.reopen(&*inner.index)).await;
         }
     }
 }

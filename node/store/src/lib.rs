@@ -35,6 +35,8 @@ mod hot_files;
 mod index;
 mod index_recovery;
 mod inspect;
+pub mod log_index;
+mod logs;
 mod memory;
 mod metrics;
 mod object;
@@ -73,8 +75,8 @@ use starling_proto::{
     Key, UnixMs,
     cache::storing::StoredHead,
     purge::{
-        Batch, Catalog, Change, Entry, EntryId, Purged, Record, Region, ServiceChange, Stamp, Subject,
-        Version, Versions,
+        Batch, Catalog, Change, Entry, EntryId, Purged, Region, ServiceChange, Stamp, Subject, Version,
+        Versions,
     },
 };
 use tokio::sync::watch;
@@ -88,6 +90,7 @@ pub use codec::CodecError;
 pub use disk::{segment_bytes, usable_bytes};
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
 pub use inspect::{InspectError, StoredCopy};
+pub use logs::Logs;
 pub use memory::CachedHead;
 pub use metrics::Stats;
 pub use object::{NewObject, Object, Variants};
@@ -98,7 +101,7 @@ pub use volumes::DiskStatus;
 
 use disk::Job;
 use hot_files::HotFiles;
-use index::Index;
+
 use purges::Purges;
 use reserve::Reserve;
 use stall::DiskHealth;
@@ -121,8 +124,7 @@ struct Inner {
     health: Arc<DiskHealth>,
     reserve: Arc<Reserve>,
     urls: Arc<StoredUrls>,
-    /// Serialises log writes without blocking a thread per waiter.
-    writing: Arc<tokio::sync::Mutex<()>>,
+    logs: Logs,
     surveying: Arc<tokio::sync::Mutex<()>>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -337,6 +339,12 @@ impl Store {
         }
     }
 
+    /// The part of the store that the cluster works with.
+    #[doc(hidden)]
+    pub fn logs(&self) -> &Logs {
+        &self.0.logs
+    }
+
     /// The purges that are applied here, now. Take it before asking the origin.
     pub fn stamp(&self) -> Stamp {
         self.0.purges.stamp()
@@ -358,30 +366,22 @@ impl Store {
         before_ms: UnixMs,
         keep: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<(), StoreError> {
-        let forget = move |catalog: &mut Catalog| catalog.forget_deletions(before_ms, keep);
-        self.step(move |purges, index| purges.edit_catalog(index, forget)).await
+        self.0.logs.forget_deletions(before_ms, keep).await
     }
 
     /// The catalog, with the positions of exactly the entries that it contains.
     pub async fn snapshot(&self) -> Result<(Stamp, Arc<Catalog>), StoreError> {
-        self.unless_stalled(self.step(|purges, _| Ok((purges.stamp(), purges.catalog().borrow().clone()))))
-            .await
+        self.0.logs.snapshot().await
     }
 
     /// Merges another node's catalog, durably. Returns the buckets whose head it replaced.
     pub async fn merge_catalog(&self, encoded: Vec<ServiceChange>) -> Result<Vec<String>, StoreError> {
-        let merge = move |purges: &Purges, index: &Index| {
-            let before = purges.catalog().borrow().clone();
-            purges.edit_catalog(index, |catalog| catalog.merge(&encoded))?;
-            let after = purges.catalog().borrow().clone();
-            Ok(after.changed_records(&before, Record::BUCKET).into_iter().map(str::to_owned).collect())
-        };
-        self.unless_stalled(self.step(merge)).await
+        self.0.logs.merge_catalog(encoded).await
     }
 
     /// Whether the disk has stopped answering, so that no entry is applied.
     pub fn is_stalled(&self) -> bool {
-        self.0.health.logs.stalled().is_some()
+        self.0.logs.is_stalled()
     }
 
     /// Deletes about so many bytes of the oldest bodies, to make room in the data directory.
@@ -398,30 +398,30 @@ impl Store {
     /// node is continued in a new epoch. There is no timeout, and a started write completes even if the future is
     /// dropped.
     pub async fn write(&self, change: Change, key: u128, at_ms: UnixMs) -> Result<Entry, StoreError> {
-        self.step(move |purges, index| purges.write(index, change, key, at_ms)).await
+        self.0.logs.write(change, key, at_ms).await
     }
 
     /// Declares that batches and merged catalogs are durable on other nodes. From now on they take effect in memory while
     /// the index cannot be written, and the store holds a reserve of space for the logs.
     pub fn replicate(&self) {
-        self.0.purges.is_replica.store(true, Relaxed);
+        self.0.logs.replicate()
     }
 
     /// Applies a batch's new entries like [`write`](Self::write), with one sync. Returns whether any were new. A later
     /// epoch replaces the current one, and an earlier one is ignored. If the batch has a base, the entries it omits are
     /// skipped, and objects fetched before them must be revalidated.
     pub async fn apply(&self, batch: Batch) -> Result<bool, StoreError> {
-        self.unless_stalled(self.apply_at_length(batch)).await
+        self.0.logs.apply(batch).await
     }
 
     /// Like [`apply`](Self::apply), but waits for a stalled disk.
     pub async fn apply_at_length(&self, batch: Batch) -> Result<bool, StoreError> {
-        self.step(move |purges, index| purges.apply(index, &batch)).await
+        self.0.logs.apply_at_length(batch).await
     }
 
     /// Returns a bounded part of the entries that a node at `there` lacks. Repeat until the result is empty.
     pub async fn missing(&self, there: Stamp) -> Result<Vec<Batch>, StoreError> {
-        self.on_log(move |purges, index| purges.missing(index, &there).map_err(StoreError::Unreadable)).await
+        self.0.logs.missing(there).await
     }
 
     /// The entries of one log after `there`; `None` if there are none. Recent entries come from memory.
@@ -430,14 +430,7 @@ impl Store {
         region: &Region,
         there: Option<Version>,
     ) -> Result<Option<Batch>, StoreError> {
-        if let Some(answer) = self.0.purges.missing_in_memory(region, there) {
-            return Ok(answer);
-        }
-        let region = region.clone();
-        self.on_log(move |purges, index| {
-            purges.missing_of(index, &region, there).map_err(StoreError::Unreadable)
-        })
-        .await
+        self.0.logs.missing_of(region, there).await
     }
 
     /// The version and proposal time of the entry with this key. Covers the last 65,536 keyed entries of the log's
@@ -448,51 +441,7 @@ impl Store {
 
     /// Returns the entry if it is still retained.
     pub async fn entry(&self, id: &EntryId) -> Result<Option<Entry>, StoreError> {
-        let id = id.clone();
-        self.on_log(move |purges, index| purges.entry(index, &id).map_err(StoreError::Unreadable)).await
-    }
-
-    /// Runs a log change under the write lock.
-    async fn step<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let turn = self.0.writing.clone().lock_owned().await;
-        let tiers = self.0.tiers.clone();
-        let work = move |purges: &Purges, index: &Index| {
-            let _turn = turn;
-            let done = work(purges, index);
-            tiers.memory.leave(purges.bytes());
-            done
-        };
-        self.blocking(work).await
-    }
-
-    /// Reads the logs.
-    async fn on_log<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
-        self.unless_stalled(self.blocking(work)).await
-    }
-
-    async fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let (tiers, purges, logs) = (self.0.tiers.clone(), self.0.purges.clone(), self.0.health.logs.clone());
-        let work = move || {
-            let _operation = logs.begin();
-            work(&purges, &tiers.index)
-        };
-        self.0.tasks.spawn_blocking(work).await.unwrap_or(Err(StoreError::Closed))
-    }
-
-    async fn unless_stalled<T>(
-        &self,
-        work: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        self.0.health.logs.unless_stalled(work).await.unwrap_or(Err(StoreError::Stalled))
+        self.0.logs.entry(id).await
     }
 
     /// Whether the object is purged. Costs one integer comparison if no purge arrived since its last check.

@@ -10,7 +10,7 @@ use super::{
     DiskSettings, Inner, OpenError, Settings, Store, disk,
     hot_files::HotFiles,
     index::{Index, StartupState, Tuning},
-    index_recovery::IndexRecovery,
+    logs::{self, Logs},
     memory,
     purges::Purges,
     reserve::Reserve,
@@ -62,14 +62,27 @@ impl Store {
         tiers.memory.leave(purges.bytes());
         let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone(), index };
         tasks.keep("sweeper", &stop, sweeper.run(now, stop.clone()));
-        let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.keep("index recovery", &stop, recovery.run(stop.clone()));
+        let logs = Logs(Arc::new(logs::Inner {
+            purges: purges.clone(),
+            index: tiers.index.clone(),
+            detector: health.logs.clone(),
+            tiers: Some(tiers.clone()),
+            writing: Arc::default(),
+            tasks: tasks.clone(),
+        }));
+        let of_recovery = tiers.clone();
+        let outdate_if_damaged = move || {
+            if of_recovery.index.failure().borrow().as_ref().is_some_and(|failure| failure.is_damage) {
+                of_recovery.volumes.outdate_others();
+            }
+        };
+        tasks.keep_until("index recovery", &stop, logs.clone().recover(outdate_if_damaged));
         let files = Arc::new(HotFiles::new(tiers.clone()));
         tasks.keep_until("hot files", &stop, files.clone().expire());
         tasks.keep_until("transit", &stop, crate::transit::expire(tiers.clone()));
         let reserve = Arc::new(Reserve::new(&dir));
         tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
-        let (urls, writing, surveying) = Default::default();
+        let (urls, surveying) = Default::default();
         Ok(Self(Arc::new(Inner {
             tiers,
             disks,
@@ -78,7 +91,7 @@ impl Store {
             health,
             reserve,
             urls,
-            writing,
+            logs,
             surveying,
             tasks,
             stop,

@@ -15,7 +15,7 @@ use starling_proto::{
 
 /// Purges of whole services that stand for dropped entries.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PinnedEntries {
+pub struct PinnedEntries {
     /// For selectors without a mark.
     pub unmarked: WholeServices,
     /// For all selectors.
@@ -26,7 +26,7 @@ pub(super) struct PinnedEntries {
 
 /// One purge per region, epoch, service and mode.
 #[derive(Clone, Debug, Default)]
-pub(super) struct WholeServices(BTreeMap<(Region, u64, String, bool), Entry>);
+pub struct WholeServices(BTreeMap<(Region, u64, String, bool), Entry>);
 
 impl PinnedEntries {
     /// `noted` is the value of `all` when `unmarked` was written. Any difference was dropped by an earlier release,

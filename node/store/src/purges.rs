@@ -16,7 +16,10 @@ use std::sync::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use starling_base::metrics::Counter;
+use starling_base::{
+    metrics::Counter,
+    simulation::{InjectedBug, RareBranch, has_bug, reach},
+};
 use starling_proto::{
     UnixMs,
     purge::{
@@ -28,7 +31,7 @@ use tokio::sync::watch;
 
 use super::{
     errors::{IndexError, StoreError},
-    index::{Advance, AppliedState, Index, StartupState},
+    log_index::{Advance, AppliedState, LogIndex, StartupState},
     object::Object,
     pinned::PinnedEntries,
     recent_entries::RecentEntries,
@@ -47,7 +50,7 @@ const MEMORY_PART: u64 = 4;
 pub(super) const SKEW_MAX_MS: u64 = 24 * 3_600_000;
 
 pub(super) struct Purges {
-    region: Region,
+    pub region: Region,
     entries_max: u64,
     selectors_max: usize,
     bytes_max: usize,
@@ -78,7 +81,11 @@ struct Budget {
 
 impl Purges {
     /// Rebuilds the state from the index; blocks.
-    pub fn restore(settings: &Settings, index: &Index, startup: &StartupState) -> Result<Self, IndexError> {
+    pub fn restore(
+        settings: &Settings,
+        index: &dyn LogIndex,
+        startup: &StartupState,
+    ) -> Result<Self, IndexError> {
         let mut floors = startup.floors.clone();
         startup.pinned.expired.iter().for_each(|(region, at)| floors.raise(region, at));
         let mut table = PurgeTable::new(startup.applied.clone(), floors);
@@ -87,12 +94,14 @@ impl Purges {
         let bytes_max = usize::try_from(settings.memory_bytes_max / MEMORY_PART).unwrap_or(usize::MAX);
         startup.applied.iter().for_each(|(region, at)| recent.enter_epoch(region, at.epoch));
         startup.pinned.unmarked.entries().into_iter().for_each(|entry| table.restore(entry));
-        index.each_mark(|mark| {
+        index.each_mark(&mut |mark| {
             table.restore(&mark);
             merged.add(table.compact(settings.purge_selectors_max, bytes_max) as u64);
         })?;
-        index.each_entry(|entry| {
-            table.restore(&entry);
+        index.each_entry(&mut |entry| {
+            if !has_bug(InjectedBug::RestartForgetsPurges) {
+                table.restore(&entry);
+            }
             recent.push(&entry);
             merged.add(table.compact(settings.purge_selectors_max, bytes_max) as u64);
         })?;
@@ -122,6 +131,10 @@ impl Purges {
         self.stamp.borrow().clone()
     }
 
+    pub fn has_unwritten(&self) -> bool {
+        self.unwritten.lock().written.is_some()
+    }
+
     pub fn stamps(&self) -> watch::Receiver<Stamp> {
         self.stamp.subscribe()
     }
@@ -133,7 +146,7 @@ impl Purges {
     /// Appends a change to this region's log and applies it; blocks. A repeated key is not written again.
     pub fn write(
         &self,
-        index: &Index,
+        index: &dyn LogIndex,
         change: Change,
         key: u128,
         at_ms: UnixMs,
@@ -169,7 +182,7 @@ impl Purges {
     }
 
     /// Writes and applies a batch's new entries; blocks. Returns whether there were any.
-    pub fn apply(&self, index: &Index, batch: &Batch) -> Result<bool, StoreError> {
+    pub fn apply(&self, index: &dyn LogIndex, batch: &Batch) -> Result<bool, StoreError> {
         let Batch { region, since, after, base, entries } = batch;
         let mut last = after.index;
         for entry in entries {
@@ -180,13 +193,20 @@ impl Purges {
         }
         let _writing = self.writing.lock();
         let here = self.stamp().get(region);
+        let here = match here {
+            Some(here) if has_bug(InjectedBug::EpochsAreNotCompared) => {
+                Some(Version { epoch: after.epoch, ..here })
+            }
+            Some(here) if has_bug(InjectedBug::BatchesAreAppliedTwice) => Some(here.min(*after)),
+            _ => here,
+        };
         if here.is_some_and(|here| here >= Version { index: last, ..*after }) {
             return Ok(false);
         }
         let known = here.filter(|here| here.epoch == after.epoch).map_or(0, |here| here.index);
         let steps_over = known < after.index;
         let base = base.as_ref().filter(|_| steps_over);
-        if steps_over && (base.is_none() || known < *since) {
+        if steps_over && (base.is_none() || known < *since) && !has_bug(InjectedBug::GapsAreAppliedOver) {
             return Err(StoreError::Gap { region: region.clone(), applied: known, after: after.index });
         }
         let new = entries.iter().position(|entry| entry.version.index > known).unwrap_or(entries.len());
@@ -196,7 +216,7 @@ impl Purges {
     }
 
     /// The entries that `there` lacks, up to the batch limits, with at most one base.
-    pub fn missing(&self, index: &Index, there: &Versions) -> Result<Vec<Batch>, IndexError> {
+    pub fn missing(&self, index: &dyn LogIndex, there: &Versions) -> Result<Vec<Batch>, IndexError> {
         let mut batches = Vec::new();
         let mut room = Budget::new();
         for (region, here) in self.stamp().iter() {
@@ -231,7 +251,7 @@ impl Purges {
     /// One log's missing entries, from disk if necessary.
     pub fn missing_of(
         &self,
-        index: &Index,
+        index: &dyn LogIndex,
         region: &Region,
         there: Option<Version>,
     ) -> Result<Option<Batch>, IndexError> {
@@ -248,7 +268,7 @@ impl Purges {
     }
 
     /// Returns the entry if it is still retained. May read from disk.
-    pub fn entry(&self, index: &Index, id: &EntryId) -> Result<Option<Entry>, IndexError> {
+    pub fn entry(&self, index: &dyn LogIndex, id: &EntryId) -> Result<Option<Entry>, IndexError> {
         // No lock is held while the disk is read.
         let recent = self.recent.read().entry(&id.region, id.version);
         match recent {
@@ -277,7 +297,7 @@ impl Purges {
 
     /// Drops expired purges and truncates overlong logs; blocks. `oldest_ms` is the fetch time of the oldest usable
     /// object.
-    pub fn sweep(&self, index: &Index, oldest_ms: UnixMs) -> Result<usize, IndexError> {
+    pub fn sweep(&self, index: &dyn LogIndex, oldest_ms: UnixMs) -> Result<usize, IndexError> {
         let oldest_ms = oldest_ms.saturating_sub(SKEW_MAX_MS);
         let gone = self.table.write().sweep(oldest_ms);
         let mut pinned = self.pinned.lock();
@@ -305,7 +325,7 @@ impl Purges {
     /// Changes the catalog without an entry; blocks. `edit` returns whether it changed anything.
     pub fn edit_catalog(
         &self,
-        index: &Index,
+        index: &dyn LogIndex,
         edit: impl FnOnce(&mut Catalog) -> bool,
     ) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
@@ -319,7 +339,7 @@ impl Purges {
     }
 
     /// Reopens a failed index and restores the applied state; blocks. Nothing is applied, swept or read meanwhile.
-    pub fn reopen(&self, index: &Index) -> Result<(), IndexError> {
+    pub fn reopen(&self, index: &dyn LogIndex) -> Result<(), IndexError> {
         let own = self.writing.lock();
         let pinned = self.pinned.lock();
         let mut unwritten = self.unwritten.lock();
@@ -338,10 +358,11 @@ impl Purges {
     }
 
     /// Leaves a failed write to [`reopen`](Self::reopen), if this is a replica. The caller must hold the write lock.
-    fn defer(&self, index: &Index, error: IndexError, entries: &[Entry]) -> Result<(), StoreError> {
-        if !self.is_replica.load(Ordering::Relaxed) || index.failure().borrow().is_none() {
+    fn defer(&self, index: &dyn LogIndex, error: IndexError, entries: &[Entry]) -> Result<(), StoreError> {
+        if !self.is_replica.load(Ordering::Relaxed) || !index.has_failed() {
             return Err(StoreError::NotDurable(error));
         }
+        reach(RareBranch::AppliedInMemory);
         self.unwritten.lock().add(self.stamp(), entries);
         Ok(())
     }
@@ -399,7 +420,7 @@ impl Purges {
     }
 
     /// Updates the disk, then the table and catalog, then the stamp. The caller must hold the write lock.
-    fn advance(&self, index: &Index, advance: &Advance<'_>) -> Result<(), StoreError> {
+    fn advance(&self, index: &dyn LogIndex, advance: &Advance<'_>) -> Result<(), StoreError> {
         let Advance { region, after, base, entries, .. } = *advance;
         let mut applied = Versions::clone(&self.stamp());
         applied.set(region.clone(), advance.last());
@@ -447,12 +468,18 @@ impl Purges {
             true => Ok(()),
             false => table.skip(advance.region, advance.after),
         };
+        if advance.base.is_some() {
+            reach(RareBranch::SkippedEntries);
+        }
         let done = advance.entries.iter().fold(step, |done, entry| done.and_then(|()| table.apply(entry)));
         if let Err(error) = done {
             // `after` is not before what is applied, and the entries follow it without a gap.
             tracing::error!(%error, "a purge did not follow its predecessor");
         }
         let merged = table.compact(self.selectors_max, self.bytes_max) as u64;
+        if merged > 0 {
+            reach(RareBranch::WidenedSelector);
+        }
         self.merged.add(merged);
         self.left_table.add(merged);
         self.seq.store(table.seq(), Ordering::Release);

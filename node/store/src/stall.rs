@@ -92,17 +92,21 @@ impl Default for StallDetector {
 impl StallDetector {
     /// Notes that an operation begins; to be called by the thread that does it.
     pub fn begin(self: &Arc<Self>) -> Operation {
+        let operation = self.register();
+        #[cfg(test)]
+        drop(self.hangs.lock());
+        operation
+    }
+
+    /// The same before the operation has a thread.
+    pub fn register(self: &Arc<Self>) -> Operation {
         let local = self.running.local().clone();
         let mut running = local.lock();
         let number = running.next;
         running.next += 1;
         running.begun.insert(number, self.checks.load(Relaxed));
         drop(running);
-        let operation =
-            Operation { detector: Arc::clone(self), running: local, begun: Instant::now(), number };
-        #[cfg(test)]
-        drop(self.hangs.lock());
-        operation
+        Operation { detector: Arc::clone(self), running: local, begun: Instant::now(), number }
     }
 
     /// The time since a stall was detected; `None` if there is none.
@@ -128,6 +132,15 @@ impl StallDetector {
             biased;
             done = work => Some(done),
             _ = seen(&mut stalled_since, Option::is_some) => None,
+        }
+    }
+
+    /// Checks for ever, for a detector outside a [`DiskHealth`].
+    pub async fn monitor(self: Arc<Self>) {
+        let mut ticker = clock::ticks(CHECK_INTERVAL);
+        loop {
+            ticker.tick().await;
+            self.check();
         }
     }
 

@@ -80,7 +80,7 @@ impl Sweeper {
         }
         let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
         let sweep = move || {
-            let swept = purges.sweep(&tiers.index, oldest_ms).map(drop);
+            let swept = purges.sweep(&*tiers.index, oldest_ms).map(drop);
             tiers.memory.leave(purges.bytes());
             swept
         };

@@ -161,7 +161,7 @@ impl Change {
 }
 
 impl Selector {
-    fn text_bytes(&self) -> usize {
+    pub fn text_bytes(&self) -> usize {
         match self {
             Self::Url(text) | Self::Tag(text) | Self::Host(text) | Self::Prefix(text) => text.len(),
             Self::Service => 0,

@@ -95,6 +95,14 @@ pub const SIGNER: Kind = local("signer", "a holder of the cluster key", Unit::La
 pub const NODE: Kind = local("node", "a node of the roster", Unit::Latest);
 pub const REVOKED: Kind = portable("revoked", "a revoked node key", Unit::Latest);
 pub const RETIRED: Kind = local("retired", "a retired region", Unit::Latest);
+/// The key is `PERSON~RANDOM`, so that the revocations of two sides add up.
+pub const REVOCATION: Kind = portable("revocation", "a revocation of a person", Unit::Latest);
+/// The key is `REGION/EPOCH`, and the value an index.
+pub const CARRIED: Kind =
+    local("carried", "how far the purges of a past epoch hold in later ones", Unit::Latest);
+pub const LAGGING: Kind = local("lagging", "a node that is behind a log, or cannot write it", Unit::Latest);
+pub const ORDER: Kind =
+    local("order", "the region that orders changes, or one that is too slow", Unit::Latest);
 /// The key is `KIND/KEY`. See [`Catalog::named`].
 pub const KEPT: Kind =
     portable("kept", "a deleted record that another may name", Unit::Latest).read_by(Reader::Firewall);
@@ -116,6 +124,7 @@ pub const ALL: &[Kind] = &[
     WAF_EXCLUSION,
     BUCKET,
     FUNCTION,
+    REVOCATION,
     TOKEN,
     BLACKHOLE,
     FORWARD,
@@ -125,6 +134,9 @@ pub const ALL: &[Kind] = &[
     NODE,
     REVOKED,
     RETIRED,
+    CARRIED,
+    LAGGING,
+    ORDER,
     CONFLICT,
 ];
 

@@ -17,5 +17,5 @@ pub use catalog::{Base, Catalog, Conflict, Hlc, ServiceChange, Shield, Shields, 
 pub use entry::{Batch, Change, Entry, EntryId, EntryIdError, Mode, Purge, Selector};
 pub use record::Record;
 pub use replica::{Input, Output, Replica, ReplicaSettings};
-pub use table::{ApplyError, PurgeTable, Purged, Subject};
+pub use table::{ApplyError, Orphans, PurgeTable, Purged, Subject};
 pub use versions::{Region, Stamp, Version, Versions};

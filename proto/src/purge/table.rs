@@ -8,11 +8,14 @@
 //! - A mark is dropped only when the floor of its region, or a mark of the whole service, takes its place. So purged
 //!   content stays purged whatever a clock says (P10).
 
+mod orphans;
+
 use std::{
     borrow::Cow,
     collections::{BTreeMap, HashMap},
 };
 
+pub use self::orphans::Orphans;
 use super::{Entry, Mode, Purge, Region, Selector, Version, Versions};
 use crate::{Authority, UnixMs, cache::key::encode};
 

@@ -1,6 +1,6 @@
 //! Node locations and the delays between them.
 
-use super::{Micros, Node, Rng};
+use super::{Micros, Node};
 
 /// Ten regions of the world, by the usual three letters of their city.
 pub const REGIONS: [&str; 10] = ["iad", "pdx", "gru", "lhr", "fra", "cpt", "bom", "sin", "nrt", "syd"];
@@ -27,7 +27,7 @@ const IN_REGION: Micros = 5_000;
 
 /// A node's location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Site {
+struct Site {
     /// An index into [`REGIONS`].
     pub region: u8,
     /// Its PoP, numbered through the whole world.
@@ -51,28 +51,6 @@ impl World {
         Self { sites: (0..nodes).map(site).collect() }
     }
 
-    pub fn sites(&self) -> &[Site] {
-        &self.sites
-    }
-
-    pub fn pop(&self, pop: u16) -> Vec<Node> {
-        self.nodes(|site| site.pop == pop)
-    }
-
-    pub fn region(&self, region: u8) -> Vec<Node> {
-        self.nodes(|site| site.region == region)
-    }
-
-    /// Returns the nodes whose site matches.
-    pub fn nodes(&self, wanted: impl Fn(&Site) -> bool) -> Vec<Node> {
-        let nodes = self.sites.iter().enumerate().filter(|(_, site)| wanted(site));
-        nodes.map(|(node, _)| node as Node).collect()
-    }
-
-    pub fn pops(&self) -> u16 {
-        self.sites.last().map_or(0, |site| site.pop + 1)
-    }
-
     /// The usual time one way.
     pub fn one_way(&self, from: Node, to: Node) -> Micros {
         let (from, to) = (self.sites[from as usize], self.sites[to as usize]);
@@ -83,32 +61,6 @@ impl World {
         } else {
             Micros::from(RTT_MS[from.region as usize][to.region as usize]) * 500
         }
-    }
-
-    /// Who is connected to whom: each node to its whole PoP, and to `others` nodes elsewhere, half of them in its
-    /// own region where there are such. Connections go both ways, so that a node may have more than it asked for.
-    pub(super) fn connections(&self, others: usize, rng: &mut Rng) -> Vec<Vec<Node>> {
-        let pops: Vec<Vec<Node>> = (0..self.pops()).map(|pop| self.pop(pop)).collect();
-        let regions: Vec<Vec<Node>> = (0..REGIONS.len() as u8).map(|region| self.region(region)).collect();
-        let all: Vec<Node> = (0..self.sites.len() as Node).collect();
-        let mut connections: Vec<Vec<Node>> = Vec::with_capacity(all.len());
-        for node in &all {
-            let pop = &pops[self.sites[*node as usize].pop as usize];
-            connections.push(pop.iter().copied().filter(|other| other != node).collect());
-        }
-        for node in all.iter().copied() {
-            let site = self.sites[node as usize];
-            for at in 0..others {
-                let from = if at % 2 == 0 { &regions[site.region as usize] } else { &all };
-                let other = from[rng.below(from.len() as u64) as usize];
-                let elsewhere = self.sites[other as usize].pop != site.pop;
-                if elsewhere && !connections[node as usize].contains(&other) {
-                    connections[node as usize].push(other);
-                    connections[other as usize].push(node);
-                }
-            }
-        }
-        connections
     }
 }
 

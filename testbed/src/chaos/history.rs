@@ -76,10 +76,37 @@ pub enum Event {
         /// This is empty if the node does not report selectors.
         selectors: Vec<String>,
     },
+    /// Something that was seen of a node, apart from its responses.
+    Observed {
+        node: String,
+        at_us: Micros,
+        fact: Fact,
+    },
     /// The last line of a complete run.
     End {
         at_us: Micros,
     },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fact {
+    /// The nodes that it takes for dead.
+    Dead(Vec<String>),
+    /// What it still reports after the time that a healed mesh gets.
+    Healed {
+        problems: Vec<String>,
+        /// The PoPs of which it has no report, so that DNS sends nobody there.
+        silent_pops: Vec<String>,
+    },
+    /// What it sent and received in a second, on average, in an idle mesh of so many nodes.
+    Idle { nodes: u64, calls: u64, bytes: u64 },
+    /// Its commands take no longer than this in a sound mesh. Only simulated time allows such a statement.
+    UsualCommandMs(u64),
+    /// An operator recovers or retires a region here, although some of its nodes are only cut off or will return.
+    GivesUpRegion,
+    /// It stops with entries that its disk has not taken.
+    StopsUnwritten,
 }
 
 /// The parameters of a run.

@@ -6,7 +6,10 @@ use starling_acme::Acme;
 use starling_admin::admin::AdminState;
 use starling_analytics::Analytics;
 use starling_base::{secret::ClusterSecret, tasks::Tasks};
-use starling_cluster::purges::Replication;
+use starling_cluster::{
+    calls::{self, OPERATOR_CALLS_MAX, class},
+    purges::Replication,
+};
 use starling_edge::Edge;
 use starling_link::IncomingCall;
 use starling_proto::{
@@ -22,32 +25,6 @@ use crate::{
     config::Config,
     mesh::{Mesh, Prober},
 };
-
-/// So many calls for analytics and the admin API run at a time. The rest of their class waits.
-const OPERATOR_CALLS_MAX: usize = 128;
-
-/// Returns the class of a call and the limit of calls in progress for that class, so that no class can starve another.
-fn class(call: &Call) -> (&'static str, usize) {
-    match call {
-        Call::Group(_) => ("raft", 512),
-        Call::Propose(_) => ("proposals", 512),
-        Call::Head => ("heads", 256),
-        Call::Push { .. } | Call::Missing(_) | Call::Compare(..) => ("replication", 256),
-        // Each answer holds the whole catalog.
-        Call::Catalog => ("catalogs", 4),
-        Call::Receipt { .. } => ("receipts", 256),
-        // A peer must not be able to make this node flood a third one.
-        Call::PingFor(_) => ("probes", 32),
-        // Each may write to disk.
-        Call::Certificates(_) => ("certificates", 32),
-        Call::Telemetry(_) => ("telemetry", 128),
-        Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
-        Call::Lookups(_) | Call::FullLookups(_) => ("lookups", 256),
-        Call::Ping | Call::Leases | Call::Counts(_) | Call::RoundTrips(_) | Call::Detour { .. } => {
-            ("immediate", 0)
-        }
-    }
-}
 
 pub struct Calls {
     edge: Edge,
@@ -105,32 +82,21 @@ impl Calls {
     /// Answers a call that needs no task, and refuses any other.
     fn answer_now(&self, call: &Call) -> Reply {
         match call {
-            Call::Ping => Reply::Pong,
             Call::Counts(counts) => self.edge.count(counts),
             Call::RoundTrips(position) => match &self.admin.dns_server {
                 Some(names) => Reply::RoundTrips(names.round_trips(*position).into()),
                 None => Reply::Refused(Refusal::NotServed),
             },
-            Call::Leases => self.replication.leases.answer(),
-            _ => Reply::Refused(Refusal::Busy),
+            _ => calls::answer_now(&self.replication, call),
         }
     }
 
     async fn answer(&self, from: NodeId, call: Call) -> Reply {
-        let Replication { group, replicator, acks, .. } = &self.replication;
         match call {
             // The sender fetches instead.
             Call::Lookups(_) => Reply::Refused(Refusal::NotServed),
             Call::FullLookups(lookups) => self.edge.look_up_fully(lookups),
-            Call::Ping | Call::Leases | Call::Counts(_) | Call::RoundTrips(_) | Call::Detour { .. } => {
-                self.answer_now(&call)
-            }
-            Call::PingFor(node) => self.prober.answer(node).await,
-            Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,
-            Call::Push { .. } | Call::Missing(_) | Call::Compare(..) | Call::Catalog => {
-                replicator.answer(from, call).await
-            }
-            Call::Receipt { id, wait_ms } => acks.answer(from, id, wait_ms).await,
+
             Call::Certificates(sealed) => {
                 certificates::answer(&self.acme, self.secret.as_ref(), &sealed).await
             }
@@ -145,6 +111,7 @@ impl Calls {
                 let answer = self.for_operator(Box::pin(self.admin.answer(from, &request))).await;
                 answer.map_or_else(Reply::Refused, |bytes| Reply::Admin(bytes.into()))
             }
+            _ => calls::answer(&self.replication, &self.prober, from, call).await,
         }
     }
 

@@ -3,7 +3,6 @@
 //! [`Mesh::open`] binds the ports and returns the handles from which the rest of the node is built. [`Mesh::start`] then
 //! runs the tasks. Link and gossip do not import each other, so `adapters` translates between them.
 
-mod adapters;
 mod incarnation;
 mod settings;
 
@@ -21,6 +20,7 @@ use starling_base::{
     tasks::Tasks,
 };
 use starling_cluster::{
+    adapters,
     gossip::{self, Gossip, GossipError, Local, ReadLocal},
     purges::Replication,
     region::{self, HAND_OVER_TIMEOUT},
@@ -43,9 +43,9 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub use self::adapters::Prober;
 pub use self::settings::MeshSettings;
 use crate::process::control;
+pub use starling_cluster::adapters::Prober;
 
 /// The capacity of each channel between link and gossip.
 const WAITING_MAX: usize = 256;
@@ -171,8 +171,7 @@ impl Mesh {
         };
         let replication = Replication::open(to_group, store, link.clone(), &gossip, clock).await?;
 
-        let prober =
-            Prober { link: link.clone(), view: gossip.view(), ping_timeout: settings.link.ack_timeout };
+        let prober = Prober::new(Arc::new(link.clone()), gossip.view(), settings.link.ack_timeout);
         let (shields, update_shields) = shields(region, store);
         let _runtime = control.enter();
         let link_tasks = TaskGroup::default();

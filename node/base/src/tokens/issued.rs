@@ -12,7 +12,7 @@ use starling_proto::{
     purge::{Catalog, EntryId, Record, kinds},
 };
 
-use super::{Scope, Token, TokenSecret};
+use super::{Scope, Token, TokenSecret, sessions};
 use crate::{
     records::{CommitError, Records},
     secret::ClusterSecret,
@@ -53,6 +53,9 @@ struct Stored {
     /// A release without this field refuses the token from the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires_ms: Option<UnixMs>,
+    /// Only a session has this: see [`sessions`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revocations: Option<usize>,
 }
 
 impl IssuedTokens {
@@ -78,6 +81,7 @@ impl IssuedTokens {
             services,
             sealed: sealed.map(|sealed| BASE64_STANDARD.encode(sealed)),
             expires_ms,
+            revocations: None,
         };
         let value = serde_json::to_string(&stored).expect("strings and lists are JSON");
         let is_taken = |record: &Record| {
@@ -138,6 +142,9 @@ impl IssuedTokens {
 
     fn read(&self, record: &Record) -> Option<Token> {
         let stored: Stored = serde_json::from_str(record.value.as_ref()?).ok()?;
+        if sessions::is_void(&self.records.catalog(), &record.key, stored.revocations) {
+            return None;
+        }
         let open = |sealed: String| {
             let text = self.secret.as_ref()?.open(KIND, &BASE64_STANDARD.decode(sealed).ok()?)?;
             String::from_utf8(text).ok().map(TokenSecret)

@@ -10,7 +10,8 @@
 //! | file | what it is for |
 //! | --- | --- |
 //! | `task` | the task: one event, its handling, the outputs |
-//! | `swarm` | swarm construction and listener |
+//! | `overlay` | what the task needs of its connections |
+//! | `swarm`, `swarm_overlay` | libp2p behind that: construction and listener; events |
 //! | `validation` | message validation |
 //! | `ticket_cache` | tickets, checked once |
 //! | `flood` | rate limits and bans |
@@ -22,11 +23,13 @@
 mod flood;
 mod log_throttle;
 mod metrics;
+pub mod overlay;
 mod peer_manager;
 mod probes;
 mod seeds;
 mod settings;
 mod swarm;
+mod swarm_overlay;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -173,7 +176,17 @@ impl Gossip {
         identity: Arc<Identity>,
         wires: Channels,
     ) -> Result<(Self, Task), GossipError> {
-        let (task, view) = Task::new(settings, identity, wires)?;
+        Self::over(swarm_overlay::SwarmOverlay::bind(&settings, &identity)?, settings, identity, wires)
+    }
+
+    #[doc(hidden)]
+    pub fn over(
+        overlay: Box<dyn overlay::Overlay>,
+        settings: Settings,
+        identity: Arc<Identity>,
+        wires: Channels,
+    ) -> Result<(Self, Task), GossipError> {
+        let (task, view) = Task::over(overlay, settings, identity, wires)?;
         let gossip =
             Self { view, counts: task.counts(), listening: task.listening(), requests: task.requests() };
         Ok((gossip, task))

@@ -3,7 +3,6 @@
 //! The swarm has verified the author's signature. This module checks that the author belongs to the mesh, and reports
 //! only on itself or its own PoP.
 
-use libp2p::gossipsub::{self, MessageAcceptance};
 use starling_proto::{
     NodeId, UnixMs,
     members::{self, NodeState, PopSummary, RosterEntry},
@@ -11,7 +10,11 @@ use starling_proto::{
     wire::{self, WireError},
 };
 
-use super::{flood::FloodControl, swarm::Topics, ticket_cache::TicketCache};
+use super::{
+    flood::FloodControl,
+    overlay::{Message, MessageAcceptance, Topic},
+    ticket_cache::TicketCache,
+};
 
 /// Why a message is not accepted or relayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,29 +72,27 @@ pub(super) enum ValidMessage {
 
 pub(super) struct MessageValidator {
     pub home: Claim,
-    pub topics: Topics,
 }
 
 impl MessageValidator {
     /// Validates `message`. The author's rate is checked before decoding.
     pub fn validate(
         &self,
-        message: &gossipsub::Message,
+        message: &Message,
         tickets: &mut TicketCache,
         flood: &mut FloodControl,
         now: UnixMs,
     ) -> Result<ValidMessage, Rejection> {
-        let author = message.source.as_ref().and_then(|author| NodeId::of_peer(author).ok());
-        let author = author.ok_or(Rejection::NoNode)?;
+        let author = message.author.ok_or(Rejection::NoNode)?;
         if !flood.admits(author, now) {
             return Err(Rejection::TooMany);
         }
         match wire::decode::<wire::Gossip>(&message.data)? {
-            wire::Gossip::State(state) if message.topic == self.topics.pop.hash() => {
+            wire::Gossip::State(state) if message.topic == Some(Topic::Pop) => {
                 self.state(&state, author, tickets, now)?;
                 Ok(ValidMessage::State(state))
             }
-            wire::Gossip::Summary(mut summary) if message.topic == self.topics.world.hash() => {
+            wire::Gossip::Summary(mut summary) if message.topic == Some(Topic::World) => {
                 if summary.roster.len() > members::ROSTER_MAX {
                     return Err(Rejection::Roster);
                 }
@@ -112,11 +113,11 @@ impl MessageValidator {
                 summary.roster = tickets.sift(summary.roster, now)?;
                 Ok(ValidMessage::Summary(author, summary))
             }
-            wire::Gossip::State(state) if state.leaving && message.topic == self.topics.departures.hash() => {
+            wire::Gossip::State(state) if state.leaving && message.topic == Some(Topic::Departures) => {
                 tickets.check(&state.profile, author, now)?;
                 Ok(ValidMessage::State(state))
             }
-            wire::Gossip::Silent(nodes) if message.topic == self.topics.watch.hash() => {
+            wire::Gossip::Silent(nodes) if message.topic == Some(Topic::Watch) => {
                 let watcher = tickets.claim(author).ok_or(Rejection::Unknown)?;
                 watcher
                     .shares_pop(&self.home)

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use starling_link::{Link, Peer, rpc};
+use starling_link::{Caller, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::View,
@@ -35,7 +35,7 @@ pub struct AckTracker(Arc<Inner>);
 pub(super) struct Parts {
     pub ack_log: AckLog,
     pub replicator: Replicator,
-    pub link: Link,
+    pub link: Arc<dyn Caller>,
     /// Probes the nodes that a receipt waits for.
     pub gossip: Gossip,
     pub view: watch::Receiver<Arc<View>>,
@@ -157,7 +157,7 @@ impl AckTracker {
             rpc::Receipt { id: id.clone(), wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX) };
         let timeout = wait + CALL_TIMEOUT;
         let permit = tokio::time::timeout(timeout, self.0.permits.acquire()).await.ok()?;
-        let reply = rpc::call(&self.0.parts.link, peer, request, timeout).await;
+        let reply = rpc::call(&*self.0.parts.link, peer, request, timeout).await;
         drop(permit);
         reply.inspect_err(|error| tracing::debug!(%error, %node, "a receipt request failed")).ok()?
     }

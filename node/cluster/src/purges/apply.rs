@@ -8,7 +8,7 @@ use starling_proto::{
     members::View,
     purge::{Batch, Catalog, Region, Version},
 };
-use starling_store::Store;
+use starling_store::Logs;
 use tokio::{sync::watch, time::timeout};
 
 use super::Replicator;
@@ -21,7 +21,7 @@ const ASKED_MAX: usize = 5;
 
 /// The local region's log.
 pub struct StoreLog {
-    pub store: Store,
+    pub store: Logs,
     pub replicator: Replicator,
     pub view: watch::Receiver<Arc<View>>,
     pub region: Region,

@@ -11,7 +11,7 @@ use starling_proto::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    CommitError, Parts, Purges, Replication, millis,
+    CommitError, LogParts, Purges, Replication, millis,
     propose::{self, Failure, PendingChange, Regions},
 };
 
@@ -66,7 +66,7 @@ impl Purges {
         deadline: Instant,
         regions: Regions,
     ) -> Result<(Commit, Option<NodeId>), Failure> {
-        let Parts { clock, replication, .. } = &self.0.parts;
+        let LogParts { clock, replication, .. } = &self.0.parts;
         let counters = &self.0.counters;
         let Some(permit) = self.0.admission.admit(deadline).await else {
             counters.failed.increment();

@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use starling_base::simulation::{RareBranch, reach};
 use starling_link::Peer;
 use starling_proto::{
     NodeId, UnixMs,
@@ -82,10 +83,13 @@ impl Replicator {
         let buckets =
             buckets.inspect_err(|error| tracing::error!(%error, "a peer's catalog was not merged")).ok()?;
         // A node that has only just joined has cached nothing from them.
-        if self.is_caught_up() || parts.store.counters().disk_objects.get() > 0 {
+        if self.is_caught_up() || parts.store.has_objects_on_disk() {
             convergence.unpurged.lock().extend(buckets);
         }
-        parts.counters.catalogs_merged.add(u64::from(self.digest() != before));
+        if self.digest() != before {
+            reach(RareBranch::MergedCatalog);
+            parts.counters.catalogs_merged.increment();
+        }
         *merged = Some((digest, self.digest()));
         Some(())
     }

@@ -329,7 +329,7 @@ impl Replication {
         timeout: Duration,
     ) -> BoxFuture<'static, Option<R::Reply>> {
         let (link, peer) = (self.link.clone(), Peer::of(&self.view.borrow(), node));
-        async move { rpc::call(&link, peer?, request, timeout).await.ok() }.boxed()
+        async move { rpc::call(&*link, peer?, request, timeout).await.ok() }.boxed()
     }
 }
 

@@ -52,7 +52,7 @@ use starling_proto::{
     NodeId,
     purge::{Change, Entry, EntryId, Purge, Versions},
 };
-use starling_store::Store;
+use starling_store::{Logs, Store};
 use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -60,7 +60,7 @@ pub use self::{
     acknowledge::AckTracker,
     lease::Leases,
     replicate::Replicator,
-    replication::Replication,
+    replication::{Replication, Seams},
     types::{Applied, ForwardState, Forwarded, PurgeReceipt, PurgeRequest, Wait},
 };
 use self::{
@@ -88,8 +88,17 @@ pub struct Parts {
     pub replication: Option<Replication>,
 }
 
+/// [`Parts`] with only the logs of the store.
+pub struct LogParts {
+    pub store: Logs,
+    pub clock: Clock,
+    pub me: NodeId,
+    pub name: String,
+    pub replication: Option<Replication>,
+}
+
 struct Inner {
-    parts: Parts,
+    parts: LogParts,
     recent: Mutex<RecentPurges>,
     /// Serialises the writes of a standalone node, so that it writes no key twice.
     writing: tokio::sync::Mutex<()>,
@@ -102,7 +111,12 @@ struct Inner {
 }
 
 impl Purges {
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(Parts { store, clock, me, name, replication }: Parts) -> Self {
+        Self::of_logs(LogParts { store: store.logs().clone(), clock, me, name, replication })
+    }
+
+    #[doc(hidden)]
+    pub fn of_logs(parts: LogParts) -> Self {
         Self(Arc::new(Inner {
             parts,
             recent: Mutex::default(),
@@ -183,7 +197,7 @@ impl Purges {
 
     /// The leader of this node's region. A standalone node is its own leader.
     pub fn leader(&self) -> Option<NodeId> {
-        let Parts { me, replication, .. } = &self.0.parts;
+        let LogParts { me, replication, .. } = &self.0.parts;
         replication.as_ref().map_or(Some(*me), |replication| replication.group.status().borrow().leader)
     }
 

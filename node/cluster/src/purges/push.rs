@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use starling_base::simulation::hosted;
 use starling_link::{Peer, rpc};
 use starling_proto::{
     NodeId,
@@ -60,7 +61,7 @@ impl Replicator {
         let peer = Peer::of(&self.0.parts.view.borrow(), to)?;
         let entries = batch.entries.len() as u64;
         let region = batch.region.clone();
-        match rpc::call(&self.0.parts.link, peer, rpc::Push { batch, relay }, CALL_TIMEOUT).await {
+        match rpc::call(&*self.0.parts.link, peer, rpc::Push { batch, relay }, CALL_TIMEOUT).await {
             Ok(reached) => {
                 self.0.parts.counters.entries_pushed.add(entries);
                 Some(reached)
@@ -107,12 +108,12 @@ impl Replicator {
         let mut reported = JoinSet::new();
         for (node, peer) in self.neighbours(from, relay) {
             let (link, batch) = (self.0.parts.link.clone(), batch.clone());
-            reported.spawn(async move {
+            reported.spawn(hosted(async move {
                 let push = rpc::Push { batch, relay: Vec::new() };
-                let reached = rpc::call(&link, peer, push, RELAY_TIMEOUT).await.ok()?;
+                let reached = rpc::call(&*link, peer, push, RELAY_TIMEOUT).await.ok()?;
                 // Only the node's report about itself counts.
                 reached.into_iter().find(|reach| reach.node == node)
-            });
+            }));
         }
         let entries = batch.entries.len() as u64;
         while let Some(outcome) = reported.join_next().await {

@@ -12,7 +12,7 @@ use starling_proto::{
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Applied, CommitError, Parts, PurgeReceipt, Purges, Replication, Wait,
+    Applied, CommitError, LogParts, PurgeReceipt, Purges, Replication, Wait,
     commit::{Commit, is_passed},
     millis,
     recent_purges::RecentPurge,
@@ -123,7 +123,7 @@ impl Purges {
 
     /// Replaces node ids by names, and lists the fastest node first.
     fn with_names(&self, commit: &Commit, receipt: Receipt, complete: bool, fenced: bool) -> PurgeReceipt {
-        let Parts { me, name, replication, .. } = &self.0.parts;
+        let LogParts { me, name, replication, .. } = &self.0.parts;
         let view = replication.as_ref().map(|replication| Arc::clone(&replication.view.borrow()));
         let name = |node: &NodeId| match &view {
             _ if node == me => name.clone(),

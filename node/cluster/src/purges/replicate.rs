@@ -23,9 +23,10 @@ use std::sync::{
 use parking_lot::Mutex;
 use starling_base::{
     clock::{self, Clock},
+    simulation::{InjectedBug, has_bug, hosted},
     trust::Trust,
 };
-use starling_link::Link;
+use starling_link::Caller;
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -33,7 +34,7 @@ use starling_proto::{
     roster::Roster,
     wire::{Call, Reach, Refusal, Reply},
 };
-use starling_store::Store;
+use starling_store::Logs;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -61,8 +62,8 @@ const SEEK_PEERS_MS: u64 = 10_000;
 const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
 
 pub(super) struct Parts {
-    pub store: Store,
-    pub link: Link,
+    pub store: Logs,
+    pub link: Arc<dyn Caller>,
     pub gossip: Gossip,
     pub roster: watch::Sender<Arc<Roster>>,
     pub view: watch::Receiver<Arc<View>>,
@@ -143,7 +144,7 @@ impl Replicator {
         loop {
             for input in inputs.drain(..) {
                 for decision in self.decide(input) {
-                    under_way.spawn(self.clone().execute(decision));
+                    under_way.spawn(hosted(self.clone().execute(decision)));
                 }
             }
             let before = std::mem::replace(&mut catalog, Arc::clone(&catalogs.borrow_and_update()));
@@ -245,7 +246,7 @@ impl Replicator {
                 Outcome::Push { to, region, reached }
             }
             Output::Compare { with } => {
-                let level = self.converge(with).await;
+                let level = has_bug(InjectedBug::NobodyCompares) || self.converge(with).await;
                 Outcome::Compare { with, level }
             }
         }
@@ -285,7 +286,7 @@ impl Replicator {
     pub fn is_caught_up(&self) -> bool {
         let Parts { view, roster, clock, trust, .. } = &self.0.parts;
         let is_level = self.0.replica.lock().is_caught_up();
-        if is_level {
+        if is_level || has_bug(InjectedBug::ServesBeforeItCaughtUp) {
             self.0.was_caught_up.store(true, Relaxed);
             return true;
         }

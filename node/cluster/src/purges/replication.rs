@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
-use starling_link::Link;
+use starling_link::{Caller, Link};
 use starling_proto::{members::View, roster::Roster};
-use starling_store::Store;
+use starling_store::{Logs, Store};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     gossip::Gossip,
-    region::{self, Group, OpenError},
+    region::{self, Group, OpenError, RocksFiles, Storage, Tuning},
 };
 
 /// This node's part in the logs of all regions. Clones share their state.
@@ -27,10 +27,18 @@ pub struct Replication {
     pub leases: Leases,
     /// The replicator and the leases publish here whether the cache may be used.
     pub trust: Trust,
-    pub(super) link: Link,
+    pub(super) link: Arc<dyn Caller>,
     pub(crate) view: watch::Receiver<Arc<View>>,
     pub roster: watch::Receiver<Arc<Roster>>,
     pub(super) counters: Arc<Counters>,
+}
+
+/// What a simulation replaces.
+pub struct Seams {
+    pub store: Logs,
+    pub link: Arc<dyn Caller>,
+    pub storage: Arc<dyn Storage>,
+    pub tuning: Tuning,
 }
 
 impl Replication {
@@ -43,6 +51,24 @@ impl Replication {
         gossip: &Gossip,
         clock: Clock,
     ) -> Result<Self, OpenError> {
+        let seams = Seams {
+            store: store.logs().clone(),
+            link: Arc::new(link),
+            storage: Arc::new(RocksFiles),
+            tuning: Tuning::default(),
+        };
+        Self::open_over(settings, seams, gossip, clock).await
+    }
+
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn open_over(
+        settings: region::Settings,
+        seams: Seams,
+        gossip: &Gossip,
+        clock: Clock,
+    ) -> Result<Self, OpenError> {
+        let Seams { store, link, storage, tuning } = seams;
         store.replicate();
         let (region, view) = (settings.region.clone(), gossip.view());
         let (trust, counters) = (Trust::default(), Arc::<Counters>::default());
@@ -77,11 +103,9 @@ impl Replication {
             view: view.clone(),
             region: region.clone(),
         });
-        let group = Group::open(
-            settings,
-            region::Parts { link: link.clone(), view: view.clone(), log, roster: roster.clone() },
-        )
-        .await?;
+        let wire = Arc::new(region::Linked { link: link.clone(), view: view.clone() });
+        let group =
+            Group::open_tuned(settings, tuning, storage, wire, view.clone(), log, roster.clone()).await?;
         let acks = AckTracker::new(acknowledge::Parts {
             ack_log,
             replicator: replicator.clone(),

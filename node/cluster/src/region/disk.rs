@@ -1,4 +1,4 @@
-//! The group's durable state, in its own RocksDB.
+//! The group's durable state, in a [`Database`] of its own.
 //!
 //! | column family | key | value |
 //! | --- | --- | --- |
@@ -20,27 +20,24 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, Direction, IteratorMode, Options, WriteBatch, WriteOptions,
-};
+
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_base::tasks::spawn_blocking;
 use starling_proto::NodeId;
-use starling_rocksdb::{
-    formats,
-    synced::{SyncedWrites, is_damage, is_manifest_cut},
-};
+
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     codec,
+    database::{
+        Database,
+        Family::{Log, Meta},
+        LoadError, Storage, Write, named,
+    },
     machine::Applied,
     syncing::Syncing,
     types::{Entry, LogId, Vote},
 };
-
-const LOG: &str = "log";
-const META: &str = "meta";
 
 /// The keys of the `meta` column family.
 #[derive(Clone, Copy, Debug)]
@@ -79,17 +76,11 @@ struct Checkpoint {
     term: u64,
 }
 
-enum LoadError {
-    /// Files are damaged, or something is missing.
-    Damaged(String),
-    Failed(io::Error),
-}
-
 /// The disk; shared by log, state machine and handle.
 pub(super) struct Disk {
-    db: DB,
+    db: Box<dyn Database>,
     path: PathBuf,
-    synced: SyncedWrites,
+
     /// Held during a write.
     checkpoint: Mutex<Checkpoint>,
     /// Tracks the sync of the leader's entries.
@@ -110,7 +101,7 @@ pub(super) struct Retained {
 /// An atomic batch.
 #[derive(Default)]
 pub(super) struct Writes {
-    batch: WriteBatch,
+    batch: Vec<Write>,
     /// The end of the log after this batch.
     end: Option<u64>,
     /// A lower bound for that end.
@@ -120,12 +111,16 @@ pub(super) struct Writes {
 }
 
 impl Disk {
-    /// Opens or creates the directory, and checks its content.
+    #[cfg(test)]
     pub fn open(path: &Path) -> io::Result<Self> {
-        std::fs::create_dir_all(path)?;
+        Self::open_in(&super::RocksFiles, path)
+    }
+
+    /// Opens or creates the directory, and checks its content.
+    pub fn open_in(storage: &dyn Storage, path: &Path) -> io::Result<Self> {
         #[cfg(test)]
         super::tests::faults::check(path)?;
-        let (why, kept) = match Self::open_files(path) {
+        let (why, kept) = match Self::open_files(storage, path) {
             Ok(disk) => match disk.check() {
                 Ok(()) => return Ok(disk),
                 Err(LoadError::Damaged(why)) => (why, disk.retained().ok()),
@@ -138,34 +133,22 @@ impl Disk {
             path = %path.display(), %why,
             "the region's log is damaged here: this node rejoins with an empty log, and copies it from the leader"
         );
-        DB::destroy(&db_options(), path).map_err(|error| named(path, error))?;
-        SyncedWrites::forget(path)?;
-        let disk = Self::open_files(path).map_err(|unfit| match unfit {
-            LoadError::Damaged(why) => named(path, why),
-            LoadError::Failed(error) => error,
-        })?;
+        storage.destroy(path)?;
+        let disk = Self::open_files(storage, path).map_err(|unfit| unfit.in_dir(path))?;
         if let Some(kept) = kept {
             disk.reset(kept)?;
         }
         Ok(disk)
     }
 
-    fn open_files(path: &Path) -> Result<Self, LoadError> {
-        if is_manifest_cut(path) {
-            return Err(LoadError::Damaged("RocksDB's MANIFEST is damaged".to_owned()));
-        }
-        let others = formats::other_families(path, &[LOG, META]);
-        let families = [LOG, META].into_iter().chain(others.iter().map(String::as_str));
-        let families = families.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
-        let db =
-            DB::open_cf_descriptors(&db_options(), path, families).map_err(|error| unfit(path, &error))?;
-        let synced = SyncedWrites::open(path).map_err(|error| LoadError::Failed(named(path, error)))?;
+    fn open_files(storage: &dyn Storage, path: &Path) -> Result<Self, LoadError> {
+        let db = storage.open(path)?;
+
         let closed = CancellationToken::new();
         let _closing = closed.clone().drop_guard();
         Ok(Self {
             db,
             path: path.to_owned(),
-            synced,
             checkpoint: Mutex::default(),
             syncing: Syncing::default(),
             purging: Mutex::default(),
@@ -176,19 +159,20 @@ impl Disk {
 
     /// Checks that no write was lost.
     fn check(&self) -> Result<(), LoadError> {
-        for item in self.db.iterator_cf(self.family(META), IteratorMode::Start) {
-            item.map_err(|error| unfit(&self.path, &error))?;
-        }
+        self.db.scan(Meta, &[], &mut |_, _| Ok(true))?;
         let damaged = |why: String| Err(LoadError::Damaged(why));
         let purged: Option<LogId> = self.get(Name::Purged).map_err(LoadError::Failed)?;
         let mut end = purged.map_or(0, |purged| purged.index + 1);
-        for item in self.db.iterator_cf(self.family(LOG), IteratorMode::Start) {
-            let (key, value) = item.map_err(|error| unfit(&self.path, &error))?;
-            let entry = self.decode_entry(&key, &value).map_err(LoadError::Failed)?;
-            if end != entry.log_id.index {
-                return damaged(format!("entries from {end} to {} are missing", entry.log_id.index));
+        let mut after_gap = None;
+        self.db.scan(Log, &[], &mut |key, value| {
+            match self.decode_entry(key, value)?.log_id.index {
+                index if index == end => end += 1,
+                index => after_gap = Some(index),
             }
-            end += 1;
+            Ok(after_gap.is_none())
+        })?;
+        if let Some(index) = after_gap {
+            return damaged(format!("entries from {end} to {index} are missing"));
         }
         let applied: Applied = self.get(Name::Applied).map_err(LoadError::Failed)?.unwrap_or_default();
         if purged > applied.last {
@@ -198,7 +182,7 @@ impl Disk {
         let term = vote.map_or(0, |vote| vote.leader_id().term);
         let checkpoint: Checkpoint =
             self.get(Name::Checkpoint).map_err(LoadError::Failed)?.unwrap_or_default();
-        if self.synced.lacks_some(checkpoint.writes) {
+        if self.db.has_lost_some(checkpoint.writes) {
             return damaged("writes that were acknowledged are missing".to_owned());
         }
         if term < checkpoint.term {
@@ -229,8 +213,7 @@ impl Disk {
     }
 
     pub fn get<T: DeserializeOwned>(&self, name: Name) -> io::Result<Option<T>> {
-        let found = self.db.get_pinned_cf(self.family(META), name.key());
-        let found = found.map_err(|error| self.wrong(error))?;
+        let found = self.db.get(Meta, name.key())?;
         let decoded = found.map(|bytes| codec::decode(&bytes)).transpose();
         decoded.map_err(|error| self.wrong(format!("{name:?} cannot be read: {error}")))
     }
@@ -245,7 +228,7 @@ impl Disk {
     /// Adds a value to the batch.
     pub fn set<T: Serialize>(&self, writes: &mut Writes, name: Name, value: &T) -> io::Result<()> {
         let bytes = codec::encode(value).map_err(|error| self.wrong(error))?;
-        writes.batch.put_cf(self.family(META), name.key(), bytes);
+        writes.batch.push(Write::Put(Meta, name.key().into(), bytes));
         Ok(())
     }
 
@@ -258,7 +241,7 @@ impl Disk {
 
     pub fn add(&self, writes: &mut Writes, entry: &Entry) -> io::Result<()> {
         let bytes = codec::encode(entry).map_err(|error| self.wrong(error))?;
-        writes.batch.put_cf(self.family(LOG), entry.log_id.index.to_be_bytes(), bytes);
+        writes.batch.push(Write::Put(Log, entry.log_id.index.to_be_bytes().into(), bytes));
         writes.end = Some(entry.log_id.index + 1);
         Ok(())
     }
@@ -277,7 +260,7 @@ impl Disk {
     }
 
     fn drop_entries(&self, writes: &mut Writes, from: u64, to: u64) {
-        writes.batch.delete_range_cf(self.family(LOG), from.to_be_bytes(), to.to_be_bytes());
+        writes.batch.push(Write::DeleteRange(Log, from.to_be_bytes().into(), to.to_be_bytes().into()));
     }
 
     /// Discards the log of another region, from which the node has moved.
@@ -303,7 +286,7 @@ impl Disk {
         let mut writes = Writes { term: Some(0), ..Writes::default() };
         self.truncate(&mut writes, 0);
         for name in Name::ALL {
-            writes.batch.delete_cf(self.family(META), name.key());
+            writes.batch.push(Write::Delete(Meta, name.key().into()));
         }
         self.set(&mut writes, Name::GroupId, &kept.group_id)?;
         self.set(&mut writes, Name::Promised, &kept.promised)?;
@@ -314,10 +297,9 @@ impl Disk {
     pub fn write(&self, mut writes: Writes, synced: bool) -> io::Result<()> {
         #[cfg(test)]
         super::tests::faults::check(&self.path)?;
-        let mut options = WriteOptions::default();
-        options.set_sync(synced);
+
         if !synced && writes.end.is_none() {
-            return self.db.write_opt(writes.batch, &options).map_err(|error| self.wrong(error));
+            return self.db.write(writes.batch, synced);
         }
         let mut checkpoint = self.checkpoint.lock();
         let next = Checkpoint {
@@ -326,10 +308,10 @@ impl Disk {
             term: writes.term.unwrap_or(checkpoint.term),
         };
         self.set(&mut writes, Name::Checkpoint, &next)?;
-        self.db.write_opt(writes.batch, &options).map_err(|error| self.wrong(error))?;
+        self.db.write(writes.batch, synced)?;
         *checkpoint = next;
         if synced {
-            self.synced.note(next.writes);
+            self.db.note_synced(next.writes);
         }
         Ok(())
     }
@@ -339,8 +321,8 @@ impl Disk {
         #[cfg(test)]
         super::tests::faults::check(&self.path)?;
         let writes = self.checkpoint.lock().writes;
-        self.db.flush_wal(true).map_err(|error| self.wrong(error))?;
-        self.synced.note(writes);
+        self.db.sync()?;
+        self.db.note_synced(writes);
         Ok(())
     }
 
@@ -357,23 +339,20 @@ impl Disk {
             Bound::Unbounded => 0,
         };
         let (mut found, mut bytes) = (Vec::new(), 0);
-        let mode = IteratorMode::From(&from.to_be_bytes(), Direction::Forward);
-        for item in self.db.iterator_cf(self.family(LOG), mode) {
-            let (key, value) = item.map_err(|error| self.wrong(error))?;
-            let entry = self.decode_entry(&key, &value)?;
+        let mut take = |key: &[u8], value: &[u8]| {
+            let entry = self.decode_entry(key, value)?;
             bytes += value.len();
-            if !range.contains(&entry.log_id.index) || (bytes > bytes_max && !found.is_empty()) {
-                break;
-            }
-            found.push(entry);
-        }
+            let is_wanted = range.contains(&entry.log_id.index) && (bytes <= bytes_max || found.is_empty());
+            found.extend(is_wanted.then_some(entry));
+            Ok(is_wanted)
+        };
+        self.db.scan(Log, &from.to_be_bytes(), &mut take).map_err(|error| error.in_dir(&self.path))?;
         Ok(found)
     }
 
     /// The last entry that was written, though it may have been dropped since for a snapshot.
     pub fn last(&self) -> io::Result<Option<LogId>> {
-        let last = self.db.iterator_cf(self.family(LOG), IteratorMode::End).next();
-        match last.transpose().map_err(|error| self.wrong(error))? {
+        match self.db.last(Log)? {
             Some((key, value)) => Ok(Some(self.decode_entry(&key, &value)?.log_id)),
             None => self.get(Name::Purged),
         }
@@ -382,8 +361,7 @@ impl Disk {
     /// Copies the open database.
     #[cfg(test)]
     pub fn copy_to(&self, path: &Path) {
-        let checkpoint = rocksdb::checkpoint::Checkpoint::new(&self.db).expect("begun");
-        checkpoint.create_checkpoint(path).expect("copied");
+        self.db.copy_to(path);
     }
 
     fn decode_entry(&self, key: &[u8], value: &[u8]) -> io::Result<Entry> {
@@ -397,10 +375,6 @@ impl Disk {
 
     fn wrong(&self, error: impl std::fmt::Display) -> io::Error {
         named(&self.path, error)
-    }
-
-    fn family(&self, name: &str) -> &ColumnFamily {
-        self.db.cf_handle(name).expect("every family is opened with the database")
     }
 }
 
@@ -433,37 +407,4 @@ impl Name {
             Self::Region => b"region",
         }
     }
-}
-
-fn unfit(path: &Path, error: &rocksdb::Error) -> LoadError {
-    match is_damage(error) {
-        true => LoadError::Damaged(error.to_string()),
-        false => LoadError::Failed(named(path, error)),
-    }
-}
-
-fn named(path: &Path, error: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("{}: {error}", path.display()))
-}
-
-fn db_options() -> Options {
-    let mut options = Options::default();
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    options.set_db_write_buffer_size(8 << 20);
-    options.set_max_total_wal_size(16 << 20);
-    options.set_max_open_files(64);
-    options.set_max_background_jobs(2);
-    options.set_max_log_file_size(1 << 20);
-    options.set_keep_log_file_num(2);
-    options.set_skip_stats_update_on_db_open(true);
-    options
-}
-
-fn family_options() -> Options {
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&formats::tables());
-    options.set_write_buffer_size(2 << 20);
-    options.set_max_write_buffer_number(2);
-    options
 }

@@ -13,6 +13,7 @@ use std::{
 
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
+use starling_base::simulation::{RareBranch, hosted, reach};
 use starling_proto::{
     NodeId,
     group::{Bounds, Liveness, Observed, Step, next_change},
@@ -154,6 +155,7 @@ impl Member {
         let known_head = self.known_head().map_or(0, |known_head| known_head.epoch);
         let epoch = self.clock.wall_ms().max(known.max(known_head).saturating_add(1));
         tracing::error!(region = %self.settings.region, epoch, "entries of the region's log are lost, so a new epoch begins");
+        reach(RareBranch::NewEpoch);
         let member_infos = membership.nodes().map(|(id, member_info)| {
             let mut member_info = member_info.clone();
             (member_info.group_id, member_info.epoch) = (group_id, epoch);
@@ -187,10 +189,10 @@ impl Member {
         begins_epoch: bool,
     ) {
         let (raft, region) = (running.raft.clone(), self.settings.region.clone());
-        let task = self.tasks.spawn(async move {
+        let task = self.tasks.spawn(hosted(async move {
             let changed = raft.change_membership(change, true).await;
             changed.inspect_err(|error| tracing::info!(%region, %error, "the group did not change")).is_ok()
-        });
+        }));
         let term = running.metrics().current_term;
         leading.changing = Some(Changing { term, begins_epoch, task: AbortOnDropHandle::new(task) });
     }

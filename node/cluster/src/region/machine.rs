@@ -16,6 +16,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use starling_base::simulation::{RareBranch, reach};
 use starling_proto::purge::{Base, Batch, Region, Version};
 
 use super::{
@@ -252,6 +253,7 @@ impl RaftStateMachine<Types> for Machine {
         meta: &SnapshotMeta,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
+        reach(RareBranch::InstalledSnapshot);
         let bytes = snapshot.into_inner();
         let base: Base = codec::decode(&bytes).map_err(refused)?;
         let applied = Applied { last: meta.last_log_id, members: meta.last_membership.clone() };

@@ -15,6 +15,7 @@ use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use starling_base::{
     clock::{self, Clock},
+    simulation::{RareBranch, reach},
     tasks::{Tasks, spawn_blocking},
 };
 use starling_proto::{
@@ -30,7 +31,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    GroupStatus, Log, Settings,
+    GroupStatus, Log, Settings, Storage, Tuning,
     disk::{Disk, Name, Retained},
     form::Forming,
     heads::Reads,
@@ -46,8 +47,7 @@ use super::{
 
 /// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(250);
-/// The first delay of the exponential backoff after a disk failure.
-const RETRY_MIN: Duration = Duration::from_secs(2);
+/// The longest delay after a disk failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// The backoff resets after this long without a failure.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
@@ -58,33 +58,11 @@ pub(super) const PROPOSALS_MAX: usize = 256;
 /// The limit of forwarded proposals. It is half of the link's limit per peer, to leave slots for Raft's messages.
 pub(super) const FORWARDS_MAX: usize = 32;
 
-/// Values that tests shorten.
-#[derive(Clone, Debug)]
-pub(super) struct Tuning {
-    /// Entries between two snapshots, and entries that are kept behind one.
-    pub snapshot_every: u64,
-    pub keep: u64,
-    /// A disk that failed is tried again after this.
-    pub retry: Duration,
-    /// Without `expect`, the set of nodes must be stable for this long.
-    pub stable: Duration,
-    /// A node that may form a group alone first waits this long for others of its region.
-    pub alone_after: Duration,
-    /// A node without peers waits this long for a mesh that remembers its address. After a quick restart, that mesh
-    /// keeps its stale connections for `dead_after_ms` (6 s by default), and then dials within 2 s.
-    pub founding_after: Duration,
-    /// A group without remaining members is abandoned after this.
-    pub new_epoch_after: Duration,
-    /// Silent members are replaced after this.
-    pub replace_after: Duration,
-    /// If some voters are unreachable, entries that no reachable voter has count as lost after this.
-    pub lost_after: Duration,
-}
-
 /// The state behind a `Group`.
 pub(super) struct Member {
     pub settings: Settings,
     pub tuning: Tuning,
+    pub storage: Arc<dyn Storage>,
     pub wire: Arc<dyn Wire>,
     pub view: watch::Receiver<Arc<View>>,
     pub log: Arc<dyn Log>,
@@ -157,22 +135,6 @@ enum Ended {
     Superseded(u64),
     /// The group's log has diverged from this node's.
     Overwritten,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Self {
-            snapshot_every: 4_000,
-            keep: 4_000,
-            retry: RETRY_MIN,
-            stable: Duration::from_secs(3),
-            alone_after: Duration::from_secs(5),
-            founding_after: Duration::from_secs(9),
-            new_epoch_after: Duration::from_secs(30),
-            replace_after: Duration::from_secs(5),
-            lost_after: Duration::from_secs(30),
-        }
-    }
 }
 
 impl Running {
@@ -307,6 +269,7 @@ impl Member {
             let forgotten = match ended {
                 Ended::Stopped => break,
                 Ended::Superseded(group_id) => {
+                    reach(RareBranch::SupersededGroup);
                     tracing::warn!(%region, group_id, "a later Raft group has superseded this one");
                     self.forget(group_id).await
                 }
@@ -357,7 +320,7 @@ impl Member {
     async fn start(&self, disk: Option<Arc<Disk>>) -> io::Result<Running> {
         let disk = match disk {
             Some(disk) => disk,
-            None => open(&self.settings).await?,
+            None => open(&self.settings, &self.storage).await?,
         };
         let (held_promise, promised, group_id_min, is_newcomer) = disk
             .run(|disk| {
@@ -531,7 +494,7 @@ impl Member {
 
     /// Forgets the group, and all groups that were formed before this.
     async fn forget(&self, group_id: u64) -> io::Result<()> {
-        let disk = open(&self.settings).await?;
+        let disk = open(&self.settings, &self.storage).await?;
         let work = move |disk: &Disk| {
             let kept = disk.retained()?;
             disk.reset(Retained { group_id: group_id.max(kept.group_id), ..kept })
@@ -552,10 +515,10 @@ pub(super) fn election_timeout_ms(heartbeat_ms: u64, silence_ms: u64) -> Range<u
 }
 
 /// Opens the disk, off the async threads.
-pub(super) async fn open(settings: &Settings) -> io::Result<Arc<Disk>> {
-    let (dir, region) = (settings.dir.clone(), settings.region.clone());
+pub(super) async fn open(settings: &Settings, storage: &Arc<dyn Storage>) -> io::Result<Arc<Disk>> {
+    let (dir, region, storage) = (settings.dir.clone(), settings.region.clone(), Arc::clone(storage));
     let opening = spawn_blocking(move || {
-        let disk = Disk::open(&dir)?;
+        let disk = Disk::open_in(&*storage, &dir)?;
         disk.assign_to(region.as_str())?;
         Ok(Arc::new(disk))
     });

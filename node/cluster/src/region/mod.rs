@@ -10,12 +10,14 @@
 //! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
 //! | [`elections`], [`stopping`] | who may campaign and lead; the hand-over of votes |
 //! | [`release`], [`recover`] | removal of members; a new group from survivors |
-//! | [`types`] | the openraft types |
-//! | [`disk`], [`storage`], [`syncing`], [`machine`] | RocksDB, the log store, group commit, the state machine |
+//! | [`types`], [`runtime`], [`tuning`] | openraft's types, its tasks and chance; limits |
+//! | [`database`], [`rocks`] | what the group needs of a disk; RocksDB |
+//! | [`disk`], [`storage`], [`syncing`], [`machine`] | the durable state, the log store, group commit, the state machine |
 //! | [`wire`], [`network`], [`pieces`], [`codec`] | messages, transport, chunking, encoding |
 
 mod calls;
 mod codec;
+mod database;
 mod disk;
 mod elections;
 mod form;
@@ -29,6 +31,8 @@ mod pieces;
 mod propose;
 mod recover;
 mod release;
+mod rocks;
+mod runtime;
 mod settings;
 mod stopping;
 mod storage;
@@ -36,6 +40,7 @@ mod syncing;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
+mod tuning;
 mod types;
 mod wire;
 
@@ -55,10 +60,16 @@ use starling_proto::{
 use tokio::sync::{Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub use self::settings::Settings;
+pub(crate) use self::wire::Linked;
+pub use self::{
+    database::{Database, Family, LoadError, Storage, Visit, Write},
+    rocks::RocksFiles,
+    settings::Settings,
+    tuning::Tuning,
+};
 use self::{
-    member::{FORWARDS_MAX, Member, PROPOSALS_MAX, Tuning},
-    wire::{Linked, Wire},
+    member::{FORWARDS_MAX, Member, PROPOSALS_MAX},
+    wire::Wire,
 };
 
 /// Another voter gets this long to take over from a leader that drains.
@@ -132,23 +143,25 @@ impl Group {
     #[starling_base::boxed]
     pub async fn open(settings: Settings, parts: Parts) -> Result<Self, OpenError> {
         let Parts { link, view, log, roster } = parts;
-        let wire = Arc::new(Linked { link, view: view.clone() });
-        Self::open_tuned(settings, Tuning::default(), wire, view, log, roster).await
+        let wire = Arc::new(Linked { link: Arc::new(link), view: view.clone() });
+        Self::open_tuned(settings, Tuning::default(), Arc::new(RocksFiles), wire, view, log, roster).await
     }
 
-    async fn open_tuned(
+    pub(crate) async fn open_tuned(
         settings: Settings,
         tuning: Tuning,
+        storage: Arc<dyn Storage>,
         wire: Arc<dyn Wire>,
         view: watch::Receiver<Arc<View>>,
         log: Arc<dyn Log>,
         roster: watch::Receiver<Arc<Roster>>,
     ) -> Result<Self, OpenError> {
-        let disk = member::open(&settings)
+        let disk = member::open(&settings, &storage)
             .await
             .map_err(|error| OpenError::Storage { path: settings.dir.clone(), detail: error.to_string() })?;
         Ok(Self(Arc::new(Member {
             tuning,
+            storage,
             wire,
             view,
             log,

@@ -7,15 +7,11 @@
 //! the majority, so its commit index is withheld from the node's logs and from the members. A power cut thus loses
 //! nothing that was acknowledged or applied.
 
-use std::{
-    io,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{io, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use starling_base::channels::seen;
-use tokio::sync::watch;
+use starling_base::{channels::seen, tasks::spawn_syncing};
+use tokio::{sync::watch, time::Instant};
 
 use super::{disk::Disk, types::LogId};
 
@@ -94,7 +90,7 @@ impl Disk {
         });
         if is_idle {
             let disk = Arc::clone(self);
-            tokio::task::spawn_blocking(move || while disk.sync_written() {});
+            drop(spawn_syncing(move || while disk.sync_written() {}));
         }
     }
 

@@ -38,6 +38,7 @@ openraft::declare_raft_types!(
         Node = MemberInfo,
         Entry = openraft::Entry<Types>,
         SnapshotData = Cursor<Vec<u8>>,
+        AsyncRuntime = super::runtime::Runtime,
 );
 
 pub(super) type Raft = openraft::Raft<Types>;

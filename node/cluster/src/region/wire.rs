@@ -9,7 +9,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
-use starling_link::{AskErrorKind, Link, Peer};
+use starling_link::{AskErrorKind, Caller, Peer};
 use starling_proto::{
     NodeId,
     members::View,
@@ -104,20 +104,20 @@ pub(super) struct Promise {
 /// Why there is no answer.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{why}")]
-pub(super) struct Lost {
+pub(crate) struct Lost {
     /// Whether the peer may have processed the request anyway.
     pub may_have_arrived: bool,
     pub why: String,
 }
 
 /// The transport to other nodes. Tests substitute one that they can partition.
-pub(super) trait Wire: Send + Sync + 'static {
+pub(crate) trait Wire: Send + Sync + 'static {
     fn call(&self, to: NodeId, call: Call, timeout: Duration) -> BoxFuture<'static, Result<Reply, Lost>>;
 }
 
 /// The link, to the addresses of the view.
-pub(super) struct Linked {
-    pub link: Link,
+pub(crate) struct Linked {
+    pub link: Arc<dyn Caller>,
     pub view: watch::Receiver<Arc<View>>,
 }
 

@@ -41,7 +41,8 @@ const SERVICE: &[u8] = b"service/";
 pub(super) const PAST_ALL: [u8; 64] = [0xff; 64];
 
 /// The state that earlier runs left in the index.
-pub(in super::super) struct StartupState {
+#[derive(Clone, Default)]
+pub struct StartupState {
     /// The start counter, unique within a data directory.
     pub number: u64,
     pub applied: Versions,
@@ -55,7 +56,7 @@ pub(in super::super) struct StartupState {
 }
 
 /// One step forward in one log.
-pub(in super::super) struct Advance<'a> {
+pub struct Advance<'a> {
     pub region: &'a Region,
     /// The version that the entries follow.
     pub after: Version,
@@ -67,7 +68,7 @@ pub(in super::super) struct Advance<'a> {
 }
 
 /// The acknowledged state of the logs, which a reopened index must match.
-pub(in super::super) struct AppliedState<'a> {
+pub struct AppliedState<'a> {
     pub applied: &'a Versions,
     pub floors: &'a Versions,
     pub own: Option<u64>,
@@ -77,7 +78,7 @@ pub(in super::super) struct AppliedState<'a> {
 
 /// The prefix that was dropped from a log.
 #[derive(Default)]
-pub(in super::super) struct Dropped {
+pub struct Dropped {
     pub entries: u64,
     /// How many of them were not old enough.
     pub early: u64,

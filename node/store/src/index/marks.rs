@@ -31,7 +31,7 @@ const UNMARKED: &[u8] = b"unmarked";
 const EXPIRED: &[u8] = b"expired";
 
 /// Whether the purge table has a selector of a service.
-pub(super) type IsInTable<'a> = &'a dyn Fn(&str, &Selector) -> bool;
+pub type IsInTable<'a> = &'a dyn Fn(&str, &Selector) -> bool;
 
 /// Marks that are yet to be written, by name.
 #[derive(Default)]

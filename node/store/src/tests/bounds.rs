@@ -19,7 +19,7 @@ async fn a_log_that_is_too_long_loses_its_beginning_and_what_it_purged_stays_pur
         store.write(purge_url(&number.to_string()), 0, NOW).await.expect("purges");
     }
     put(&store, "new", &content(1, 100)).await;
-    store.0.purges.sweep(&store.0.tiers.index, 0).expect("sweeps");
+    store.0.purges.sweep(&*store.0.tiers.index, 0).expect("sweeps");
     let stats = store.stats();
     assert_eq!(
         (stats.purge_log_entries, stats.purge_log_entries_dropped, stats.purge_selectors),
@@ -41,7 +41,7 @@ async fn a_log_that_is_too_long_loses_its_beginning_and_what_it_purged_stays_pur
     assert_the_first_15_are_left_out(&store).await;
 
     let kept_for = Settings::default().object_lifetime_max_ms + SKEW_MAX_MS;
-    store.0.purges.sweep(&store.0.tiers.index, NOW + SKEW_MAX_MS + 1).expect("sweeps");
+    store.0.purges.sweep(&*store.0.tiers.index, NOW + SKEW_MAX_MS + 1).expect("sweeps");
     store.close().await;
     drop(store);
     let store = Store::open(bounded(), NOW + kept_for + 1).await.expect("opens");
@@ -59,7 +59,7 @@ async fn marks_of_dropped_purges_are_bounded_like_the_table_and_lose_no_purge() 
         store.write(purge_url(&number.to_string()), 0, NOW).await.expect("purges");
         // First the table merges selectors that have marks, then ones that are still in the log.
         if number < 50 || number == 99 {
-            store.0.purges.sweep(&store.0.tiers.index, 0).expect("sweeps");
+            store.0.purges.sweep(&*store.0.tiers.index, 0).expect("sweeps");
         }
     }
     let mut marks = 0;
@@ -80,7 +80,7 @@ async fn an_entry_that_an_earlier_release_dropped_purges_its_whole_service() {
         Store::open(Settings { purge_log_entries_max: 0, ..settings(dir.path()) }, NOW).await.expect("opens");
     put(&store, "unnamed", &content(1, 100)).await;
     store.write(purge_url("a"), 0, NOW).await.expect("purges");
-    store.0.purges.sweep(&store.0.tiers.index, 0).expect("sweeps");
+    store.0.purges.sweep(&*store.0.tiers.index, 0).expect("sweeps");
     let entry = store.write(purge_url("b"), 0, NOW).await.expect("purges");
     let whole = crate::pinned::with_selector(&entry, entry.purge().expect("a purge"), Selector::Service);
     store.0.tiers.index.put_meta_raw("remains", &codec::encode(&vec![whole]).expect("encodes"));

@@ -132,7 +132,7 @@ async fn an_index_that_is_found_damaged_while_it_is_used_begins_anew_and_forgets
     store.write(Change::Service(service_at("blog", 1)), 0, NOW).await.expect("writes");
     let index = &store.0.tiers.index;
     index.fail(true);
-    store.0.purges.reopen(index).expect("begins anew");
+    store.0.purges.reopen(&**index).expect("begins anew");
     // A lagging peer could send such an object.
     let old = NewObject { stamp: before, ..new("a", &store, Some(300)) };
     put_new(&store, old, &content(2, 300)).await;

@@ -69,7 +69,7 @@ async fn a_record_and_its_purge_survive_a_restart_and_the_end_of_the_log() {
     let store = reopen(store, dirs[0].path()).await;
     assert!(find(&store, "page").await.is_none());
 
-    store.0.purges.sweep(&store.0.tiers.index, u64::MAX).expect("drops all entries");
+    store.0.purges.sweep(&*store.0.tiers.index, u64::MAX).expect("drops all entries");
     let batch = store.missing(Stamp::default()).await.expect("reads").remove(0);
     assert!(batch.entries.is_empty());
     let newcomer = open(dirs[1].path()).await;

@@ -234,7 +234,7 @@ async fn a_refused_entry_is_removed_when_the_index_is_reopened() {
     let refused = store.apply(step(2)).await;
     assert!(matches!(refused, Err(StoreError::NotDurable(IndexError::Failing(_)))), "{refused:?}");
     assert!(store.stats().index_problem.is_some());
-    store.0.purges.reopen(index).expect("the disk is well");
+    store.0.purges.reopen(&**index).expect("the disk is well");
     assert_eq!((store.stats().index_problem, store.stats().index_reopened), (None, 1));
     assert_eq!(steps_in(&store).await, 1);
     let store = reopen(store, dir.path()).await;
@@ -255,7 +255,7 @@ async fn a_replica_applies_in_memory_and_writes_when_the_index_is_reopened() {
         assert!(store.apply(step(number)).await.expect("applies"));
         assert_eq!(steps_in(&store).await, number);
     }
-    store.0.purges.reopen(&store.0.tiers.index).expect("the disk is well");
+    store.0.purges.reopen(&*store.0.tiers.index).expect("the disk is well");
     assert_eq!(steps_in(&reopen(store, dir.path()).await).await, 3);
 }
 
@@ -268,7 +268,7 @@ async fn a_purge_that_memory_could_not_keep_for_the_disk_still_counts_after_a_re
     store.0.tiers.index.fail(false);
     let changes = vec![purge_url("object"), purge_url(&"long".repeat(5 << 20))];
     store.apply(batch_of("us", 7, 0, None, changes)).await.expect("applies");
-    store.0.purges.reopen(&store.0.tiers.index).expect("the disk is well");
+    store.0.purges.reopen(&*store.0.tiers.index).expect("the disk is well");
     let store = reopen(store, dir.path()).await;
     assert!(find(&store, "object").await.is_none_or(|object| store.purged(&object) != Purged::No));
 }
@@ -282,7 +282,7 @@ async fn an_index_that_lost_what_was_acknowledged_is_not_used_until_the_next_sta
     let before = codec::encode(&Versions::default()).expect("encodes");
     store.0.tiers.index.put_meta_raw("applied", &before);
     store.0.tiers.index.fail(false);
-    let lost = store.0.purges.reopen(&store.0.tiers.index);
+    let lost = store.0.purges.reopen(&*store.0.tiers.index);
     assert!(matches!(lost, Err(IndexError::Lost { .. })), "{lost:?}");
     let problem = store.stats().index_problem.expect("is told");
     assert!(problem.contains("restart the node"), "{problem}");

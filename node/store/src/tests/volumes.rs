@@ -108,7 +108,7 @@ async fn a_purge_that_expired_while_the_disk_was_away_still_forbids_a_hit() {
     put(&store, "purged", &content(1, 100)).await;
     machine.set(&store, &[]).await;
     store.write(purge_url("purged"), 0, NOW).await.expect("purges");
-    assert_eq!(store.0.purges.sweep(&store.0.tiers.index, NOW + SKEW_MAX_MS + 1).expect("sweeps"), 1);
+    assert_eq!(store.0.purges.sweep(&*store.0.tiers.index, NOW + SKEW_MAX_MS + 1).expect("sweeps"), 1);
     close(store).await;
     let store = machine.open("data", 0, &["a"]).await;
     assert_eq!(store.purged(&on_disk(&store, "purged").await.expect("is stored")), Purged::Unknown);

@@ -67,7 +67,7 @@ pub fn count(events: &[Event], index: &Index<'_>) -> Coverage {
             | Event::Records(_)
             | Event::Lookup(_) => {}
             Event::Logged { .. } => counts.one("logged"),
-            Event::Run(_) | Event::Healed { .. } | Event::End { .. } => {}
+            Event::Run(_) | Event::Observed { .. } | Event::Healed { .. } | Event::End { .. } => {}
         }
     }
     for want in wants.values() {

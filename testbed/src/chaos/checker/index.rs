@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::{
-    chaos::history::{Ended, Event, Micros, Purge, Read, Run},
+    chaos::history::{Ended, Event, Fact, Micros, Purge, Read, Run},
     faults::Fault,
     versioned::{Object, Scope},
 };
@@ -29,6 +29,8 @@ pub struct Index<'a> {
     pub has_wrong_date: bool,
     /// A node ran cut off on an old disk, so a new epoch is expected.
     pub has_fork: bool,
+    /// From each time that an operator gave up nodes which came back, until the mesh was whole again.
+    pub given_up: Vec<Span>,
     /// The reasons why nodes did not converge after healing.
     pub unconverged: Vec<(Micros, &'a str)>,
     /// Ids and versions that cannot be parsed.
@@ -119,6 +121,9 @@ impl<'a> Index<'a> {
                         _ if fault.loses_data() => {
                             nodes.iter().for_each(|node| disks.entry(node).or_default().push(span));
                         }
+                        Fault::Settle => {
+                            index.given_up.iter_mut().for_each(|span| span.to_us = span.to_us.min(*done_us));
+                        }
                         Fault::PowerCut(_) => {
                             for node in nodes {
                                 index.nodes.entry(node).or_default().power_cuts.push(span);
@@ -127,6 +132,13 @@ impl<'a> Index<'a> {
                         _ => {}
                     }
                 }
+                Event::Observed { node, at_us, fact: Fact::StopsUnwritten } => {
+                    disks.entry(node).or_default().push(Span { from_us: *at_us, to_us: *at_us });
+                }
+                Event::Observed { at_us, fact: Fact::GivesUpRegion, .. } => {
+                    index.given_up.push(Span { from_us: *at_us, to_us: Micros::MAX });
+                }
+                Event::Observed { .. } => {}
                 Event::Healed { at_us } => index.healed_us = Some(*at_us),
                 Event::Push(_)
                 | Event::PushRead(_)

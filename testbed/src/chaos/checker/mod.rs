@@ -75,6 +75,8 @@ pub fn judge(events: &[Event]) -> CheckReport {
     rules::pushed(events, &mut findings, &mut coverage);
     rules::outlived(events, &mut findings, &mut coverage);
     rules::one_away(events, &index, &mut findings, &mut coverage);
+    rules::minority(events, &index, &mut findings, &mut coverage);
+    rules::at_rest(events, &mut findings);
     rules::procedures_finish(events, &mut findings);
     coverage::lacks(&index, &mut coverage);
     let violations = findings.into_sorted(&mut coverage.counts);

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use libp2p::swarm::{DialError, dial_opts::DialOpts};
 use starling_proto::{
     NodeId, UnixMs,
     members::{Input, RosterEntry, Status},
@@ -11,7 +10,7 @@ use starling_proto::{
 use tracing::{debug, info, warn};
 
 use super::{
-    super::{peer_manager::Step, probes::DialReason, swarm::multiaddr},
+    super::{peer_manager::Step, probes::DialReason},
     ROSTER_MAX, Task, VerifiedHello,
 };
 
@@ -139,8 +138,7 @@ impl Task {
             .is_some_and(|member| member.profile.incarnation < incarnation);
         if has_restarted && self.peers.is_connected(node) {
             debug!(node = self.tickets.name(node), "a peer has restarted, so its old connections are closed");
-            // This fails only if there is no connection.
-            let _ = self.swarm.disconnect_peer_id(node.peer_id());
+            self.overlay.disconnect(node);
         }
     }
 
@@ -182,14 +180,9 @@ impl Task {
 
     fn dial(&mut self, node: NodeId, address: SocketAddr, now: UnixMs) {
         self.allow(node);
-        let dial = DialOpts::peer_id(node.peer_id()).addresses(vec![multiaddr(address)]).build();
-        match self.swarm.dial(dial) {
-            Ok(()) => {}
-            Err(DialError::DialPeerConditionFalse(_)) => debug!(%address, "a dial is already in progress"),
-            Err(error) => {
-                debug!(%address, %error, "a peer cannot be dialled");
-                self.peers.failed(node, now);
-            }
+        if let Err(error) = self.overlay.dial(node, address) {
+            debug!(%address, %error, "a peer cannot be dialled");
+            self.peers.failed(node, now);
         }
     }
 }

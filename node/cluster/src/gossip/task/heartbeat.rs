@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use libp2p::gossipsub::{IdentTopic, PublishError};
 use starling_proto::{
     UnixMs,
     members::{self, Input, Own},
@@ -10,7 +9,7 @@ use starling_proto::{
 };
 use tracing::{error, info, warn};
 
-use super::{Local, ReadLocal, Task};
+use super::{super::overlay::Topic, Local, ReadLocal, Task};
 
 /// Tickets and bans are looked through this often.
 const CHORES_MS: u64 = 1_000;
@@ -55,8 +54,8 @@ impl Task {
         if is_due(&mut self.beats.heartbeat_ms, heartbeat_ms, now) {
             let own = Self::own(local());
             let state = self.members.heartbeat(own, now);
-            if self.members.is_heartbeat_due() || self.has_earlier_neighbour() {
-                self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
+            if self.members.is_heartbeat_due() || self.overlay.has_earlier_neighbour() {
+                self.publish(Topic::Pop, &wire::Gossip::State(Box::new(state)));
             }
             self.publish_hello();
             if self.members.is_speaker() && self.members.has_turned() {
@@ -71,7 +70,7 @@ impl Task {
         {
             let to_newcomers = std::mem::take(&mut self.has_newcomers);
             let summary = self.members.summary(to_newcomers);
-            self.publish(self.topics.world.clone(), &wire::Gossip::Summary(Box::new(summary)));
+            self.publish(Topic::World, &wire::Gossip::Summary(Box::new(summary)));
         }
         if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
             self.housekeeping(now);
@@ -89,18 +88,11 @@ impl Task {
         self.view.borrow().members.values().any(|member| !member.profile.ticket.claim.shares_pop(own))
     }
 
-    /// Whether a neighbour runs a release that needs every heartbeat.
-    fn has_earlier_neighbour(&self) -> bool {
-        let (pop, watch) = (self.topics.pop.hash(), self.topics.watch.hash());
-        let mut peers = self.swarm.behaviour().gossip.all_peers();
-        peers.any(|(_, topics)| topics.contains(&&pop) && !topics.contains(&&watch))
-    }
-
     /// Announces this node's departure to the PoP, and to all other nodes.
     pub(super) fn good_bye(&mut self) {
         let state = wire::Gossip::State(Box::new(self.members.leave()));
-        self.publish(self.topics.pop.clone(), &state);
-        self.publish(self.topics.departures.clone(), &state);
+        self.publish(Topic::Pop, &state);
+        self.publish(Topic::Departures, &state);
     }
 
     /// Updates this node's greeting.
@@ -109,23 +101,22 @@ impl Task {
         self.hello.send_replace(Arc::new(hello));
     }
 
-    pub(super) fn publish(&mut self, topic: IdentTopic, message: &wire::Gossip) {
+    pub(super) fn publish(&mut self, topic: Topic, message: &wire::Gossip) {
         let bytes = match wire::encode(message) {
             Ok(bytes) => bytes,
-            Err(error) => return error!(%error, %topic, "gossip of this node cannot be sent"),
+            Err(error) => return error!(%error, ?topic, "gossip of this node cannot be sent"),
         };
         let length = bytes.len() as u64;
-        match self.swarm.behaviour_mut().gossip.publish(topic.hash(), bytes) {
-            Ok(_) => {
+        match self.overlay.publish(topic, bytes) {
+            Ok(true) => {
                 self.counts.messages_out.add(1);
                 self.counts.bytes_out.add(length);
             }
             // Alone, or the first of a PoP: nobody to tell.
-            Err(PublishError::NoPeersSubscribedToTopic) => {}
-            Err(error) => {
-                let (text, now) = (error.to_string(), self.clock.now_ms());
-                if self.throttle.should_log("publish", topic.hash().as_str(), &text, now) {
-                    warn!(%topic, "gossip of this node was not sent: {text}");
+            Ok(false) => {}
+            Err(text) => {
+                if self.throttle.should_log("publish", &format!("{topic:?}"), &text, self.clock.now_ms()) {
+                    warn!(?topic, "gossip of this node was not sent: {text}");
                 }
             }
         }
@@ -146,7 +137,7 @@ impl Task {
                 self.allow(node);
             }
         }
-        self.counts.connections.set(self.swarm.network_info().connection_counters().num_established().into());
+        self.counts.connections.set(self.overlay.connections());
     }
 
     fn advertise(&mut self, now: UnixMs) {

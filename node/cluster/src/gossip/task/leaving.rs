@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures_util::StreamExt;
 use tokio::time::timeout;
 
 use super::{super::probes::DialReason, Task};
@@ -25,10 +24,8 @@ impl Task {
         for _ in 0..PARTS {
             let _ = timeout(GOOD_BYE / PARTS, self.until_flushed()).await;
         }
-        let peers: Vec<_> = self.swarm.connected_peers().copied().collect();
-        for peer in peers {
-            // An error says that it is closed already.
-            let _ = self.swarm.disconnect_peer_id(peer);
+        for node in self.overlay.connected() {
+            self.overlay.disconnect(node);
         }
         let _ = timeout(CLOSING, self.until_nobody_is_connected()).await;
     }
@@ -47,15 +44,15 @@ impl Task {
     async fn until_flushed(&mut self) {
         loop {
             tokio::select! {
-                _ = self.swarm.select_next_some() => {}
+                _ = self.overlay.next() => {}
                 _ = self.probes.next() => {}
             }
         }
     }
 
     async fn until_nobody_is_connected(&mut self) {
-        while self.swarm.network_info().num_peers() > 0 {
-            self.swarm.select_next_some().await;
+        while self.overlay.connections() > 0 {
+            self.overlay.next().await;
         }
     }
 }

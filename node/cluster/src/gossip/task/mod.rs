@@ -8,9 +8,6 @@ mod network;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_util::StreamExt;
-use libp2p::Swarm;
-
 use starling_base::{
     clock::{self, Clock},
     identity::Identity,
@@ -30,10 +27,11 @@ use super::{
     flood::FloodControl,
     log_throttle::LogThrottle,
     metrics::Counters,
+    overlay::{Overlay, Topic},
     peer_manager::PeerManager,
     probes::{ProbeResult, Probes},
     seeds::Seeds,
-    swarm::{self, Behaviour, Topics},
+    swarm_overlay::SwarmOverlay,
     ticket_cache::TicketCache,
     validation::MessageValidator,
 };
@@ -46,9 +44,7 @@ pub struct Task {
     settings: Settings,
     identity: Arc<Identity>,
     clock: Clock,
-    listening: SocketAddr,
-    topics: Topics,
-    swarm: Swarm<Behaviour>,
+    overlay: Box<dyn Overlay>,
     members: Members,
     validator: MessageValidator,
     tickets: TicketCache,
@@ -86,15 +82,23 @@ impl Task {
         identity: Arc<Identity>,
         wires: Channels,
     ) -> Result<(Self, watch::Receiver<Arc<View>>), GossipError> {
+        let overlay = SwarmOverlay::bind(&settings, &identity)?;
+        Self::over(overlay, settings, identity, wires)
+    }
+
+    pub(super) fn over(
+        overlay: Box<dyn Overlay>,
+        settings: Settings,
+        identity: Arc<Identity>,
+        wires: Channels,
+    ) -> Result<(Self, watch::Receiver<Arc<View>>), GossipError> {
         let clock = Clock::start();
         let now = clock.now_ms();
         let home = identity.ticket.claim.clone();
-        let topics = Topics::of(&home);
-        let mut swarm = swarm::build(&identity.keypair, &topics, &settings)?;
-        let listening = swarm::listen(&mut swarm, settings.listen)?;
+
         let mut addresses = settings.addresses;
         if addresses.mesh.port() == 0 {
-            addresses.mesh.set_port(listening.port());
+            addresses.mesh.set_port(overlay.listening().port());
         }
         let weight = settings.weight;
         let profile =
@@ -104,7 +108,7 @@ impl Task {
         let Channels { greetings, link_news, probes, hello } = wires;
         let members_max = settings.members.members_max;
         let mut task = Self {
-            validator: MessageValidator { home, topics: topics.clone() },
+            validator: MessageValidator { home },
             tickets: TicketCache::new(identity.clone(), members_max),
             flood: FloodControl::new(settings.messages_per_s_max, members_max),
             seeds: Seeds::new(identity.id, &settings.peers),
@@ -122,9 +126,7 @@ impl Task {
             settings,
             identity,
             clock,
-            listening,
-            topics,
-            swarm,
+            overlay,
             members,
             hello,
             view,
@@ -144,7 +146,7 @@ impl Task {
     }
 
     pub fn listening(&self) -> SocketAddr {
-        self.listening
+        self.overlay.listening()
     }
 
     /// Runs until `stop`.
@@ -156,7 +158,7 @@ impl Task {
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
-                event = self.swarm.select_next_some() => self.on_swarm(event),
+                event = self.overlay.next() => self.on_overlay(event),
                 heard = self.incoming.greetings.recv(), if greetings_open => match heard {
                     Some(heard) => self.on_greeting(heard),
                     None => greetings_open = false,
@@ -185,9 +187,7 @@ impl Task {
                 Output::Turned { node, from, to } => self.on_turned(node, from, to),
                 Output::Forgotten(node) => self.disallow(node),
                 Output::Notice(notice) => self.on_notice(&notice, now),
-                Output::Silent(nodes) => {
-                    self.publish(self.topics.watch.clone(), &wire::Gossip::Silent(nodes))
-                }
+                Output::Silent(nodes) => self.publish(Topic::Watch, &wire::Gossip::Silent(nodes)),
             }
         }
         if let Some(view) = view {
@@ -222,8 +222,7 @@ impl Task {
             (_, Status::Left) => info!(node = name, "a peer left the mesh"),
         }
         if to == Status::Left && self.peers.is_connected(node) {
-            // An error says that there is no connection.
-            let _ = self.swarm.disconnect_peer_id(node.peer_id());
+            self.overlay.disconnect(node);
         }
     }
 
@@ -288,13 +287,13 @@ impl Task {
     fn allow(&mut self, node: NodeId) {
         let now = self.clock.now_ms();
         if node != self.identity.id && !self.flood.is_banned(node, now) {
-            self.swarm.behaviour_mut().allowed.allow_peer(node.peer_id());
+            self.overlay.allow(node);
         }
     }
 
     /// Ends all connections with `node`, and takes no more of it until it greets again.
     fn disallow(&mut self, node: NodeId) {
-        self.swarm.behaviour_mut().allowed.disallow_peer(node.peer_id());
+        self.overlay.disallow(node);
         self.tickets.forget(node);
     }
 }

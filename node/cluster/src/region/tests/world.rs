@@ -23,8 +23,7 @@ use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::super::{
-    Group, GroupStatus, Log, Settings, codec,
-    member::Tuning,
+    Group, GroupStatus, Log, RocksFiles, Settings, Tuning, codec,
     wire::{Lost, Request, Response, Wire},
 };
 
@@ -311,6 +310,7 @@ impl World {
         let group = Group::open_tuned(
             settings,
             tuning,
+            Arc::new(RocksFiles),
             wire,
             view,
             Arc::new(Logs(log)),

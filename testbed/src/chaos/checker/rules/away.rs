@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use crate::{
     chaos::{
         checker::{Coverage, Index, coverage::is_served, findings::Findings, knowledge::Span},
-        history::{Ended, Event, Found, Kind, Micros, Outcome},
+        history::{Ended, Event, Fact, Found, Kind, Micros, Outcome},
     },
     faults::{Action, DiskState, Fault},
 };
 
 /// The time that the others get to notice an unannounced absence, and to elect a leader.
-const NOTICE_US: Micros = 10_000_000;
+pub(super) const NOTICE_US: Micros = 10_000_000;
 /// Fewer members have no majority without one.
-const MEMBERS_MIN: usize = 3;
+pub(super) const MEMBERS_MIN: usize = 3;
 
 /// **P15.** While at most one member is away, every read at the other nodes works, and hits stay hits. With three members, or
 /// with none away, so does every purge, push and change.
@@ -69,6 +69,10 @@ impl<'a> Absences<'a> {
         let from = |from_us| Span { from_us, to_us: Micros::MAX };
         let mut all = Self { is_never_whole: true, away: Vec::new(), excused: vec![from(0)] };
         for event in events {
+            if let Event::Observed { at_us, fact: Fact::GivesUpRegion, .. } = event {
+                // Its nodes leave their group at once, so more than one is away.
+                all.excused.push(from(*at_us));
+            }
             let Event::Fault { at_us, done_us, fault, nodes, error } = event else { continue };
             let (gone, is_announced) = match fault {
                 Fault::Settle if error.is_none() => {

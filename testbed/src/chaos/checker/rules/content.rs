@@ -11,7 +11,7 @@ use crate::{
             index::{Committed, Node},
             knowledge::{Evidence, Id, Position, Source, Span},
         },
-        history::{Ended, Kind, Outcome, Read},
+        history::{Ended, Kind, Outcome, Purge, Read},
     },
     versioned::{Host, Scope},
 };
@@ -157,12 +157,15 @@ impl<'i, 'a> Knowledge<'i, 'a> {
 /// content that it covers. An error response is allowed.
 ///
 /// A correct mesh cannot break this. *Fenced* means that each node has applied the purge or revalidates strict services
-/// with the origin. Old disks, partitions and pauses are no excuse.
+/// with the origin. Old disks, partitions and pauses are no excuse. Only giving up a region whose nodes return is one.
 pub fn fenced_everywhere(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let is_strict = |scope: &Scope| matches!(scope, Scope::Object(host, ..) | Scope::Group(host, _) | Scope::All(host) if *host == Host::Strict);
     let fenced = |ended: &Ended| matches!(ended, Ended::Acknowledged { fenced: true, .. });
     let purges = acknowledged(index, |purge| fenced(&purge.purge.ended) && is_strict(&purge.purge.scope));
-    let reads = sorted(index.reads().filter(|read| read.object.host == Host::Strict));
+    let is_excused = |read: &Read| {
+        index.given_up.iter().any(|span| span.meets(Span { from_us: read.at_us, to_us: read.done_us }))
+    };
+    let reads = sorted(index.reads().filter(|read| read.object.host == Host::Strict && !is_excused(read)));
     let mut judged = 0;
     sweep(&purges, &reads, |read, demand| {
         let Some(version) = shown(read) else { return };
@@ -182,7 +185,6 @@ pub fn fenced_everywhere(index: &Index<'_>, findings: &mut Findings, coverage: &
 ///
 /// Every node applies every log while the mesh settles, so this follows from P1.
 pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
-    let purges = acknowledged(index, |_| true);
     let reads = sorted(index.reads().filter(|read| read.is_last));
     for read in &reads {
         let why = match (&read.outcome, shown(read)) {
@@ -193,13 +195,30 @@ pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
         findings
             .add("fresh", read.at_us, || format!("{} returned no content after healing: {why}", asked(read)));
     }
-    sweep(&purges, &reads, |read, demand| {
-        let Some(version) = shown(read) else { return };
+    demand_purges(
+        index,
+        reads.into_iter(),
+        |purge| Some(purge.done_us),
+        ("fresh", "the mesh had healed and settled"),
+        findings,
+    );
+}
+
+/// Reports the reads that bring what a hard purge covers. `due_us` says from when a purge binds them, if it does.
+pub(super) fn demand_purges<'a>(
+    index: &Index<'a>,
+    reads: impl Iterator<Item = &'a Read>,
+    due_us: impl Fn(&Purge) -> Option<Since>,
+    (rule, why): (&'static str, &str),
+    findings: &mut Findings,
+) {
+    let all = acknowledged(index, |_| true).into_iter();
+    let purges = Vec::from_iter(all.filter_map(|(_, committed)| Some((due_us(committed.purge)?, committed))));
+    sweep(&purges, &sorted(reads), |read, demand| {
         let least = index.content_versions.had(&read.object, demand.purge.first_us);
-        if version < least {
-            findings.add(rule_of(read, "fresh"), read.at_us, || {
-                too_old(read, version, least, &demand.purge, "the mesh had healed and settled")
-            });
+        if let Some(version) = shown(read).filter(|version| *version < least) {
+            findings
+                .add(rule_of(read, rule), read.at_us, || too_old(read, version, least, &demand.purge, why));
         }
     });
 }

@@ -4,14 +4,18 @@ mod away;
 mod content;
 mod demands;
 mod logs;
+mod minority;
 mod pushed;
 mod records;
+mod rest;
 
 pub use away::one_away;
 pub use content::{fenced_everywhere, fresh_at_last, of_its_time, purged_at_the_node, shown, undamaged};
 pub use logs::{converged, in_order, logged, one_purge, recorded};
+pub use minority::minority;
 pub use pushed::pushed;
 pub use records::{outlived, procedures_finish};
+pub use rest::at_rest;
 
 use crate::chaos::history::Micros;
 

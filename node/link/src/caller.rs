@@ -1,0 +1,40 @@
+//! What the cluster needs of the link. A simulation puts its own network behind it.
+
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+
+use futures_util::future::BoxFuture;
+use starling_proto::{
+    NodeId,
+    wire::{Call, Reply},
+};
+
+use super::{AskError, Greeting, Link, Peer};
+
+/// The methods of [`Link`] with the same names say what these do.
+pub trait Caller: Send + Sync + 'static {
+    fn call(&self, to: Peer, call: Call, timeout: Duration) -> BoxFuture<'_, Result<Reply, AskError>>;
+    fn greet(
+        &self,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+    ) -> BoxFuture<'_, Result<Greeting, AskError>>;
+    fn revoke(&self, nodes: BTreeSet<NodeId>);
+}
+
+impl Caller for Link {
+    fn call(&self, to: Peer, call: Call, timeout: Duration) -> BoxFuture<'_, Result<Reply, AskError>> {
+        Self::call(self, to, call, timeout)
+    }
+
+    fn greet(
+        &self,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+    ) -> BoxFuture<'_, Result<Greeting, AskError>> {
+        Self::greet(self, address, expected)
+    }
+
+    fn revoke(&self, nodes: BTreeSet<NodeId>) {
+        Self::revoke(self, nodes);
+    }
+}

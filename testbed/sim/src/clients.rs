@@ -1,0 +1,143 @@
+//! Visitors who read, and publishers who purge.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+use starling_base::records::CommitError;
+use starling_cluster::purges::{PurgeRequest, Wait};
+use starling_proto::{
+    members::Status,
+    purge::{Mode, Selector},
+    ring::Hop,
+};
+use starling_testbed::{
+    chaos::history::{By, Ended, Event, Fact, Kind, Outcome, Purge, Read},
+    client::Protocol,
+    versioned::{Host, Object, Scope},
+};
+
+use crate::{edge::url_of, node::Node, plan::one_of, world::World};
+
+pub const OBJECTS: u32 = 8;
+const ATTEMPTS: u32 = 2;
+
+pub fn object(number: u32) -> Object {
+    let host = if number.is_multiple_of(2) { Host::Available } else { Host::Strict };
+    Object { host, group: number / 2 % 2, name: number / 4, bytes: 1 }
+}
+
+/// A node that takes requests, if the drawn machine has one.
+pub fn any_node(world: &World, rng: &mut ChaCha8Rng) -> Option<&'static Node> {
+    world.node(rng.random_range(0..world.machines.len())).filter(|node| node.process.is_running())
+}
+
+pub async fn visit(world: &World, mut rng: ChaCha8Rng) {
+    let Some(node) = any_node(world, &mut rng) else { return };
+    look_at(node);
+    for _ in 0..2 {
+        read(node, object(rng.random_range(0..OBJECTS)), false).await;
+    }
+}
+
+/// Records what `starling status` would show.
+pub fn look_at(node: &Node) {
+    let (world, view) = (node.process.world, node.view());
+    let versions =
+        node.logs.stamp().iter().map(|(region, at)| (region.to_string(), at.to_string())).collect();
+    let caught_up = node.replication.trust.is_caught_up();
+    world.record(Event::Knows {
+        node: node.name(),
+        at_us: world.now_us(),
+        done_us: world.now_us(),
+        versions,
+        caught_up,
+    });
+    let dead = view.members.values().filter(|member| member.status == Status::Dead);
+    let dead = Vec::from_iter(dead.map(|member| member.profile.name().to_owned()));
+    if !dead.is_empty() {
+        world.observe(node.process.site(), Fact::Dead(dead));
+    }
+}
+
+pub async fn read(node: &Node, object: Object, is_last: bool) {
+    let world = node.process.world;
+    let at_us = world.now_us();
+    let Some((body, cache)) = node.process.run(node.get(object.clone(), Hop::Client)).await else { return };
+    let outcome = Outcome::Answered { status: 200, version: Some(body.version), damaged: None, cache };
+    let wanted = world.history.lock().len() as u64;
+    world.record(Event::Read(Read {
+        wanted,
+        attempt: 1,
+        node: node.name(),
+        object,
+        protocol: Protocol::H1,
+        kind: Kind::Whole,
+        at_us,
+        done_us: world.now_us(),
+        is_last,
+        outcome,
+    }));
+}
+
+/// Changes something at the origin, and purges it. After a failure it tries again with the same key.
+pub async fn publish(world: &World, mut rng: ChaCha8Rng) {
+    let Object { host, group, name, .. } = object(rng.random_range(0..OBJECTS));
+    // A wide purge hides the loss of an earlier one, so those are rare.
+    let (scope, by, selector) = match rng.random_range(0..24) {
+        0 => (Scope::All(host), By::All, Selector::Service),
+        1 => (Scope::Group(host, group), By::Tag, Selector::Tag(group.to_string())),
+        2 => (Scope::Group(host, group), By::Prefix, Selector::Prefix(format!("{}/o/{group}/", host.name()))),
+        _ => (Scope::Object(host, group, name), By::Url, Selector::Url(url_of(host, group, name))),
+    };
+    let version = world.origin.publish(&scope);
+    world.record(Event::Published {
+        at_us: world.now_us(),
+        done_us: world.now_us(),
+        scope: scope.clone(),
+        version,
+    });
+
+    let longest = if host == Host::Strict { Wait::Fenced } else { Wait::Applied };
+    let wait = one_of(&mut rng, &[Wait::Committed, Wait::Applied, Wait::Applied, longest, longest]);
+    let timeout = Duration::from_secs(if wait == Wait::Fenced { 10 } else { 5 });
+    let request = PurgeRequest {
+        service: host.service().to_owned(),
+        selectors: vec![selector],
+        mode: Mode::Hard,
+        wait,
+        timeout,
+        key: Some(version.into()),
+    };
+    for attempt in 1..=ATTEMPTS {
+        let Some(node) = any_node(world, &mut rng) else { continue };
+        let at_us = world.now_us();
+        let ended = match node.process.run(node.purges.purge(request.clone())).await {
+            Some(Ok(receipt)) => Ended::Acknowledged {
+                id: receipt.id.unwrap_or_default(),
+                complete: receipt.complete,
+                fenced: receipt.fenced,
+                applied: receipt.applied.into_iter().map(|applied| applied.node).collect(),
+            },
+            Some(Err(CommitError::Unknown(why) | CommitError::NotDurable(why))) => Ended::Unknown { why },
+            Some(Err(error)) => Ended::Refused { why: error.to_string() },
+            None => Ended::Unknown { why: "the node has ended".to_owned() },
+        };
+        let is_done = matches!(ended, Ended::Acknowledged { .. });
+        world.record(Event::Purge(Purge {
+            key: format!("v{version}"),
+            attempt,
+            node: node.name(),
+            scope: scope.clone(),
+            by,
+            soft: false,
+            wait: wait.as_str().to_owned(),
+            at_us,
+            done_us: world.now_us(),
+            ended,
+        }));
+        if is_done {
+            return;
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! A model of the cache and the origin: versions with stamps. The purge table, the trust and the ring's plan are the real ones.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use parking_lot::Mutex;
+use starling_base::simulation::{InjectedBug, has_bug};
+use starling_link::Peer;
+use starling_proto::{
+    Key, NodeId,
+    purge::{Purged, Stamp, Subject},
+    ring::{Candidate, Hop, Plan, plan},
+};
+use starling_testbed::versioned::{Host, Object, Scope};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::node::Node;
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+const ORIGIN_DELAY: Duration = Duration::from_millis(30);
+
+/// The latest version of each scope.
+#[derive(Default)]
+pub struct Origin(Mutex<BTreeMap<Scope, u64>>);
+
+#[derive(Clone)]
+pub struct Body {
+    pub version: u64,
+    stamp: Stamp,
+}
+
+impl Origin {
+    /// Returns the new version.
+    pub fn publish(&self, scope: &Scope) -> u64 {
+        let mut versions = self.0.lock();
+        let version = versions.values().max().unwrap_or(&1) + 1;
+        versions.insert(scope.clone(), version);
+        version
+    }
+
+    fn version_of(&self, object: &Object) -> u64 {
+        object.scopes().iter().filter_map(|scope| self.0.lock().get(scope).copied()).max().unwrap_or(1)
+    }
+}
+
+impl Node {
+    /// Returns the body, and the way that it took.
+    #[starling_base::boxed]
+    pub async fn get(&self, object: Object, hop: Hop) -> (Body, String) {
+        let (url, tags) = (url_of(object.host, object.group, object.name), [object.group.to_string()]);
+        let subject = Subject { service: object.host.service(), url: &url, tags: &tags };
+        let is_trusted =
+            self.replication.trust.is_caught_up() && (object.host != Host::Strict || self.is_fenced());
+        let disk = &self.process.machine().disk.content;
+        let stored = disk.lock().objects.get(&object).cloned();
+        if let Some(body) = stored.filter(|body| is_trusted && self.is_unpurged(subject, body)) {
+            return (body, self.name() + if self.is_fenced() { " hit" } else { " hit, unfenced" });
+        }
+
+        let (body, way) = self.fetch(&object, subject, hop).await;
+        if self.logs.stamp().covers(&body.stamp) {
+            disk.lock().objects.insert(object, body.clone());
+        }
+        (body, format!("{way}, {} miss", self.name()))
+    }
+
+    async fn fetch(&self, object: &Object, subject: Subject<'_>, hop: Hop) -> (Body, String) {
+        for candidate in self.plan(Key::of(subject.url), hop).candidates {
+            let answer = match candidate {
+                Candidate::Owner(peer) => self.ask(peer, object.clone(), Hop::Owner).await,
+                Candidate::Shield(peer) => self.ask(peer, object.clone(), Hop::Shield).await,
+                Candidate::Previous(_) | Candidate::Origin => None,
+            };
+            if let Some(answer) = answer.filter(|(body, _)| self.is_unpurged(subject, body)) {
+                return answer;
+            }
+        }
+        let body = Body { stamp: self.logs.stamp(), version: self.process.world.origin.version_of(object) };
+        sleep(ORIGIN_DELAY).await;
+        (body, "origin".to_owned())
+    }
+
+    async fn ask(&self, peer: NodeId, object: Object, hop: Hop) -> Option<(Body, String)> {
+        let Peer { id, address, carrier } = Peer::over_tcp(&self.view(), peer)?;
+        let peer = self.link.connect(address, Some(id), carrier).await.ok()?;
+        let (me, stamp, deadline) = (self.id, self.logs.stamp(), Instant::now() + 2 * PEER_TIMEOUT);
+        let answer = self.link.exchange(peer, deadline, async move {
+            if !peer.logs.stamp().covers(&stamp) {
+                let _ = timeout(PEER_TIMEOUT, peer.replication.replicator.anti_entropy(me)).await;
+            }
+            peer.get(object, hop).await
+        });
+        timeout_at(deadline, answer).await.ok()
+    }
+
+    fn plan(&self, key: Key, hop: Hop) -> Plan {
+        let (catalog, mut shields) = (self.records.catalog(), self.shields.lock());
+        if catalog.shields().map(|(_, at, _)| at).ne(shields.iter().map(|(_, ring)| ring.epoch)) {
+            *shields = shields.next(&catalog);
+        }
+        plan(&self.view(), &shields, None, key, hop)
+    }
+
+    fn is_unpurged(&self, subject: Subject<'_>, body: &Body) -> bool {
+        match self.logs.purged_subject(subject, &body.stamp) {
+            Purged::No => true,
+            Purged::Unknown if self.logs.stamp().covers(&body.stamp) => has_bug(InjectedBug::FloorIsNotSet),
+            Purged::Unknown => has_bug(InjectedBug::RebirthIsNotNoticed),
+            Purged::Soft | Purged::Hard => false,
+        }
+    }
+}
+
+pub fn url_of(host: Host, group: u32, name: u32) -> String {
+    format!("{}/o/{group}/{name}", host.name())
+}

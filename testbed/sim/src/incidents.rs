@@ -1,0 +1,207 @@
+//! Inflicts and repairs the faults of a plan, and runs its commands.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use starling_cluster::roster::RegionState;
+use starling_proto::{members::Status, purge::kinds};
+use starling_testbed::{
+    chaos::history::{Event, Fact},
+    faults::{Action, DiskState, Fault, Impairment, Nodes},
+};
+use tokio::time::{Instant, sleep_until};
+use tracing::info;
+
+use crate::{
+    disk::Condition,
+    node::Node,
+    plan::{Command, Incident, Loss, What},
+    process::Process,
+    world::{World, new_key},
+};
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Lets an incident happen, in the round that `began` then.
+pub async fn happen(world: &'static World, incident: &Incident, began: Instant) {
+    sleep_until(began + Duration::from_millis(incident.from_ms)).await;
+    info!("== #{}: {}", incident.number, world.plan.describe(incident));
+    let over = async {
+        sleep_until(began + Duration::from_millis(incident.until_ms)).await;
+        info!("== #{} is over", incident.number);
+    };
+    let (number, machine) = (incident.node, &world.machines[incident.node]);
+    let this = &[number];
+    match incident.what {
+        What::Kill | What::Stop | What::PowerCut | What::Blackout | What::LoseData(_) => {
+            take_down(world, incident, over).await
+        }
+        What::Pause => {
+            let Some(process) = world.process(number) else { return };
+            record(world, this, Fault::Pause);
+            process.pause();
+            over.await;
+            record(world, this, Fault::Resume);
+            process.resume();
+        }
+        What::Disk(condition) => {
+            // A slow disk hangs for a while at each sync.
+            let state = if condition == Condition::Full { DiskState::Full } else { DiskState::Hanging };
+            record(world, this, |nodes| Fault::Disk(nodes, state));
+            machine.disk.condition.send_replace(condition);
+            over.await;
+            record(world, this, |nodes| Fault::Disk(nodes, DiskState::Healthy));
+            machine.disk.condition.send_replace(Condition::Healthy);
+        }
+        What::Clock { off_ms } => {
+            record(world, this, |nodes| Fault::Clock(nodes, off_ms));
+            machine.clock_off_ms.store(off_ms, Relaxed);
+            over.await;
+            record(world, this, |nodes| Fault::Clock(nodes, 0));
+            machine.clock_off_ms.store(0, Relaxed);
+        }
+        What::Firewall | What::Cut { .. } | What::Link { .. } => {
+            let (fault, nodes) = impair(world, incident, 1);
+            record(world, &nodes, |_| fault);
+            over.await;
+            record(world, &[], |_| Fault::Heal);
+            impair(world, incident, -1);
+        }
+        What::Command(command) => {
+            let Some(node) = world.node(number) else { return };
+            if let Some(Err(error)) = node.process.run(operate(node, command)).await {
+                info!("== #{} has failed: {error}", incident.number);
+            }
+        }
+    }
+}
+
+/// Adds a fault to the paths, or with a `sign` of -1 takes it away. Returns it as the history has it.
+fn impair(world: &World, incident: &Incident, sign: i64) -> (Fault, Vec<usize>) {
+    let (network, site) = (&world.network, &world.plan.sites[incident.node]);
+    match &incident.what {
+        What::Cut { from, to, one_way } => {
+            network.change(from, to, |path| path.cuts += sign);
+            network.change(to, from, |path| path.cuts += if *one_way { 0 } else { sign });
+            (
+                Fault::Cut { from: selector(world, from), to: selector(world, to), one_way: *one_way },
+                [&from[..], to].concat(),
+            )
+        }
+        &What::Link { delay_ms, loss_percent } => {
+            let [inside, outside] =
+                [true, false].map(|is_inside| world.plan.nodes(|other| (other.pop == site.pop) == is_inside));
+            for (from, to) in [(&inside, &outside), (&outside, &inside)] {
+                network.change(from, to, |path| {
+                    path.delay_ms += sign * delay_ms.cast_signed();
+                    path.loss_percent += sign * i64::from(loss_percent);
+                });
+            }
+            let impairment = Impairment {
+                delay: Some(Duration::from_millis(delay_ms)),
+                loss_percent: Some(loss_percent.into()),
+                ..Impairment::default()
+            };
+            (Fault::Link { from: site.pop.clone(), to: "all".to_owned(), impairment }, Vec::new())
+        }
+        _ => {
+            network.change(&world.plan.nodes(|_| true), &[incident.node], |path| path.firewalls += sign);
+            (Fault::Fleet(Action::Firewall, Nodes(site.name.clone())), vec![incident.node])
+        }
+    }
+}
+
+async fn take_down(world: &'static World, incident: &Incident, over: impl Future) {
+    let (region, node) = (world.plan.sites[incident.node].region, world.node(incident.node));
+    let (numbers, fault): (_, fn(Nodes) -> Fault) = match incident.what {
+        What::Blackout => (world.plan.nodes(|site| site.region == region), Fault::PowerCut),
+        What::PowerCut => (vec![incident.node], Fault::PowerCut),
+        What::Stop => (vec![incident.node], Fault::Stop),
+        _ => (vec![incident.node], Fault::Kill),
+    };
+    record(world, &numbers, fault);
+    let processes = Vec::from_iter(numbers.iter().filter_map(|number| world.process(*number)));
+    if let (What::Stop, Some(node)) = (&incident.what, node) {
+        node.process.run(node.stop()).await;
+    }
+    for process in processes {
+        process.kill();
+        if matches!(incident.what, What::PowerCut | What::Blackout) {
+            process.machine().disk.content.lock().raft.lose_power();
+        }
+    }
+    // Nothing is promised for what only the lost disk had.
+    let spared = node.filter(|node| world.nodes().any(|other| other.logs.stamp().covers(&node.logs.stamp())));
+    over.await;
+    if let (What::LoseData(loss), Some(node)) = (&incident.what, spared) {
+        lose_data(node, *loss).await;
+    }
+    record(world, &numbers, Fault::Start);
+    numbers.into_iter().for_each(|number| Process::start(world, number));
+}
+
+async fn lose_data(node: &Node, loss: Loss) {
+    let (world, machine) = (node.process.world, node.process.machine());
+    if loss == Loss::Revoke
+        && let Some(other) = world.nodes().next()
+        && let Some(Err(error)) = other.process.run(other.roster.revoke(&node.id.to_string())).await
+    {
+        info!("== the key is not revoked: {error}");
+    }
+    *machine.disk.content.lock() =
+        if loss == Loss::OldDisk { machine.disk.copy.lock().clone() } else { Default::default() };
+    let fault = match loss {
+        Loss::OldDisk => Fault::OldDisk,
+        Loss::Wipe => Fault::Wipe,
+        Loss::Replace | Loss::Revoke => {
+            *machine.key.lock() = new_key();
+            Fault::Replace
+        }
+    };
+    record(world, &[node.process.number], fault);
+}
+
+/// The operator goes by what the node shows, and does not know that the dead will return.
+async fn operate(node: &Node, command: Command) -> anyhow::Result<()> {
+    let (world, site, view) = (node.process.world, node.process.site(), node.view());
+    let mut unavailable = node.roster.regions();
+    unavailable.retain(|report| report.state == RegionState::Unavailable);
+    match command {
+        Command::Recover => {
+            anyhow::ensure!(
+                site.is_durable && unavailable.iter().any(|report| report.region == site.region),
+                "nothing suggests it here"
+            );
+            world.observe(site, Fact::GivesUpRegion);
+            node.roster.recover(COMMAND_TIMEOUT).await?;
+        }
+        Command::Retire => {
+            if let Some(dead) = unavailable.iter().find(|report| report.alive == 0) {
+                world.observe(site, Fact::GivesUpRegion);
+                node.roster.retire(&dead.region).await?;
+            }
+        }
+        Command::Remove => {
+            if let Some(dead) = view.members.values().find(|member| member.status == Status::Dead) {
+                node.roster.remove(dead.profile.name(), COMMAND_TIMEOUT).await?;
+            }
+        }
+        Command::Restore => {
+            let backup =
+                Vec::from_iter(node.process.machine().disk.copy.lock().index.state.catalog.encoded());
+            for saved in backup.into_iter().filter(|saved| kinds::is_portable(&saved.name)) {
+                node.records.restore(saved).await?;
+            }
+        }
+        Command::Order => {}
+    }
+    Ok(())
+}
+
+fn record(world: &World, nodes: &[usize], fault: impl FnOnce(Nodes) -> Fault) {
+    let (fault, nodes) = (fault(selector(world, nodes)), world.plan.names(nodes));
+    world.record(Event::Fault { at_us: world.now_us(), done_us: world.now_us(), fault, nodes, error: None });
+}
+
+fn selector(world: &World, nodes: &[usize]) -> Nodes {
+    Nodes(world.plan.names(nodes).join("+"))
+}

@@ -1,0 +1,137 @@
+#![doc = include_str!("../README.md")]
+
+mod campaign;
+mod chance;
+mod clients;
+mod disk;
+mod edge;
+mod incidents;
+mod link;
+mod network;
+mod node;
+mod overlay;
+mod plan;
+mod process;
+mod run;
+mod settle;
+mod story;
+mod team;
+mod world;
+
+use std::{num::NonZeroUsize, ops::Range, process::ExitCode, time::Duration};
+
+use clap::Parser;
+use starling_allocator as _;
+use starling_base::simulation::InjectedBug;
+
+use self::plan::{Plan, Shape};
+
+const BUGS: [InjectedBug; 13] = [
+    InjectedBug::GapsAreAppliedOver,
+    InjectedBug::FloorIsNotSet,
+    InjectedBug::RestartForgetsPurges,
+    InjectedBug::EpochsAreNotCompared,
+    InjectedBug::BatchesAreAppliedTwice,
+    InjectedBug::ServesBeforeItCaughtUp,
+    InjectedBug::RebirthIsNotNoticed,
+    InjectedBug::NobodyCompares,
+    InjectedBug::SilentPopsAreNotDialled,
+    InjectedBug::OrphansAreDropped,
+    InjectedBug::RevocationsOnlyDelete,
+    InjectedBug::HungDisksAreAwaited,
+    InjectedBug::SlowRegionsKeepOrdering,
+];
+/// A run that takes longer for each of its nodes is in a loop in which no simulated time passes.
+const REAL_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Runs the real cluster code on a simulated network, disks and clocks, and checks its guarantees.
+#[derive(Parser)]
+#[command(bin_name = "testbed/simulate")]
+struct Options {
+    /// Replay this seed, and tell its story.
+    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "keep_going", "jobs"])]
+    seed: Option<u64>,
+    /// Leave out the incidents with these numbers.
+    #[arg(long, value_name = "N,N", value_delimiter = ',', requires = "seed")]
+    without: Vec<usize>,
+    /// Print only the verdict, as JSON.
+    #[arg(long, requires = "seed")]
+    json: bool,
+    /// Run so many seeds from 0, or those of a range such as 500..1000.
+    #[arg(long, default_value = "50", value_parser = parse_seeds)]
+    seeds: Range<u64>,
+    /// Report every failing seed, instead of shrinking the first.
+    #[arg(long)]
+    keep_going: bool,
+    /// Run so many seeds at once. The default is one for each core.
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
+    /// Plant this bug, such as NobodyCompares, to see the checker find it.
+    #[arg(long, value_parser = parse_bug)]
+    bug: Option<InjectedBug>,
+    #[command(flatten)]
+    shape: Shape,
+}
+
+impl Options {
+    /// The arguments that replay one seed.
+    fn arguments(&self, seed: u64, without: &[usize]) -> Vec<String> {
+        let without = Vec::from_iter(without.iter().map(usize::to_string)).join(",");
+        let all = [
+            ("--seed", Some(seed.to_string())),
+            ("--without", Some(without).filter(|numbers| !numbers.is_empty())),
+            ("--bug", self.bug.map(|bug| format!("{bug:?}"))),
+            ("--nodes", self.shape.nodes.map(|nodes| nodes.to_string())),
+            ("--pop-size", self.shape.pop_size.map(|nodes| nodes.to_string())),
+        ];
+        all.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect()
+    }
+}
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    let has_passed = match options.seed {
+        Some(seed) => replay(&options, seed),
+        None => campaign::run(&options, options.seeds.clone()),
+    };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn replay(options: &Options, seed: u64) -> bool {
+    let mut plan = Plan::draw(seed, options.shape);
+    plan.drop_incidents(&options.without);
+    // Tokio would keep the panic of a task to itself.
+    std::panic::set_hook(Box::new(|panic| fail(&panic.to_string())));
+    if options.json {
+        let limit = REAL_TIME_MAX * plan.sites.len() as u32;
+        std::thread::spawn(move || {
+            std::thread::sleep(limit);
+            fail("the run does not end");
+        });
+    } else {
+        println!("seed {seed}\n{plan}");
+    }
+    let verdict = run::run(plan, options.bug, !options.json);
+    if options.json {
+        println!("{}", serde_json::to_string(&verdict).expect("a verdict is JSON"));
+    } else {
+        campaign::print_violations(seed, &verdict);
+        println!("{} rules are broken; the trace is {}", verdict.violations.len(), verdict.trace);
+    }
+    verdict.violations.is_empty()
+}
+
+fn fail(why: &str) {
+    eprintln!("{why}");
+    std::process::exit(1);
+}
+
+fn parse_seeds(text: &str) -> Result<Range<u64>, &'static str> {
+    let (first, end) = text.split_once("..").unwrap_or(("0", text));
+    let seeds = first.parse().ok().zip(end.parse().ok()).map(|(first, end)| first..end);
+    seeds.filter(|seeds| !seeds.is_empty()).ok_or("give a number above 0, or a range such as 500..1000")
+}
+
+fn parse_bug(text: &str) -> Result<InjectedBug, String> {
+    BUGS.into_iter().find(|bug| format!("{bug:?}") == text).ok_or_else(|| format!("the bugs are {BUGS:?}"))
+}

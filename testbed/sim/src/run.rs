@@ -1,0 +1,169 @@
+//! One run: the mesh forms, goes through its rounds, rests, and the checker of `testbed/chaos` judges its history.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::{FutureExt, future::join_all};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde::{Deserialize, Serialize};
+use starling_base::{simulation::InjectedBug, tasks::Tasks};
+use starling_testbed::chaos::{
+    checker::judge,
+    history::{Event, Fact, Run},
+};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::TaskTracker;
+
+use crate::{
+    chance::{self, Purpose},
+    clients,
+    incidents::happen,
+    network::Traffic,
+    plan::{Plan, Round},
+    process::Process,
+    settle::settle,
+    story,
+    team::Team,
+    world::World,
+};
+
+const VISIT_EVERY_MS: u64 = 1_500;
+/// The longest command has two commits in another region, and a sync may take 100 ms.
+const USUAL_COMMAND_MS: u64 = 2_000;
+const IDLE_S: u64 = 6;
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Verdict {
+    /// The first violation of each rule, in the order of time.
+    pub violations: Vec<Violation>,
+    pub simulated_ms: u64,
+    pub trace: u64,
+    pub reached: BTreeSet<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Violation {
+    pub rule: String,
+    pub what: String,
+}
+
+/// A process can do this only once.
+pub fn run(plan: Plan, bug: Option<InjectedBug>, tells_story: bool) -> Verdict {
+    chance::seed_libraries(plan.seed);
+    let simulate = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        Box::leak(Box::new(runtime.expect("a runtime without I/O starts"))).block_on(async {
+            let world = World::new(plan, bug);
+            if tells_story {
+                story::begin(world.started);
+            }
+            live(world).await;
+            verdict(world)
+        })
+    };
+    std::thread::spawn(simulate).join().expect("a panic ends the process")
+}
+
+async fn live(world: &'static World) {
+    let (plan, team): (_, &Team) = (&world.plan, Box::leak(Box::default()));
+    let members = plan.sites.iter().filter(|site| site.is_durable);
+    world.record(Event::Run(Run {
+        seed: plan.seed,
+        topology: "simulated".to_owned(),
+        netns: false,
+        nodes: members.map(|site| (site.name.clone(), site.region.to_owned())).collect(),
+        seconds: plan.rounds.iter().map(|round| round.lasts_ms).sum::<u64>() / 1_000,
+        again: format!("testbed/simulate --seed {}", plan.seed),
+        fence_ms: starling_cluster::region::Settings::default().fence.as_millis() as u64,
+    }));
+    world.observe(&plan.sites[0], Fact::UsualCommandMs(USUAL_COMMAND_MS));
+    if !become_whole(world, team).await {
+        return;
+    }
+    for (number, round) in (1..).zip(&plan.rounds) {
+        tracing::info!("== round {number}");
+        play(world, team, number, round).await;
+        if !become_whole(world, team).await {
+            return;
+        }
+    }
+    rest(world).await;
+}
+
+async fn play(world: &'static World, team: &'static Team, number: u64, round: &'static Round) {
+    let (tasks, began) = (TaskTracker::new(), Instant::now());
+    for incident in &round.incidents {
+        tasks.start(happen(world, incident, began));
+    }
+    // Each arrival has its time, and a generator for what it does.
+    let arrivals = |purpose, every_ms: u64| {
+        let mut rng = chance::generator(world.plan.seed, purpose, number);
+        (0..round.lasts_ms / every_ms).map(move |_| {
+            (
+                sleep(Duration::from_millis(rng.random_range(0..round.lasts_ms))),
+                ChaCha8Rng::from_rng(&mut rng),
+            )
+        })
+    };
+    for (time, rng) in arrivals(Purpose::Reads, VISIT_EVERY_MS) {
+        tasks.start(time.then(move |()| clients::visit(world, rng)));
+    }
+    for (time, rng) in arrivals(Purpose::Purges, world.plan.pace_ms) {
+        tasks.start(time.then(move |()| clients::publish(world, rng)));
+    }
+    for (time, rng) in arrivals(Purpose::Records, 2 * world.plan.pace_ms) {
+        tasks.start(time.then(move |()| team.act(world, rng)));
+    }
+    tasks.close();
+    tasks.wait().await;
+}
+
+/// Starts all nodes that do not run, lets the mesh settle, and asks every node for everything.
+async fn become_whole(world: &'static World, team: &Team) -> bool {
+    for number in 0..world.machines.len() {
+        if world.process(number).is_none() {
+            sleep(Duration::from_millis(rand::random_range(0..500))).await;
+            Process::start(world, number);
+        }
+    }
+    if !settle(world).await {
+        return false;
+    }
+    for node in world.nodes() {
+        clients::look_at(node);
+        team.list(node);
+        join_all((0..clients::OBJECTS).map(|number| clients::read(node, clients::object(number), true)))
+            .await;
+        let disk = &node.process.machine().disk;
+        *disk.copy.lock() = disk.content.lock().clone();
+    }
+    true
+}
+
+async fn rest(world: &World) {
+    world.network.traffic.lock().fill(Traffic::default());
+    sleep(Duration::from_secs(IDLE_S)).await;
+    for (site, Traffic { calls, bytes }) in world.plan.sites.iter().zip(world.network.traffic.lock().iter()) {
+        world.observe(
+            site,
+            Fact::Idle { nodes: world.machines.len() as u64, calls: calls / IDLE_S, bytes: bytes / IDLE_S },
+        );
+    }
+}
+
+fn verdict(world: &World) -> Verdict {
+    let mut rules = BTreeSet::new();
+    let first =
+        judge(&world.history.lock()).violations.into_iter().filter(|found| rules.insert(found.rule.clone()));
+    Verdict {
+        violations: first
+            .map(|found| Violation {
+                rule: found.rule,
+                what: format!("at {:.3} s: {}", found.at_us as f64 / 1e6, found.what),
+            })
+            .collect(),
+        simulated_ms: world.now_us() / 1_000,
+        trace: world.network.trace(),
+        reached: world.reached.lock().iter().map(|branch| format!("{branch:?}")).collect(),
+    }
+}

@@ -1,0 +1,110 @@
+//! The machines of a run, and its history. A run has a process to itself, so nothing is ever freed.
+
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+};
+
+use libp2p_identity::Keypair;
+use parking_lot::Mutex;
+use starling_base::simulation::{InjectedBug, RareBranch};
+use starling_testbed::chaos::history::{Event, Fact, Micros};
+use tokio::time::Instant;
+
+use crate::{
+    disk::Disk,
+    edge::Origin,
+    network::Network,
+    node::Node,
+    plan::{Plan, Site},
+    process::Process,
+    story,
+};
+
+/// The machine with number 0 has this port.
+const FIRST_PORT: u16 = 7_000;
+
+pub struct World {
+    pub plan: Plan,
+    pub bug: Option<InjectedBug>,
+    pub started: Instant,
+    pub machines: Vec<Machine>,
+    pub network: Network,
+    pub origin: Origin,
+    pub history: Mutex<Vec<Event>>,
+    pub reached: Mutex<BTreeSet<RareBranch>>,
+    last_us: AtomicU64,
+}
+
+/// What outlasts a node's process.
+pub struct Machine {
+    pub key: Mutex<Keypair>,
+    pub disk: Disk,
+    pub clock_off_ms: AtomicI64,
+    pub process: Mutex<Option<&'static Process>>,
+}
+
+impl World {
+    pub fn new(plan: Plan, bug: Option<InjectedBug>) -> &'static Self {
+        let machine = |_| Machine {
+            key: Mutex::new(new_key()),
+            disk: Disk::default(),
+            clock_off_ms: 0.into(),
+            process: Mutex::default(),
+        };
+        Box::leak(Box::new(Self {
+            bug,
+            started: Instant::now(),
+            machines: plan.sites.iter().map(machine).collect(),
+            network: Network::new(&plan.sites),
+            origin: Origin::default(),
+            history: Mutex::default(),
+            reached: Mutex::default(),
+            last_us: 0.into(),
+            plan,
+        }))
+    }
+
+    /// Each call gives a later time, since the checker orders events by it, and work takes no simulated time.
+    pub fn now_us(&self) -> Micros {
+        let now_us = (self.started.elapsed().as_micros() as Micros).max(self.last_us.load(Relaxed) + 1);
+        self.last_us.store(now_us, Relaxed);
+        now_us
+    }
+
+    pub fn record(&self, event: Event) {
+        story::tell(&event);
+        self.history.lock().push(event);
+    }
+
+    pub fn observe(&self, site: &Site, fact: Fact) {
+        self.record(Event::Observed { node: site.name.clone(), at_us: self.now_us(), fact });
+    }
+
+    pub fn process(&self, number: usize) -> Option<&'static Process> {
+        *self.machines[number].process.lock()
+    }
+
+    /// The node on this machine, once it listens.
+    pub fn node(&self, number: usize) -> Option<&'static Node> {
+        self.process(number)?.node.get()
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &'static Node> {
+        (0..self.machines.len()).filter_map(|number| self.node(number))
+    }
+}
+
+pub fn new_key() -> Keypair {
+    Keypair::ed25519_from_bytes(rand::random::<[u8; 32]>()).expect("any 32 bytes are a key")
+}
+
+/// No socket is ever opened. An open mesh admits only addresses of loopback.
+pub fn address_of(number: usize) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + number as u16))
+}
+
+pub fn number_at(address: SocketAddr) -> usize {
+    (address.port() - FIRST_PORT).into()
+}
