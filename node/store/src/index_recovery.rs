@@ -1,4 +1,4 @@
-//! Reopens the index after a failed write, once the disk recovers.
+//! Reopens the index after a failed write, and writes what it lacks, once the disk recovers.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Logs, index::Index};
 
+const QUICK: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The pauses before the index is reopened.
@@ -22,7 +23,7 @@ impl Logs {
         let (mut backoff, mut ticks) = (RETRY, clock::ticks(LOOK_EVERY));
         loop {
             let since = Instant::now();
-            while !self.0.index.has_failed() {
+            while !self.0.index.has_failed() && !self.has_unwritten() {
                 ticks.tick().await;
             }
             if since.elapsed() >= HEALED {
@@ -30,10 +31,20 @@ impl Logs {
             }
             sleep(backoff.advance()).await;
             prepare();
-            let inner = self.0.clone();
             // The result is logged and shown in the status.
-            let _ = spawn_syncing(move || inner.purges.reopen(&*inner.index)).await;
+            if !self.has_unwritten() || self.is_quick().await {
+                let _ = self.step(|purges, index| Ok(purges.reopen(index))).await;
+            }
         }
+    }
+
+    /// Writes what the disk lacks, while entries are still applied in memory. A disk that is slow at it would hold them up.
+    async fn is_quick(&self) -> bool {
+        // A write that was given up must end first.
+        drop(self.0.writing.lock().await);
+        let began = Instant::now();
+        let written = spawn_syncing(self.monitored(|purges, index| purges.write_unwritten(index))).await;
+        matches!(written, Ok(Ok(_))) && began.elapsed() < QUICK
     }
 }
 

@@ -379,7 +379,7 @@ impl Store {
         self.0.logs.merge_catalog(encoded).await
     }
 
-    /// Whether the disk has stopped answering, so that no entry is applied.
+    /// Whether the disk has stopped answering.
     pub fn is_stalled(&self) -> bool {
         self.0.logs.is_stalled()
     }
@@ -402,7 +402,7 @@ impl Store {
     }
 
     /// Declares that batches and merged catalogs are durable on other nodes. From now on they take effect in memory while
-    /// the index cannot be written, and the store holds a reserve of space for the logs.
+    /// the disk fails or hangs, and the store holds a reserve of space for the logs.
     pub fn replicate(&self) {
         self.0.logs.replicate()
     }
@@ -414,7 +414,7 @@ impl Store {
         self.0.logs.apply(batch).await
     }
 
-    /// Like [`apply`](Self::apply), but waits for a stalled disk.
+    /// Like [`apply`](Self::apply), but a standalone node waits for a stalled disk.
     pub async fn apply_at_length(&self, batch: Batch) -> Result<bool, StoreError> {
         self.0.logs.apply_at_length(batch).await
     }

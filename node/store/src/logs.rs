@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use starling_base::tasks::{Tasks, spawn_blocking, spawn_syncing};
+use starling_base::{
+    simulation::{InjectedBug, has_bug},
+    tasks::{Tasks, spawn_blocking, spawn_syncing},
+};
 use starling_proto::{
     UnixMs,
     purge::{
-        Batch, Catalog, Change, Entry, EntryId, Purged, Record, Region, ServiceChange, Stamp, Subject,
-        Version, Versions,
+        Batch, Catalog, Change, Entry, EntryId, Orphans, Purged, Record, Region, ServiceChange, Stamp,
+        Subject, Version, Versions,
     },
 };
 use tokio::sync::watch;
@@ -78,22 +81,21 @@ impl Logs {
         keep: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<(), StoreError> {
         let forget = move |catalog: &mut Catalog| catalog.forget_deletions(before_ms, keep);
-        self.step(move |purges, index| purges.edit_catalog(index, forget)).await
+        self.step(move |purges, index| purges.edit_catalog(Some(index), forget)).await
     }
 
     pub async fn snapshot(&self) -> Result<(Stamp, Arc<Catalog>), StoreError> {
-        self.unless_stalled(self.step(|purges, _| Ok((purges.stamp(), purges.catalog().borrow().clone()))))
-            .await
+        self.in_memory(Purges::snapshot).await
     }
 
     pub async fn merge_catalog(&self, encoded: Vec<ServiceChange>) -> Result<Vec<String>, StoreError> {
-        let merge = move |purges: &Purges, index: &dyn LogIndex| {
+        let merge = move |purges: &Purges, index: Option<&dyn LogIndex>| {
             let before = purges.catalog().borrow().clone();
             purges.edit_catalog(index, |catalog| catalog.merge(&encoded))?;
             let after = purges.catalog().borrow().clone();
             Ok(after.changed_records(&before, Record::BUCKET).into_iter().map(str::to_owned).collect())
         };
-        self.unless_stalled(self.step(merge)).await
+        self.step_or_in_memory(merge).await
     }
 
     pub fn is_stalled(&self) -> bool {
@@ -109,15 +111,25 @@ impl Logs {
     }
 
     pub async fn apply(&self, batch: Batch) -> Result<bool, StoreError> {
-        self.unless_stalled(self.apply_at_length(batch)).await
+        self.step_or_in_memory(move |purges, index| purges.apply(index, &batch)).await
     }
 
     pub async fn apply_at_length(&self, batch: Batch) -> Result<bool, StoreError> {
-        self.step(move |purges, index| purges.apply(index, &batch)).await
+        if self.may_pass_disk_by() {
+            return self.apply(batch).await;
+        }
+        self.step(move |purges, index| purges.apply(Some(index), &batch)).await
     }
 
     pub async fn missing(&self, there: Stamp) -> Result<Vec<Batch>, StoreError> {
-        self.on_log(move |purges, index| purges.missing(index, &there).map_err(StoreError::Unreadable)).await
+        if self.is_stalled() {
+            // An empty answer would say that nothing is missing.
+            let batches = self.0.purges.missing(None, &there).map_err(StoreError::Unreadable)?;
+            let has_all = self.stamp().iter().all(|(region, at)| there.get(region) >= Some(at));
+            return if batches.is_empty() && !has_all { Err(StoreError::Stalled) } else { Ok(batches) };
+        }
+        self.on_log(move |purges, index| purges.missing(Some(index), &there).map_err(StoreError::Unreadable))
+            .await
     }
 
     pub async fn missing_of(
@@ -160,6 +172,42 @@ impl Logs {
         self.0.purges.check_subject(subject, stamp)
     }
 
+    /// Whether a purge of a past epoch names this object, which other nodes may never have applied.
+    pub fn has_orphan_of(&self, subject: Subject<'_>) -> bool {
+        self.0.purges.has_orphan_of(subject)
+    }
+
+    pub async fn orphans(&self) -> Result<Option<Orphans>, StoreError> {
+        self.in_memory(Purges::orphans).await
+    }
+
+    fn may_pass_disk_by(&self) -> bool {
+        self.0.purges.is_replica.load(Relaxed) && !has_bug(InjectedBug::HungDisksAreAwaited)
+    }
+
+    /// A replica makes the change in memory if its disk stalls, so `work` may run twice.
+    async fn step_or_in_memory<T: Send + 'static>(
+        &self,
+        work: impl Fn(&Purges, Option<&dyn LogIndex>) -> Result<T, StoreError> + Send + Sync + 'static,
+    ) -> Result<T, StoreError> {
+        let work = Arc::new(work);
+        let on_disk = work.clone();
+        match self.unless_stalled(self.step(move |purges, index| on_disk(purges, Some(index)))).await {
+            Err(StoreError::Stalled) if self.may_pass_disk_by() => {
+                self.in_memory(move |purges| work(purges, None)).await?
+            }
+            done => done,
+        }
+    }
+
+    async fn in_memory<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Purges) -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let purges = self.0.purges.clone();
+        spawn_blocking(move || work(&purges)).await.map_err(|_| StoreError::Closed)
+    }
+
     /// Runs a log change under the write lock.
     pub(crate) async fn step<T: Send + 'static>(
         &self,
@@ -173,7 +221,8 @@ impl Logs {
             tiers.inspect(|tiers| tiers.memory.leave(purges.bytes()));
             done
         });
-        spawn_syncing(work).await.unwrap_or(Err(StoreError::Closed))
+        let started = if self.has_unwritten() { spawn_blocking(work) } else { spawn_syncing(work) };
+        started.await.unwrap_or(Err(StoreError::Closed))
     }
 
     /// Reads the logs.

@@ -171,7 +171,15 @@ impl Store {
             memory_evictions: tiers.memory.evictions(),
             records_damaged: tiers.index.damaged(),
             index_problem: index_recovery::problem(&tiers.index),
-            disk_problem: self.0.health.problem(),
+            disk_problem: self.0.health.problem().or_else(|| {
+                let is_slow = purges.has_unwritten() && tiers.index.failure().borrow().is_none();
+                is_slow.then(|| {
+                    format!(
+                        "the disk of {} is too slow: purges are applied in memory, and written later",
+                        tiers.settings.dir.display()
+                    )
+                })
+            }),
             index_reopened: tiers.index.reopened(),
             write_queue_bytes: self.sum(|volume| volume.disk.dirty_bytes()),
             purge_selectors: purges.selectors(),

@@ -3,19 +3,21 @@
 //!
 //! An entry is on disk before it is in the table, and in the table before it is acknowledged. The stamp that
 //! fetches take is swapped last, so a stamp never claims a purge that lookups do not know yet. Only a replica
-//! whose index has failed goes on without the disk: see [`Unwritten`].
+//! whose disk has failed or hangs goes on without it: see [`behind`].
 //!
 //! Invariants:
 //! - Only the latest epoch of a region's log is applied and served.
 //! - An entry that was not applied lies below the floor of its region, on disk and in the table.
 //! - An entry that is dropped early leaves marks or [`PinnedEntries`] on disk.
 
+mod behind;
+
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use starling_base::{
     metrics::Counter,
     simulation::{InjectedBug, RareBranch, has_bug, reach},
@@ -23,15 +25,15 @@ use starling_base::{
 use starling_proto::{
     UnixMs,
     purge::{
-        Base, Batch, Catalog, Change, Entry, EntryId, PurgeTable, Purged, Region, Selector, Stamp, Subject,
-        Version, Versions,
+        Base, Batch, Catalog, Change, Entry, EntryId, Orphans, PurgeTable, Purged, Region, Selector, Stamp,
+        Subject, Version, Versions,
     },
 };
 use tokio::sync::watch;
 
 use super::{
     errors::{IndexError, StoreError},
-    log_index::{Advance, AppliedState, LogIndex, StartupState},
+    log_index::{Advance, LogIndex, StartupState},
     object::Object,
     pinned::PinnedEntries,
     recent_entries::RecentEntries,
@@ -61,7 +63,7 @@ pub(super) struct Purges {
     /// The applied versions. The replicator watches them.
     stamp: watch::Sender<Stamp>,
     recent: RwLock<RecentEntries>,
-    /// Serialises log writes. Holds the epoch of the log that this node started, if any.
+    /// Held for a change in memory, and never while the disk works. Holds the epoch of the log that this node started, if any.
     writing: Mutex<Option<u64>>,
     pinned: Mutex<PinnedEntries>,
     /// Whether the logs are durable on other nodes.
@@ -72,6 +74,8 @@ pub(super) struct Purges {
     pub merged: Counter,
     pub dropped: Counter,
 }
+
+type Writing<'a> = MutexGuard<'a, Option<u64>>;
 
 /// The space left in a reply.
 struct Budget {
@@ -131,10 +135,6 @@ impl Purges {
         self.stamp.borrow().clone()
     }
 
-    pub fn has_unwritten(&self) -> bool {
-        self.unwritten.lock().written.is_some()
-    }
-
     pub fn stamps(&self) -> watch::Receiver<Stamp> {
         self.stamp.subscribe()
     }
@@ -176,13 +176,14 @@ impl Purges {
         let entry = Entry { region: region.clone(), version, at_ms, key, change };
         let entries = std::slice::from_ref(&entry);
         let begins = goes_on.is_none();
-        self.advance(index, &Advance { region, after, base: None, entries, begins })?;
+        self.advance(&mut own, Some(index), &Advance { region, after, base: None, entries, begins })?;
         *own = Some(after.epoch);
         Ok(entry)
     }
 
     /// Writes and applies a batch's new entries; blocks. Returns whether there were any.
-    pub fn apply(&self, index: &dyn LogIndex, batch: &Batch) -> Result<bool, StoreError> {
+    /// Without an index, it applies them in memory.
+    pub fn apply(&self, index: Option<&dyn LogIndex>, batch: &Batch) -> Result<bool, StoreError> {
         let Batch { region, since, after, base, entries } = batch;
         let mut last = after.index;
         for entry in entries {
@@ -191,7 +192,7 @@ impl Purges {
                 return Err(StoreError::Torn { region: region.clone(), at: last });
             }
         }
-        let _writing = self.writing.lock();
+        let mut writing = self.writing.lock();
         let here = self.stamp().get(region);
         let here = match here {
             Some(here) if has_bug(InjectedBug::EpochsAreNotCompared) => {
@@ -211,12 +212,17 @@ impl Purges {
         }
         let new = entries.iter().position(|entry| entry.version.index > known).unwrap_or(entries.len());
         let after = Version { index: after.index.max(known), ..*after };
-        self.advance(index, &Advance { region, after, base, entries: &entries[new..], begins: false })?;
+        self.advance(
+            &mut writing,
+            index,
+            &Advance { region, after, base, entries: &entries[new..], begins: false },
+        )?;
         Ok(true)
     }
 
     /// The entries that `there` lacks, up to the batch limits, with at most one base.
-    pub fn missing(&self, index: &dyn LogIndex, there: &Versions) -> Result<Vec<Batch>, IndexError> {
+    /// Without an index, it leaves out the logs of which memory has too little.
+    pub fn missing(&self, index: Option<&dyn LogIndex>, there: &Versions) -> Result<Vec<Batch>, IndexError> {
         let mut batches = Vec::new();
         let mut room = Budget::new();
         for (region, here) in self.stamp().iter() {
@@ -224,9 +230,10 @@ impl Purges {
                 break;
             }
             let Some(since) = since(here, there.get(region)) else { continue };
-            let entries = match self.recent_after(region, since, &room) {
-                Some(entries) => entries,
-                None => index.entries_from(region, next(since), room.entries, room.bytes)?,
+            let entries = match (self.recent_after(region, since, &room), index) {
+                (Some(entries), _) => entries,
+                (None, None) => continue,
+                (None, Some(index)) => index.entries_from(region, next(since), room.entries, room.bytes)?,
             };
             let batch = self.batch(region, since, here, entries);
             let is_full = batch.base.is_some();
@@ -295,6 +302,22 @@ impl Purges {
         self.table.read().check(subject, stamp)
     }
 
+    pub fn has_orphan_of(&self, subject: Subject<'_>) -> bool {
+        let catalog = self.catalog.borrow().clone();
+        self.table.read().has_orphan_of(subject, &catalog)
+    }
+
+    pub fn orphans(&self) -> Option<Orphans> {
+        let catalog = self.catalog.borrow().clone();
+        self.table.read().orphans(&catalog)
+    }
+
+    /// The catalog, with the positions of exactly the entries that it contains; blocks, but not for the disk.
+    pub fn snapshot(&self) -> (Stamp, Arc<Catalog>) {
+        let _unchanged = self.writing.lock();
+        (self.stamp(), self.catalog.borrow().clone())
+    }
+
     /// Drops expired purges and truncates overlong logs; blocks. `oldest_ms` is the fetch time of the oldest usable
     /// object.
     pub fn sweep(&self, index: &dyn LogIndex, oldest_ms: UnixMs) -> Result<usize, IndexError> {
@@ -325,45 +348,16 @@ impl Purges {
     /// Changes the catalog without an entry; blocks. `edit` returns whether it changed anything.
     pub fn edit_catalog(
         &self,
-        index: &dyn LogIndex,
+        index: Option<&dyn LogIndex>,
         edit: impl FnOnce(&mut Catalog) -> bool,
     ) -> Result<(), StoreError> {
-        let _writing = self.writing.lock();
+        let mut writing = self.writing.lock();
         let before = self.catalog.borrow().clone();
         let mut after = Catalog::clone(&before);
         if edit(&mut after) {
-            index.replace_catalog(&before, &after).or_else(|error| self.defer(index, error, &[]))?;
+            self.persist(&mut writing, index, &[], |index| index.replace_catalog(&before, &after))?;
             self.catalog.send_replace(Arc::new(after));
         }
-        Ok(())
-    }
-
-    /// Reopens a failed index and restores the applied state; blocks. Nothing is applied, swept or read meanwhile.
-    pub fn reopen(&self, index: &dyn LogIndex) -> Result<(), IndexError> {
-        let own = self.writing.lock();
-        let pinned = self.pinned.lock();
-        let mut unwritten = self.unwritten.lock();
-        let floors = unwritten.floors(self.table.read().floors().clone());
-        let (applied, catalog) = (self.stamp(), self.catalog.borrow().clone());
-        let known = AppliedState {
-            applied: &applied,
-            floors: &floors,
-            own: *own,
-            catalog: &catalog,
-            pinned: &pinned,
-        };
-        index.reopen(&known, unwritten.written.as_ref().unwrap_or(&applied), &unwritten.entries)?;
-        unwritten.clear();
-        Ok(())
-    }
-
-    /// Leaves a failed write to [`reopen`](Self::reopen), if this is a replica. The caller must hold the write lock.
-    fn defer(&self, index: &dyn LogIndex, error: IndexError, entries: &[Entry]) -> Result<(), StoreError> {
-        if !self.is_replica.load(Ordering::Relaxed) || !index.has_failed() {
-            return Err(StoreError::NotDurable(error));
-        }
-        reach(RareBranch::AppliedInMemory);
-        self.unwritten.lock().add(self.stamp(), entries);
         Ok(())
     }
 
@@ -419,8 +413,13 @@ impl Purges {
         }
     }
 
-    /// Updates the disk, then the table and catalog, then the stamp. The caller must hold the write lock.
-    fn advance(&self, index: &dyn LogIndex, advance: &Advance<'_>) -> Result<(), StoreError> {
+    /// Updates the disk, then the table and catalog, then the stamp.
+    fn advance(
+        &self,
+        writing: &mut Writing<'_>,
+        index: Option<&dyn LogIndex>,
+        advance: &Advance<'_>,
+    ) -> Result<(), StoreError> {
         let Advance { region, after, base, entries, .. } = *advance;
         let mut applied = Versions::clone(&self.stamp());
         applied.set(region.clone(), advance.last());
@@ -432,9 +431,10 @@ impl Purges {
             self.unwritten.lock().floors(floors)
         });
         let (before, catalog) = (self.catalog.borrow().clone(), self.catalog_after(advance));
-        index
-            .advance(advance, &applied, floors.as_ref(), catalog.as_ref().map(|after| (&*before, after)))
-            .or_else(|error| self.defer(index, error, entries))?;
+        let change = catalog.as_ref().map(|after| (&*before, after));
+        self.persist(writing, index, entries, |index| {
+            index.advance(advance, &applied, floors.as_ref(), change)
+        })?;
         self.take_in(advance);
         if let Some(catalog) = catalog {
             self.catalog.send_replace(Arc::new(catalog));

@@ -197,8 +197,8 @@ impl DiskHealth {
         let what = match (self.reads.stalled(), self.logs.stalled()) {
             (None, None) => "it takes no new objects",
             (Some(_), None) => "its objects are fetched again",
-            (None, Some(_)) => "it takes no new objects, and no purge is applied here",
-            (Some(_), Some(_)) => "its objects are fetched again, and no purge is applied here",
+            (None, Some(_)) => "it takes no new objects, and no purge is written here",
+            (Some(_), Some(_)) => "its objects are fetched again, and no purge is written here",
         };
         Some(format!("the disk of {dir} has not answered for {seconds} s: until it does, {what}"))
     }

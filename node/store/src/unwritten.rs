@@ -7,11 +7,13 @@ use starling_proto::purge::{Entry, Stamp, Versions};
 /// Beyond this, the entries count as skipped on disk. The table still has their purges until the next start.
 const BYTES_MAX: usize = 16 << 20;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Unwritten {
     /// How far the logs are on disk, if that is less than what is applied.
     pub written: Option<Stamp>,
     pub entries: Vec<Entry>,
+    /// Counts all that was ever added, changes of the catalog too.
+    pub changes: u64,
     bytes: usize,
     /// Up to here, some entries never reach the disk.
     skipped: Versions,
@@ -21,6 +23,7 @@ impl Unwritten {
     /// Adds entries that follow `applied`.
     pub fn add(&mut self, applied: Stamp, entries: &[Entry]) {
         self.written.get_or_insert(applied);
+        self.changes += 1;
         self.entries.extend_from_slice(entries);
         self.bytes += entries.iter().map(|entry| size_of::<Entry>() + entry.text_bytes()).sum::<usize>();
         if self.bytes > BYTES_MAX {

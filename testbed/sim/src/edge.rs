@@ -13,7 +13,10 @@ use starling_proto::{
 use starling_testbed::versioned::{Host, Object, Scope};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::node::Node;
+use crate::{
+    clients::{OBJECTS, object},
+    node::Node,
+};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const ORIGIN_DELAY: Duration = Duration::from_millis(30);
@@ -70,7 +73,9 @@ impl Node {
                 Candidate::Shield(peer) => self.ask(peer, object.clone(), Hop::Shield).await,
                 Candidate::Previous(_) | Candidate::Origin => None,
             };
-            if let Some(answer) = answer.filter(|(body, _)| self.is_unpurged(subject, body)) {
+            if let Some(answer) =
+                answer.filter(|(body, _)| self.is_unpurged(subject, body) && !self.has_orphan_of(subject))
+            {
                 return answer;
             }
         }
@@ -98,6 +103,20 @@ impl Node {
             *shields = shields.next(&catalog);
         }
         plan(&self.view(), &shields, None, key, hop)
+    }
+
+    fn has_orphan_of(&self, subject: Subject<'_>) -> bool {
+        self.logs.has_orphan_of(subject) && self.process.world.bug != Some(InjectedBug::OrphansAreDropped)
+    }
+
+    pub fn has_orphans(&self) -> bool {
+        (0..OBJECTS).map(object).any(|Object { host, group, name, .. }| {
+            self.has_orphan_of(Subject {
+                service: host.service(),
+                url: &url_of(host, group, name),
+                tags: &[group.to_string()],
+            })
+        })
     }
 
     fn is_unpurged(&self, subject: Subject<'_>, body: &Body) -> bool {

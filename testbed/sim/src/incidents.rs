@@ -192,7 +192,7 @@ async fn operate(node: &Node, command: Command) -> anyhow::Result<()> {
                 node.records.restore(saved).await?;
             }
         }
-        Command::Order => {}
+        Command::Order => drop(node.roster.choose_order(Some(site.region.to_owned())).await?),
     }
     Ok(())
 }

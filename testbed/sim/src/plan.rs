@@ -14,7 +14,7 @@ const REGIONS: [&str; 3] = ["ap", "eu", "us"];
 /// Sizes with their weights. Small meshes are cheap, and have the least to spare.
 const SIZES: [(usize, u32); 7] = [(2, 36), (3, 40), (4, 12), (5, 5), (6, 3), (7, 2), (8, 2)];
 /// Rounds are added until they last this long, without the time to settle.
-const ROUNDS_MS: u64 = 125_000;
+const ROUNDS_MS: u64 = 135_000;
 /// The commands of a round go on for this long after its last repair.
 const AFTERMATH_MS: u64 = 4_000;
 

@@ -54,9 +54,7 @@ pub fn run(plan: Plan, bug: Option<InjectedBug>, tells_story: bool) -> Verdict {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         Box::leak(Box::new(runtime.expect("a runtime without I/O starts"))).block_on(async {
             let world = World::new(plan, bug);
-            if tells_story {
-                story::begin(world.started);
-            }
+            story::begin(world.started, tells_story);
             live(world).await;
             verdict(world)
         })

@@ -83,6 +83,8 @@ fn defect_of(node: &Node) -> Option<&'static str> {
         ),
         (node.replication.trust.is_caught_up(), "has not caught up"),
         (node.is_fenced(), "is unfenced"),
+        (!node.has_orphans(), "holds purges that the present epoch lacks"),
+        (node.roster.order().slow.is_empty(), "takes a region for slow"),
         (!node.logs.has_unwritten(), "has entries only in memory"),
     ];
     demands.into_iter().find(|(is_met, _)| !is_met).map(|(_, why)| why)

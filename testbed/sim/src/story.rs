@@ -13,14 +13,14 @@ use starling_testbed::{
     faults::Fault,
 };
 use tokio::time::Instant;
-use tracing::{Level, Metadata, Subscriber, field::Field, info, span};
+use tracing::{Level, Metadata, Subscriber, field::Field, info, level_filters::LevelFilter, span};
 
 struct Story {
-    started: Instant,
-}
+    started: Instant, is_told: bool }
 
-pub fn begin(started: Instant) {
-    tracing::subscriber::set_global_default(Story { started }).expect("a process has one run");
+/// Without any subscriber, each span of openraft would be offered to the `log` crate.
+pub fn begin(started: Instant, is_told: bool) {
+    tracing::subscriber::set_global_default(Story { started, is_told }).expect("a process has one run");
 }
 
 pub fn tell(event: &Event) {
@@ -56,7 +56,9 @@ pub fn tell(event: &Event) {
 }
 
 impl Subscriber for Story {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+    fn max_level_hint(&self) -> Option<LevelFilter> { Some(if self.is_told { LevelFilter::INFO } else { LevelFilter::OFF }) }
+
+fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.is_event() && *metadata.level() <= Level::INFO && metadata.target().starts_with("starling")
     }
 

@@ -60,6 +60,7 @@ use starling_proto::{
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use self::metrics::Counters;
+pub(crate) use self::task::bridges::silent_pops;
 pub use self::{settings::Settings, task::Task};
 
 /// The most nodes probed at once on behalf of [`Gossip::seek`].

@@ -4,7 +4,7 @@
 //! the moment at which this node learnt of the acknowledgement, in milliseconds of its monotonic clock.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -31,6 +31,8 @@ pub struct AckLog(Arc<Inner>);
 
 struct Inner {
     state: Mutex<Acks>,
+    /// The live nodes for which no receipt waits.
+    lagging: Mutex<BTreeSet<NodeId>>,
     /// Increases whenever a node advances.
     generation: watch::Sender<u64>,
     view: watch::Receiver<Arc<View>>,
@@ -50,7 +52,12 @@ struct Progress(VecDeque<(u64, u64)>);
 
 impl AckLog {
     pub fn new(view: watch::Receiver<Arc<View>>) -> Self {
-        Self(Arc::new(Inner { state: Mutex::default(), generation: watch::Sender::new(0), view }))
+        Self(Arc::new(Inner {
+            state: Mutex::default(),
+            lagging: Mutex::default(),
+            generation: watch::Sender::new(0),
+            view,
+        }))
     }
 
     /// The log is committed up to here.
@@ -90,14 +97,14 @@ impl AckLog {
         self.0.state.lock().receipt(of, &view)
     }
 
-    /// Like [`receipt`](Self::receipt), but waits until only dead nodes are missing, or until the deadline.
+    /// Like [`receipt`](Self::receipt), but waits until only dead and lagging nodes are missing, or until the deadline.
     pub async fn when_complete(&self, of: Version, deadline: Instant) -> Option<Receipt> {
         let (mut generation, mut view) = (self.0.generation.subscribe(), self.0.view.clone());
         loop {
             generation.borrow_and_update();
             view.borrow_and_update();
             let receipt = self.receipt(of)?;
-            if receipt.missing.is_empty() {
+            if receipt.missing.iter().all(|node| self.is_lagging(node)) {
                 return Some(receipt);
             }
             let news = async {
@@ -109,6 +116,16 @@ impl AckLog {
             if timeout_at(deadline, news).await != Ok(true) {
                 return Some(receipt);
             }
+        }
+    }
+
+    pub fn is_lagging(&self, node: &NodeId) -> bool {
+        self.0.lagging.lock().contains(node)
+    }
+
+    pub fn set_lagging(&self, nodes: BTreeSet<NodeId>) {
+        if std::mem::replace(&mut *self.0.lagging.lock(), nodes.clone()) != nodes {
+            self.notify();
         }
     }
 

@@ -54,7 +54,7 @@ impl AckTracker {
         Self(Arc::new(Inner { parts, permits: Semaphore::new(REQUESTS_MAX) }))
     }
 
-    /// Waits until only dead nodes are missing, or until the deadline. Unrecorded times default to `at_most_ms()`.
+    /// Waits until only dead and lagging nodes are missing, or until the deadline. Unrecorded times default to `at_most_ms()`.
     pub async fn receipt(&self, id: &EntryId, deadline: Instant, at_most_ms: impl Fn() -> u64) -> Receipt {
         loop {
             let started = Instant::now();
@@ -66,6 +66,7 @@ impl AckTracker {
             self.add_unnamed(id, &mut receipt, at_most_ms());
             self.add_me(id, &mut receipt, at_most_ms());
 
+            receipt.missing.retain(|node| !self.is_lagging(node));
             self.0.parts.gossip.seek(&receipt.missing);
             if receipt.missing.is_empty() || Instant::now() >= deadline {
                 return receipt;
@@ -76,6 +77,21 @@ impl AckTracker {
 
     /// Builds a receipt from local knowledge, without waiting.
     pub fn known(&self, id: &EntryId, at_most_ms: u64) -> Receipt {
+        let mut receipt = self.known_of_all(id, at_most_ms);
+        receipt.missing.retain(|node| !self.is_lagging(node));
+        receipt
+    }
+
+    pub(crate) fn is_lagging(&self, node: &NodeId) -> bool {
+        self.0.parts.ack_log.is_lagging(node)
+    }
+
+    /// Sets the other nodes that receipts list with the dead.
+    pub(crate) fn set_lagging(&self, nodes: BTreeSet<NodeId>) {
+        self.0.parts.ack_log.set_lagging(nodes);
+    }
+
+    fn known_of_all(&self, id: &EntryId, at_most_ms: u64) -> Receipt {
         let Parts { ack_log, replicator, view, region, .. } = &self.0.parts;
         if let Some(receipt) = (id.region == *region).then(|| ack_log.receipt(id.version)).flatten() {
             return receipt;

@@ -8,7 +8,7 @@ use starling_proto::{
     purge::{Change, EntryId, Region, Stamp},
     wire::Committed,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     CommitError, LogParts, Purges, Replication, millis,
@@ -51,11 +51,21 @@ impl Purges {
         deadline: Instant,
         regions: Regions,
     ) -> Result<Commit, Failure> {
-        let (mut commit, by) = self.propose(change, key, deadline, regions).await?;
-        if commit.applied_after_ms.is_none() && self.await_applied(&commit.committed.id, by, deadline).await {
-            commit.applied_after_ms = Some(commit.since_ms());
+        loop {
+            let (mut commit, by) = self.propose(change.clone(), key, deadline, regions).await?;
+            let id = &commit.committed.id;
+            if commit.applied_after_ms.is_none() && self.await_applied(id, by, deadline).await {
+                commit.applied_after_ms = Some(commit.since_ms());
+            }
+            // A group that was given up has committed it, and perhaps no node applies that epoch any more.
+            let is_lost = commit.applied_after_ms.is_none() && is_passed(&self.0.parts.store.stamp(), id);
+            if !is_lost || !matches!(change, Change::Purge(_)) {
+                return Ok(commit);
+            }
+            if timeout_at(deadline, sleep(FETCH_EVERY)).await.is_err() {
+                return Err(Failure::Unknown(format!("{id} belongs to a past epoch of its log")));
+            }
         }
-        Ok(commit)
     }
 
     /// Commits a change. If another region committed it, the result names the node that was asked there.

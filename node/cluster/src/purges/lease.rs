@@ -145,7 +145,7 @@ impl Leases {
     }
 
     /// Whether that region had a quorum that this node reached, within the time of a lease.
-    pub(super) fn has(&self, region: &Region) -> bool {
+    pub(crate) fn has(&self, region: &Region) -> bool {
         let applied = self.0.parts.stamps.borrow().clone();
         self.0.fence.lock().ends_ms(region, &applied) > Some(self.0.parts.clock.up_ms())
     }

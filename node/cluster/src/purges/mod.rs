@@ -28,7 +28,7 @@ mod commit;
 mod converge;
 mod lease;
 mod metrics;
-mod order;
+pub(crate) mod order;
 mod propose;
 mod push;
 mod receipt;

@@ -1,29 +1,47 @@
 //! Step 1, for a conditional change: all nodes propose it to the same region, whose log then refuses the second of two.
 //!
-//! That region is the first by name from which the node has a lease. Nodes that do not reach each other choose different
-//! ones, and the catalog merges their changes later.
+//! Among the regions from which the node has a lease, that is the operator's choice, or else the first by name. A region that has
+//! reported itself slow comes last. Nodes that do not reach each other choose different ones, and the catalog merges their
+//! changes later.
 
 use std::collections::BTreeMap;
 
-use starling_proto::{NodeId, purge::Region};
+use starling_proto::{
+    NodeId,
+    purge::{Region, kinds::ORDER},
+};
 
 use super::Replication;
 
-/// The first region may just have failed.
-const REGIONS_MAX: usize = 2;
+/// The key of the record that names the operator's choice.
+pub(crate) const CHOSEN: &str = "chosen";
+/// A record whose key is this and a region says that the region is slow.
+pub(crate) const SLOW: &str = "slow/";
 
 impl Replication {
-    /// Whom to ask before all others. `None` is the local region.
-    pub(super) fn ordering_nodes(&self) -> Vec<Option<NodeId>> {
+    /// The regions that can order changes, the best first, each with the node to ask there. `None` is the local region.
+    pub(crate) fn ordering_regions(&self) -> Vec<(Region, Option<NodeId>)> {
         let view = self.view.borrow().clone();
         let mut regions = BTreeMap::new();
-        for node in [view.me].into_iter().chain(view.nearest_per_region()) {
+        for node in [view.me].into_iter().chain(super::propose::Proposer::others(self)) {
             if let Some(member) = view.members.get(&node) {
                 let region = Region::new(&member.profile.ticket.claim.region);
                 regions.entry(region).or_insert((node != view.me).then_some(node));
             }
         }
-        regions.retain(|region, _| self.leases.has(region));
-        regions.into_values().take(REGIONS_MAX).collect()
+        let chosen = self.chosen_region();
+        let mut regions = Vec::from_iter(regions.into_iter().filter(|(region, _)| self.leases.has(region)));
+        regions.sort_by_key(|(region, _)| {
+            (self.is_slow(region.as_str()), chosen.as_deref() != Some(region.as_str()))
+        });
+        regions
+    }
+
+    pub(crate) fn chosen_region(&self) -> Option<String> {
+        self.logs().catalog().borrow().value(ORDER.name, CHOSEN).map(str::to_owned)
+    }
+
+    pub(crate) fn is_slow(&self, region: &str) -> bool {
+        self.logs().catalog().borrow().value(ORDER.name, &format!("{SLOW}{region}")).is_some()
     }
 }

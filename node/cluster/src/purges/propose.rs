@@ -1,7 +1,7 @@
 //! Step 1, in a mesh: chooses the region that commits a change.
 //!
 //! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. Its
-//! own comes last if most voters are dead. It repeats this until the deadline, because an election ends quickly. All
+//! own comes last if it is slow, or most voters are dead. It repeats this until the deadline, because an election ends quickly. All
 //! attempts carry the same key, so a region commits the change once. Two regions may both commit it if the first does
 //! not respond, which is harmless.
 
@@ -26,6 +26,8 @@ const SLICE_MIN: Duration = Duration::from_millis(20);
 const MARGIN: Duration = Duration::from_millis(100);
 /// Nodes of other regions that are asked in one round.
 const OTHERS_MAX: usize = 6;
+/// The first region that orders changes may just have failed.
+const ORDERING_MAX: usize = 2;
 
 /// Sends proposals to regions.
 pub trait Proposer: Send + Sync + 'static {
@@ -33,7 +35,7 @@ pub trait Proposer: Send + Sync + 'static {
     fn name(&self) -> String;
     /// Proposes to the local region.
     fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
-    /// Whether most voters of the local region may be alive.
+    /// Whether most voters of the local region may be alive, and commit in time.
     fn may_have_quorum(&self) -> bool {
         true
     }
@@ -246,18 +248,21 @@ impl Proposer for Replication {
     }
 
     fn may_have_quorum(&self) -> bool {
-        self.group.may_have_quorum()
+        self.group.may_have_quorum() && !self.is_slow(self.logs().region())
     }
 
     fn ordering(&self) -> Vec<Option<NodeId>> {
-        self.ordering_nodes()
+        self.ordering_regions().into_iter().map(|(_, node)| node).take(ORDERING_MAX).collect()
     }
 
     fn others(&self) -> Vec<NodeId> {
-        let view = self.view.borrow();
+        let view = self.view.borrow().clone();
         let mut nodes = view.nearest_per_region();
         // A cache can only forward the proposal, and a suspect node may use up the time.
-        nodes.sort_by_key(|node| (view.members[node].status, !view.members[node].is_durable()));
+        nodes.sort_by_cached_key(|node| {
+            let member = &view.members[node];
+            (self.is_slow(&member.profile.ticket.claim.region), member.status, !member.is_durable())
+        });
         nodes
     }
 

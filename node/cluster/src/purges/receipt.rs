@@ -12,7 +12,7 @@ use starling_proto::{
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Applied, CommitError, LogParts, PurgeReceipt, Purges, Replication, Wait,
+    AckTracker, Applied, CommitError, LogParts, PurgeReceipt, Purges, Replication, Wait,
     commit::{Commit, is_passed},
     millis,
     recent_purges::RecentPurge,
@@ -144,7 +144,9 @@ impl Purges {
         missing.sort();
         let Committed { id, at_ms, .. } = &commit.committed;
         let committed_at = (*at_ms > 0).then(|| timestamp(*at_ms));
-        let dead = view.map_or_else(Vec::new, |view| dead(&view, &applied));
+        let dead = view
+            .zip(replication.as_ref())
+            .map_or_else(Vec::new, |(view, replication)| dead(&view, &replication.acks, &applied));
         let (id, cdns) = (Some(id.to_string()), Vec::new());
         PurgeReceipt { id, committed_at, complete, fenced, applied, missing, dead, cdns }
     }
@@ -177,7 +179,7 @@ impl Purges {
             let has_it = |name: &String| purge.receipt.applied.iter().any(|told| told.node == *name);
             let missing = known.missing.iter().map(|node| view.name_of(node));
             purge.receipt.missing = missing.filter(|name| !has_it(name)).collect();
-            purge.receipt.dead = dead(&view, &purge.receipt.applied);
+            purge.receipt.dead = dead(&view, &replication.acks, &purge.receipt.applied);
             purge.receipt.complete = purge.receipt.missing.is_empty();
             purge.receipt.fenced |=
                 all_have(&view, &known) || purge.fenced_at.is_some_and(|at| at <= Instant::now());
@@ -194,9 +196,10 @@ pub(super) fn all_have(view: &View, receipt: &Receipt) -> bool {
         && view.members.iter().all(|(id, member)| has_it.contains(id) || member.has_stopped())
 }
 
-/// The names of the dead nodes that lack the purge.
-fn dead(view: &View, applied: &[Applied]) -> Vec<String> {
-    let dead = view.members.values().filter(|member| member.status == Status::Dead);
-    let names: BTreeSet<&str> = dead.map(|member| member.profile.name()).collect();
+/// The names of the dead and the lagging nodes that lack the purge.
+fn dead(view: &View, acks: &AckTracker, applied: &[Applied]) -> Vec<String> {
+    let dead =
+        view.members.iter().filter(|(id, member)| member.status == Status::Dead || acks.is_lagging(id));
+    let names: BTreeSet<&str> = dead.map(|(_, member)| member.profile.name()).collect();
     names.into_iter().filter(|name| applied.iter().all(|at| at.node != *name)).map(str::to_owned).collect()
 }

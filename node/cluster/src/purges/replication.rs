@@ -119,6 +119,10 @@ impl Replication {
         Ok(Self { group, replicator, acks, leases, trust, link, view, roster, counters })
     }
 
+    pub(crate) fn logs(&self) -> &Logs {
+        &self.replicator.0.parts.store
+    }
+
     /// Replicates and renews leases until `stop`. The caller runs the group, because the group must stop earlier.
     pub fn start(&self, tasks: &TaskTracker, stop: &CancellationToken) {
         tasks.keep("replication", stop, self.replicator.clone().run(self.group.status(), stop.clone()));

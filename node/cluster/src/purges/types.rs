@@ -27,7 +27,7 @@ pub enum Wait {
     Accepted,
     /// The purge survives any restart, and the loss of a minority of the region's voters.
     Committed,
-    /// Every node that is not dead has applied the purge.
+    /// Every node that is neither dead nor lagging has applied the purge.
     #[default]
     Applied,
     /// Every node has applied the purge, or has lost its lease and revalidates services whose freshness is strict.
@@ -63,7 +63,7 @@ pub struct PurgeReceipt {
     pub applied: Vec<Applied>,
     /// The names of the live nodes that have not acknowledged the purge.
     pub missing: Vec<String>,
-    /// The names of the dead nodes that have not acknowledged it. They apply it when they return.
+    /// The names of the dead and the lagging nodes that have not acknowledged it. They apply it when they catch up.
     #[serde(default)]
     pub dead: Vec<String>,
     /// The other CDNs to which the purge is sent. They do not count for `complete`.

@@ -16,7 +16,7 @@ use std::{
     io,
     ops::{Bound, RangeBounds},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_base::tasks::spawn_blocking;
 use starling_proto::NodeId;
 
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
@@ -87,6 +88,8 @@ pub(super) struct Disk {
     pub syncing: Syncing,
     /// Held while choosing the start of the log.
     pub purging: Mutex<()>,
+    /// When each call of [`Disk::run`] began that has not returned.
+    running: Mutex<Vec<Weak<Instant>>>,
     closed: CancellationToken,
     /// Declared after the database, so that it drops once that is closed.
     _closing: DropGuard,
@@ -152,6 +155,7 @@ impl Disk {
             checkpoint: Mutex::default(),
             syncing: Syncing::default(),
             purging: Mutex::default(),
+            running: Mutex::default(),
             _closing,
             closed,
         })
@@ -205,11 +209,22 @@ impl Disk {
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let disk = Arc::clone(self);
+        let (disk, began) = (Arc::clone(self), Arc::new(Instant::now()));
+        {
+            let mut running = self.running.lock();
+            running.retain(|began| began.strong_count() > 0);
+            running.push(Arc::downgrade(&began));
+        }
         match spawn_blocking(move || work(&disk)).await {
             Ok(done) => done,
             Err(error) => Err(io::Error::other(error)),
         }
+    }
+
+    /// When the oldest work began that the disk has not finished.
+    pub fn busy_since(&self) -> Option<Instant> {
+        let oldest = self.running.lock().iter().find_map(Weak::upgrade);
+        oldest.map(|began| *began).into_iter().chain(self.syncing.since()).min()
     }
 
     pub fn get<T: DeserializeOwned>(&self, name: Name) -> io::Result<Option<T>> {

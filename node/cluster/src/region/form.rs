@@ -82,6 +82,7 @@ impl Member {
         };
         let promise = Promise { by: me, epoch, set: ids.clone() };
         *self.forming.lock() = Some(epoch);
+        *self.begun_epoch.lock() = known.map(|known| (epoch, known));
         if self.store_promise(running, Some(promise.clone())).await.is_ok()
             && self.all_promise(&promise).await
             && now.elapsed() < FRESH

@@ -67,7 +67,7 @@ impl Member {
     pub async fn lead(&self, running: &Running, leading: &mut Leading) {
         running.raft.runtime_config().elect(false);
         // A leader acknowledges only what it has applied, and gets proposals only if it can be called.
-        if self.log.is_stalled() || self.yields_leadership() {
+        if self.is_stalled() || self.yields_leadership() {
             self.step_down().await;
         }
         if let Some(changing) = leading.changing.take() {
@@ -156,6 +156,7 @@ impl Member {
         let epoch = self.clock.wall_ms().max(known.max(known_head).saturating_add(1));
         tracing::error!(region = %self.settings.region, epoch, "entries of the region's log are lost, so a new epoch begins");
         reach(RareBranch::NewEpoch);
+        *self.begun_epoch.lock() = self.known_head().map(|known| (epoch, known));
         let member_infos = membership.nodes().map(|(id, member_info)| {
             let mut member_info = member_info.clone();
             (member_info.group_id, member_info.epoch) = (group_id, epoch);
@@ -252,7 +253,7 @@ impl Member {
         let lacks = self.lacks(known, metrics);
         let may_campaign = !running.is_newcomer.load(Relaxed)
             && !self.yields_leadership()
-            && !self.log.is_stalled()
+            && !self.is_stalled()
             && (!lacks || self.is_lost.load(Relaxed))
             && self.is_election_due(running, metrics.membership_config.membership()).await
             && !self.is_leaving();

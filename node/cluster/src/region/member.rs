@@ -87,6 +87,11 @@ pub(super) struct Member {
     pub is_lost: AtomicBool,
     /// The log still lacks entries that were known at the previous tick.
     pub is_lacking: AtomicBool,
+    pub is_disk_stalled: AtomicBool,
+    /// How long the latest commit of this node as the leader took.
+    pub latest_commit: Mutex<Duration>,
+    /// The epoch that this node has begun, and the last entry from before that it knew of.
+    pub begun_epoch: Mutex<Option<(u64, Version)>>,
     /// A leaving node does not campaign, or it could win back the leadership that it transferred.
     pub leaving: AtomicU32,
     /// This node is shutting down.
@@ -131,6 +136,7 @@ pub(super) struct Running {
 enum Ended {
     Stopped,
     Failed(String),
+    Hung,
     /// A later group replaced this one permanently.
     Superseded(u64),
     /// The group's log has diverged from this node's.
@@ -260,7 +266,13 @@ impl Member {
                     *self.running.lock() = Some(running.clone());
                     let ended = self.supervise(running, &stop).await;
                     *self.running.lock() = None;
-                    self.end(raft, closed).await;
+                    if matches!(ended, Ended::Hung) {
+                        self.fail(format!("the disk of {} does not answer", self.settings.dir.display()));
+                        stop.run_until_cancelled(self.end(raft, closed.clone())).await;
+                        stop.run_until_cancelled(closed.cancelled()).await;
+                    } else {
+                        self.end(raft, closed).await;
+                    }
                     ended
                 }
                 Err(error) => Ended::Failed(error.to_string()),
@@ -268,6 +280,8 @@ impl Member {
             let region = &self.settings.region;
             let forgotten = match ended {
                 Ended::Stopped => break,
+                Ended::Hung if stop.is_cancelled() => break,
+                Ended::Hung => Ok(()),
                 Ended::Superseded(group_id) => {
                     reach(RareBranch::SupersededGroup);
                     tracing::warn!(%region, group_id, "a later Raft group has superseded this one");
@@ -398,7 +412,8 @@ impl Member {
         let mut metrics = running.raft.metrics();
         let mut superseded = self.superseded.subscribe();
         let work = self.work(running.clone());
-        tokio::pin!(work);
+        let hung = self.until_hung(&running.disk);
+        tokio::pin!(work, hung);
         loop {
             self.publish(&metrics.borrow_and_update());
             if let Err(fatal) = &metrics.borrow().running_state {
@@ -415,6 +430,7 @@ impl Member {
                 },
                 _ = superseded.changed() => {}
                 () = running.overwritten.cancelled() => return Ended::Overwritten,
+                () = &mut hung => return Ended::Hung,
                 () = &mut work => {}
             }
         }

@@ -5,7 +5,7 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`member`] | runs Raft, and restarts it after a failure |
+//! | [`member`], [`stall`] | runs Raft, and restarts it after a failure or a hung disk |
 //! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
 //! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
 //! | [`elections`], [`stopping`] | who may campaign and lead; the hand-over of votes |
@@ -34,6 +34,7 @@ mod release;
 mod rocks;
 mod runtime;
 mod settings;
+mod stall;
 mod stopping;
 mod storage;
 mod syncing;
@@ -177,6 +178,9 @@ impl Group {
             known: Mutex::default(),
             is_lost: false.into(),
             is_lacking: false.into(),
+            is_disk_stalled: false.into(),
+            latest_commit: Mutex::default(),
+            begun_epoch: Mutex::default(),
             leaving: 0.into(),
             is_stopping: false.into(),
             stopping: Mutex::default(),
@@ -261,6 +265,21 @@ impl Group {
     /// The peers that this node can call, but that cannot call it. It is empty if one of those asked can.
     pub fn unreached_by(&self) -> Vec<NodeId> {
         self.0.unreached_by.lock().clone()
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.0.is_stalled()
+    }
+
+    /// How long the latest commit of this node as the leader took, unless that was asked before.
+    pub(crate) fn take_latest_commit(&self) -> Duration {
+        std::mem::take(&mut self.0.latest_commit.lock())
+    }
+
+    /// The last entry that was known when this node began the log's present epoch, if it did.
+    pub(crate) fn entry_before_epoch(&self) -> Option<Version> {
+        let (epoch, before) = (*self.0.begun_epoch.lock())?;
+        (self.0.log.applied()?.epoch == epoch).then_some(before)
     }
 
     /// Whether the region has a group or can form one, and most of its voters may work.

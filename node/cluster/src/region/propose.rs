@@ -276,7 +276,11 @@ impl Member {
         let (sender, response) = oneshot::channel();
         // The task outlives the caller, so that the key stays locked until the outcome is known.
         self.tasks.start(async move {
+            let began = Instant::now();
             let written = raft.client_write(proposed).await;
+            if written.is_ok() {
+                *member.latest_commit.lock() = began.elapsed();
+            }
             drop(writing);
             if let Some(setting) = setting {
                 member.unlock_key(CATALOG, setting);
@@ -372,7 +376,7 @@ impl Member {
         // A successor that lacks an entry cannot win this node's vote. The queued lock already holds back new writes,
         // also if those in progress outlast the wait.
         let mut idle = pin!(self.writing.write());
-        let patience = if self.log.is_stalled() { Duration::ZERO } else { limit / 2 };
+        let patience = if self.is_stalled() { Duration::ZERO } else { limit / 2 };
         let _idle = timeout(patience, &mut idle).await;
         let metrics = running.metrics();
         let Some((group_id, _)) = id_and_epoch(metrics.membership_config.membership()) else { return };

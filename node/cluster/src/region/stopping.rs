@@ -59,7 +59,7 @@ impl Member {
         };
         let has_quorum = running.is_led(self.settings.election)
             || self.most_voters(|voter| self.status_of(voter) == Status::Alive);
-        if !has_quorum || self.log.is_stalled() || self.live().iter().all(|(id, _)| *id == me) {
+        if !has_quorum || self.is_stalled() || self.live().iter().all(|(id, _)| *id == me) {
             return true;
         }
         if running.leads() {

@@ -52,6 +52,11 @@ impl Syncing {
         if state.synced == state.written { committed } else { committed.min(state.synced) }
     }
 
+    /// When the running sync began.
+    pub fn since(&self) -> Option<Instant> {
+        self.0.borrow().since
+    }
+
     /// Records Raft's commit position.
     pub fn commit(&self, committed: Option<LogId>) {
         *self.1.lock() = committed;

@@ -4,10 +4,16 @@
 //! | --- | --- |
 //! | `maintain` | enrols this node; as a leader, records departures and removes nodes by rule |
 //! | `commands` | what an operator asks for: remove, revoke, retire, recover |
+//! | `lag` | records the live nodes that do not keep up |
+//! | `order` | the region that orders changes, and those that are too slow for it |
+//! | `orphans` | commits the purges of a group again that was given up |
 //! | `problems` | the states that need an operator, each with its remedy |
 
 mod commands;
+mod lag;
 mod maintain;
+mod order;
+mod orphans;
 mod problems;
 mod released;
 
@@ -27,6 +33,7 @@ use tokio::{
 
 pub use self::{
     commands::{CommandError, RegionReport, RegionState},
+    order::Order,
     released::Problem,
 };
 use crate::{
@@ -83,11 +90,12 @@ impl RosterManager {
         let observe = async {
             loop {
                 self.note_absences();
+                self.0.parts.replication.acks.set_lagging(self.lagging(&self.view()).into_keys().collect());
                 self.find_problems().await;
                 sleep(TICK).await;
             }
         };
-        tokio::join!(observe, self.maintain());
+        tokio::join!(observe, self.maintain(), self.watch_lag(), self.watch_speed(), self.carry_orphans());
     }
 
     /// For how long this node has seen a member dead or stopped.
@@ -101,6 +109,10 @@ impl RosterManager {
         for (node, member) in view.members.iter().filter(|(_, member)| !member.status.is_in_ring()) {
             absent.entry(*node).or_insert_with(|| (member.status, Instant::now()));
         }
+    }
+
+    fn leads(&self) -> bool {
+        self.0.parts.purges.leader() == Some(self.view().me)
     }
 
     fn view(&self) -> Arc<View> {

@@ -16,6 +16,7 @@ use starling_proto::{
 use tokio::time::Instant;
 
 use super::{Parts, RosterManager, has_live_node};
+use crate::gossip::silent_pops;
 
 /// Starts, elections and reloads cause these states briefly, so they are reported only after this time.
 const LASTING: Duration = Duration::from_secs(8);
@@ -29,8 +30,20 @@ const NODE_ISOLATED: &str = "NodeIsolated";
 const REGION_UNAVAILABLE: &str = "RegionUnavailable";
 const FILES_DIFFER: &str = "FilesDiffer";
 const CLOCKS_DIFFER: &str = "ClocksDiffer";
-const KINDS: [&str; 6] =
-    [NODE_DOWN, NODE_UNREACHABLE, NODE_ISOLATED, REGION_UNAVAILABLE, FILES_DIFFER, CLOCKS_DIFFER];
+pub(super) const NODE_LAGGING: &str = "NodeLagging";
+const POP_SILENT: &str = "PopSilent";
+const REGION_SLOW: &str = "RegionSlow";
+const KINDS: [&str; 9] = [
+    NODE_DOWN,
+    NODE_UNREACHABLE,
+    NODE_ISOLATED,
+    REGION_UNAVAILABLE,
+    FILES_DIFFER,
+    CLOCKS_DIFFER,
+    NODE_LAGGING,
+    POP_SILENT,
+    REGION_SLOW,
+];
 
 impl RosterManager {
     pub fn diagnosis(&self) -> Vec<Problem> {
@@ -49,6 +62,12 @@ impl RosterManager {
             unleased.take(LISTED_MAX).map(|(region, _)| self.of_region(&view, &roster, &region)).collect();
         found.extend(self.isolation(&view, &roster));
         found.extend(of_nodes(&view, Status::Dead).chain(of_nodes(&view, Status::Suspect)));
+        found.extend(self.of_lag(&view).into_iter().take(LISTED_MAX));
+        // A node without any connection has reported that.
+        if self.0.parts.gossip.is_connected() {
+            found.extend(of_silent_pops(&view));
+        }
+        found.extend(self.slow_regions().into_iter().map(of_slow_region));
         found.extend(of_files(&view, &roster));
         found.extend(self.of_clocks(&view).await);
         let mut problems = self.0.problems.lock();
@@ -174,6 +193,27 @@ fn of_nodes(view: &View, status: Status) -> impl Iterator<Item = Problem> {
         };
         Some(problem.about("node", name).in_check("nodes"))
     })
+}
+
+fn of_silent_pops(view: &View) -> impl Iterator<Item = Problem> {
+    silent_pops(view).into_iter().take(LISTED_MAX).map(|(pop, nodes)| {
+        let text = format!(
+            "the PoP {pop} lives, but its reports do not reach {}, whose DNS leaves it out",
+            view.name_of(&view.me)
+        );
+        let remedy = format!(
+            "open UDP {}, and the same port of its peers",
+            view.members[&nodes[0]].profile.addresses.mesh
+        );
+        Problem::failure(POP_SILENT, text, remedy).about("pop", pop.to_string()).in_check("nodes")
+    })
+}
+
+fn of_slow_region(region: String) -> Problem {
+    let text = format!("region {region} commits slowly, so other regions take its purges and changes");
+    Problem::warning(REGION_SLOW, text, "check the disks of its voters, and the network between them")
+        .about("region", region)
+        .in_check("nodes")
 }
 
 fn of_files(view: &View, roster: &Roster) -> Option<Problem> {

@@ -140,11 +140,18 @@ impl Handle {
     }
 
     /// Reopens RocksDB if a write failed and the disk has recovered. Waits for readers. `settle` repairs the database
-    /// before it is shared, and is told whether it was emptied because of corruption.
+    /// before it is shared, and is told whether it was emptied because of corruption. Without a failure, only `settle` runs.
     pub fn reopen(
         &self,
         settle: impl FnOnce(&Opened, bool) -> Result<(), IndexError>,
     ) -> Result<(), IndexError> {
+        if self.failure.borrow().is_none() {
+            let settled = settle(&*self.db()?, false);
+            if let Err(IndexError::Rocks(error)) = &settled {
+                self.failed(error);
+            }
+            return settled;
+        }
         let reopened = probe(&self.path).and_then(|()| {
             let is_damaged = self.failure.borrow().as_ref().is_some_and(|failure| failure.is_damage);
             let mut place = self.db.write();

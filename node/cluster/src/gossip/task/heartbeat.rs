@@ -14,6 +14,8 @@ use super::{super::overlay::Topic, Local, ReadLocal, Task};
 /// Tickets and bans are looked through this often.
 const CHORES_MS: u64 = 1_000;
 
+/// A greeting and a dial get at least this long, before another node of a silent PoP is tried.
+const BRIDGES_MIN_MS: u64 = 4_000;
 /// A PoP that knows no other one sends its summaries so much less often. They then only help its own nodes to find each other.
 const LONE_FACTOR: u64 = 5;
 
@@ -25,6 +27,7 @@ pub(super) struct Schedule {
     summary_ms: UnixMs,
     lone_summary_ms: UnixMs,
     chores_ms: UnixMs,
+    bridges_ms: UnixMs,
 }
 
 fn is_due(at: &mut UnixMs, every_ms: u64, now: UnixMs) -> bool {
@@ -71,6 +74,9 @@ impl Task {
             let to_newcomers = std::mem::take(&mut self.has_newcomers);
             let summary = self.members.summary(to_newcomers);
             self.publish(Topic::World, &wire::Gossip::Summary(Box::new(summary)));
+        }
+        if is_due(&mut self.beats.bridges_ms, (2 * summary_ms).max(BRIDGES_MIN_MS), now) {
+            self.choose_bridges();
         }
         if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
             self.housekeeping(now);

@@ -1,6 +1,7 @@
 //! The one task of gossip: waits for an event, handles it, carries out the outputs.
 
 mod absent;
+pub(super) mod bridges;
 mod greetings;
 mod heartbeat;
 mod leaving;
@@ -64,6 +65,7 @@ pub struct Task {
     /// The members or connections changed since neighbours were chosen.
     is_changed: bool,
     beats: heartbeat::Schedule,
+    bridges: bridges::Bridges,
     requests: Arc<Requests>,
     /// The node after which the greetings of absent nodes continue.
     last_absent: NodeId,
@@ -121,6 +123,7 @@ impl Task {
             has_newcomers: false,
             is_changed: true,
             beats: heartbeat::Schedule::default(),
+            bridges: bridges::Bridges::default(),
             requests: Arc::default(),
             last_absent: identity.id,
             settings,
@@ -265,7 +268,9 @@ impl Task {
         if std::mem::take(&mut self.is_changed) {
             let connected = self.peers.all_connected();
             let target = self.settings.connections_target;
-            self.peers.want(&self.members.greet_candidates(&connected, target, now), now);
+            let mut wanted = self.members.greet_candidates(&connected, target, now);
+            wanted.extend(&self.bridges.wanted);
+            self.peers.want(&wanted, now);
             self.roster = self.members.roster(ROSTER_MAX, now);
             self.publish_hello();
         }

@@ -1,0 +1,122 @@
+//! Tells the mesh of live nodes that do not keep up, by records of the kind [`LAGGING`].
+//!
+//! | key | value | written by | effect |
+//! | --- | --- | --- | --- |
+//! | a node's id | a region | that region's leader, which the node has not followed for longer than a lease | a problem; no receipt waits for it |
+//! | `disk/` and a node's id | empty | the node, which has applied entries only in memory for that long | a problem |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_base::{
+    problem::Problem,
+    records::CommitError,
+    simulation::{RareBranch, reach},
+};
+use starling_proto::{
+    NodeId,
+    members::View,
+    purge::{Region, Version, kinds::LAGGING},
+};
+use tokio::time::sleep;
+
+use super::{Parts, RosterManager, TICK, problems::NODE_LAGGING};
+
+const DISK: &str = "disk/";
+/// A node counts as heard for this long. The silent are left to the failure detector.
+const HEARD_MS: u64 = 3_000;
+/// However short the lease is, a node that has died is not heard in so many ticks.
+const TICKS_MIN: u64 = 6;
+
+/// The position that each node is to reach, and the ticks in which it was heard and had not.
+type Awaited = BTreeMap<NodeId, (Version, u64)>;
+
+impl RosterManager {
+    pub(super) async fn watch_lag(&self) {
+        let Parts { replication, records, settings, .. } = &self.0.parts;
+        let ticks_max = TICKS_MIN.max(settings.fence.as_secs() / TICK.as_secs());
+        let (own_key, mut awaited, mut unwritten_ticks) =
+            (format!("{DISK}{}", self.view().me), Awaited::new(), 0);
+        loop {
+            sleep(TICK).await;
+            unwritten_ticks = if replication.logs().has_unwritten() { unwritten_ticks + 1 } else { 0 };
+            let mut changes = self.judge_others(&mut awaited, ticks_max);
+            let is_unwritten = unwritten_ticks > ticks_max;
+            if is_unwritten != records.catalog().value(LAGGING.name, &own_key).is_some() {
+                changes.push((own_key.clone(), is_unwritten.then(String::new)));
+            }
+            if let Err(error) = self.write_lag(changes).await {
+                tracing::debug!(%error, "a node's lag was not recorded");
+            }
+        }
+    }
+
+    /// The other live nodes that lag. A record counts only while its region works, since only that one takes it back.
+    pub(super) fn lagging(&self, view: &View) -> BTreeMap<NodeId, Region> {
+        let Parts { replication, records, .. } = &self.0.parts;
+        let catalog = records.catalog();
+        let all = catalog.records(LAGGING.name).filter_map(|record| {
+            let region = Region::new(record.value.as_ref()?);
+            Some((record.key.parse().ok()?, region))
+        });
+        all.filter(|(node, region)| is_live_peer(view, node) && replication.leases.has(region)).collect()
+    }
+
+    pub(super) fn of_lag(&self, view: &View) -> Vec<Problem> {
+        let (lagging, catalog) = (self.lagging(view), self.0.parts.records.catalog());
+        let set = catalog.records(LAGGING.name).filter(|record| record.value.is_some());
+        let unwritten = set.filter_map(|record| record.key.strip_prefix(DISK)?.parse().ok());
+        let nodes: BTreeSet<NodeId> =
+            unwritten.filter(|node| is_live_peer(view, node)).chain(lagging.keys().copied()).collect();
+        let problem = |node: &NodeId| {
+            let name = view.name_of(node);
+            let text = match lagging.get(node) {
+                Some(region) => format!(
+                    "the node {name} lags behind the log of region {region}, and purges do not wait for it"
+                ),
+                None => format!("the disk of the node {name} lags, so it applies purges only in memory"),
+            };
+            let remedy = "see `starling status` there, and check its disk and its network";
+            Problem::failure(NODE_LAGGING, text, remedy).about("node", name).in_check("nodes")
+        };
+        nodes.iter().map(problem).collect()
+    }
+
+    /// Returns the records to change. Only the leader hears every acknowledgement.
+    fn judge_others(&self, awaited: &mut Awaited, ticks_max: u64) -> Vec<(String, Option<String>)> {
+        let Parts { replication, records, settings, .. } = &self.0.parts;
+        let (before, view, region) = (std::mem::take(awaited), self.view(), &settings.region);
+        let head =
+            replication.replicator.applied(region).filter(|_| self.leads() && replication.leases.has(region));
+        let (Some(head), Some(me)) = (head, view.members.get(&view.me)) else { return Vec::new() };
+        for (node, member) in view.reachable() {
+            let (goal, ticks) = before.get(node).copied().unwrap_or((head, 0));
+            let is_heard = me.heard_ms.saturating_sub(member.heard_ms) < HEARD_MS;
+            if replication.replicator.reached(node, region) < Some(goal) {
+                awaited.insert(*node, (goal, ticks + u64::from(is_heard)));
+            }
+        }
+
+        let (lagging, catalog) = (self.lagging(&view), records.catalog());
+        let new =
+            awaited.iter().filter(|(node, (_, ticks))| *ticks > ticks_max && !lagging.contains_key(node));
+        let new = new
+            .map(|(node, _)| (node.to_string(), Some(region.to_string())))
+            .inspect(|_| reach(RareBranch::LaggingNode));
+        let own =
+            catalog.records(LAGGING.name).filter(|record| record.value.as_deref() == Some(region.as_str()));
+        let over =
+            own.filter(|record| record.key.parse().is_ok_and(|node: NodeId| !awaited.contains_key(&node)));
+        new.chain(over.map(|record| (record.key.clone(), None))).collect()
+    }
+
+    async fn write_lag(&self, changes: Vec<(String, Option<String>)>) -> Result<(), CommitError> {
+        for (key, value) in changes {
+            self.0.parts.records.set(LAGGING.name, &key, value, None).await?;
+        }
+        Ok(())
+    }
+}
+
+fn is_live_peer(view: &View, node: &NodeId) -> bool {
+    *node != view.me && view.members.get(node).is_some_and(|member| member.status.is_in_ring())
+}

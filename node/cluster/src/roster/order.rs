@@ -1,0 +1,117 @@
+//! Shows and changes which region orders changes. A region's leader takes that role from it while its commits are slow.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::simulation::{InjectedBug, RareBranch, has_bug, reach};
+use starling_proto::{
+    purge::{Change, EntryId, kinds::ORDER},
+    wire::Proposal,
+};
+use tokio::time::sleep;
+
+use super::{CommandError, Parts, RegionState, RosterManager, TICK};
+use crate::purges::order::{CHOSEN, SLOW};
+
+/// A commit that takes longer at its own leader is slow.
+const COMMIT_MAX: Duration = Duration::from_secs(1);
+/// So many trial commits in a row must agree before anything changes.
+const TRIALS: usize = 2;
+/// A slow region is tried this often.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+
+/// Which region orders the changes of services and other records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Order {
+    /// The region to which this node sends changes now. It is null while the node has no lease.
+    pub region: Option<String>,
+    /// The operator's choice. Without one, the first region by name orders.
+    pub chosen: Option<String>,
+    /// The regions that commit too slowly. They order only if no other can.
+    pub slow: Vec<String>,
+}
+
+impl RosterManager {
+    #[doc(hidden)]
+    pub fn order(&self) -> Order {
+        let replication = &self.0.parts.replication;
+        let region = replication.ordering_regions().first().map(|(region, _)| region.to_string());
+        Order { region, chosen: replication.chosen_region(), slow: self.slow_regions() }
+    }
+
+    /// Lets this region order changes, or with `None` the first by name.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn choose_order(&self, region: Option<String>) -> Result<EntryId, CommandError> {
+        if let Some(region) = &region {
+            let open = self.regions().into_iter().filter(|known| known.state != RegionState::Retired);
+            let open = Vec::from_iter(open.map(|known| known.region));
+            if !open.contains(region) {
+                return Err(CommandError::Unknown(format!(
+                    "no region {region:?} keeps a log: these do: {}",
+                    open.join(", ")
+                )));
+            }
+        }
+        Ok(self.0.parts.records.set(ORDER.name, CHOSEN, region, None).await?)
+    }
+
+    pub(super) fn slow_regions(&self) -> Vec<String> {
+        let (catalog, roster) = (self.0.parts.records.catalog(), self.roster());
+        let set = catalog.records(ORDER.name).filter(|record| record.value.is_some());
+        let slow =
+            set.filter_map(|record| record.key.strip_prefix(SLOW)).map(starling_proto::purge::Region::new);
+        let mut slow =
+            Vec::from_iter(slow.filter(|region| !roster.is_closed(region)).map(|region| region.to_string()));
+        slow.sort();
+        slow
+    }
+
+    /// As the leader, keeps the record current that says whether this region is slow.
+    pub(super) async fn watch_speed(&self) {
+        let Parts { replication, records, settings, .. } = &self.0.parts;
+        let (group, region) = (&replication.group, settings.region.as_str());
+        while !has_bug(InjectedBug::SlowRegionsKeepOrdering) {
+            let was_slow = replication.is_slow(region);
+            sleep(if was_slow { RETRY_EVERY } else { TICK }).await;
+            let may_have_turned = match was_slow {
+                true => !group.is_stalled(),
+                false => {
+                    (group.is_stalled() || group.take_latest_commit() > COMMIT_MAX)
+                        && replication.leases.held().len() > 1
+                }
+            };
+            if may_have_turned && self.leads() && self.trials_show(!was_slow).await && self.leads() {
+                reach(RareBranch::SlowRegion);
+                tracing::warn!(region, is_slow = !was_slow, "the speed of the region's commits has changed");
+                // After a failure, the next round tries again.
+                let _ = records
+                    .set(ORDER.name, &format!("{SLOW}{region}"), (!was_slow).then(String::new), None)
+                    .await;
+            }
+        }
+    }
+
+    async fn trials_show(&self, is_slow: bool) -> bool {
+        let group = &self.0.parts.replication.group;
+        for _ in 0..TRIALS {
+            let trial = Proposal {
+                key: rand::random::<u128>().max(1),
+                at_ms: 0,
+                change: Change::Nothing,
+                deadline_ms: COMMIT_MAX.as_millis() as u32,
+            };
+            // Entries would only pile up before a disk that does not answer.
+            let has_failed = match group.is_stalled() {
+                true => sleep(COMMIT_MAX).map(|()| group.is_stalled()).await,
+                false => group.propose(trial).await.is_err(),
+            };
+            if has_failed != is_slow {
+                return false;
+            }
+        }
+        true
+    }
+}
