@@ -35,14 +35,18 @@ impl Bucket {
             None => topology.first_region(),
         };
         let may_move = || !is_chosen && topology.may_move_home() && (head.is_none() || self.all_merge());
-        let is_away = !self.may_have_quorum(&topology, home) && may_move();
+        // A home whose voters lag gives way only to a sound region.
+        let sound = self.shared.lagging().into_iter().fold(topology.clone(), Topology::without);
+        let has_sound_region = sound.regions().iter().any(|region| self.may_have_quorum(&sound, region));
+        let usable = if has_sound_region { &sound } else { &topology };
+        let is_away = !self.may_have_quorum(usable, home) && may_move();
         if !is_away && let Some(node) = self.committer_in(&topology, home, is_late).await {
             return Ok((node, None));
         }
         if is_away || (is_late && may_move()) {
             for region in topology.regions() {
                 if region != home
-                    && self.may_have_quorum(&topology, region)
+                    && self.may_have_quorum(usable, region)
                     && let Some(node) = self.committer_in(&topology, region, false).await
                 {
                     return Ok((node, head.is_some().then(|| home.to_owned())));

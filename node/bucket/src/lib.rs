@@ -62,7 +62,7 @@ mod tests;
 mod tree;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -76,7 +76,7 @@ use starling_proto::{
     NodeId,
     members::View,
     purge::{Catalog, Change, EntryId, Region, Stamp},
-    roster::Roster,
+    roster::{self, Roster},
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -247,8 +247,12 @@ impl Shared {
 
     fn topology(&self) -> Topology {
         let Some((_, view)) = &self.parts.mesh else { return Topology::alone(self.parts.me.clone()) };
-        let voters = self.parts.catalog.borrow().shields().map(|(.., shields)| shields.0.len()).sum();
-        Topology::of(&view.borrow(), voters)
+        let catalog = Arc::clone(&self.parts.catalog.borrow());
+        Topology::of(&view.borrow(), &catalog)
+    }
+
+    fn lagging(&self) -> BTreeSet<NodeId> {
+        roster::lagging(&self.parts.catalog.borrow())
     }
 
     /// Whether a bucket's home will never commit again, as that of a lone node that has joined a mesh.

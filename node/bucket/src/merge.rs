@@ -1,7 +1,7 @@
 //! Joins two heads of one bucket that were written apart.
 //!
 //! Single files merge by name. A pushed release is one unit, so that a site never becomes a mixture. Where both heads
-//! changed the same unit, the later change is served and the other stays in a release of its own.
+//! changed the same unit, the later change is served and the other stays in a release of its own. A write wins over a deletion.
 
 use super::{
     Bucket, BucketError, File,
@@ -77,7 +77,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// The edits of the first tree that merge the second into it, and the files that lost a conflict.
+    /// The edits of the first tree that merge the second into it, and the edits that lost a conflict.
     async fn merge_files(
         &self,
         trees: [Tree; 2],
@@ -87,6 +87,18 @@ impl Bucket {
         let (mut won, mut lost) = (Edits::new(), Edits::new());
         let is_new = |side: usize, file: &File| unseen[side].has(file.modified_ms);
         for (key, files) in self.differences(trees).await? {
+            let only_at = match &files {
+                [Some(ours), None] if is_new(0, ours) && source == Source::Node => Some(0),
+                [None, Some(theirs)] if is_new(1, theirs) => Some(1),
+                _ => None,
+            };
+            // The other side knew an earlier file of this key and has none now, so it has deleted the key.
+            if let Some(side) = only_at
+                && self.created_ms(trees[side], &key).await?.is_some_and(|ms| !unseen[side].has(ms))
+            {
+                lost.insert(key.clone(), None);
+            }
+
             let winner = match files {
                 [Some(ours), None] if !is_new(0, &ours) => None,
                 [None, Some(theirs)] if is_new(1, &theirs) => Some(theirs),

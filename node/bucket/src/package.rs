@@ -57,7 +57,7 @@ impl Bucket {
         };
         let mut hashes = Vec::new();
         for child in &children {
-            hashes.extend(self.leaf(child.id).await?.iter().map(|(key, _)| xxh3_64(key.as_bytes())));
+            hashes.extend(self.leaf(child.id).await?.entries.iter().map(|(key, _)| xxh3_64(key.as_bytes())));
         }
         hashes.sort_unstable();
         Ok((Package { bucket: self.clone(), children, hashes }, note))

@@ -7,6 +7,8 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 use starling_proto::{
     NodeId,
     members::{Status, View},
+    purge::Catalog,
+    roster::{self, NODE, RETIRED, REVOKED},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,11 +34,11 @@ pub(super) struct Topology {
     pub left: Vec<Member>,
     /// Pure caches get no copies. They are read last, since they may have blocks from before they were caches.
     pub caches: Vec<Member>,
-    /// Live nodes that do not answer at present. They are chosen last.
+    /// Live nodes that do not answer at present, or lag. They are chosen last.
     pub suspects: BTreeSet<usize>,
     /// A node that has restarted may have lost its disk: this makes the topology differ from the one before.
     pub incarnations: Vec<u64>,
-    /// The voters of all regions. The logs name them even if this node has met nobody since its start.
+    /// The voters that the mesh expects. The logs name them even if this node has met nobody since its start.
     pub voters: usize,
 }
 
@@ -51,8 +53,9 @@ impl Topology {
         Self { live: vec![me], ..Self::default() }
     }
 
-    pub fn of(view: &View, voters: usize) -> Self {
-        let mut topology = Self { voters, ..Self::default() };
+    pub fn of(view: &View, catalog: &Catalog) -> Self {
+        let mut topology = Self { voters: expected_voters(catalog), ..Self::default() };
+        let lagging = roster::lagging(catalog);
         let has_durable = view.members.values().any(|known| known.is_durable());
         for (id, known) in &view.members {
             let claim = &known.profile.ticket.claim;
@@ -69,7 +72,7 @@ impl Topology {
                     .push(member);
                 continue;
             }
-            if known.status != Status::Alive {
+            if known.status != Status::Alive || lagging.contains(id) {
                 topology.suspects.insert(topology.live.len());
             }
             topology.incarnations.push(known.profile.incarnation);
@@ -166,6 +169,18 @@ impl Topology {
     pub fn first_region(&self) -> &str {
         self.regions().pop_first().unwrap_or_default()
     }
+}
+
+/// The log of a region without a quorum names its last voters for ever, even if they are retired, removed, revoked or have moved.
+fn expected_voters(catalog: &Catalog) -> usize {
+    let open = catalog.shields().filter(|(region, ..)| catalog.value(RETIRED, region.as_str()).is_none());
+    let voters: BTreeSet<NodeId> =
+        open.flat_map(|(.., voters)| voters.0.iter().map(|voter| voter.node)).collect();
+    let is_gone = |id: &str| {
+        catalog.record(NODE, id).is_some_and(|node| node.value.is_none())
+            || catalog.value(REVOKED, id).is_some()
+    };
+    voters.iter().filter(|voter| !is_gone(&voter.to_string())).count()
 }
 
 fn score(block: &BlockId, node: &Member) -> u64 {

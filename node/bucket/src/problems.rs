@@ -75,7 +75,7 @@ impl Conflict {
                 "the bucket of {bucket} has conflicting writes of {what}; release {release} keeps those that lost"
             ),
             format!(
-                "read them at /v1/buckets/{bucket}/files/PATH?release={release}, and write or push what is right"
+                "read them at /v1/buckets/{bucket}/files/PATH?release={release}, where 404 means a deletion, and write, delete or push what is right"
             ),
         )
     }

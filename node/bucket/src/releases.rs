@@ -189,7 +189,7 @@ impl Bucket {
         let mut changes = Changes::default();
         let mut added: BTreeSet<String> = new.keys().cloned().collect();
         for child in self.children(old).await?.iter() {
-            for (key, before) in self.leaf(child.id).await?.iter() {
+            for (key, before) in &self.leaf(child.id).await?.entries {
                 added.remove(key);
                 match new.get_mut(key) {
                     Some(Some(file)) if file.serves_as(before) => file.modified_ms = before.modified_ms,

@@ -273,7 +273,7 @@ impl Bucket {
                 if !found.index.insert(child.id) {
                     continue;
                 }
-                for (_, file) in found.or_empty(self.leaf(child.id).await).iter() {
+                for (_, file) in &found.or_empty(self.leaf(child.id).await).entries {
                     if matches!(file.content.layout, Layout::List(id) if !found.index.insert(id)) {
                         continue;
                     }
@@ -291,6 +291,7 @@ impl Bucket {
         for child in self.children(head.staging).await?.iter() {
             let leaf = self.leaf(child.id).await?;
             let expired: Vec<String> = leaf
+                .entries
                 .iter()
                 .filter(|(_, file)| file.modified_ms < oldest_ms)
                 .map(|(key, _)| key.clone())

@@ -104,8 +104,11 @@ impl Bucket {
                 break;
             }
             if targets.is_empty() {
-                let text =
+                let mut text =
                     format!("{done} of {required} copies could be written: {}", reasons(topology, &errors));
+                if !topology.down.is_empty() {
+                    text.push_str("; start a node that is down, or run `starling peers remove NAME` if it is gone for good");
+                }
                 let is_full = errors.iter().any(|error| matches!(error, BucketError::Full(_)));
                 return Err(if is_full { BucketError::Full(text) } else { BucketError::Unavailable(text) });
             }

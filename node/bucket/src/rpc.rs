@@ -34,6 +34,8 @@ const METHOD: &str = "BUCKET";
 /// The one field of a request or an answer. It holds the encoded message.
 const FIELD: &str = "message";
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A push asks every node for its blocks. One that is known to lag gives its disk only this long.
+const LAGGING_TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of block ids that fit into one request.
 pub(super) const IDS_MAX: usize = 2_000;
 
@@ -131,11 +133,13 @@ impl Bucket {
         }
         self.shared.demand_staying()?;
         let spare = self.shared.parts.host.cache_bytes();
-        self.shared
-            .disk
-            .confirm(&self.name, ids, kind, spare)
-            .await
-            .map_err(|error| self.shared.disk_error(&error))
+        let confirm = self.shared.disk.confirm(&self.name, ids, kind, spare);
+        let confirmed = if self.shared.lagging().contains(&node) {
+            tokio::time::timeout(LAGGING_TIMEOUT, confirm).await.unwrap_or_else(|late| Err(late.into()))
+        } else {
+            confirm.await
+        };
+        confirmed.map_err(|error| self.shared.disk_error(&error))
     }
 
     pub(super) async fn store_at(&self, node: NodeId, block: &Block, kind: Kind) -> Result<(), BucketError> {

@@ -11,7 +11,7 @@ use std::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use quick_cache::{Weighter, sync::Cache};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -49,19 +49,27 @@ pub(super) struct Child {
     bytes: u64,
 }
 
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Leaf {
+    pub entries: Vec<Entry>,
+    /// When each key got its first file, if that has been replaced since. Earlier releases skip this, and do not write it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "empty_at_the_end")]
+    created_ms: BTreeMap<String, u64>,
+}
+
 pub(super) type Entry = (String, File);
 /// The new file of each key; `None` deletes it.
 pub(super) type Edits = BTreeMap<String, Option<File>>;
 
 /// Decoded index blocks.
 pub(super) struct PageCache {
-    roots: Pages<Child>,
-    leaves: Pages<Entry>,
+    roots: Pages<Vec<Child>>,
+    leaves: Pages<Leaf>,
     /// The roots that each bucket has loaded or made, oldest first.
     known: Mutex<HashMap<Arc<str>, Vec<BlockId>>>,
 }
 
-type Pages<T> = Cache<BlockId, Arc<Vec<T>>, ByLength>;
+type Pages<T> = Cache<BlockId, Arc<T>, ByLength>;
 
 #[derive(Clone)]
 struct ByLength;
@@ -99,7 +107,7 @@ impl Bucket {
         self.page(&self.shared.pages.roots, root).await.inspect(|_| self.evict_replaced(root))
     }
 
-    pub(super) async fn leaf(&self, id: BlockId) -> Result<Arc<Vec<Entry>>, BucketError> {
+    pub(super) async fn leaf(&self, id: BlockId) -> Result<Arc<Leaf>, BucketError> {
         self.page(&self.shared.pages.leaves, id).await
     }
 
@@ -114,8 +122,18 @@ impl Bucket {
         key: &str,
     ) -> Result<Option<File>, BucketError> {
         let Some(child) = children.get(position(children, key)) else { return Ok(None) };
-        let leaf = self.leaf(child.id).await?;
-        Ok(leaf.binary_search_by(|(other, _)| other.as_str().cmp(key)).ok().map(|at| leaf[at].1.clone()))
+        let entries = &self.leaf(child.id).await?.entries;
+        Ok(entries
+            .binary_search_by(|(other, _)| other.as_str().cmp(key))
+            .ok()
+            .map(|at| entries[at].1.clone()))
+    }
+
+    /// When a key got its first file, if that has been replaced since.
+    pub(super) async fn created_ms(&self, tree: Tree, key: &str) -> Result<Option<u64>, BucketError> {
+        let children = self.children(tree).await?;
+        let Some(child) = children.get(position(&children, key)) else { return Ok(None) };
+        Ok(self.leaf(child.id).await?.created_ms.get(key).copied())
     }
 
     pub(super) async fn scan(
@@ -129,8 +147,9 @@ impl Bucket {
         let mut found = Vec::new();
         for child in &children[position(&children, prefix.max(after))..] {
             let leaf = self.leaf(child.id).await?;
-            let start = leaf.partition_point(|(key, _)| key.as_str() <= after || key.as_str() < prefix);
-            for entry in &leaf[start..] {
+            let start =
+                leaf.entries.partition_point(|(key, _)| key.as_str() <= after || key.as_str() < prefix);
+            for entry in &leaf.entries[start..] {
                 if found.len() == limit || !entry.0.starts_with(prefix) {
                     return Ok(found);
                 }
@@ -153,25 +172,20 @@ impl Bucket {
                 children.extend(old.get(at).cloned());
                 continue;
             };
-            let mut files = BTreeMap::new();
-            if let Some(child) = old.get(at) {
-                files.extend(self.leaf(child.id).await?.to_vec());
-            }
-            for (key, file) in edits {
-                match file {
-                    Some(file) => files.insert(key, file),
-                    None => files.remove(&key),
-                };
-            }
-            for entries in cut(files) {
-                let block = Block::new(codec::encode(&entries));
+            let before = match old.get(at) {
+                Some(child) => self.leaf(child.id).await?,
+                None => Arc::default(),
+            };
+            for leaf in before.edited(edits) {
+                let block = Block::new(codec::encode(&leaf));
+                let entries = &leaf.entries;
                 children.push(Child {
                     last_key: entries[entries.len() - 1].0.clone(),
                     id: block.id,
                     files: entries.len() as u64,
                     bytes: entries.iter().map(|(_, file)| file.content.bytes).sum(),
                 });
-                self.shared.pages.leaves.insert(block.id, Arc::new(entries));
+                self.shared.pages.leaves.insert(block.id, Arc::new(leaf));
                 blocks.push(block);
                 tokio::task::yield_now().await;
             }
@@ -208,7 +222,7 @@ impl Bucket {
         let mut changed = HashSet::new();
         for (one, other) in [(old, new), (new, old)] {
             for id in self.new_leaves(other, one).await? {
-                for (key, file) in self.leaf(id).await?.iter() {
+                for (key, file) in &self.leaf(id).await?.entries {
                     if !self.find(other, key).await?.is_some_and(|other| other.serves_as(file)) {
                         changed.insert(key.clone());
                     }
@@ -230,7 +244,7 @@ impl Bucket {
         for side in 0..2 {
             let mut leaves = self.leaves(self.new_leaves(trees[1 - side], trees[side]).await?);
             while let Some(leaf) = leaves.try_next().await? {
-                for (key, file) in leaf.iter().cloned() {
+                for (key, file) in leaf.entries.iter().cloned() {
                     files.entry(key).or_default()[side] = Some(file);
                 }
             }
@@ -251,7 +265,7 @@ impl Bucket {
         Ok(self.children(new).await?.iter().map(|child| child.id).filter(|id| !known.contains(id)).collect())
     }
 
-    fn leaves(&self, ids: Vec<BlockId>) -> stream::BoxStream<'_, Result<Arc<Vec<Entry>>, BucketError>> {
+    fn leaves(&self, ids: Vec<BlockId>) -> stream::BoxStream<'_, Result<Arc<Leaf>, BucketError>> {
         stream::iter(ids).map(|id| self.leaf(id)).buffer_unordered(4 * COPYING_MAX).boxed()
     }
 
@@ -277,14 +291,35 @@ impl Bucket {
         }
     }
 
-    async fn page<T: DeserializeOwned>(
-        &self,
-        cache: &Pages<T>,
-        id: BlockId,
-    ) -> Result<Arc<Vec<T>>, BucketError> {
+    async fn page<T: DeserializeOwned>(&self, cache: &Pages<T>, id: BlockId) -> Result<Arc<T>, BucketError> {
         let load = async { Ok(Arc::new(codec::decode(&self.load(id).await?.bytes)?)) };
         cache.get_or_insert_async(&id, load).await
     }
+}
+
+impl Leaf {
+    /// The leaves that take the place of this one.
+    fn edited(&self, edits: Vec<(String, Option<File>)>) -> Vec<Self> {
+        let mut files = BTreeMap::from_iter(self.entries.clone());
+        let mut created_ms = self.created_ms.clone();
+        for (key, file) in edits {
+            if let Some(replaced) = files.remove(&key) {
+                created_ms.entry(key.clone()).or_insert(replaced.modified_ms);
+            }
+            files.extend(file.map(|file| (key, file)));
+        }
+
+        let leaf = |entries: Vec<Entry>| Self {
+            created_ms: entries.iter().filter_map(|(key, _)| created_ms.remove_entry(key)).collect(),
+            entries,
+        };
+        cut(files).into_iter().map(leaf).collect()
+    }
+}
+
+/// A block matches its hash, so decoding fails here only because the block has ended.
+fn empty_at_the_end<'de, D: Deserializer<'de>>(rest: D) -> Result<BTreeMap<String, u64>, D::Error> {
+    Ok(BTreeMap::deserialize(rest).unwrap_or_default())
 }
 
 /// The first leaf that may hold `key` or a greater one.

@@ -100,6 +100,34 @@ async fn writes_and_deletions_of_both_sides_hold_whichever_merges() {
 }
 
 #[tokio::test]
+async fn a_deletion_conflicts_with_a_write_of_the_other_side_and_with_no_other() {
+    let one = Side::new();
+    one.write("a=0 b=0 b=0 c=0 c=0 d=0 d").await;
+    let other = one.fork().await;
+    one.write("a b=1 b=1 c d=1 d=1").await;
+    other.write("a=2 b e=2 e=2").await;
+    let before = one.fork().await;
+    one.merge(&other).await;
+    other.merge(&before).await;
+    for side in [&one, &other] {
+        assert_eq!(side.files().await, ["a=2 b=1 d=1 e=2", "d=1 e=2"]);
+    }
+}
+
+#[tokio::test]
+async fn the_times_of_creation_follow_the_entries_that_earlier_releases_read() {
+    let side = Side::new();
+    side.write("a=0").await;
+    let first = side.bucket.get("a").await.unwrap().unwrap();
+    side.write("a=1").await;
+    let entries = side.bucket.list("", "", 9).await.unwrap();
+    let children = side.bucket.children(side.bucket.tree().await.unwrap()).await.unwrap();
+    let bytes = side.bucket.load(children[0].id).await.unwrap().bytes;
+    assert_eq!(bytes, crate::codec::encode(&(&entries, vec![("a", first.modified_ms)])));
+    assert_eq!(crate::codec::decode(&bytes), Ok(entries));
+}
+
+#[tokio::test]
 async fn another_history_is_merged_once_and_a_third_head_does_not_delete_its_files() {
     let (lone, mesh) = (Side::new(), Side::new());
     lone.write("a=1 b=1").await;

@@ -8,6 +8,7 @@ use starling_tests::{Cluster, fault_library, netns::Net};
 
 use super::{
     durable::{LENGTH, fill_disk, has_files, put_files},
+    restore::command,
     *,
 };
 
@@ -247,6 +248,7 @@ async fn code_and_keys_of_both_sides_of_a_partition_merge_by_name() {
         start(Mesh::builder().net(&net).cluster(&cluster).pop("eu", "lon", 2).pop("us", "nyc", 2)).await;
     let (lon, nyc) = (mesh.node("lon-1"), mesh.node("nyc-1"));
     set_key(lon, "old", "0").await;
+    set_key(lon, "wanted", "0").await;
     for (here, there) in [("lon-1", "nyc-1"), ("lon-1", "nyc-2"), ("lon-2", "nyc-1"), ("lon-2", "nyc-2")] {
         let [here, there] = [here, there].map(|name| mesh.http_address(name).ip());
         net.cut(here, there);
@@ -260,14 +262,18 @@ async fn code_and_keys_of_both_sides_of_a_partition_merge_by_name() {
         set_key(node, "both", name).await;
     }
     delete_key(lon, "old").await;
+    set_key(nyc, "wanted", "1").await;
+    delete_key(lon, "wanted").await;
     net.heal();
     for node in mesh.running() {
-        comes_to_serve(node, "/f?f,g,both,old", "f f,g,g,").await;
+        comes_to_serve(node, "/f?f,g,both,old,wanted", "f f,g,g,,1").await;
         comes_to_serve(node, "/g?f", "g f").await;
-        reports(node, "conflicting writes of kv/data/both; release 2", true).await;
+        reports(node, "conflicting writes of kv/data/both, kv/data/wanted; release 2", true).await;
     }
     assert_eq!(lon.admin_get("/v1/buckets/site+functions/files/kv/data/both?release=2").await.text(), "f");
+    lon.admin_get("/v1/buckets/site+functions/files/kv/data/wanted?release=2").await.expect_status(404);
     set_key(lon, "both", "settled").await;
+    delete_key(lon, "wanted").await;
     reports(nyc, "bucket", false).await;
 }
 
@@ -285,5 +291,74 @@ async fn a_lone_node_brings_its_code_and_keys_into_a_mesh_that_has_others() {
     for node in [&joined.start_in(dir).await, mesh.node("lon-1")] {
         comes_to_serve(node, "/f?f,g", "f f,g").await;
         comes_to_serve(node, "/g?f,g", "g f,g").await;
+    }
+}
+
+/// Pushes a site, deploys a function and writes a key, and reads all three.
+async fn takes_all_writes(node: &Node, text: &str) {
+    push(node, &[path(&directory([("page", text)]))]).await;
+    deploy(node, text).await;
+    set_key(node, "a", text).await;
+    assert_eq!(visit(node, "/page").await.text(), text);
+    assert_eq!(visit(node, &format!("/{text}?a")).await.text(), format!("{text} {text}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retired_region_is_owed_no_copies() {
+    let mut mesh = start(Mesh::builder().pop("ap", "sin", 1).pop("eu", "lon", 1)).await;
+    takes_all_writes(mesh.node("lon-1"), "before").await;
+    command(mesh.node("sin-1"), "drain --wait").await;
+    mesh.stop("sin-1").await;
+    command(mesh.node("lon-1"), "regions retire ap").await;
+    takes_all_writes(mesh.node("lon-1"), "retired").await;
+    mesh.restart("lon-1").await;
+    mesh.converged().await;
+    takes_all_writes(mesh.node("lon-1"), "restarted").await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_survivor_of_two_is_ready_once_it_serves_and_names_what_its_writes_need() {
+        let mut mesh = start(Mesh::builder().pop("eu", "lon", 2)).await;
+        let voter = mesh.led("eu", 1).await;
+        let name = mesh.others_of_pop(&voter).remove(0);
+        takes_all_writes(mesh.node(&name), "before").await;
+        mesh.kill9_all().await;
+        mesh.restart(&name).await;
+        let survivor = mesh.node(&name);
+        comes_to_serve(survivor, "/before?a", "before before").await;
+        reports(survivor, "serves what it last knew", true).await;
+        survivor.admin_get("/readyz").await.expect_status(200);
+
+        assert!(command(survivor, "regions recover eu").await.contains("starling peers remove"));
+        let refusal = send(survivor.admin(), key_request("a", "1")).await.expect_status(503).text();
+        assert!(refusal.contains(&voter) && refusal.contains("starling peers remove"), "{refusal}");
+        command(survivor, &format!("peers remove {voter}")).await;
+        takes_all_writes(survivor, "alone").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_removed_voter_of_another_region_is_owed_no_copies() {
+        let mut mesh = start(Mesh::builder().pop("ap", "sin", 1).pop("eu", "lon", 1)).await;
+        takes_all_writes(mesh.node("lon-1"), "before").await;
+        mesh.kill9("sin-1").await;
+        mesh.sees("lon-1", "sin-1", &["dead"]).await;
+        command(mesh.node("lon-1"), "peers remove sin-1").await;
+        takes_all_writes(mesh.node("lon-1"), "removed").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_hung_disk_at_the_home_stops_no_write() {
+        let mesh = start(three_regions().faulty(&fault_library())).await;
+        let [hung, other] = ["sin-1", "nyc-1"].map(|name| mesh.node(name));
+        takes_all_writes(other, "before").await;
+        fs::write(hung.dir().join("fault"), "disk hanging").unwrap();
+        reports(hung, "has not answered", true).await;
+        other.purge(json!({ "all": true, "wait": "committed" })).await;
+        reports(other, "sin-1 lags", true).await;
+        takes_all_writes(other, "meanwhile").await;
+        assert_eq!(visit(hung, "/page").await.text(), "meanwhile");
     }
 }

@@ -11,7 +11,7 @@ async fn try_command(node: &Node, line: &str) -> Output {
     starling(&Vec::from_iter(line.split(' ').chain(["--admin", &node.admin_url()]))).await
 }
 
-async fn command(node: &Node, line: &str) -> String {
+pub(super) async fn command(node: &Node, line: &str) -> String {
     let output = try_command(node, line).await;
     assert_eq!(output.code, Some(0), "{line}: {output:?}");
     output.stdout
