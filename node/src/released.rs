@@ -63,17 +63,17 @@ pub mod admin {
         ExaminationRequest, Examine, ExaminedNode, Finding, FunctionChange, FunctionsReport, HostCertificate,
         KeyOf, ListChange, ListEntries, ListsReport, MeshStatus, NodePreview, Operation, Operations,
         OriginLoad, OriginStatus, PathStatus, PeerState, PeerStatus, PendingCertificate, PendingState,
-        PopStatus, PurgeBody, PurgePreview, PurgesReport, REMOVE_TIMEOUT, RecordConflict, RecordKind,
-        RecordMetrics, RecordsReport, Recovery, RegionStatus, Regions, Restored, RingNode, RingReport,
-        RoutesReport, SavedRecord, ServiceDiff, ServiceHistory, ServiceKey, ServiceSet, ServiceSource,
-        ServiceView, ServiceViews, SettingChange, SettingStatus, SettingsChange, SettingsReport, Severity,
-        StagedStatus, StoreStatus, TargetUrl, TokenChange, TokenStatus, TrialRequest, WARM_PEER,
-        WARM_TIMEOUT, WafChange, WafMatches, WafReport, WafSuggestions, WarmBody, WarmResult, WhyReport,
-        ZoneStatus, ZonesReport, add_route_aliases, span, target_url, without_rules,
+        PopStatus, PurgeBody, PurgePreview, REMOVE_TIMEOUT, RecordConflict, RecordKind, RecordMetrics,
+        RecordsReport, Recovery, RegionStatus, Restored, RingNode, RingReport, RoutesReport, SavedRecord,
+        ServiceDiff, ServiceHistory, ServiceKey, ServiceSet, ServiceSource, ServiceView, ServiceViews,
+        SettingChange, SettingStatus, SettingsChange, SettingsReport, Severity, StagedStatus, StoreStatus,
+        TargetUrl, TokenChange, TokenStatus, TrialRequest, WARM_PEER, WARM_TIMEOUT, WafChange, WafMatches,
+        WafReport, WafSuggestions, WarmBody, WarmResult, WhyReport, ZoneStatus, ZonesReport,
+        add_route_aliases, span, target_url, without_rules,
     };
     pub use starling_admin::released::{
-        Admin, AdminState, Control, InviteStatus, NewInvite, PeersReport, RulesReport, ServiceStatus,
-        Settings, StatusReport,
+        Admin, AdminState, Control, InviteStatus, NewInvite, PeersReport, PurgesReport, Regions, RulesReport,
+        ServiceStatus, Settings, StatusReport,
     };
     pub use starling_cluster::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};
 }

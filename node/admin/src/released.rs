@@ -11,7 +11,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
-    reports::{InviteStatus, NewInvite, PeersReport, RulesReport, ServiceStatus, StatusReport},
+    reports::{
+        InviteStatus, NewInvite, PeersReport, PurgesReport, Regions, RulesReport, ServiceStatus, StatusReport,
+    },
     state::{AdminState, Control},
 };
 use crate::admin::{self, BindError};

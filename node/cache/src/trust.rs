@@ -53,7 +53,9 @@ impl Cache {
     /// Whether bytes of the same representation with this stamp may be added to the object. No known purge of it may
     /// lie between the two stamps, and this node must have applied all that the object's stamp covers.
     pub fn may_join(&self, object: &Object, stamp: &Versions) -> bool {
-        self.has_applied(&object.stamp) && self.store.purged_subject(object.subject(), stamp) == Purged::No
+        self.has_applied(&object.stamp)
+            && self.store.purged_subject(object.subject(), stamp) == Purged::No
+            && !self.store.logs().has_orphan_of(object.subject())
     }
 
     /// Whether a peer's response predates a purge (P1) or an unsafe request that this node knows of.
@@ -73,6 +75,15 @@ impl Cache {
         self.store.purged_subject(subject, stamp) != Purged::No
             || self.purged_by_other_name(service, request, stamp, UnixMs::MAX) != Purged::No
             || urls.any(is_changed)
+            || self.is_named_by_orphan(service, request, subject)
+    }
+
+    /// Whether a purge of a past epoch names this object, under any name of the request. Until that purge is committed again, a
+    /// peer's stamp does not show whether the peer has applied it, so only the origin can answer.
+    fn is_named_by_orphan(&self, service: &Service, request: &RoutedRequest, subject: Subject<'_>) -> bool {
+        let logs = self.store.logs();
+        let is_named = |url: &str| logs.has_orphan_of(Subject { service: &service.name, url, tags: &[] });
+        logs.has_orphan_of(subject) || request.other_urls(service).any(|url| is_named(&url))
     }
 
     /// An object has one URL, but a purge of any name of a request covers what that request would get. So does a change

@@ -58,7 +58,7 @@ pub(crate) enum Command {
     },
     /// List the nodes of the mesh, remove an absent one, or revoke a ticket
     Peers(peers::PeersOptions),
-    /// List the regions, retire one, or recover one that has lost its quorum
+    /// List the regions, choose the one that orders changes, retire one, or recover its quorum
     Regions(regions::RegionsOptions),
     /// Show the ring of a node's PoP, and the owner of an object
     Ring(ring::RingOptions),

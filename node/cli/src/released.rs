@@ -10,8 +10,8 @@ use clap_complete::Shell;
 use starling_app::config::flags::NodeOptions;
 
 pub use self::options::{
-    ClusterCommand, ImportCommand, InviteOptions, RestoreOptions, RulesCommand, RulesOptions,
-    ServicesCommand, ServicesOptions,
+    ClusterCommand, ImportCommand, InviteOptions, RegionsCommand, RegionsOptions, RestoreOptions,
+    RulesCommand, RulesOptions, ServicesCommand, ServicesOptions,
 };
 use crate::command;
 // These are as they were released, so the binary shares them. One that must grow gets a successor.
@@ -37,7 +37,6 @@ pub use crate::{
     plan::PlanCommand,
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
-    regions::{RegionsCommand, RegionsOptions},
     ring::RingOptions,
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
     sign::SignOptions,
@@ -194,7 +193,7 @@ impl From<Command> for command::Command {
             Command::Steering(options) => Self::Steering(options),
             Command::Plan { command } => Self::Plan { command },
             Command::Peers(options) => Self::Peers(options),
-            Command::Regions(options) => Self::Regions(options),
+            Command::Regions(options) => Self::Regions(options.into()),
             Command::Ring(options) => Self::Ring(options),
             Command::Logs(options) => Self::Logs(options),
             Command::Services(options) => Self::Services(options.into()),

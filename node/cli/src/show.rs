@@ -45,7 +45,7 @@ pub(super) use self::{
     doctor::diagnosis,
     functions::{function, function_change, functions},
     invites::{invite, invites},
-    mesh::{peers, recovery, regions, ring},
+    mesh::{order, peers, recovery, regions, ring},
     plan::plan,
     purge::{preview, receipt, receipts},
     push::{copies, release_receipt, released, releases},
@@ -151,6 +151,9 @@ pub(super) fn status(s: StatusReport) -> String {
             let _ = writeln!(text, "region  {line}");
         }
         let _ = writeln!(text, "trust   {}", mesh::trust(&s));
+    }
+    if let Some(order) = &s.order {
+        let _ = writeln!(text, "order   {}", mesh::order(order));
     }
     for ProblemReport { summary, text: detail, remedy, code, .. } in &s.diagnosis {
         let _ = writeln!(text, "problem {summary}: {remedy} [{code}]");

@@ -158,8 +158,14 @@ async function drainAPop(page) {
     .getByText(/\d ms$/)
     .first()
     .waitFor();
-  await button(page, 'Drain PoP sin').click();
   const dialog = page.getByRole('dialog');
+  await button(page, 'Choose ordering region').click();
+  await dialog.getByLabel('Region').selectOption('eu');
+  await button(dialog, 'Choose').click();
+  await card(page, 'Regions')
+    .getByRole('row', { name: /eu.*orders changes, chosen/ })
+    .waitFor();
+  await button(page, 'Drain PoP sin').click();
   await dialog.getByText(/% of the mesh/).waitFor();
   await button(dialog, 'Drain').click();
   await card(page, 'ap/sin').getByText('withdrawn: the PoP is drained').waitFor();

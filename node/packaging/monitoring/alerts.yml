@@ -111,6 +111,15 @@ groups:
           runbook: >-
             The node revalidates hits of services with `freshness = "strict"`, or all hits if it has just joined, so origins
             get more requests. It cannot reach a majority of some region's voters. `starling peers` shows which nodes it sees.
+      - alert: StarlingMeshDegraded
+        expr: max by (job, kind) (starling_mesh_problems{kind=~"NodeLagging|PopSilent|RegionSlow"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Nodes report the problem {{ $labels.kind }}.
+          runbook: >-
+            The mesh works around a node that lags, a PoP whose reports do not arrive, or a region that commits slowly.
+            `starling doctor` names it. Check its disks, and the UDP ports of the mesh.
 
   - name: starling-services
     rules:

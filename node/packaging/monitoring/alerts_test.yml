@@ -58,6 +58,8 @@ tests:
       - {series: 'starling_purge_forward_failing{job="starling", instance="b", cdn="site-fastly"}', values: '1x20'}
       - {series: 'starling_purge_forward_failing{job="starling", instance="a", cdn="site-akamai"}', values: '1 1 0x18'}
       - {series: 'starling_caught_up{job="starling", instance="a"}', values: '1x20'}
+      - {series: 'starling_mesh_problems{job="starling", instance="a", kind="NodeLagging"}', values: '1x20'}
+      - {series: 'starling_mesh_problems{job="starling", instance="a", kind="RegionSlow"}', values: '1 1 0x18'}
     promql_expr_test:
       - expr: count by (alertname, instance, region) (ALERTS{alertstate="firing"})
         eval_time: 6m
@@ -67,6 +69,7 @@ tests:
           - {labels: '{alertname="StarlingPurgesFailing", instance="c"}', value: 1}
           - {labels: '{alertname="StarlingPurgesNotForwarded"}', value: 1}
           - {labels: '{alertname="StarlingNotFenced", instance="b"}', value: 1}
+          - {labels: '{alertname="StarlingMeshDegraded"}', value: 1}
 
   - name: services that miss, and origins that fail
     interval: 1m

@@ -7,12 +7,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
 use starling_link::rpc::ask_each;
-use starling_proto::members::Status;
+use starling_proto::{members::Status, roster::lagging};
 use starling_state::audit::{AuditEntry, AuditFilter};
 
 use super::{AdminState, Answer, Api, ApiError, Params, calls::NodeCall, settings::parse_time};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+/// A lagging node is still asked, since a disk that is only full can be read.
+const LAGGING_TIMEOUT: Duration = Duration::from_secs(1);
 const COPIES: usize = 2;
 const COPIES_PER_CALL: usize = 1_000;
 /// The pause after sending copies, in which a burst forms one batch.
@@ -35,13 +37,15 @@ pub(super) async fn list(api: Api, Params(mut filter): Params<AuditFilter>) -> A
     let state = &api.state;
     let view = &(state.view)();
     let filter = &filter;
+    let lagging = &lagging(&state.records.catalog());
     // Each reply is merged as it arrives, so the memory does not grow with the number of nodes.
     let found = &parking_lot::Mutex::new(BTreeMap::new());
     let ask = |id| async move {
         if id != view.me && view.members[&id].status != Status::Alive {
             return Some(view.name_of(&id));
         }
-        let Ok(entries) = state.relay(id, filter.clone(), CALL_TIMEOUT).await else {
+        let limit = if lagging.contains(&id) { LAGGING_TIMEOUT } else { CALL_TIMEOUT };
+        let Ok(entries) = state.relay(id, filter.clone(), limit).await else {
             return Some(view.name_of(&id));
         };
         let mut found = found.lock();
@@ -66,10 +70,13 @@ impl AdminState {
             let entries = self.audit.take_unsent().await;
             let view = (self.view)();
             let others = view.members.range(view.me..).chain(view.members.range(..view.me));
-            let peers: Vec<_> = others
+            let mut peers: Vec<_> = others
                 .filter(|(id, member)| **id != view.me && member.status == Status::Alive)
                 .map(|(id, _)| *id)
                 .collect();
+            // A lagging node takes copies that it may never write.
+            let lagging = lagging(&self.records.catalog());
+            peers.sort_by_key(|id| lagging.contains(id));
             for batch in entries.chunks(COPIES_PER_CALL) {
                 let mut copies = 0;
                 // A node of an earlier release refuses, and the next one takes its place.

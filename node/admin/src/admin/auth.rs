@@ -7,8 +7,8 @@
 //! A proxy on this machine connects from loopback on behalf of anybody, so the listener is not open to its requests.
 
 pub(super) mod attempts;
-pub(super) mod grant;
 pub(super) mod permit;
+pub(super) mod role;
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use http::{HeaderMap, StatusCode, header};
 use starling_base::{
     handler::PROXY_FIELDS,
     records::Records,
-    tokens::{PREFIX, Refusal, Scope, Token, Tokens, bearer},
+    tokens::{PREFIX, Refusal, Scope, Token, Tokens, bearer, sessions::Grant},
 };
 use starling_proto::Authority;
 use starling_state::settings::Applier;
 
-use self::{attempts::Attempts, grant::Grant, permit::Permit};
+use self::{attempts::Attempts, permit::Permit};
 use super::{AdminState, ApiError, Settings, audit};
 
 pub(crate) struct Authorizer {

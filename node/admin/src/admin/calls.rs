@@ -15,6 +15,7 @@ use starling_link::rpc::{CallError, Rpc, ask_each};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
+    roster::lagging,
     ticket::Claim,
     wire::{Call, Reply},
 };
@@ -95,10 +96,13 @@ impl AdminState {
         self.ask_members(&view, ids, call, |status| status == Status::Alive).await
     }
 
-    /// Asks the nodes after a change. As for a purge, suspect nodes count, and absent ones catch up when they return.
+    /// Asks the nodes after a change. As for a purge, suspect nodes count, and absent and lagging ones catch up later.
     pub(super) async fn ask_present<C: NodeCall>(&self, call: C) -> Replies<C::Reply> {
         let view = (self.view)();
-        let present = view.expected().filter(|(id, member)| member.status.is_in_ring() || **id == view.me);
+        let lagging = lagging(&self.records.catalog());
+        let present = view
+            .expected()
+            .filter(|(id, member)| (member.status.is_in_ring() && !lagging.contains(*id)) || **id == view.me);
         self.ask_members(&view, present.map(|(id, _)| *id).collect(), call, |_| true).await
     }
 

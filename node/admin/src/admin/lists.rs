@@ -87,7 +87,7 @@ pub struct ListChange {
     pub entries: usize,
     /// The last log entry, as `region/epoch/index`. There is none if nothing changed.
     pub id: Option<String>,
-    /// Whether every node that is not dead has applied it.
+    /// Whether every node that is neither dead nor lagging has applied it.
     pub complete: bool,
     pub missing: Vec<String>,
 }

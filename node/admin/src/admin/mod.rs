@@ -105,7 +105,7 @@ pub use reports::{
     certificates::{CertificateSource, CertificateStatus, PendingCertificate, PendingState},
     doctor::{Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding, Severity},
     keys::ServiceKey,
-    purges::{PurgeBody, PurgesReport, WarmBody, WarmResult},
+    purges::{PurgeBody, ReceiptList, ReceiptReport, WarmBody, WarmResult},
     routes::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport},
     status::{
         CacheStatus, MemoryStatus, MeshStatus, OriginStatus, PathStatus, ProblemReport, RegionStatus,
@@ -114,7 +114,7 @@ pub use reports::{
     trial::TrialRequest,
 };
 pub use review::{Reviewed, mesh_serves_dns};
-pub use roster::{REMOVE_TIMEOUT, Recovery, Regions};
+pub use roster::{REMOVE_TIMEOUT, Recovery, RegionList};
 pub use rules::RulesReport;
 pub use server::{Admin, BindError};
 pub use services::{

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use starling_proto::purge::EntryId;
 
 use self::selectors::{checked, timeout};
-use super::{Answer, Api, ApiError, JsonBody, Params, Permit, PurgeBody, PurgeReceipt, PurgesReport, Wait};
+use super::{Answer, Api, ApiError, JsonBody, Params, Permit, PurgeBody, ReceiptList, ReceiptReport, Wait};
 
 /// The field that carries an idempotency key (draft-ietf-httpapi-idempotency-key-header).
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -26,11 +26,12 @@ pub(super) async fn create(
     permit: Permit,
     headers: HeaderMap,
     JsonBody(mut body): JsonBody<PurgeBody>,
-) -> Answer<(StatusCode, Json<PurgeReceipt>)> {
+) -> Answer<(StatusCode, Json<ReceiptReport>)> {
     take_key(&mut body, &headers)?;
     let services = api.state.service_views();
     let receipt = api.purge(checked(body, &services, &permit)?).await?;
-    Ok((if receipt.id.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED }, Json(receipt)))
+    let status = if receipt.id.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
+    Ok((status, Json(ReceiptReport::new(receipt, &(api.state.view)()))))
 }
 
 /// A receipt does not show what was purged, so the token of any service may read it.
@@ -38,15 +39,18 @@ pub(super) async fn receipt(
     api: Api,
     path: Result<Path<String>, PathRejection>,
     Params(query): Params<ReceiptQuery>,
-) -> Answer<Json<PurgeReceipt>> {
+) -> Answer<Json<ReceiptReport>> {
     let Path(text) = path.map_err(|error| ApiError::bad_request("id", error.body_text()))?;
     let (id, (wait, timeout)) = (id(&text)?, query.wait()?);
     let receipt = api.receipt(id, wait, timeout).await?;
-    receipt.map(Json).ok_or_else(|| ApiError::not_found(format!("no purge {text} is known here")))
+    let receipt = receipt.ok_or_else(|| ApiError::not_found(format!("no purge {text} is known here")))?;
+    Ok(Json(ReceiptReport::new(receipt, &(api.state.view)())))
 }
 
-pub(super) async fn receipts(api: Api) -> Answer<Json<PurgesReport>> {
-    Ok(Json(PurgesReport { purges: api.state.purges.receipts() }))
+pub(super) async fn receipts(api: Api) -> Answer<Json<ReceiptList>> {
+    let view = (api.state.view)();
+    let purges = api.state.purges.receipts().into_iter().map(|receipt| ReceiptReport::new(receipt, &view));
+    Ok(Json(ReceiptList { purges: purges.collect() }))
 }
 
 /// Copies the idempotency key from the header into the body.

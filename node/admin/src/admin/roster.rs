@@ -1,4 +1,4 @@
-//! The handlers that take nodes and regions out of the mesh, and the check that says when a node may go.
+//! The handlers that take nodes and regions out of the mesh or choose the ordering region, and the check that says when a node may go.
 
 use std::time::Duration;
 
@@ -7,20 +7,34 @@ use futures_util::FutureExt;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_cluster::roster::{CommandError, RegionReport, RosterManager};
+use starling_cluster::roster::{CommandError, Order, RegionReport, RosterManager};
 use starling_state::invites::{Invites, SHARE_KEY};
 
-use super::{AdminState, Answer, Api, ApiError, Empty, JsonBody, calls::NodeCall};
+use super::{
+    AdminState, Answer, Api, ApiError, Empty, JsonBody, audit, calls::NodeCall, levels::demand_level,
+};
 
 /// The time that a region's Raft group has to remove a member.
 pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change of the roster is one commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Releases below this level of the roster always send changes to the first region by name.
+const ORDER_LEVEL: u8 = 3;
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Regions {
+#[schemars(rename = "Regions")]
+pub struct RegionList {
     pub regions: Vec<RegionReport>,
+    /// A standalone node has none, and neither have earlier releases.
+    pub order: Option<Order>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OrderChoice {
+    /// The region that is to order changes while it is available and not slow.
+    region: String,
 }
 
 /// The result of a recovery.
@@ -77,8 +91,31 @@ pub(super) async fn revoke(api: Api, Path(node): Path<String>, _: JsonBody<Empty
     Ok(Json(Revoked { id: id.to_string() }))
 }
 
-pub(super) async fn regions(api: Api) -> Json<Regions> {
-    Json(Regions { regions: api.state.roster.iter().flat_map(RosterManager::regions).collect() })
+pub(super) async fn regions(api: Api) -> Json<RegionList> {
+    let roster = api.state.roster.as_ref();
+    let regions = roster.map(RosterManager::regions).unwrap_or_default();
+    Json(RegionList { regions, order: roster.map(RosterManager::order) })
+}
+
+pub(super) async fn choose_order(
+    api: Api,
+    JsonBody(OrderChoice { region }): JsonBody<OrderChoice>,
+) -> Answer<Json<Order>> {
+    audit::note(None, format!("region {region}"));
+    demand_level(&api.state, ORDER_LEVEL, "follow the choice of an ordering region").await?;
+    set_order(&api, Some(region)).await
+}
+
+pub(super) async fn reset_order(api: Api) -> Answer<Json<Order>> {
+    set_order(&api, None).await
+}
+
+async fn set_order(api: &Api, region: Option<String>) -> Answer<Json<Order>> {
+    let roster = api.state.roster()?;
+    let id =
+        api.state.operations.run(COMMIT_TIMEOUT, async move { roster.choose_order(region).await }).await?;
+    api.applied(id).await;
+    Ok(Json(api.state.roster()?.order()))
 }
 
 pub(super) async fn retire(api: Api, Path(region): Path<String>) -> Answer<Json<Empty>> {

@@ -181,6 +181,14 @@ fn membership() -> Vec<Route> {
             .parameter("region", "The region's name.")
             .status(200, "The new group has a leader.")
             .statuses(ROSTER_ERRORS),
+        route(Method::PUT, "/v1/ordering-region", Global(&[Admin]), roster::choose_order)
+            .named("setOrderingRegion", "Choose the region that orders changes")
+            .status(200, "The choice, and the region that orders changes now.")
+            .statuses(ROSTER_ERRORS),
+        route(Method::DELETE, "/v1/ordering-region", Global(&[Admin]), roster::reset_order)
+            .named("resetOrderingRegion", "Let the first region by name order changes")
+            .status(200, "The region that orders changes now.")
+            .statuses(ROSTER_ERRORS),
         route(Method::GET, "/v1/ring", Global(&[Read]), mesh::ring)
             .named("getRing", "Get the ring of this PoP, and the owner of an object")
             .status(200, "The nodes of the ring, and the object's owner and replicas."),

@@ -7,18 +7,19 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
-    records::Retries,
-    tokens::{PREFIX, SESSION_SEPARATOR, Scope::Read, person_of},
+    tokens::{
+        SESSION_SEPARATOR,
+        Scope::Read,
+        person_of,
+        sessions::{self, Grant, SessionError},
+    },
 };
-use starling_proto::purge::{Catalog, kinds::TOKEN};
+use starling_proto::purge::kinds::TOKEN;
 use starling_state::audit::Author;
 
 use super::{
     Answer, Api, ApiError, Empty, JsonBody, Params, Permit, TokenChange, audit,
-    auth::{
-        demand_same_origin,
-        grant::{Grant, Role},
-    },
+    auth::{demand_same_origin, role::Role},
     dashboard,
     tokens::{self, NewToken},
 };
@@ -27,8 +28,6 @@ const DAY_MS: u64 = 86_400_000;
 const SESSION_MS: u64 = 30 * DAY_MS;
 const INVITATION_MS: u64 = 3 * DAY_MS;
 const DEVICE_LINK_MS: u64 = 600_000;
-/// The sessions and open invitations of one person.
-const SESSIONS_MAX: u32 = 16;
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Team {
@@ -107,7 +106,7 @@ pub(super) async fn list(api: Api) -> Json<Team> {
         Some(TeamSession {
             name: name.to_owned(),
             session: number.parse().ok()?,
-            role: grant.role(),
+            role: Role::of(&grant),
             state: if grant.has_ended() {
                 "expired"
             } else {
@@ -132,7 +131,8 @@ pub(super) async fn invite(
         return Err(ApiError::field("name", message));
     }
     let expires_ms = unix_ms().saturating_add(expires_in_ms.unwrap_or(SESSION_MS));
-    let grant = Grant::new(role, services.clone(), Some(expires_ms));
+    let grant = Grant::new(role.scopes(), services.clone(), Some(expires_ms));
+    let grant = grant.inviting(&name, &api.state.records.catalog());
     let new = NewToken { name, scopes: grant.scopes.clone(), services, expires_in_ms };
     new.check()?;
     let warnings = new.describe(&api, grant.expires_ms);
@@ -158,20 +158,7 @@ async fn create_link(
     lifetime_ms: u64,
 ) -> Answer<Invitation> {
     grant.accept_by_ms = Some(unix_ms() + lifetime_ms);
-    let (records, mut retries) = (&api.state.records, Retries::start());
-    let (code, id) = loop {
-        let basis = records.catalog();
-        let is_free = |key: &String| Grant::of(&basis, key).is_none_or(|grant| grant.has_ended());
-        let key = keys(person, None).find(is_free).ok_or_else(|| {
-            let message = format!("{person} has {SESSIONS_MAX} sessions and invitations: revoke one first");
-            ApiError::conflict("exists", message)
-        })?;
-        let (code, value) = grant.mint(&key);
-        match records.compare_and_set(&basis, TOKEN.name, &key, Some(value)).await {
-            Ok(id) => break (code, id),
-            Err(error) => retries.after(error).await?,
-        }
-    };
+    let (code, id) = sessions::create_link(&api.state.records, person, &grant).await?;
     api.applied(id).await;
     // A caller who was revoked meanwhile must not get a successor.
     api.authorizer.check(headers, Read)?;
@@ -185,26 +172,19 @@ pub(super) async fn accept(
     JsonBody(Acceptance { code }): JsonBody<Acceptance>,
 ) -> Answer<(StatusCode, Json<Caller>)> {
     demand_same_origin(&headers)?;
-    let key = code.strip_prefix(PREFIX).and_then(|rest| rest.rsplit_once('_')).unwrap_or_default().0;
     let refusal = || {
-        let message = "this link is used, expired, revoked or incomplete: ask for a new one";
         let limited = api.authorizer.attempts.count(&headers, Some(code.as_bytes())).err();
-        limited.unwrap_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "invitation", message))
+        limited.unwrap_or_else(|| SessionError::BadLink.into())
     };
-    let mut token = String::new();
-    let exchange = |catalog: &Catalog| {
-        let grant = Grant::with_hash(catalog, key, blake3::hash(code.as_bytes()));
-        let mut grant = grant.filter(|grant| !grant.has_ended()).ok_or_else(refusal)?;
-        grant.accept_by_ms.take().ok_or_else(refusal)?;
-        let value;
-        (token, value) = grant.mint(key);
-        Answer::Ok(Some(value))
+    let (token, id) = match sessions::accept(&api.state.records, &code).await {
+        Err(SessionError::BadLink) => return Err(refusal()),
+        accepted => accepted?,
     };
-    let id = api.state.records.edit(TOKEN.name, key, exchange).await?;
     api.applied(id).await;
     // Another log may have taken the same invitation, and won.
     let permit = api.authorizer.check_session(&headers, &token).ok_or_else(refusal)?;
-    audit::note(None, format!("session {}", key.rsplit(SESSION_SEPARATOR).next().unwrap_or_default()));
+    let number = sessions::key_in(&code).rsplit(SESSION_SEPARATOR).next().unwrap_or_default();
+    audit::note(None, format!("session {number}"));
     Ok((StatusCode::CREATED, Json(Caller { token: Some(token), ..Caller::of(permit) })))
 }
 
@@ -223,22 +203,9 @@ pub(super) async fn revoke(
     Path(name): Path<String>,
     Params(Revoked { session }): Params<Revoked>,
 ) -> Answer<Json<TokenChange>> {
-    let issued = tokens::issued(&api)?;
-    let mut due: Vec<_> = keys(&name, session).filter(|key| issued.was_issued(key)).collect();
-    if due.is_empty() {
-        return Err(ApiError::not_found(format!("{name:?} has no such session: `starling team` lists them")));
-    }
     audit::note(None, session.map_or_else(|| name.clone(), |number| format!("{name}, session {number}")));
-    // A session may create another while it is revoked.
-    for _ in 0..SESSIONS_MAX {
-        let ids = futures_util::future::try_join_all(due.iter().map(|key| issued.revoke(key))).await?;
-        let catalog = api.state.records.catalog();
-        due = keys(&name, session).filter(|key| catalog.value(TOKEN.name, key).is_some()).collect();
-        if let Some(last) = ids.into_iter().max_by_key(|id| id.version).filter(|_| due.is_empty()) {
-            return Ok(Json(tokens::applied(&api, name, last).await));
-        }
-    }
-    Err(ApiError::unavailable(format!("{name} keeps getting new sessions: try again")))
+    let id = sessions::revoke(&api.state.records, &name, session).await?;
+    Ok(Json(tokens::applied(&api, name, id).await))
 }
 
 impl Caller {
@@ -254,9 +221,16 @@ impl Caller {
     }
 }
 
-fn keys(person: &str, only: Option<u32>) -> impl Iterator<Item = String> {
-    only.map_or(1..=SESSIONS_MAX, |one| one..=one)
-        .map(move |number| format!("{person}{SESSION_SEPARATOR}{number}"))
+impl From<SessionError> for ApiError {
+    fn from(error: SessionError) -> Self {
+        let message = error.to_string();
+        match error {
+            SessionError::TooMany(_) => Self::conflict("exists", message),
+            SessionError::BadLink => Self::new(StatusCode::UNAUTHORIZED, "invitation", message),
+            SessionError::Unknown(_) => Self::not_found(message),
+            SessionError::Edit(error) => error.into(),
+        }
+    }
 }
 
 fn no_session() -> ApiError {

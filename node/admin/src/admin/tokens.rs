@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
-    tokens::{IssueError, IssuedTokens, Scope, Token, person_of},
+    tokens::{IssueError, IssuedTokens, Scope, Token, person_of, sessions::Grant},
 };
 use starling_proto::{
     UnixMs,
@@ -15,10 +15,7 @@ use starling_proto::{
     ticket::is_name,
 };
 
-use super::{
-    Answer, Api, ApiError, JsonBody, Permit, ServiceSource, audit,
-    auth::grant::{Grant, Role},
-};
+use super::{Answer, Api, ApiError, JsonBody, Permit, ServiceSource, audit, auth::role::Role};
 
 const SERVICES_MAX: usize = 1_000;
 const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
@@ -63,7 +60,7 @@ pub struct TokenChange {
     pub notes: Vec<String>,
     /// The log entry, as `region/epoch/index`. `/v1/purge/{id}` has its receipt.
     pub id: String,
-    /// Whether every node that is not dead has applied it.
+    /// Whether every node that is neither dead nor lagging has applied it.
     pub complete: bool,
     /// The nodes that have not applied it.
     pub missing: Vec<String>,
@@ -120,7 +117,7 @@ pub(super) async fn create(
     }
     let is_editor = scopes.contains(&Scope::Edit);
     let outcome = if is_editor {
-        let (token, value) = Grant::new(Role::Edit, new.services, expires_ms).mint(&new.name);
+        let (token, value) = Grant::new(Role::Edit.scopes(), new.services, expires_ms).mint(&new.name);
         let take = |catalog: &Catalog| {
             let is_free = catalog.value(TOKEN.name, &new.name).is_none()
                 || issued.get(&new.name).is_some_and(|former| former.is_expired());

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_cluster::{purges::PurgeReceipt, roster::RegionReport};
 use starling_edge::RuleReport;
 
 use crate::admin::{
@@ -208,4 +209,16 @@ impl From<RulesReport> for admin::RulesReport {
         let RulesReport { rules, missing, definition } = released;
         Self { rules, missing, definition, etag: None }
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Receipts")]
+pub struct PurgesReport {
+    /// The last purges that were sent to this node, the latest first.
+    pub purges: Vec<PurgeReceipt>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Regions {
+    pub regions: Vec<RegionReport>,
 }

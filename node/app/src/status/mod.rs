@@ -159,6 +159,7 @@ impl Reporter {
             mesh: self.mesh.as_ref().map(MeshReporter::report),
             problems: Problem::lines(self.problems(&stats)),
             group: self.mesh.as_ref().map(|mesh| mesh.group(self.trust.is_caught_up())),
+            order: self.roster.as_ref().map(RosterManager::order),
             ..StatusReport::default()
         }
     }
@@ -174,9 +175,11 @@ impl Reporter {
         let (has_places, is_overdue) =
             (!self.settings.awaits_places(), self.clock.up_ms() > ISOLATED_READY_MS);
         let Some(mesh) = &self.mesh else { return has_places || is_overdue };
-        let is_alone = mesh.view.borrow().reachable().next().is_none();
-        // A node that is cut off serves sooner than it asks for traffic.
-        let is_current = self.trust.is_caught_up() && (!is_alone || self.trust.is_fenced(self.clock.up_ms()));
+        let view = Arc::clone(&mesh.view.borrow());
+        let is_alone = view.reachable().next().is_none();
+        // A node that is cut off serves sooner than it asks for traffic, since the others are more current.
+        let seems_cut_off = is_alone && !self.trust.is_fenced(self.clock.up_ms()) && is_outnumbered(&view);
+        let is_current = self.trust.is_caught_up() && !seems_cut_off;
         let has_certificates = self.acme.has_compared() || is_alone;
         (is_current && self.records.is_followed() && has_places && has_certificates)
             || (is_overdue && !self.store.stamp().is_empty())
@@ -220,4 +223,10 @@ impl Reporter {
         all.sort_by(|one, other| one.service.cmp(&other.service));
         all
     }
+}
+
+/// Whether several other durable nodes may be running. If not, a node that reaches none is likely the last that can take visitors.
+fn is_outnumbered(view: &View) -> bool {
+    let others = view.members.iter().filter(|(id, _)| **id != view.me);
+    others.filter(|(_, member)| member.is_durable() && member.status != Status::Left).count() > 1
 }

@@ -13,7 +13,7 @@ use crate::{
     input::Base,
     invites::{self, InvitesOptions},
     join::CreateOptions,
-    restore, rules, services,
+    regions, restore, rules, services,
     staged::StageOptions,
     why::TrialOptions,
 };
@@ -316,5 +316,45 @@ pub enum ImportCommand {
 impl From<ImportCommand> for import::ImportCommand {
     fn from(ImportCommand::Nginx { file }: ImportCommand) -> Self {
         Self::Nginx { file, fallback: Vec::new(), listen: Vec::new(), cache: false, bucket: false }
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  starling regions\n  starling regions retire ap\n  starling regions recover eu"
+)]
+pub struct RegionsOptions {
+    #[command(subcommand)]
+    pub command: Option<RegionsCommand>,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RegionsCommand {
+    /// Retire a region whose nodes are all stopped; its purges stay in effect
+    Retire {
+        /// The region's name
+        region: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Form a new Raft group from the live nodes of a region; changes that only its absent voters had may be lost
+    Recover {
+        /// The region's name
+        region: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+impl From<RegionsOptions> for regions::RegionsOptions {
+    fn from(RegionsOptions { command, client }: RegionsOptions) -> Self {
+        let command = command.map(|command| match command {
+            RegionsCommand::Retire { region, client } => regions::RegionsCommand::Retire { region, client },
+            RegionsCommand::Recover { region, client } => regions::RegionsCommand::Recover { region, client },
+        });
+        Self { command, client }
     }
 }

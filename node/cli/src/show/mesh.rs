@@ -1,11 +1,11 @@
 //! Formats peers, regions, rings and the mesh's status.
 
 use starling_admin::admin::{
-    MeshStatus, PathStatus, PeerState, PeerStatus, PeersReport, Recovery, RegionStatus, Regions, RingReport,
-    StatusReport,
+    MeshStatus, PathStatus, PeerState, PeerStatus, PeersReport, Recovery, RegionList, RegionStatus,
+    RingReport, StatusReport,
 };
 use starling_base::text::size;
-use starling_cluster::roster::{RegionReport, RegionState};
+use starling_cluster::roster::{Order, RegionReport, RegionState};
 
 use super::{
     doctor::counted,
@@ -95,7 +95,7 @@ fn ago(ms: u64) -> String {
     }
 }
 
-pub(crate) fn regions(Regions { regions }: Regions) -> String {
+pub(crate) fn regions(list: RegionList) -> String {
     let row = |region: RegionReport| {
         let state = match region.state {
             RegionState::Available => "available",
@@ -112,7 +112,24 @@ pub(crate) fn regions(Regions { regions }: Regions) -> String {
         ]
     };
     let columns = ["REGION", "STATE", "ALIVE", "LOG", "VOTERS"].map(Left);
-    table(columns, regions.into_iter().map(row))
+    let text = table(columns, list.regions.into_iter().map(row));
+    text + "\n" + &list.order.as_ref().map(order).unwrap_or_default()
+}
+
+/// Which region orders changes, and why.
+pub(crate) fn order(Order { region, chosen, slow }: &Order) -> String {
+    let mut text = match (region, chosen) {
+        (None, _) => "no region that this node reaches orders changes".to_owned(),
+        (Some(region), None) => format!("region {region} orders changes"),
+        (Some(region), Some(chosen)) if region == chosen => {
+            format!("region {region} orders changes, as chosen")
+        }
+        (Some(region), Some(chosen)) => format!("region {region} orders changes in place of {chosen}"),
+    };
+    if !slow.is_empty() {
+        text.push_str(&format!("; slow: {}", slow.join(", ")));
+    }
+    text
 }
 
 /// Says what a recovery may have lost.
@@ -121,7 +138,8 @@ pub(crate) fn recovery(Recovery { before }: Recovery) -> String {
         Some(RegionReport { region, voters, applied: Some(applied), .. }) => format!(
             "region {region} has a new group, and all nodes revalidate their caches once\n\
              its former voters were {}, and its log is kept up to {applied}\n\
-             later changes of services, tokens and buckets that only absent voters had are missing until one of them returns",
+             later changes of services, tokens and buckets that only absent voters had are missing until one of them returns\n\
+             if a node is gone for good, run `starling peers remove NAME`: until then, pushes, functions and keys may need a copy there",
             voters.join(", ")
         ),
         _ => "the region has a new group".to_owned(),

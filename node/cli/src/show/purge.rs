@@ -1,7 +1,7 @@
 //! Formats receipts and previews.
 
 use serde_json::Value;
-use starling_admin::admin::{NodePreview, PurgePreview, PurgesReport};
+use starling_admin::admin::{NodePreview, PurgePreview, ReceiptList, ReceiptReport};
 use starling_base::text::{printable, size};
 use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt};
 
@@ -11,7 +11,7 @@ use super::{
 };
 
 /// One purge: every node on a line, those that have not applied it last.
-pub(crate) fn receipt(receipt: PurgeReceipt) -> String {
+pub(crate) fn receipt(ReceiptReport { receipt, lagging }: ReceiptReport) -> String {
     let Some(id) = &receipt.id else {
         return "accepted: the node continues with the purge, which may still fail".to_owned();
     };
@@ -25,7 +25,8 @@ pub(crate) fn receipt(receipt: PurgeReceipt) -> String {
     text.push_str(if receipt.fenced { ", fenced\n" } else { "\n" });
     let applied = receipt.applied.iter().map(|at| [at.node.clone(), format!("{} ms", at.after_ms)]);
     let missing = receipt.missing.iter().map(|node| [node.clone(), "not yet".to_owned()]);
-    let dead = receipt.dead.iter().map(|node| [node.clone(), "dead".to_owned()]);
+    let state = |node: &String| if lagging.contains(node) { "lagging" } else { "dead" };
+    let dead = receipt.dead.iter().map(|node| [node.clone(), state(node).to_owned()]);
     let rows: Vec<_> = applied.chain(missing).chain(dead).collect();
     if !rows.is_empty() {
         text.push_str(&table([Left("NODE"), Right("APPLIED AFTER")], rows));
@@ -41,7 +42,7 @@ pub(crate) fn receipt(receipt: PurgeReceipt) -> String {
 
 /// The last purges, one line each.
 pub(crate) fn receipts(answer: Value) -> String {
-    read(&answer, |report: PurgesReport| {
+    read(&answer, |report: ReceiptList| {
         if report.purges.is_empty() {
             return "there are no recent purges".to_owned();
         }
@@ -61,7 +62,7 @@ pub(crate) fn receipts(answer: Value) -> String {
             ]
         };
         let columns = ["ID", "COMMITTED", "APPLIED", "FENCED", "MISSING", "PURGED"].map(Left);
-        table(columns, report.purges.iter().enumerate().map(row))
+        table(columns, report.purges.iter().map(|purge| &purge.receipt).enumerate().map(row))
     })
 }
 

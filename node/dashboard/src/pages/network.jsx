@@ -4,6 +4,7 @@ import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
 import { Badge, Card, Meter, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
 import { Choice } from './choice.jsx';
+import { Regions } from './regions.jsx';
 
 export const Network = ({ mesh }) => (
   <>
@@ -12,6 +13,7 @@ export const Network = ({ mesh }) => (
       <Pop key={pop.id} pop={pop} mesh={mesh} />
     ))}
     {mesh.nodes.some((node) => routesOf(node)?.weights.pops.length) && <Choice />}
+    {new Set(mesh.pops.map((pop) => pop.region)).size > 1 && <Regions />}
     <Disks nodes={mesh.nodes} />
     <Memory nodes={mesh.nodes} />
     <Paths nodes={mesh.nodes} />

@@ -167,7 +167,7 @@ function Preview({ soft, objects, copies, bytes: size, estimated, origin, missin
 
 function Receipt({ id, purge, pops }) {
   const { data, error } = usePoll(id && `v1/purge/${encodeURIComponent(id)}`, 1000);
-  const { applied = [], missing = [], dead = [], cdns = [] } = data ?? {};
+  const { applied = [], missing = [], dead = [], lagging = [], cdns = [] } = data ?? {};
   const slowest = Math.max(1, ...applied.map((node) => node.after_ms));
   const times = new Map(applied.map(({ node, after_ms }) => [node, after_ms]));
   const delayOf = (pop) => Math.max(...pop.nodes.map(({ node }) => times.get(node) ?? 0)) / slowest;
@@ -190,7 +190,7 @@ function Receipt({ id, purge, pops }) {
           <li key={node} class="toned warn">
             <span>{node}</span>
             <i />
-            <span>{dead.includes(node) ? 'dead' : 'waiting'}</span>
+            <span>{lagging.includes(node) ? 'lagging' : dead.includes(node) ? 'dead' : 'waiting'}</span>
           </li>
         ))}
         {applied.map(({ node, after_ms }) => (

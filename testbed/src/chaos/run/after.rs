@@ -1,14 +1,14 @@
 //! The final phase heals all faults, waits for convergence, and queries every node.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Context;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::join_all, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    chaos::history::Event,
+    chaos::history::{Event, Fact},
     client::Protocol,
     cluster::Cluster,
     faults::{Fault, Faults},
@@ -27,6 +27,12 @@ const NO_ANSWER: u16 = 504;
 /// The time that a node gets to produce a receipt.
 const RECEIPT_MS: u64 = 3000;
 const RECEIPT_ATTEMPTS: u32 = 4;
+/// The problems that end by themselves once all faults are healed. Others, such as a conflict or a lost machine, need an operator.
+const PASSING_PROBLEMS: [&str; 6] =
+    ["GroupFailed", "NodeIsolated", "NodeLagging", "NodeUnreachable", "RegionSlow", "RegionUnavailable"];
+const POP_SILENT: &str = "PopSilent";
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBLEMS_PAUSE: Duration = Duration::from_millis(500);
 
 /// Heals all faults and waits for convergence. Returns the nodes that had crashed.
 pub(super) async fn settle(
@@ -69,7 +75,52 @@ pub(super) async fn settle(
         return Err(error);
     }
     say(&format!("the mesh converged {:.1} s after healing", healed.elapsed().as_secs_f64()));
+    join_all(mesh.members().into_iter().map(|node| record_problems(mesh, &mesh.nodes[node]))).await;
     Ok(crashed)
+}
+
+#[derive(Deserialize)]
+struct Status {
+    /// Early releases have none.
+    #[serde(default)]
+    diagnosis: Vec<Problem>,
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    code: String,
+    text: String,
+    subject: BTreeMap<String, String>,
+}
+
+/// Records what a node reports, once that is nothing or its time has passed.
+async fn record_problems(mesh: &Mesh, node: &Target) {
+    let deadline = Instant::now() + PROBLEMS_TIMEOUT;
+    let well = Fact::Healed { problems: Vec::new(), silent_pops: Vec::new() };
+    let mut fact = passing_problems(node).await;
+    while fact != well && Instant::now() < deadline {
+        sleep(PROBLEMS_PAUSE).await;
+        fact = passing_problems(node).await;
+    }
+    mesh.recorder.record(Event::Observed { node: node.name.clone(), at_us: mesh.clock.now_us(), fact }).await;
+}
+
+async fn passing_problems(node: &Target) -> Fact {
+    let mut problems = Vec::new();
+    let mut silent_pops = Vec::new();
+    match node.admin.get::<Status>("/v1/status").await {
+        Ok(status) => {
+            for Problem { code, text, subject } in status.diagnosis {
+                if code == POP_SILENT {
+                    silent_pops.extend(subject.into_values());
+                } else if PASSING_PROBLEMS.contains(&code.as_str()) {
+                    problems.push(text);
+                }
+            }
+        }
+        Err(error) => problems.push(format!("its status cannot be read: {error:#}")),
+    }
+    Fact::Healed { problems, silent_pops }
 }
 
 /// Reads every object and looks up every purge at every node.

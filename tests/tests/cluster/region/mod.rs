@@ -12,12 +12,14 @@ mod full_disk;
 mod hanging;
 mod leader;
 mod machines;
+mod meeting;
 mod old_content;
 mod old_disk;
 mod paths;
 mod receipts;
 mod roster;
 mod services;
+mod sick;
 mod tokens;
 
 use std::sync::{

@@ -7,7 +7,8 @@ use starling_tests::{Output, fault_library, until};
 use super::*;
 
 pub(super) async fn try_command(node: &Node, arguments: &[&str]) -> Output {
-    starling(&[arguments, &["--admin", &node.admin_url()]].concat()).await
+    let token = node.token().map_or_else(Vec::new, |token| vec!["--token", token]);
+    starling(&[arguments, &["--admin", &node.admin_url()], &token].concat()).await
 }
 
 /// Runs a command that must succeed, and returns its output.

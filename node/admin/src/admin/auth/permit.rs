@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use starling_base::tokens::{Scope, person_of};
+use starling_base::tokens::{Scope, person_of, sessions::Grant};
 use starling_proto::{UnixMs, ticket::is_name};
 
-use super::grant::Grant;
 use crate::admin::{ApiError, ServiceView, ServiceViews, dashboard_service::DASHBOARD, describe::Describe};
 
 #[derive(Clone, Default)]

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_cluster::purges::{PurgeReceipt, Wait};
+use starling_proto::members::View;
 
 pub(crate) const WARM_URLS_MAX: usize = 1000;
 
@@ -37,11 +38,29 @@ pub struct PurgeBody {
     pub idempotency_key: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+/// Lists the nodes that have applied a purge and those that have not.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Receipt")]
+pub struct ReceiptReport {
+    #[serde(flatten)]
+    pub receipt: PurgeReceipt,
+    /// Those of `dead` that run, but have been behind a log for longer than a lease. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lagging: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Receipts")]
-pub struct PurgesReport {
+pub struct ReceiptList {
     /// The last purges that were sent to this node, the latest first.
-    pub purges: Vec<PurgeReceipt>,
+    pub purges: Vec<ReceiptReport>,
+}
+
+impl ReceiptReport {
+    pub(crate) fn new(receipt: PurgeReceipt, view: &View) -> Self {
+        let runs = |name: &&String| view.named(name).any(|(_, member)| member.status.is_in_ring());
+        Self { lagging: receipt.dead.iter().filter(runs).cloned().collect(), receipt }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{memory::budget, problem::Problem};
+use starling_cluster::roster::Order;
 use starling_store::DiskStatus;
 
 use super::doctor::{Finding, Severity};
@@ -42,6 +43,8 @@ pub struct StatusReport {
     pub problems: Vec<String>,
     /// The region's Raft group as this node sees it. A standalone node has none.
     pub group: Option<RegionStatus>,
+    /// The region that orders changes. A standalone node has none, and neither have earlier releases.
+    pub order: Option<Order>,
     /// The same faults as `problems`, for programs. Earlier releases have none.
     #[serde(default)]
     pub diagnosis: Vec<ProblemReport>,

@@ -54,6 +54,8 @@ pub enum ItemKind {
     Setting,
     /// A redirect of one list.
     Redirect,
+    /// A person who is invited, and later revoked.
+    Person,
 }
 
 /// The node refused a change because of a concurrent one, which P14 allows.
@@ -73,10 +75,23 @@ impl ItemKind {
     /// Every release has these.
     pub const BASIC: [Self; 3] = [Self::Service, Self::Token, Self::Certificate];
 
-    /// The kinds of `GET /v1/records` that the runs of shapes change: by items, by purges, and by machines that come and go.
+    /// The kinds of `GET /v1/records` that the runs of shapes change: by items, by purges, by machines that come and go, and
+    /// by faults of disks and quorums.
     pub fn exercised_records() -> Vec<&'static str> {
         let of_items = Self::value_variants().iter().flat_map(|kind| kind.records()).copied();
-        of_items.chain(["forward", "node", "signer", "invite-use", "revoked", "retired"]).collect()
+        of_items
+            .chain([
+                "forward",
+                "node",
+                "signer",
+                "invite-use",
+                "revoked",
+                "retired",
+                "carried",
+                "lagging",
+                "order",
+            ])
+            .collect()
     }
 
     pub fn name(self) -> String {
@@ -101,6 +116,7 @@ impl ItemKind {
             Self::Invite => &["invite"],
             Self::Setting => &["setting"],
             Self::Redirect => &["redirect"],
+            Self::Person => &["token", "revocation"],
         }
     }
 
@@ -154,6 +170,7 @@ impl Api<'_> {
         match kind {
             ItemKind::Service => self.set_service(id, json!({})).await?,
             ItemKind::Token => post("tokens", json!({ "name": id, "scopes": ["read"] })).await?,
+            ItemKind::Person => post("team", json!({ "name": id, "role": "view" })).await?,
             ItemKind::Certificate => {
                 let made = rcgen::generate_simple_self_signed([format!("{id}.test")])?;
                 let pem = made.cert.pem() + &made.signing_key.serialize_pem();
@@ -206,6 +223,7 @@ impl Api<'_> {
         let (method, path, body) = match kind {
             ItemKind::Service | ItemKind::Guarded => below("services"),
             ItemKind::Token => below("tokens"),
+            ItemKind::Person => below("team"),
             ItemKind::Certificate => below("certificates"),
             ItemKind::Host => return self.edit_hosts(|hosts| hosts.retain(|host| host != id)).await,
             ItemKind::Staged => (Method::POST, format!("services/{id}/staged/abort"), json!({})),
@@ -236,6 +254,7 @@ impl Api<'_> {
         let (path, array, id) = match kind {
             ItemKind::Service => ("services", "services", "/name"),
             ItemKind::Token => ("tokens", "tokens", "/name"),
+            ItemKind::Person => ("team", "sessions", "/name"),
             ItemKind::Certificate => ("certificates", "certificates", "/name"),
             ItemKind::Host => ("services/edited", "hosts", ""),
             ItemKind::Staged => ("staged", "staged", "/name"),
