@@ -16,7 +16,9 @@ use tokio::time::Instant;
 use tracing::{Level, Metadata, Subscriber, field::Field, info, level_filters::LevelFilter, span};
 
 struct Story {
-    started: Instant, is_told: bool }
+    started: Instant,
+    is_told: bool,
+}
 
 /// Without any subscriber, each span of openraft would be offered to the `log` crate.
 pub fn begin(started: Instant, is_told: bool) {
@@ -56,9 +58,11 @@ pub fn tell(event: &Event) {
 }
 
 impl Subscriber for Story {
-    fn max_level_hint(&self) -> Option<LevelFilter> { Some(if self.is_told { LevelFilter::INFO } else { LevelFilter::OFF }) }
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(if self.is_told { LevelFilter::INFO } else { LevelFilter::OFF })
+    }
 
-fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.is_event() && *metadata.level() <= Level::INFO && metadata.target().starts_with("starling")
     }
 

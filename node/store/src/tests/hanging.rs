@@ -76,6 +76,25 @@ async fn bodies_arrive_while_no_write_returns() {
     assert_eq!(read_all(&find(&store, "last").await.expect("is on disk")).await, Ok(content(4, 9_000)));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_applies_in_memory_while_its_disk_hangs_and_writes_afterwards() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    store.replicate();
+    let objects = [put(&store, "a", &content(1, 9_000)).await, put(&store, "b", &content(2, 9_000)).await];
+    let hang = Hang::begin(&store.0.health.logs);
+    for (after, name) in [(0, "a"), (1, "b")] {
+        assert!(store.apply(batch_of("us", 7, after, None, vec![purge_url(name)])).await.expect("applies"));
+    }
+    assert_eq!(objects.map(|object| store.purged(&object)), [Purged::Hard; 2]);
+    let passed_on = store.missing(Default::default()).await.expect("they come from memory");
+    assert_eq!((passed_on[0].entries.len(), store.logs().has_unwritten()), (2, true));
+    hang.end();
+    until("the disk has them", async || !store.logs().has_unwritten()).await;
+    let store = reopen(store, dir.path()).await;
+    assert_eq!((store.stats().purge_log_entries, store.stats().purge_selectors), (2, 2));
+}
+
 /// Regression: each replicated purge waited forever and held a thread.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peers_purges_do_not_wait_for_a_hung_disk() {

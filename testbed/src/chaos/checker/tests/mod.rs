@@ -2,6 +2,7 @@
 
 mod derived;
 pub mod language;
+mod minority;
 mod model;
 mod much;
 mod rules;

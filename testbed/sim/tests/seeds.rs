@@ -1,0 +1,104 @@
+//! Runs the simulator as its users do.
+
+use std::process::Command;
+
+/// Returns whether it passed, and its output.
+fn run(program: &str, arguments: &str) -> (bool, String) {
+    let output = Command::new(program).args(arguments.split(' ')).output().expect("it starts");
+    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// This build has the assertions of openraft and of our own code.
+fn simulate(arguments: &str) -> (bool, String) {
+    run(env!("CARGO_BIN_EXE_starling-sim"), arguments)
+}
+
+#[test]
+fn fifty_seeds_break_no_rule() {
+    let (has_passed, output) = simulate("--seeds 50 --jobs 1");
+    assert!(has_passed && output.contains("50 seeds"), "{output}");
+}
+
+#[test]
+fn one_seed_gives_one_trace_in_any_process_and_with_its_story() {
+    let trace = |seed: u64| {
+        let verdict: serde_json::Value =
+            serde_json::from_str(&simulate(&format!("--seed {seed} --json")).1).expect("it is JSON");
+        verdict["trace"].as_u64().expect("it has a trace")
+    };
+    let (first, story) = (trace(1), simulate("--seed 1").1);
+    assert!(story.contains("== round 1") && story.ends_with(&format!("the trace is {first}\n")), "{story}");
+    assert_ne!(first, trace(2));
+}
+
+#[test]
+fn a_failure_prints_a_shrunk_schedule_that_fails_again() {
+    let (has_passed, output) = simulate("--bug RestartForgetsPurges --nodes 2 --jobs 1");
+    let again =
+        output.lines().find_map(|line| line.strip_prefix("  again: testbed/simulate ")).expect(&output);
+    assert!(!has_passed && again.contains("--without"), "{output}");
+    let (has_passed, story) = simulate(again);
+    let violation = output.lines().next().expect("it comes first");
+    assert!(!has_passed && violation.contains("breaks") && story.contains(violation), "{output}\n{story}");
+}
+
+/// These use the optimised build.
+mod long {
+    fn simulate(arguments: &str) -> (bool, String) {
+        super::run(concat!(env!("CARGO_MANIFEST_DIR"), "/../simulate"), arguments)
+    }
+
+    #[test]
+    fn two_thousand_seeds_break_no_rule_and_each_thousand_reaches_every_rare_branch() {
+        for seeds in ["0..1000", "1000..2000"] {
+            let (has_passed, output) = simulate(&format!("--seeds {seeds}"));
+            assert!(has_passed, "{output}");
+            for branch in [
+                "NewEpoch",
+                "SupersededGroup",
+                "InstalledSnapshot",
+                "SkippedEntries",
+                "MergedCatalog",
+                "WidenedSelector",
+                "AppliedInMemory",
+                "RepeatedOrphans",
+                "DialledSilentPop",
+                "LaggingNode",
+                "SlowRegion",
+            ] {
+                assert!(output.contains(&format!("reached {branch}")), "{branch} is missing:\n{output}");
+            }
+        }
+    }
+
+    #[test]
+    fn large_pops_and_many_pops_break_no_rule() {
+        for shape in ["--nodes 40 --pop-size 40", "--nodes 24 --pop-size 2"] {
+            let (has_passed, output) = simulate(&format!("--seeds 4 {shape}"));
+            assert!(has_passed, "{output}");
+        }
+    }
+
+    #[test]
+    fn each_planted_bug_is_found() {
+        for bug in [
+            "GapsAreAppliedOver",
+            "FloorIsNotSet",
+            "RestartForgetsPurges",
+            "EpochsAreNotCompared",
+            "BatchesAreAppliedTwice",
+            "ServesBeforeItCaughtUp",
+            "RebirthIsNotNoticed",
+            "NobodyCompares",
+            "SilentPopsAreNotDialled",
+            "OrphansAreDropped",
+            "RevocationsOnlyDelete",
+            "HungDisksAreAwaited",
+            "SlowRegionsKeepOrdering",
+        ] {
+            let (has_passed, output) = simulate(&format!("--seeds 2000 --bug {bug}"));
+            assert!(!has_passed && output.contains("breaks"), "{bug}:\n{output}");
+        }
+    }
+}
