@@ -31,6 +31,8 @@ use crate::{
 pub const FIRST_BYTES_MAX: usize = 16 << 20;
 /// This many responses of a node stay open for slow readers. Further readers fetch blocks as they need them.
 const WAITING_FILLS_MAX: usize = 64;
+/// This many more stay open whose path seems to have a token.
+const WAITING_FILLS_WITH_TOKEN_MAX: usize = 256;
 
 pub struct CacheParts {
     /// This node's name in `Cache-Status` and `Via`.
@@ -66,6 +68,7 @@ pub struct Cache {
     pub(crate) first_bytes: Arc<Semaphore>,
     /// Limits the upstream responses that wait for slow readers.
     pub(crate) waiting_fills: Arc<Semaphore>,
+    pub(crate) waiting_fills_with_token: Arc<Semaphore>,
     source: Weak<dyn Source>,
 }
 
@@ -94,6 +97,7 @@ impl Cache {
             fills: InFlightFetches::default(),
             first_bytes: Arc::new(Semaphore::new(FIRST_BYTES_MAX)),
             waiting_fills: Arc::new(Semaphore::new(WAITING_FILLS_MAX)),
+            waiting_fills_with_token: Arc::new(Semaphore::new(WAITING_FILLS_WITH_TOKEN_MAX)),
             source,
         })
     }

@@ -67,8 +67,8 @@ const FURTHER_SHARDS_MAX: usize = 7;
 /// The remaining candidates for one object or shard.
 #[derive(Clone)]
 pub struct Upstream {
-    cache: Arc<Cache>,
-    service: Arc<Service>,
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) service: Arc<Service>,
     requester: Requester,
     /// The URL that purges match against.
     url: String,
@@ -145,21 +145,7 @@ impl Upstream {
         url: &str,
         at: u64,
     ) -> Self {
-        let mut upstream = Self {
-            cache: Arc::clone(cache),
-            service: Arc::clone(service),
-            requester: requester.clone(),
-            url: url.to_owned(),
-            view: None,
-            hop: requester.hop.max(Hop::Owner),
-            candidates: Vec::new(),
-            shard_end: u64::MAX,
-            beginner: None,
-            failed: false,
-            is_copy: false,
-            sent: None,
-            known: None,
-        };
+        let mut upstream = Self::of_origin(cache, service, requester, url);
         if let Some(mesh) = &cache.mesh {
             let view = mesh.view();
             let shard_bytes = mesh.settings.shard_bytes;
@@ -183,6 +169,40 @@ impl Upstream {
             upstream.view = Some(view);
         }
         upstream
+    }
+
+    /// Takes the route of an earlier fetch, for any shard.
+    pub fn along(
+        cache: &Arc<Cache>,
+        service: &Arc<Service>,
+        requester: &Requester,
+        url: &str,
+        route: &Route,
+    ) -> Self {
+        Self {
+            view: cache.mesh.as_ref().map(|mesh| mesh.view()),
+            hop: route.hop,
+            candidates: route.candidates.clone(),
+            ..Self::of_origin(cache, service, requester, url)
+        }
+    }
+
+    fn of_origin(cache: &Arc<Cache>, service: &Arc<Service>, requester: &Requester, url: &str) -> Self {
+        Self {
+            cache: Arc::clone(cache),
+            service: Arc::clone(service),
+            requester: requester.clone(),
+            url: url.to_owned(),
+            view: None,
+            hop: requester.hop.max(Hop::Owner),
+            candidates: Vec::new(),
+            shard_end: u64::MAX,
+            beginner: None,
+            failed: false,
+            is_copy: false,
+            sent: None,
+            known: None,
+        }
     }
 
     /// Asks the cache of the node that gets the first shard from the origin, before the origin.
@@ -241,13 +261,6 @@ impl Upstream {
     pub fn route(&self) -> Option<Route> {
         let is_of_peer = hop_of(*self.candidates.first()?) < Hop::Origin;
         is_of_peer.then(|| Route { hop: self.hop, candidates: self.candidates.clone() })
-    }
-
-    /// Takes the route of an earlier fetch instead of the shard's.
-    pub fn follow(&mut self, route: &Route) {
-        self.hop = route.hop;
-        self.candidates.clone_from(&route.candidates);
-        self.shard_end = u64::MAX;
     }
 
     pub fn download_id(&self, key: Key) -> DownloadId {

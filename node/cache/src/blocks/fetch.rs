@@ -38,7 +38,7 @@ use super::{
 use crate::{
     ask::{Ask, Requester},
     collapse::UpstreamStatus,
-    downloads::Download,
+    downloads::{Download, DownloadId},
     gate::Permission,
     reply::{Reply, content_length},
     sharing::check_sharing,
@@ -155,15 +155,16 @@ impl Refill {
         reader_end: u64,
         failures: u32,
     ) -> Option<Started> {
-        let mut upstream =
-            Upstream::new(&self.cache, &self.service, &self.requester, object.key, &object.url, range.start);
-        let download = self.cache.downloads.find(upstream.download_id(object.key), range.start);
-        if let Some(download) = &download
+        let Self { cache, service, requester, .. } = &**self;
+        let download = cache.downloads.find(DownloadId::of(object.key, requester), range.start);
+        let mut upstream = if let Some(download) = &download
             && let Some(route) = &download.route
         {
             download.note_block();
-            upstream.follow(route);
-        }
+            Upstream::along(cache, service, requester, &object.url, route)
+        } else {
+            Upstream::new(cache, service, requester, object.key, &object.url, range.start)
+        };
         // The previous candidate accepts requests but delivers nothing.
         match failures {
             0..=2 => {}
@@ -230,23 +231,7 @@ impl Refill {
         writer.drive(claim.end, rest.end, is_kept);
         writer.set_admission(upstream.admission(&reply), true);
         let status = UpstreamStatus::of(&reply, is_kept && !object.body.is_transient());
-        let cache = Arc::clone(&self.cache);
-        let service = Arc::clone(&self.service);
-        let waits_for_reader = joining::waits_for_reader(&service, &self.request, &object.head);
-        Ok((
-            status,
-            Pump {
-                cache,
-                service,
-                object,
-                writer,
-                body: reply.body,
-                rest,
-                waits_for_reader,
-                download: None,
-                request_id,
-            },
-        ))
+        Ok((status, Pump::new(&upstream, &self.request, object, writer, reply.body, rest)))
     }
 
     /// Returns a response of the object's version that has the first byte of `range`, and the bytes that it has.

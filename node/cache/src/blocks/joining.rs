@@ -16,6 +16,8 @@ pub const SMALL_BYTES_MAX: u64 = 4 << 20;
 const TOTAL_BYTES_MAX: u64 = 1 << 60;
 /// A shorter token could be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
+/// A number in a name is at most as long as a date.
+const NAME_DIGITS_MAX: usize = 8;
 
 /// Whether ranges of further responses may be joined to this one.
 pub fn can_join(service: &Service, head: &StoredHead, total: Option<u64>) -> bool {
@@ -54,10 +56,27 @@ pub fn may_be_link(request: &RoutedRequest, head: &StoredHead) -> bool {
     head.rules.no_cache || split_query(request.origin_target()).1.is_some_and(|query| query.contains('='))
 }
 
-/// Whether a response stays open for as long as a reader needs it, because its rest may not be had again. A token in the path looks
-/// like the hash in the name of a public file, so it has only this effect, and the file is still sharded.
-pub fn waits_for_reader(service: &Service, request: &RoutedRequest, head: &StoredHead) -> bool {
-    may_be_link(request, head) || (!service.is_immutable && has_token(split_query(request.origin_target()).0))
+/// Whether the node counts on the origin to answer a request again. If not, the response stays open while its reader pauses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Repeatable {
+    Yes,
+    /// The path seems to have a token. That looks like the hash in the name of a public file, so the file is still sharded, and
+    /// only a limited number of such responses wait.
+    Perhaps,
+    /// The URL [may be a link](may_be_link).
+    No,
+}
+
+impl Repeatable {
+    pub fn of(service: &Service, request: &RoutedRequest, head: &StoredHead) -> Self {
+        if may_be_link(request, head) {
+            Self::No
+        } else if !service.is_immutable && has_token(split_query(request.origin_target()).0) {
+            Self::Perhaps
+        } else {
+            Self::Yes
+        }
+    }
 }
 
 /// Whether a path has a long word with a digit or a capital, as a UUID has, and a signature in hexadecimal or Base64.
@@ -65,7 +84,17 @@ fn has_token(path: &str) -> bool {
     path.split(['/', '.']).any(|word| {
         word.len() >= TOKEN_BYTES_MIN
             && word.bytes().any(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase())
+            && !is_name(word)
     })
+}
+
+/// Whether a text consists of words and short numbers, such as `Holiday-Video-2026`.
+fn is_name(text: &str) -> bool {
+    let is_word = |piece: &str| matches!(piece.as_bytes(), [first, rest @ ..] if first.is_ascii_alphabetic() && rest.iter().all(u8::is_ascii_lowercase));
+    let is_number =
+        |piece: &str| piece.len() <= NAME_DIGITS_MAX && piece.bytes().all(|byte| byte.is_ascii_digit());
+    let pieces = || text.split("%20").flat_map(|piece| piece.split(['-', '_', '+']));
+    pieces().any(is_word) && pieces().all(|piece| is_word(piece) || is_number(piece))
 }
 
 pub fn is_large(total: Option<u64>) -> bool {
@@ -105,6 +134,10 @@ mod tests {
         assert!(has_token("/p/5e814704a28d9bc1914ff19fa0c4a00a/film.mp4"));
         assert!(has_token("/s/_eXNcCidu-kzWRmAbTBBNw/film.mp4"));
         assert!(has_token("/exports/123e4567-e89b-12d3-a456-426614174000.zip"));
+        assert!(has_token("/d/4821-0937-5566-1204/film.mp4"));
+        assert!(has_token("/d/export-48210937556612.zip"));
+        assert!(!has_token("/films/Holiday-Video-2026.mp4"));
+        assert!(!has_token("/Annual%20Meeting_20260308/part_1.mp4"));
         assert!(!has_token("/films/2026/a-long-day-in-the-country.mp4"));
     }
 }

@@ -7,14 +7,15 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use starling_service::service::Service;
+use starling_service::{RoutedRequest, service::Service};
 use starling_store::{BodyWriter, Object};
 use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, sleep},
 };
 
-use crate::{downloads::Download, reply::ReplyBody, state::Cache};
+use super::joining::Repeatable;
+use crate::{downloads::Download, reply::ReplyBody, state::Cache, upstream::Upstream};
 
 /// A response takes one of the node's places for waiting fills once it has waited this long in all.
 const GRACE: Duration = Duration::from_secs(1);
@@ -27,18 +28,17 @@ pub const BAD_RESPONSE: &str = "bad-response";
 const STORE_FAILED: &str = "store-failed";
 
 pub struct Pump {
-    pub cache: Arc<Cache>,
-    pub service: Arc<Service>,
-    pub object: Arc<Object>,
-    pub writer: BodyWriter,
-    pub body: ReplyBody,
+    cache: Arc<Cache>,
+    service: Arc<Service>,
+    object: Arc<Object>,
+    writer: BodyWriter,
+    body: ReplyBody,
     /// The bytes that `body` has yet to bring. They include the writer's range.
-    pub rest: Range<u64>,
-    /// The rest may not be had again, so the response waits for as long as a reader needs it.
-    pub waits_for_reader: bool,
+    rest: Range<u64>,
+    repeatable: Repeatable,
     /// Set for a first response that blocks may continue.
-    pub download: Option<Arc<Download>>,
-    pub request_id: u64,
+    download: Option<Arc<Download>>,
+    request_id: u64,
 }
 
 #[derive(Default)]
@@ -48,6 +48,31 @@ struct Waiting {
 }
 
 impl Pump {
+    pub fn new(
+        upstream: &Upstream,
+        request: &RoutedRequest,
+        object: Arc<Object>,
+        writer: BodyWriter,
+        body: ReplyBody,
+        rest: Range<u64>,
+    ) -> Self {
+        Self {
+            cache: Arc::clone(&upstream.cache),
+            service: Arc::clone(&upstream.service),
+            repeatable: Repeatable::of(&upstream.service, request, &object.head),
+            object,
+            writer,
+            body,
+            rest,
+            download: None,
+            request_id: upstream.request_id(),
+        }
+    }
+
+    pub fn with_download(self, download: Option<Arc<Download>>) -> Self {
+        Self { download, ..self }
+    }
+
     pub async fn run(mut self) {
         let failure = self.copy().await.err();
         if failure.is_some_and(|why| why != STORE_FAILED) {
@@ -123,12 +148,8 @@ impl Pump {
                 () = sleep(GRACE) => false,
             };
             waiting.total = before + since.elapsed();
-            if waiting.total >= GRACE && !self.waits_for_reader {
-                let take = || Arc::clone(&self.cache.waiting_fills).try_acquire_owned().ok();
-                waiting.place = waiting.place.take().or_else(take);
-                if waiting.place.is_none() || self.service.pool.is_saturated() {
-                    return false;
-                }
+            if waiting.total >= GRACE && !self.hold_place(waiting) {
+                return false;
             }
             if is_claimed || !self.may_pause(since.elapsed()) {
                 return is_claimed;
@@ -136,9 +157,23 @@ impl Pump {
         }
     }
 
+    /// Takes or keeps a place among the responses that wait for slow readers. Returns whether this one may wait.
+    fn hold_place(&self, waiting: &mut Waiting) -> bool {
+        let places = match self.repeatable {
+            Repeatable::Yes if self.service.pool.is_saturated() => return false,
+            Repeatable::Yes => &self.cache.waiting_fills,
+            Repeatable::Perhaps => &self.cache.waiting_fills_with_token,
+            Repeatable::No => return true,
+        };
+        if waiting.place.is_none() {
+            waiting.place = Arc::clone(places).try_acquire_owned().ok();
+        }
+        waiting.place.is_some()
+    }
+
     fn may_pause(&self, paused: Duration) -> bool {
         if self.writer.is_followed() {
-            return self.waits_for_reader || paused < PAUSE_MAX;
+            return self.repeatable != Repeatable::Yes || paused < PAUSE_MAX;
         }
         let is_stopping = self.cache.background.tasks.is_closed();
         self.download.as_deref().is_some_and(Download::awaits_blocks) && paused < PAUSE_MAX && !is_stopping

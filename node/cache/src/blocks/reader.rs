@@ -203,10 +203,7 @@ impl FillingReader {
     /// Lets a response in progress fill the gap at `at`, unless the blocks are to come over further connections.
     fn extend_fill(&self, refill: &Refill, at: u64) -> Option<u64> {
         let block = refill.cache.store.slice_bytes();
-        // Only an origin of immutable files gets more connections than its visitors would open.
-        let is_only_response =
-            self.may_be_link || (!refill.service.is_immutable && self.object.body.comes_from_origin(at));
-        let reach_max = if is_only_response || refill.has_failed.load(Relaxed) {
+        let reach_max = if self.may_be_link || refill.has_failed.load(Relaxed) {
             u64::MAX
         } else if refill.is_for_blocks {
             self.end
@@ -215,8 +212,11 @@ impl FillingReader {
         } else {
             u64::MAX
         };
+        // Only an origin of immutable files gets more connections than its visitors would open.
+        let reach_max_of =
+            |sender| if sender == Hop::Origin && !refill.service.is_immutable { u64::MAX } else { reach_max };
         let until = (self.reader.position() + self.pace.lead() + 1).min(self.end);
-        self.reader.extend_fill(at, until.next_multiple_of(block), reach_max)
+        self.reader.extend_fill(at, until.next_multiple_of(block), reach_max_of)
     }
 
     /// Handles a gap at the reader's position, which looking ahead has not prevented.

@@ -117,17 +117,13 @@ impl Fill {
         rest: Range<u64>,
         upstream: &Upstream,
     ) {
-        let cache = Arc::clone(&self.cache);
-        let service = Arc::clone(&self.service);
-        let request_id = self.upstream.request_id();
-        let waits_for_reader = joining::waits_for_reader(&service, &self.request, &object.head);
+        let cache = &self.cache;
         let may_go_on_in_blocks = cache.mesh.is_some() && !joining::may_be_link(&self.request, &object.head);
         let download = may_go_on_in_blocks.then(|| {
             cache.downloads.begin(upstream.download_id(object.key), &object, rest.clone(), upstream.route())
         });
-        self.cache.background.spawn(
-            Pump { cache, service, object, writer, body, rest, waits_for_reader, download, request_id }.run(),
-        );
+        let pump = Pump::new(upstream, &self.request, object, writer, body, rest);
+        cache.background.spawn(pump.with_download(download).run());
     }
 
     fn pump_all(&self, object: &Object, writer: BodyWriter, body: ReplyBody, total: Option<u64>) {

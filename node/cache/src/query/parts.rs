@@ -114,11 +114,16 @@ impl Query<'_> {
         if !self.exchange().selects_object(&object) || self.exchange().purged(&object) != Purged::No {
             return None;
         }
+        let wanted = self.wanted(&object);
         // Blocks that were asked for side by side arrive in any order, so this one may be a whole window ahead.
-        for part in self.wanted(&object) {
+        for part in &wanted {
             object.body.claim_from_origin(part.end, WINDOW_BYTES_MAX);
         }
-        Some(self.deliver(object, self.cache.hit()))
+        let is_stored = wanted.into_iter().all(|part| object.body.has(part));
+        let is_on_its_way = !is_stored && self.first_missing(&object).is_none();
+        let result =
+            if is_on_its_way { CacheResult { collapsed: true, ..partial() } } else { self.cache.hit() };
+        Some(self.deliver(object, result))
     }
 
     /// The step that serves a usable object.

@@ -205,12 +205,6 @@ impl Body {
         self.with_extents(|extents| extents.has_response_across(at)).unwrap_or_default()
     }
 
-    /// Whether a response of the origin is in progress, and about to reach the gap at `at`.
-    #[doc(hidden)]
-    pub fn comes_from_origin(&self, at: u64) -> bool {
-        self.with_extents(|extents| extents.comes_from_origin(at)).unwrap_or_default()
-    }
-
     /// Lets a response of the origin go on to `until`, if that is at most `bytes_max` beyond its claim.
     #[doc(hidden)]
     pub fn claim_from_origin(&self, until: u64, bytes_max: u64) {

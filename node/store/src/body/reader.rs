@@ -126,10 +126,10 @@ impl BodyReader {
         }
     }
 
-    /// Lets a response in progress fill the gap at `at` up to `until`, unless it goes on beyond `reach_max`. Returns how much of
-    /// the gap it can fill, as an offset.
+    /// Lets a response in progress fill the gap at `at` up to `until`, unless it goes on beyond the `reach_max` of the hop that
+    /// sends it. Returns how much of the gap it can fill, as an offset.
     #[doc(hidden)]
-    pub fn extend_fill(&self, at: u64, until: u64, reach_max: u64) -> Option<u64> {
+    pub fn extend_fill(&self, at: u64, until: u64, reach_max: impl FnOnce(Hop) -> u64) -> Option<u64> {
         self.body.with_extents(|extents| extents.extend(at, until, reach_max, self.hop))?
     }
 

@@ -73,19 +73,25 @@ impl Extents {
         })
     }
 
-    /// Lets the claim before the gap at `at` grow towards `until`, unless it could grow beyond `reach_max`. Returns how far it could.
-    pub fn extend(&mut self, at: u64, until: u64, reach_max: u64, hop: Hop) -> Option<u64> {
-        let (index, end) = self.reaching(at, hop, NEAR_BYTES).filter(|(_, end)| *end <= reach_max)?;
+    /// Lets the claim before the gap at `at` grow towards `until`, unless it could grow beyond the `reach_max` of the hop that
+    /// feeds it. Returns how far it could.
+    pub fn extend(
+        &mut self,
+        at: u64,
+        until: u64,
+        reach_max: impl FnOnce(Hop) -> u64,
+        hop: Hop,
+    ) -> Option<u64> {
+        let (index, end) = self.reaching(at, hop, NEAR_BYTES)?;
         let fill = &mut self.fills[index];
+        if end > reach_max(fill.fed_by) {
+            return None;
+        }
         if until > fill.until {
             fill.until = until.min(end);
             self.changed.notify_waiters();
         }
         Some(end)
-    }
-
-    pub fn comes_from_origin(&self, at: u64) -> bool {
-        self.reaching(at, LAST_NODE, NEAR_BYTES).is_some()
     }
 
     pub fn claim_from_origin(&mut self, until: u64, bytes_max: u64) {
