@@ -41,7 +41,8 @@ impl Pass<'_> {
         let (caller, service) = (self.cx.caller, self.service);
         let guards = caller.is_guarded() && !caller.is_function();
         self.run(request, Role { shapes: true, separates: true, guards, name: None });
-        if service.has_aliases && service.judges_names(self.cx.protection) {
+        // A request that a rule answers is not looked up at the source, so it gets none of its names.
+        if service.has_aliases && self.decision.answer.is_none() && service.judges_names(self.cx.protection) {
             self.decision.add_aliases(service, request);
         }
         if let Some(visitor) = self.cx.visitor.filter(|_| caller.is_function()) {

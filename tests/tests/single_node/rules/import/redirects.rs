@@ -3,7 +3,7 @@
 use super::*;
 
 /// A line that is repeated with a number for `#`, and what stands around all those lines.
-const FORMS: [(&str, &str); 13] = [
+const FORMS: [(&str, &str); 15] = [
     ("rewrite ^/old/#$ /new/# permanent;", "SERVER LINES"),
     (
         r"rewrite ^/old/#/?$ https://b.example/?id=#; rewrite ^/old/#\.html$ /page/#? redirect;",
@@ -18,6 +18,8 @@ const FORMS: [(&str, &str); 13] = [
         "rewrite ^/old/#$ /new/# permanent;",
         "SERVER rewrite ^/a$ /b permanent; rewrite ^/old/7+$ /taken redirect; LINES",
     ),
+    ("rewrite ^/old/#$ /new/# permanent;", "SERVER location /old/ { LINES return 410; }"),
+    ("location = /old/#/ { return 302 /new/#; }", "SERVER LINES location /old/ { deny all; }"),
     ("if ($request_uri = /old/#?a=1) { return 308 /new/#; }", "SERVER LINES"),
     ("location = /old/# { return 301 https://$host/new/#$is_args$args; }", "SERVER LINES"),
     ("location = /old/# { rewrite ^(.*)$ /new/# redirect; }", "SERVER rewrite ^/alias$ /old/7; LINES"),
