@@ -23,6 +23,8 @@ use starling_service::{
     synthetic::{BUCKET, Synthetic},
 };
 
+/// The `detail` of a response from the files that were deployed with a function.
+pub(crate) const ASSET: &str = "asset";
 /// In a request it holds the signature. In the response it holds the reason, and after a space the rule that answered.
 pub const FIELD: &str = "starling-check";
 const KEY_PERIOD_MS: u64 = 60_000;
@@ -143,7 +145,12 @@ pub(crate) fn explain(
     fields: &mut FieldList,
 ) {
     let Some(reason) = result.detail.filter(|_| result.outcome == Outcome::Answered) else {
-        return fields.set(FIELD, if result.origin.as_deref() == Some(BUCKET) { BUCKET } else { "origin" });
+        let source = match (result.detail, result.origin.as_deref()) {
+            (Some(ASSET), _) => "function-asset",
+            (_, Some(BUCKET)) => BUCKET,
+            _ => "origin",
+        };
+        return fields.set(FIELD, source);
     };
     let rule = service.zip(decision.logged);
     let is_for_all = reason == "rule" && rule.is_some_and(|(service, position)| takes_all(service, position));

@@ -11,6 +11,7 @@ use starling_service::{Action, Caller, Context, RoutedRequest, route, rules::Dec
 
 use super::call::Call;
 use crate::{
+    check::ASSET,
     exit::context::Exit,
     rules::checks::Checks,
     subrequest::parent::{Recipient, Sender},
@@ -26,7 +27,7 @@ impl Call {
     /// Logs the call as a hit of a file, if its response has this status.
     pub fn note_asset(&self, status: StatusCode) {
         let result =
-            CacheResult { detail: Some("asset"), has_own_body: true, ..self.parent.node().cache.hit() };
+            CacheResult { detail: Some(ASSET), has_own_body: true, ..self.parent.node().cache.hit() };
         let gathered = &mut *self.parent.gathered.lock();
         gathered.last = Some((status, result, None));
         gathered.ingredients.is_unfit = true;

@@ -275,3 +275,12 @@ async fn dev_follows_the_files_of_a_project() {
     dev.signal("INT").await;
     assert_eq!(dev.exited().await, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_names_the_assets_that_lack_a_page() {
+    let origin = TestOrigin::start(echo).await;
+    let node = builder(&origin, "").start().await;
+    let dir = project(&[("wrangler.toml", "assets.directory = 'public'")], "public/a.css");
+    let output = send(&node, &["deploy"], &dir).await;
+    assert!(output.stdout.contains("the assets of a function answer 404"), "{output:?}");
+}

@@ -191,6 +191,10 @@ impl Outcome {
                 ("the server of `forward_auth` does not answer", "start it, or correct its URL")
             }
             "waf" => ("the firewall answers {status}", "`starling waf suggest` proposes exclusions"),
+            "function-asset" => (
+                "the assets of a function answer {status}",
+                "unless that is meant, deploy a file for this path, such as index.html",
+            ),
             code if code.starts_with("function") => (
                 "a function answers {status} ({code})",
                 "see `starling functions`; set a corrected version, or roll back",
