@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use starling_proto::cache::fields;
 
 use super::{
     differences::{Difference, Kind},
@@ -79,7 +80,7 @@ impl Announced {
 }
 
 fn items(value: &str) -> BTreeSet<&str> {
-    value.split(", ").filter(|item| !item.is_empty()).collect()
+    fields::list(value.as_bytes()).filter_map(|item| str::from_utf8(item).ok()).collect()
 }
 
 fn made_private<'a>(control: &BTreeSet<&'a str>) -> BTreeSet<&'a str> {
