@@ -126,7 +126,8 @@ impl Sharing {
         let service = &run.site.service;
         let file = run.site.with_file(&self.file.name, |file| file.clone());
         let request = as_received(visit, service, &run.host);
-        if seen.version().is_none() {
+        // A node that follows redirects turns the origin's refusal into its login page, which has a version too.
+        if seen.version().is_none() || seen.response.joined("x-echo").contains("/login ") {
             let was_sent = file.state.reads.iter().any(|read| read.was_admitted);
             run.report.count(refusals_of(&file), was_sent && !seen.is_own());
             return;
