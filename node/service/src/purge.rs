@@ -80,7 +80,8 @@ impl Service {
 
     /// What the rules may leave of a target, for any visitor.
     fn forms(&self, host: &str, target: &str, forms_max: usize) -> Option<BTreeSet<String>> {
-        let (mut forms, mut may_be_skipped) = (BTreeSet::from([target.to_owned()]), false);
+        let mut forms = BTreeSet::from([target.to_owned()]);
+        let mut may_be_skipped = self.rules.iter().any(|(_, compiled)| compiled.rule.unsets_key_rules());
         let has_other_names =
             self.has_aliases || self.rules.iter().any(|(_, compiled)| compiled.rule.rewrite.is_some());
         for rule in self.rules.iter().map(|(_, compiled)| &*compiled.rule).filter(|rule| !rule.log_only) {

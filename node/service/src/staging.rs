@@ -33,8 +33,14 @@ impl ServiceSettings {
         }
         let [query_edits, other_query_edits] = [self, other].map(|settings| {
             of_rules(settings, |rule| {
-                let edits = (&rule.signed, &rule.keep_query, &rule.drop_query, &rule.key_rules);
-                rule.edits_query().then_some((&rule.when, rule.log_only, edits))
+                let edits = (
+                    &rule.signed,
+                    &rule.keep_query,
+                    &rule.drop_query,
+                    &rule.key_rules,
+                    rule.unsets_key_rules(),
+                );
+                (rule.edits_query() || rule.unsets_key_rules()).then_some((&rule.when, rule.log_only, edits))
             })
         });
         let [limits, other_limits] = [self, other].map(|settings| {

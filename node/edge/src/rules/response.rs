@@ -8,7 +8,7 @@ use starling_rules::facts::Facts;
 use starling_service::{
     RoutedRequest,
     rules::{
-        Compiled, Decision, Kind, Protection, field_value,
+        Compiled, Decision, Kind, Protection, Unset, field_value,
         readings::{Paths, Scene},
     },
     service::Service,
@@ -131,7 +131,15 @@ impl ResponseRules<'_> {
         let status = delivery.status.as_u16();
         for position in &decision.on_response {
             let rule = &self.service.rules.get(*position).rule;
-            if let Some(ttl_ms) = rule.browser_ttl_ms.filter(|_| status < 400) {
+            // The fields of a rule's own answer, such as its type, belong to that answer.
+            let applies = |action| {
+                !self.service.rules.is_unset(*position, action, &decision.on_response)
+                    || decision.answered_by == Some(*position)
+            };
+            if let Some(ttl_ms) = rule.browser_ttl_ms
+                && status < 400
+                && applies(Unset::BrowserTtl)
+            {
                 // A lifetime for a site's content is not meant for the redirects of other rules.
                 let is_rules =
                     decision.answered_by.is_some_and(|answering| status < 300 || answering == *position);
@@ -145,6 +153,9 @@ impl ResponseRules<'_> {
             if let Some(urgency) = rule.urgency {
                 // The front reads this field, and so does a proxy before the node.
                 delivery.fields.set("priority", format!("u={urgency}"));
+            }
+            if !applies(Unset::ResponseHeaders) {
+                continue;
             }
             for edit in rule
                 .response_headers

@@ -1,19 +1,17 @@
 //! Cache rules, and what Cloudflare caches without any.
 //!
-//! For each setting, the last rule that matches wins, at Cloudflare and in Starling. But no rule of Starling can take a setting
-//! back, as `respect_origin` does. So a rule excludes the later ones that would leave some of its effect in place, and that can
-//! match the same request. Excluding all later ones would make the service grow with the square of the rules.
+//! For each setting, the last rule that matches wins as a whole. So a rule first takes back, by `unset`, what earlier rules have made
+//! of its settings. No rule repeats the condition of another, and the service grows linearly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use starling_rules::{index::reads_ending, language::quote};
+use starling_rules::language::quote;
 
 use super::{
-    condition::{self, all, unless},
+    condition::{self, all},
     headers::Edited,
-    overlap::Outline,
     step::{Step, Verdict, read, seconds},
 };
 use crate::CheckDraft;
@@ -30,23 +28,18 @@ const TUNING: &str = "additional_cacheable_ports cache_reserve origin_cache_cont
 /// The armor against cache deception refuses these types under other endings.
 const PAGES: [(&str, &str); 3] =
     [("text/html", "html"), ("application/json", "json"), ("application/xml", "xml")];
+/// The actions that stand for each setting, and that a later rule with this setting takes back.
+const ACTIONS: [(&str, &[&str]); 3] = [
+    ("edge_ttl", &["ttl", "store"]),
+    ("browser_ttl", &["browser_ttl", "response_headers"]),
+    ("cache_key", &["query_allow", "query_deny"]),
+];
 
-/// What earlier rules have to know of a cache rule.
-struct Rival {
-    when: String,
-    outline: Outline,
-    /// Its rules apply to all requests that it may match.
-    is_exact: bool,
-    reads_ending: bool,
-    settings: Map<String, Value>,
-    /// The TTL that it gives each status.
-    ttls: BTreeMap<u16, i64>,
-}
-
-/// A cache rule, and the later ones that may match the same request.
-struct Contest<'a> {
-    own: &'a Rival,
-    later: Vec<&'a Rival>,
+/// What the cache rules so far may have done to a request.
+#[derive(Default)]
+struct Earlier {
+    actions: BTreeSet<&'static str>,
+    has_unset_defaults: bool,
 }
 
 #[derive(Deserialize)]
@@ -124,8 +117,8 @@ pub(super) fn service_keys() -> Value {
     })
 }
 
-/// What holds unless one of these cache rules says otherwise.
-pub(super) fn defaults(steps: &[Step], check_draft: CheckDraft) -> Step {
+/// What holds unless a cache rule says otherwise.
+pub(super) fn defaults(check_draft: CheckDraft) -> Step {
     let mut step = Step::implied(
         "cloudflare-cache",
         "Without a cache rule, Cloudflare caches only static files.",
@@ -136,25 +129,53 @@ pub(super) fn defaults(steps: &[Step], check_draft: CheckDraft) -> Step {
         "http.request.uri.path.extension in {{{extensions}}} or http.request.uri.path eq \"/robots.txt\""
     );
     step.add(&condition::not(&is_static), json!({ "bypass": true }));
-    let rivals: Vec<_> = steps.iter().map(Rival::of).collect();
-    let has_no_default = |one: &Rival| one.mode("edge_ttl") == "bypass_by_default";
-    let needs_header =
-        rivals.iter().enumerate().filter(|(_, own)| has_no_default(own)).map(|(index, own)| {
-            let needs_no_default = |later: &Rival| later.mode("edge_ttl") != "respect_origin";
-            Contest::of(&rivals[index..]).decisive(&own.when, "edge_ttl", needs_no_default)
-        });
-    let when = unless("true", needs_header);
-    for (statuses, lifetime) in LIFETIMES {
-        step.add(&when, json!({ "default_ttl": seconds(lifetime), "ttl_statuses": statuses }));
-    }
+    add_default_ttls(&mut step, "true");
     step
 }
 
-pub(super) fn translate(steps: &mut [Step], edited: &Edited) {
-    let rivals: Vec<_> = steps.iter().map(Rival::of).collect();
-    for (index, step) in steps.iter_mut().enumerate() {
-        step.attempt(|step| settings(step, &Contest::of(&rivals[index..]), edited), Step::leave_uncached);
+fn add_default_ttls(step: &mut Step, when: &str) {
+    for (statuses, lifetime) in LIFETIMES {
+        step.merge(when, json!({ "default_ttl": seconds(lifetime), "ttl_statuses": statuses }));
     }
+}
+
+pub(super) fn translate(steps: &mut [Step], edited: &Edited) {
+    let mut earlier = Earlier::default();
+    for step in steps {
+        step.attempt(|step| settings(step, &earlier, edited), leave_uncached);
+        let actions = ACTIONS.iter().flat_map(|(_, actions)| actions.iter().copied());
+        earlier.actions.extend(actions.filter(|action| step.has_key(action)));
+        earlier.has_unset_defaults |= edge_mode(step) == Some("bypass_by_default");
+    }
+}
+
+/// A rule that is not understood may be meant to keep its responses from browsers' caches too.
+fn leave_uncached(step: &mut Step, why: String) {
+    step.leave_uncached(why);
+    if step.rule.action_parameters.contains_key("browser_ttl") {
+        step.merge(&step.when.wide.clone(), json!({ "unset": ["browser_ttl"] }));
+    }
+}
+
+/// The armors against cache deception. They follow all cache rules, so that none of those takes their `store` back.
+pub(super) fn armors(steps: &[Step], check_draft: CheckDraft) -> Vec<Step> {
+    let is_disguised = condition::any(PAGES.map(|(kind, ending)| {
+        format!("http.response.content_type.media_type eq \"{kind}\" and not http.request.uri.path.extension in {{\"\" \"{ending}\"}}")
+    }));
+    let has_armor = |step: &&Step| {
+        let key = step.rule.action_parameters.get("cache_key");
+        step.verdict != Verdict::Uncached && key.is_some_and(|key| key["cache_deception_armor"] == true)
+    };
+    let armor = |step: &Step| {
+        let mut armor = Step::implied(
+            &format!("{}-armor", step.name),
+            "This guards against cache deception.",
+            check_draft,
+        );
+        armor.add(&all([&step.when.wide, &is_disguised]), json!({ "store": false }));
+        armor
+    };
+    steps.iter().filter(has_armor).map(armor).collect()
 }
 
 /// The report's line on what is cached.
@@ -168,61 +189,27 @@ pub(super) fn summary(steps: &[Step]) -> String {
     }
 }
 
-impl Rival {
-    fn of(step: &Step) -> Self {
-        let settings = step.rule.action_parameters.clone();
-        let lines = settings.get("edge_ttl").and_then(|value| read(value.clone()).and_then(edge_ttls).ok());
-        let ttls = lines
-            .into_iter()
-            .flatten()
-            .flat_map(|(statuses, ttl)| statuses.into_iter().map(move |status| (status, ttl)));
-        Self {
-            when: step.when.wide.clone(),
-            outline: Outline::of(&step.when.wide),
-            is_exact: step.when.wide == step.when.narrow,
-            reads_ending: step.when.wide.parse().is_ok_and(|when| reads_ending(&when)),
-            ttls: ttls.collect(),
-            settings,
-        }
-    }
+fn edge_mode(step: &Step) -> Option<&str> {
+    step.rule.action_parameters.get("edge_ttl")?["mode"].as_str()
+}
 
-    fn mode(&self, setting: &str) -> &str {
-        self.settings.get(setting).and_then(|value| value["mode"].as_str()).unwrap_or_default()
+/// Returns the settings that a rule has to what holds without earlier rules.
+fn take_back(step: &mut Step, when: &str, earlier: &Earlier) {
+    let own = ACTIONS.iter().filter(|(setting, _)| step.rule.action_parameters.contains_key(*setting));
+    let mut unset: Vec<_> = own.flat_map(|(_, actions)| actions.iter().copied()).collect();
+    unset.retain(|action| earlier.actions.contains(action));
+    if edge_mode(step) == Some("bypass_by_default") {
+        unset.push("default_ttl");
+    }
+    if !unset.is_empty() {
+        step.add(when, json!({ "unset": unset }));
+    }
+    if earlier.has_unset_defaults && edge_mode(step) == Some("respect_origin") {
+        add_default_ttls(step, when);
     }
 }
 
-impl<'a> Contest<'a> {
-    /// The contest of the first of these rules.
-    fn of(rivals: &'a [Rival]) -> Self {
-        let own = &rivals[0];
-        Self {
-            own,
-            later: rivals[1..].iter().filter(|later| !own.outline.excludes(&later.outline)).collect(),
-        }
-    }
-
-    /// Where the rule's setting may apply. `replaces` says whether a later rule leaves nothing of it.
-    fn decisive(&self, when: &str, setting: &str, replaces: impl Fn(&Rival) -> bool) -> String {
-        let setting = self.later.iter().filter(|later| later.settings.contains_key(setting));
-        unless(when, setting.filter(|later| !later.is_exact || !replaces(later)).map(|later| &later.when))
-    }
-
-    /// Where the rule's TTL for these statuses may apply.
-    fn decisive_for(&self, when: &str, statuses: &[u16]) -> String {
-        // The TTL of a rule on file endings spares pages for visitors with cookies, which must not get this rule's instead.
-        // Excluding one such rule makes this one spare them too.
-        let sparing = self
-            .later
-            .iter()
-            .find(|later| later.reads_ending && !later.ttls.is_empty() && !self.own.reads_ending);
-        self.decisive(when, "edge_ttl", |later| {
-            sparing.is_none_or(|sparing| !std::ptr::eq(*sparing, later))
-                && statuses.iter().all(|status| later.ttls.contains_key(status))
-        })
-    }
-}
-
-fn settings(step: &mut Step, contest: &Contest<'_>, edited: &Edited) -> Result<(), String> {
+fn settings(step: &mut Step, earlier: &Earlier, edited: &Edited) -> Result<(), String> {
     if let Some(why) = edited.read_in(&step.when.wide) {
         let wide = step.when.wide.parse::<starling_rules::Condition>()?.relaxed(|fact| fact.is_of_visitor());
         step.when.wide = wide.text().to_owned();
@@ -230,19 +217,14 @@ fn settings(step: &mut Step, contest: &Contest<'_>, edited: &Edited) -> Result<(
     }
     let wide = step.when.known()?;
     let narrow = step.when.narrow.clone();
+    take_back(step, &wide, earlier);
     for (setting, value) in step.parameters::<Map<String, Value>>("set_cache_settings")? {
         match &*setting {
             "cache" if read(value.clone())? => step.merge(&narrow, json!({ "bypass": false })),
             "cache" => step.add(&wide, json!({ "bypass": true })),
-            "edge_ttl" => edge_lifetime(step, &narrow, contest, read(value)?)?,
-            "browser_ttl" => {
-                let replaces = |later: &Rival| {
-                    later.mode(&setting) == contest.own.mode(&setting)
-                        || later.mode(&setting).starts_with("bypass")
-                };
-                browser_lifetime(step, &contest.decisive(&narrow, &setting, replaces), read(value)?)?;
-            }
-            "cache_key" => key(step, &wide, contest, read(value)?, edited)?,
+            "edge_ttl" => edge_lifetime(step, &narrow, read(value)?)?,
+            "browser_ttl" => browser_lifetime(step, &narrow, read(value)?)?,
+            "cache_key" => key(step, &wide, read(value)?, edited)?,
             _ if TUNING.split(' ').any(|known| known == setting) => {
                 step.note(Verdict::Differs, format!("`{setting}` is left out"))
             }
@@ -272,15 +254,10 @@ fn edge_ttls(lifetime: Lifetime) -> Result<Vec<(Vec<u16>, i64)>, String> {
     Ok(lines)
 }
 
-fn edge_lifetime(
-    step: &mut Step,
-    when: &str,
-    contest: &Contest<'_>,
-    lifetime: Lifetime,
-) -> Result<(), String> {
+fn edge_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(), String> {
     for (statuses, ttl) in edge_ttls(lifetime)? {
         step.merge(
-            &contest.decisive_for(when, &statuses),
+            when,
             json!({ "ttl": seconds(ttl.max(0)), "ttl_statuses": statuses, "ignore_no_cache": ttl > 0 }),
         );
         if ttl > 0 {
@@ -288,13 +265,7 @@ fn edge_lifetime(
         } else if ttl < 0 {
             let is_status =
                 format!("http.response.code in {{{}..{}}}", statuses[0], statuses[statuses.len() - 1]);
-            let stores_none = |later: &Rival| {
-                statuses.iter().all(|status| later.ttls.get(status).is_some_and(|ttl| *ttl < 0))
-            };
-            step.add(
-                &all([contest.decisive(when, "edge_ttl", stores_none), is_status]),
-                json!({ "store": false }),
-            );
+            step.add(&all([when, &is_status]), json!({ "store": false }));
         }
     }
     Ok(())
@@ -310,7 +281,10 @@ fn browser_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(
             );
         }
         ("bypass" | "bypass_by_default", _) => {
-            step.add(when, json!({ "response_headers": [{ "set": "cache-control", "value": "no-store" }] }));
+            step.merge(
+                when,
+                json!({ "response_headers": [{ "set": "cache-control", "value": "no-store" }] }),
+            );
         }
         ("respect_origin", _) => {}
         (mode, _) => {
@@ -321,7 +295,7 @@ fn browser_lifetime(step: &mut Step, when: &str, lifetime: Lifetime) -> Result<(
 }
 
 /// A key may have more parts than Cloudflare's, and never fewer. So only the choice of parameters gives way to later rules.
-fn key(step: &mut Step, when: &str, contest: &Contest<'_>, key: Key, edited: &Edited) -> Result<(), String> {
+fn key(step: &mut Step, when: &str, key: Key, edited: &Edited) -> Result<(), String> {
     let CustomKey { query_string, header, cookie, user, host } = key.custom_key;
     let mut parts = Vec::new();
     for (map, names, separator) in [("headers", &header, ","), ("cookies", &cookie, ";")] {
@@ -358,15 +332,7 @@ fn key(step: &mut Step, when: &str, contest: &Contest<'_>, key: Key, edited: &Ed
         step.add(when, json!({ "key": parts }));
     }
     if let Some(keys) = parameters(&query_string)? {
-        let own = json!(query_string);
-        let is_same = |later: &Rival| later.settings["cache_key"]["custom_key"]["query_string"] == own;
-        step.merge(&contest.decisive(&step.when.narrow, "cache_key", is_same), keys);
-    }
-    if key.cache_deception_armor {
-        let is_disguised = PAGES.map(|(kind, ending)| {
-            format!("http.response.content_type.media_type eq \"{kind}\" and not http.request.uri.path.extension in {{\"\" \"{ending}\"}}")
-        });
-        step.add(&all([when, &condition::any(is_disguised)]), json!({ "store": false }));
+        step.merge(&step.when.narrow.clone(), keys);
     }
     Ok(())
 }

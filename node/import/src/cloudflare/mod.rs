@@ -7,7 +7,6 @@
 //! | --- | --- |
 //! | `export` | rulesets and lists, as the API returns them |
 //! | `condition` | the requests that an expression may match, and those that it surely does |
-//! | `overlap` | which conditions exclude each other |
 //! | `step` | one rule of Cloudflare, and what became of it |
 //! | `urls` | redirects and rewrites |
 //! | `protection` | custom rules, rate limits, managed rules and configuration rules |
@@ -18,7 +17,6 @@ mod condition;
 mod export;
 mod headers;
 mod origins;
-mod overlap;
 mod protection;
 mod step;
 mod urls;
@@ -86,13 +84,14 @@ pub fn run(zone: &str, origin: &Uri, files: &[PathBuf], lists: &[String], checks
     headers::of_responses(&mut responses, &edited);
 
     let early = vec![headers::defaults(check_draft)];
-    let defaults = vec![cache::defaults(&caching, check_draft)];
+    let defaults = vec![cache::defaults(check_draft)];
+    let armors = cache::armors(&caching, check_draft);
     // No later rule may undo the bypass of one that is not understood.
     caching.sort_by_key(|step| step.verdict == Verdict::Uncached);
     let guards = [redirects, rewrites, origins, custom, settings, limits, managed, others];
     let all: Vec<_> = guards
         .into_iter()
-        .chain([bulk, early, requests, defaults, caching, late, responses])
+        .chain([bulk, early, requests, defaults, caching, armors, late, responses])
         .flatten()
         .collect();
     let rules: String = all.iter().map(Step::toml).collect();

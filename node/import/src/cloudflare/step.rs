@@ -90,6 +90,11 @@ impl Step {
         }
     }
 
+    /// Whether one of its rules has this key.
+    pub fn has_key(&self, key: &str) -> bool {
+        self.rules.iter().any(|(_, keys)| keys.get(key).is_some())
+    }
+
     pub fn note(&mut self, verdict: Verdict, note: impl Into<String>) {
         let note = note.into();
         self.verdict = self.verdict.max(verdict);

@@ -8,7 +8,7 @@ use starling_rules::{
 };
 
 use super::{
-    Check, Kind, Source,
+    Check, Kind, Source, Unset,
     actions::KeyPart,
     compiled::Compiled,
     overrides::Part,
@@ -116,6 +116,9 @@ impl Pass<'_> {
         if !role.shapes {
             return;
         }
+        if compiled.unsets_caching {
+            self.unset_caching(found);
+        }
         let decision = &mut *self.decision;
         if let Some(mode) =
             rule.skip_protection.then_some(starling_firewall::Mode::Off).or(rule.waf).filter(|_| is_in_all)
@@ -149,6 +152,20 @@ impl Pass<'_> {
         if is_in_all && rule.key_rules.is_some() {
             self.unkeyed.push(position);
         }
+    }
+
+    /// Takes back the choice of parameters. `Service::derive` takes back lifetimes, since peers have to do so too.
+    #[inline(never)]
+    fn unset_caching(&mut self, Match { position, is_in_all, .. }: Match<'_>) {
+        // Either the earlier action or its absence may be what protects the page, so neither is safe for an ambiguous path.
+        if !is_in_all {
+            self.decision.bypassed_by.get_or_insert(position);
+        }
+        let rules = &self.service.rules;
+        self.unkeyed.retain(|earlier| {
+            let allows = rules.get(*earlier).rule.query_allow.is_some();
+            !rules.takes_back(position, *earlier, if allows { Unset::QueryAllow } else { Unset::QueryDeny })
+        });
     }
 
     #[inline(never)]

@@ -52,6 +52,8 @@ pub struct Compiled {
     /// It has an action other than checks and edits.
     pub(super) decides: bool,
     pub(super) undoes_bypass: bool,
+    /// It takes back a lifetime, or the choice of parameters for the key.
+    pub(super) unsets_caching: bool,
     /// It has a lifetime of zero, which counts as a bypass under other names.
     pub(super) forbids_reuse: bool,
     /// It has `shared = "checked"`, which counts as a bypass where its lifetime does not apply.
@@ -189,6 +191,7 @@ impl Compiled {
                     || !keyed.is_everybody()),
             decides,
             undoes_bypass,
+            unsets_caching: rule.unsets_lifetime() || rule.unsets_key_rules(),
             forbids_reuse,
             is_checked,
             has_lifetime,

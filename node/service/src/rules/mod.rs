@@ -12,6 +12,7 @@
 //! | `readings`, `names` | the readings of a path, and the other names of a request |
 //! | `audience` | who may reuse the response |
 //! | `overrides` | the service that a request gets from its rules |
+//! | `unset` | which actions later rules have taken back |
 //! | `explain`, `internal` | a routed request in words, and warnings |
 
 mod actions;
@@ -34,6 +35,7 @@ pub mod readings;
 mod set;
 mod settings;
 mod signed;
+mod unset;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -49,6 +51,7 @@ pub use self::{
     presets::{ALL_PRESETS, Preset},
     set::{RuleSet, Rules},
     settings::{Rule, Source},
+    unset::Unset,
 };
 use crate::{
     request::{ESI_DEPTH, remove_notes},

@@ -16,7 +16,7 @@ use starling_proto::cache::{
 };
 use starling_rules::rate::mix;
 
-use super::{Rule, Rules, Source};
+use super::{Rule, Rules, Source, Unset};
 use crate::{Service, ServiceSettings, content::replace::Replacer, sharing::Sharing};
 
 /// The table has this many chains beside one for each rule of the service.
@@ -39,6 +39,8 @@ pub(crate) struct Fetching {
     /// The names of `keep_from_redirect`, with spaces between them.
     pub kept: String,
     pub replacer: Option<Arc<Replacer>>,
+    /// The positions of the matched rules that take back a lifetime or `store`.
+    pub unsetting: Vec<u32>,
 }
 
 /// The services that were derived so far. It only grows, so a reader takes no lock and counts no reference.
@@ -64,6 +66,7 @@ impl Rules {
 
     fn fetching(&self, parts: &[Part]) -> Fetching {
         let kept = self.overriding(parts).flat_map(|rule| &rule.keep_from_redirect);
+        let lifetimes = parts.iter().filter(|part| part.is_lifetime).map(|part| part.position);
         Fetching {
             sharing: self
                 .sharing(parts)
@@ -71,6 +74,7 @@ impl Rules {
                 .filter(|sharing| *sharing >= Sharing::Everybody),
             kept: kept.map(|name| name.as_str()).collect::<Vec<_>>().join(" "),
             replacer: Replacer::new(self.overriding(parts).flat_map(|rule| &rule.replace)).map(Arc::new),
+            unsetting: lifetimes.filter(|position| self.get(*position).rule.unsets_lifetime()).collect(),
         }
     }
 
@@ -115,6 +119,7 @@ impl Service {
     pub(crate) fn derive(&self, parts: &[Part]) -> Arc<Self> {
         let mut settings = ServiceSettings { routes: Vec::new(), ..ServiceSettings::clone(&self.settings) };
         let (mut pool, mut route, mut name_for_peers) = (&self.pool, None, self.name_for_peers.clone());
+        let fetching = self.rules.fetching(parts);
         settings.policy.ttl_override.clear();
         for part in parts {
             let compiled = self.rules.get(part.position);
@@ -123,11 +128,16 @@ impl Service {
                 write!(name_for_peers, "{:x},", self.rules.id_of(*part)).expect("a string takes all");
             }
             if part.is_lifetime {
+                let applies = |action| !self.rules.is_unset(part.position, action, &fetching.unsetting);
                 // The first line that applies wins. Presets and overrides give way to rules and routes.
                 let lines = &mut settings.policy.ttl_override;
                 let at = if matches!(rule.source, Source::Preset | Source::Keys) { lines.len() } else { 0 };
-                lines.splice(at..at, rule.lifetime.clone());
-                if let Some(ttl_ms) = rule.default_ttl_ms {
+                if applies(Unset::Ttl) {
+                    lines.splice(at..at, rule.lifetime.clone());
+                }
+                if let Some(ttl_ms) = rule.default_ttl_ms
+                    && applies(Unset::DefaultTtl)
+                {
                     let is_guess = rule.source == Source::Preset && !rule.immutable;
                     settings
                         .policy
@@ -176,7 +186,7 @@ impl Service {
                 .flat_map(|rule| rule.cache_methods.clone())
                 .collect(),
             name_for_peers,
-            fetching: self.rules.fetching(parts),
+            fetching,
             ..derived
         })
     }

@@ -21,7 +21,7 @@ use starling_rules::{
 };
 
 use super::{
-    Protection, Rule, Source,
+    Protection, Rule, Source, Unset,
     compiled::{Compiled, Earlier},
     readings::{Paths, Scene, plain_path},
 };
@@ -66,8 +66,10 @@ pub struct Rules {
     pub(super) extends_key: bool,
     /// The lists of the rules, if all rules do nothing but look up redirects.
     only_redirect_lists: Option<Vec<String>>,
-    /// The conditions of the rules with `store = false`.
-    unstored: Vec<starling_rules::Condition>,
+    /// The positions of the rules with `store = false`.
+    unstored: Vec<u32>,
+    /// Some rule takes back an action.
+    pub(super) has_unset: bool,
 }
 
 #[derive(Default)]
@@ -195,10 +197,12 @@ impl Rules {
                 || !vouched.is_empty()
                 || all().any(|rule| rule.shared.is_some() || !rule.replace.is_empty()),
             reads_tokens: reads_pass || !signatures.is_empty(),
-            unstored: all()
-                .filter(|rule| !rule.store && !rule.log_only)
-                .map(|rule| rule.when.clone())
+            unstored: (0..)
+                .zip(all())
+                .filter(|(_, rule)| !rule.store && !rule.log_only)
+                .map(|(position, _)| position)
                 .collect(),
+            has_unset: all().any(|rule| !rule.unset.is_empty()),
             shared,
             own,
             reads_pass,
@@ -346,7 +350,7 @@ impl Service {
             || self.is_unstored(protection, request, status, headers)
     }
 
-    /// Whether a rule with `store = false` matches.
+    /// Whether a rule with `store = false` matches a name of the request, and no later rule takes that back for this name.
     pub fn is_unstored(
         &self,
         protection: &Protection,
@@ -361,7 +365,13 @@ impl Service {
         let outer = request.notes.urls.iter().filter_map(|url| Some(&url[url.find('/')?..]));
         outer.chain(request.notes.target.as_deref()).chain([&*request.target]).map(Paths::of).any(|paths| {
             let facts = Facts { response: Some((status, headers)), ..paths.facts(request, &scene) };
-            self.rules.unstored.iter().any(|when| paths.matches(when, &facts) != 0)
+            let readings = |position| paths.matches(&self.rules.get(position).when, &facts);
+            let is_unset = |position| {
+                self.fetching.unsetting.iter().any(|later| {
+                    self.rules.takes_back(*later, position, Unset::Store) && readings(*later) == paths.all()
+                })
+            };
+            self.rules.unstored.iter().any(|position| readings(*position) != 0 && !is_unset(*position))
         })
     }
 }

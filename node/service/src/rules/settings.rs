@@ -23,7 +23,10 @@ use starling_rules::{
     template::Template,
 };
 
-use super::actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys};
+use super::{
+    Unset,
+    actions::{Bandwidth, BasicAuth, Challenge, Edit, ForwardAuth, KeyPart, Limit, RuleEditKeys},
+};
 use crate::{content::replace::Replacement, routes::redirect_status, settings::FRAMING, sharing::Sharing};
 
 /// What an action changes, which says where it is carried out. A compiled rule has its flags from this.
@@ -52,7 +55,7 @@ pub(super) enum Effect {
 /// The key of an action, its effect, and whether a rule has it.
 type Action = (&'static str, Effect, fn(&Rule) -> bool);
 
-/// The keys that do something, in the order in which a rule does it.
+/// The keys that do something, in the order in which a rule does it. A key has a row for each of its effects.
 const ACTIONS: &[Action] = &[
     ("limit", Effect::Check, |rule| rule.limit.is_some()),
     ("bandwidth", Effect::Check, |rule| rule.bandwidth.is_some()),
@@ -64,6 +67,9 @@ const ACTIONS: &[Action] = &[
     ("redirect", Effect::Answer, |rule| rule.redirect.is_some()),
     ("redirect_list", Effect::Answer, |rule| rule.redirect_list.is_some()),
     ("origins", Effect::Fetch, |rule| rule.pool.is_some()),
+    ("unset", Effect::Lifetime, Rule::unsets_lifetime),
+    ("unset", Effect::Routing, Rule::unsets_key_rules),
+    ("unset", Effect::Response, Rule::unsets_response_edits),
     ("bypass", Effect::Routing, |rule| rule.bypass),
     ("store", Effect::Other, |rule| !rule.store),
     ("ttl_ms", Effect::Lifetime, |rule| rule.lifetime.is_some()),
@@ -131,6 +137,8 @@ starling_proto::settings! {
         /// The origin is asked for this [target](rules.md#redirects-and-rewrites). Purges may name either URL.
         rewrite: Option<Template> = template().optional(),
         pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
+        /// These actions of earlier rules in the same list are [taken back](rules.md#taking-an-action-back).
+        unset: Vec<Unset> = choice(&Unset::KEYS).list().since(3),
         /// The request bypasses the cache. `false` undoes the bypass of an earlier rule in the same list.
         bypass: bool = boolean().default(false),
         /// Requests with these methods only read, so they are [cached by their body](caching.md#post-and-options).
@@ -302,7 +310,8 @@ impl Rule {
 
     fn check(&mut self, section: &Section<'_>) {
         self.confine_to_redirects(section);
-        let keys: Vec<_> = ACTIONS.iter().map(|(key, ..)| *key).collect();
+        let mut keys: Vec<_> = ACTIONS.iter().map(|(key, ..)| *key).collect();
+        keys.dedup();
         self.actions = keys.iter().copied().filter(|key| section.is_set(key)).collect();
         let message = format!(
             "the rule has no action: set `log_only`, or one of {}",

@@ -14,6 +14,7 @@ mod redirects;
 mod sessions;
 mod spelling;
 mod tables;
+mod unset;
 mod variants;
 
 use starling_tests::{Node, Output, Received, Reply, Request, Response, TestOrigin, starling};

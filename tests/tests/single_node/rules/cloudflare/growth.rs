@@ -4,13 +4,46 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 
-/// A cache rule with its TTLs for the edge and for browsers. 0 stands for the origin's own.
-fn lifetimes(when: &str, ttls: [Option<u32>; 2]) -> Value {
-    let [edge, browser] = ttls.map(|ttl| match ttl? {
-        0 => Some(json!({ "mode": "respect_origin" })),
-        ttl => Some(json!({ "mode": "override_origin", "default": ttl })),
-    });
-    rule(when, "set_cache_settings", json!({ "cache": true, "edge_ttl": edge, "browser_ttl": browser }))
+const OF_ORIGIN: u32 = 50_000;
+
+/// Each setting that a later rule replaces, in all of its forms. `null` leaves it out.
+fn forms(ttl: u32) -> [(&'static str, Vec<Value>); 3] {
+    let mode = |mode: &str| json!({ "mode": mode });
+    let fixed = json!({ "mode": "override_origin", "default": ttl });
+    let of_status = |status: u16, ttl: i64| json!({ "mode": "respect_origin", "status_code_ttl": [{ "status_code": status, "value": ttl }] });
+    let query = |mode: &str, name: &str| json!({ "custom_key": { "query_string": { mode: [name] } } });
+    [
+        (
+            "edge_ttl",
+            vec![
+                Value::Null,
+                fixed.clone(),
+                mode("respect_origin"),
+                mode("bypass_by_default"),
+                of_status(200, -1),
+                of_status(404, 60),
+            ],
+        ),
+        ("browser_ttl", vec![Value::Null, fixed, mode("respect_origin"), mode("bypass")]),
+        ("cache_key", vec![Value::Null, query("include", "*"), query("include", "a"), query("exclude", "a")]),
+    ]
+}
+
+/// The settings of a cache rule. `choose` gets the number of a setting's forms.
+fn settings(ttl: u32, mut choose: impl FnMut(usize) -> usize) -> Value {
+    let mut settings = json!({ "cache": true });
+    for (name, forms) in forms(ttl) {
+        settings[name] = forms[choose(forms.len())].clone();
+    }
+    settings
+}
+
+fn cache_rule(when: &str, settings: Value) -> Value {
+    rule(when, "set_cache_settings", settings)
+}
+
+fn containing(number: usize) -> String {
+    format!("http.request.uri.path contains \"/{number}/\"")
 }
 
 async fn import_cache_rules(rules: impl Iterator<Item = Value>) -> Output {
@@ -20,22 +53,31 @@ async fn import_cache_rules(rules: impl Iterator<Item = Value>) -> Output {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cache_rules_grow_linearly() {
-    let overlapping = |number: u32| {
-        lifetimes(&format!("http.request.uri.path contains \"/{number}/\""), [Some(60 + number); 2])
-    };
-    let alternating = |number: u32| lifetimes(&at(&format!("/{number}/*")), [Some(number % 2 * number); 2]);
-    for rule in [overlapping, alternating] {
-        let few = import_cache_rules((0..12).map(rule)).await;
-        let many = import_cache_rules((0..120).map(rule)).await;
-        assert!(many.code == Some(0) && !many.stderr.contains("cannot be applied"), "{}", many.stderr);
-        assert!(
-            many.stdout.len() < few.stdout.len() * 10,
-            "{} and {} bytes",
-            few.stdout.len(),
-            many.stdout.len()
-        );
+    let mut random = StdRng::seed_from_u64(1);
+    let mix = Vec::from_iter((0..25).map(|_| settings(60, |count| random.random_range(0..count))));
+    let mut sizes = Vec::new();
+    for count in [25, 50, 75] {
+        let rules = (0..count).map(|number| cache_rule(&containing(number), mix[number % mix.len()].clone()));
+        let output = import_cache_rules(rules).await;
+        assert_eq!(output.code, Some(0), "{}", output.stderr);
+        sizes.push(output.stdout.len());
     }
-    let long = (0..40).map(|number| lifetimes(&at(&format!("/{number:02000}")), [None; 2]));
+    // The first rules have less to take back, so the second and third rounds are compared.
+    assert_eq!(sizes[2] - sizes[1], sizes[1] - sizes[0], "{sizes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_cache_rules_fit_into_a_service_or_the_report_says_so() {
+    let rules = (0..120).map(|number| {
+        let ttl = match number % 10 {
+            9 => json!({ "mode": "respect_origin" }),
+            _ => json!({ "mode": "override_origin", "default": 60 + number }),
+        };
+        cache_rule(&containing(number), json!({ "cache": true, "edge_ttl": ttl, "browser_ttl": ttl }))
+    });
+    import::applied(&import_cache_rules(rules).await).await;
+
+    let long = (0..40).map(|number| cache_rule(&at(&format!("/{number:02000}")), json!({ "cache": true })));
     assert_has(
         &import_cache_rules(long).await.stderr,
         &["cannot be applied", "65536", "the file of each node"],
@@ -43,47 +85,74 @@ async fn cache_rules_grow_linearly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_matching_cache_rule_gives_each_lifetime() {
+async fn the_last_matching_cache_rule_gives_each_setting() {
     const PATTERNS: [(&str, &str); 6] =
         [("/", ""), ("/a/", ""), ("/a/b/", ""), ("/b/", ""), ("/", ".css"), ("/a/", ".js")];
-    const OF_ORIGIN: u32 = 50_000;
     let mut random = StdRng::seed_from_u64(1);
     let mut rules = Vec::new();
     for (site, number) in (0..12).flat_map(|site| (1..=6).map(move |number| (site, number))) {
         let (start, end) = PATTERNS[random.random_range(0..PATTERNS.len())];
-        let choices = [None, Some(0), Some(number * 1_000), Some(number * 1_000)];
-        rules.push((format!("/{site}{start}"), end, [(); 2].map(|()| choices[random.random_range(0..4)])));
+        rules.push((
+            format!("/{site}{start}"),
+            end,
+            settings(number * 1_000, |count| random.random_range(0..count)),
+        ));
     }
-    let written = rules.iter().map(|(start, end, ttls)| lifetimes(&at(&format!("{start}*{end}")), *ttls));
+    let written = rules
+        .iter()
+        .map(|(start, end, settings)| cache_rule(&at(&format!("{start}*{end}")), settings.clone()));
     let (origin, node, _) =
         imported(&[ruleset("http_request_cache_settings", written.collect())], &[], 0).await;
-    origin.answer(|_| Reply::new(200).header("cache-control", &format!("max-age={OF_ORIGIN}")).body("a"));
+    origin.answer(|request: &Received| {
+        let reply = Reply::new(200).body("a");
+        if request.path().contains("silent") {
+            reply
+        } else {
+            reply.header("cache-control", &format!("max-age={OF_ORIGIN}"))
+        }
+    });
 
     for path in (0..12)
         .flat_map(|site| ["x.js", "a/x.css", "a/b/x.js", "b/x.png"].map(|file| format!("/{site}/{file}")))
     {
         let matching = rules.iter().filter(|(start, end, _)| path.starts_with(start) && path.ends_with(end));
-        let [edge, browser] = [0, 1].map(|side| {
+        let [edge, browser, key] = ["edge_ttl", "browser_ttl", "cache_key"].map(|name| {
             matching
                 .clone()
-                .filter_map(|(.., ttls)| ttls[side])
-                .next_back()
-                .filter(|ttl| *ttl > 0)
-                .unwrap_or(OF_ORIGIN)
+                .map(|(.., settings)| settings[name].clone())
+                .rfind(|value| !value.is_null())
+                .unwrap_or_default()
         });
+        let seconds = |setting: &Value| setting["default"].as_u64().unwrap_or(OF_ORIGIN.into());
+        let is_stored = edge["status_code_ttl"][0]["value"] != -1;
+
         let response = get(&node, &path, &[]).await;
-        let left: u32 = response
+        let left = response
             .cache_status()
             .split("; ")
-            .find_map(|part| part.strip_prefix("ttl="))
-            .unwrap()
-            .parse()
-            .unwrap();
+            .find_map(|part| part.strip_prefix("ttl=")?.parse::<u64>().ok());
         assert_eq!(
-            (left.next_multiple_of(1_000), response.joined("cache-control")),
-            (edge, format!("max-age={browser}")),
+            left.map(|left| left.next_multiple_of(1_000)),
+            is_stored.then(|| seconds(&edge)),
             "{path}"
         );
+        let control = if browser["mode"] == "bypass" {
+            "no-store".to_owned()
+        } else {
+            format!("max-age={}", seconds(&browser))
+        };
+        assert_eq!(response.joined("cache-control"), control, "{path}");
+
+        let has_default = is_stored && edge["mode"] != "bypass_by_default";
+        assert_eq!(is_cached(&origin, &node, &path.replace('x', "silent")).await, has_default, "{path}");
+        for (parameter, ignored_by) in [("a", "exclude"), ("b", "include")] {
+            let is_ignored = key["custom_key"]["query_string"][ignored_by][0] == "a";
+            let response = get(&node, &format!("{path}?{parameter}=1"), &[]).await;
+            let status = response.cache_status();
+            // A copy that is found may need a confirmation first.
+            let is_found = response.is_hit() || status.contains("fwd=stale");
+            assert_eq!(is_found, is_stored && is_ignored, "{path}?{parameter}: {status}");
+        }
     }
 }
 
