@@ -76,7 +76,7 @@ use starling_proto::{
     NodeId,
     members::View,
     purge::{Catalog, Change, EntryId, Region, Stamp},
-    roster::{self, Roster},
+    roster::Roster,
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -90,7 +90,7 @@ pub use self::{
     handle::{Bucket, Holder, Progress, Receipt},
     handover::HAND_OVER_TIMEOUT,
     package::{PACKAGE_FILES_MAX, Package},
-    placement::Member,
+    placement::{Member, lagging_nodes},
     releases::{
         Changes, MESSAGE_BYTES_MAX, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary,
     },
@@ -252,7 +252,7 @@ impl Shared {
     }
 
     fn lagging(&self) -> BTreeSet<NodeId> {
-        roster::lagging(&self.parts.catalog.borrow())
+        lagging_nodes(&self.parts.catalog.borrow())
     }
 
     /// Whether a bucket's home will never commit again, as that of a lone node that has joined a mesh.
