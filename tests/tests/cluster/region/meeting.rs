@@ -60,7 +60,7 @@ async fn a_revocation_ends_the_sessions_of_the_other_side_also_after_a_restore()
     mesh.settled().await;
     mesh.converged().await;
 
-    let rebuilt = Node::builder().start().await;
+    let rebuilt = Node::builder().args(&["--origin", "http://127.0.0.1:1"]).start().await;
     let backup = lon.dir().join("backup").display().to_string();
     command(lon, &["backup", &backup]).await;
     command(&rebuilt, &["restore", &backup]).await;

@@ -58,8 +58,13 @@ mod long {
         let versioned = VersionedOrigin::start().await;
         let nodes = Mesh::builder().cluster(&Arc::new(Cluster::init().await)).faulty(&fault_library());
         let nodes = nodes.args(&["--region-expect", "3"]).pop("eu", "lon", 3).cache("cache", "eu", "lon");
-        let mut mesh = nodes.origin(versioned.origin.url()).start().await;
+        let mut mesh = nodes.origin(versioned.origin.url()).build();
+        for voter in ["lon-1", "lon-2", "lon-3"] {
+            mesh.launch(voter).await;
+        }
         let name = choose(mesh.led("eu", 3).await);
+        mesh.launch("cache").await;
+        mesh.settled().await;
         all_enrolled(&mesh).await;
         let sick = mesh.node(&name);
         let sound = mesh.node(if name == "lon-1" { "lon-2" } else { "lon-1" });
