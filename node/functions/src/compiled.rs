@@ -9,16 +9,21 @@ use std::{
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
 use starling_base::tasks::spawn_blocking;
+use tokio::{sync::Semaphore, time::timeout};
 
 use crate::Options;
 
 /// A function keeps the files that it has used last.
 const FILES_MAX: usize = 3;
+/// A function starts without its file if the disk takes longer.
+const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A disk that hangs holds only so many threads, with the code that they write.
+static DISK_TURNS: Semaphore = Semaphore::const_new(8);
 
 /// The file for one version of a function.
 #[derive(Clone)]
@@ -47,7 +52,7 @@ impl Compiled {
             let _ = File::open(&self.file).and_then(|file| file.set_modified(SystemTime::now()));
             (blake3::hash(code) == *checksum).then(|| all.slice_ref(code))
         };
-        spawn_blocking(read).await.ok().flatten().unwrap_or_default()
+        on_disk(read).await.flatten().unwrap_or_default()
     }
 
     pub async fn write(self, code: Vec<u8>) {
@@ -77,10 +82,23 @@ impl Compiled {
 
     async fn change(self, change: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) {
         let dir = self.dir.clone();
-        if let Ok(Err(error)) = spawn_blocking(move || change(&self)).await
+        if let Some(Err(error)) = on_disk(move || change(&self)).await
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(%error, dir = %dir.display(), "the compiled code of a function cannot be updated");
         }
     }
+}
+
+/// Returns nothing if the disk does not answer in time. Work that has begun still ends later.
+async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let done = async {
+        let turn = DISK_TURNS.acquire().await.ok()?;
+        let in_turn = move || {
+            let _turn = turn;
+            work()
+        };
+        spawn_blocking(in_turn).await.ok()
+    };
+    timeout(DISK_TIMEOUT, done).await.ok().flatten()
 }

@@ -360,5 +360,6 @@ mod long {
         reports(other, "sin-1 lags", true).await;
         takes_all_writes(other, "meanwhile").await;
         assert_eq!(visit(hung, "/page").await.text(), "meanwhile");
+        comes_to_serve(hung, "/meanwhile?a", "meanwhile meanwhile").await;
     }
 }
