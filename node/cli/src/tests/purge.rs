@@ -240,9 +240,10 @@ ams-1        not yet
     let mut fenced = receipt(true, &[]);
     fenced["fenced"] = json!(true);
     assert!(show::read(&fenced, show::receipt).contains("applied by 2 of 2 nodes, fenced\n"));
-    fenced["dead"] = json!(["ams-1", "ams-2"]);
-    fenced["lagging"] = json!(["ams-2"]);
-    let words = show::read(&fenced, show::receipt).split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut apart = receipt(true, &[]);
+    apart["dead"] = json!(["ams-1", "ams-2"]);
+    apart["lagging"] = json!(["ams-2"]);
+    let words = show::read(&apart, show::receipt).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words.contains("2 of 4 nodes") && words.ends_with("ams-1 dead ams-2 lagging"), "{words}");
     let mut accepted = receipt(false, &[]);
     accepted["id"] = Value::Null;
