@@ -40,6 +40,16 @@ pub async fn visit(world: &World, mut rng: ChaCha8Rng) {
     }
 }
 
+/// Reads at a node as soon as it listens, which is when it knows least.
+pub async fn welcome(world: &World, number: usize) {
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        if let Some(node) = world.node(number) {
+            return read(node, object(rand::random_range(0..OBJECTS)), false).await;
+        }
+    }
+}
+
 /// Records what `starling status` would show.
 pub fn look_at(node: &Node) {
     let (world, view) = (node.process.world, node.view());

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
 use crate::{
+    clients,
     disk::Condition,
     node::Node,
     plan::{Command, Incident, Loss, What},
@@ -137,6 +138,7 @@ async fn take_down(world: &'static World, incident: &Incident, over: impl Future
     }
     record(world, &numbers, Fault::Start);
     numbers.into_iter().for_each(|number| Process::start(world, number));
+    clients::welcome(world, incident.node).await;
 }
 
 async fn lose_data(node: &Node, loss: Loss) {

@@ -1,9 +1,9 @@
 //! Runs the simulator as its users do.
 
-use std::process::Command;
+use std::{ffi::OsStr, process::Command};
 
 /// Returns whether it passed, and its output.
-fn run(program: &str, arguments: &str) -> (bool, String) {
+fn run(program: impl AsRef<OsStr>, arguments: &str) -> (bool, String) {
     let output = Command::new(program).args(arguments.split(' ')).output().expect("it starts");
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
@@ -11,7 +11,8 @@ fn run(program: &str, arguments: &str) -> (bool, String) {
 
 /// This build has the assertions of openraft and of our own code.
 fn simulate(arguments: &str) -> (bool, String) {
-    run(env!("CARGO_BIN_EXE_starling-sim"), arguments)
+    let test = std::env::current_exe().expect("it has a path");
+    run(test.with_file_name("../starling-sim"), arguments)
 }
 
 #[test]

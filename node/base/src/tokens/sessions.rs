@@ -149,7 +149,13 @@ pub async fn revoke(records: &Records, person: &str, only: Option<u32>) -> Resul
     {
         let key = format!("{person}{SESSION_SEPARATOR}{:016x}", rand::random::<u64>());
         // As an edit, it goes into the same log as the deletions.
-        records.edit(REVOCATION.name, &key, |_| Ok::<_, CommitError>(Some(String::new()))).await?;
+        match records.edit(REVOCATION.name, &key, |_| Ok(Some(String::new()))).await {
+            // A full catalog still takes the deletions.
+            Err(CommitError::Refused(why)) => {
+                tracing::error!(person, why, "only the sessions that this node knows are revoked")
+            }
+            written => drop(written?),
+        }
     }
     // Earlier releases know only these deletions.
     let due = issued(&records.catalog());

@@ -78,6 +78,7 @@ impl AckTracker {
     /// Builds a receipt from local knowledge, without waiting.
     pub fn known(&self, id: &EntryId, at_most_ms: u64) -> Receipt {
         let mut receipt = self.known_of_all(id, at_most_ms);
+        self.add_me(id, &mut receipt, at_most_ms);
         receipt.missing.retain(|node| !self.is_lagging(node));
         receipt
     }
@@ -106,7 +107,6 @@ impl AckTracker {
             }
         }
         receipt.missing.push(view.me);
-        self.add_me(id, &mut receipt, at_most_ms);
         receipt
     }
 

@@ -1,16 +1,23 @@
 //! Step 4: a node pulls the entries that no push has brought.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
+use futures_util::future::join_all;
 use starling_link::{AskError, AskErrorKind, Incoming, Peer};
 use starling_proto::{
     NodeId,
+    members::Status,
     purge::{Stamp, Versions},
     wire::{Call, Comparison, Refusal, Reply},
 };
-use tokio::{sync::mpsc, task::JoinSet, time::timeout};
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use super::{
+    Replication,
     converge::has_passed,
     push::last,
     replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator},
@@ -18,6 +25,36 @@ use super::{
 
 /// The limit of fetches that wait for one peer's entries.
 const WAITING_MAX: usize = 1_024;
+
+/// A node looks this often whether peers can call it.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// While they cannot, it pulls this often.
+const PULL_EVERY: Duration = Duration::from_millis(200);
+
+impl Replication {
+    /// A node that cannot be called gets no push, and every receipt waits for its acknowledgement. So it pulls often, from the
+    /// voters of all regions: the leaders are among them, and each pull says what the node has.
+    pub(super) async fn pull_while_unreached(self) {
+        loop {
+            if self.group.unreached_by().is_empty() {
+                sleep(LOOK_EVERY).await;
+                continue;
+            }
+            let (view, roster) = (self.view.borrow().clone(), self.roster.borrow().clone());
+            let is_alive = |voter: &&NodeId| {
+                **voter != view.me
+                    && view.members.get(voter).is_some_and(|member| member.status == Status::Alive)
+            };
+            let pulls = roster
+                .voters
+                .values()
+                .flatten()
+                .filter(is_alive)
+                .map(|voter| self.replicator.anti_entropy(*voter));
+            tokio::join!(join_all(pulls), sleep(PULL_EVERY));
+        }
+    }
+}
 
 impl Replicator {
     /// Pulls and applies the entries that this node lacks. If it has caught up with the peer, returns their last comparison.

@@ -126,6 +126,7 @@ impl Replication {
     /// Replicates and renews leases until `stop`. The caller runs the group, because the group must stop earlier.
     pub fn start(&self, tasks: &TaskTracker, stop: &CancellationToken) {
         tasks.keep("replication", stop, self.replicator.clone().run(self.group.status(), stop.clone()));
+        tasks.keep_until("pulls", stop, self.clone().pull_while_unreached());
         tasks.keep("leases", stop, self.leases.clone().run(Arc::new(self.clone()), stop.clone()));
     }
 }

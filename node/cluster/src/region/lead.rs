@@ -279,6 +279,9 @@ impl Member {
             }
         }
         if since.elapsed() >= self.tuning.lost_after {
+            if lacks && self.is_dismissed().await {
+                return running.dismissed.cancel();
+            }
             self.abandon_if_unelectable(running, metrics).await;
         }
         let Some(known) = known.filter(|_| lacks) else { return };
@@ -314,6 +317,16 @@ impl Member {
         if here.is_some_and(|here| here.epoch < there.epoch && here.index >= there.index) {
             running.overwritten.cancel();
         }
+    }
+
+    /// Whether a leader works without this node, and has more candidates than places. It has then removed the node in its absence.
+    async fn is_dismissed(&self) -> bool {
+        let voters = self.roster.borrow().voters_of(&self.settings.region).to_vec();
+        if voters.contains(&self.settings.me) || self.live().len() <= voters.len() + LEARNERS_MAX {
+            return false;
+        }
+        let standings = join_all(voters.iter().map(|voter| self.standing(*voter))).await;
+        2 * standings.iter().flatten().filter(|standing| standing.is_led).count() > voters.len()
     }
 
     /// Abandons the group if too many voters were replaced or lost their disks for an election, since they vote only

@@ -131,12 +131,15 @@ pub(super) struct Running {
     pub incoming: Arc<Mutex<Incoming>>,
     /// Cancelled when this log diverges from that of a rolled-back leader.
     pub overwritten: CancellationToken,
+    /// Cancelled when the group has gone on without this node, and has no place for it.
+    pub dismissed: CancellationToken,
 }
 
 enum Ended {
     Stopped,
     Failed(String),
     Hung,
+    Dismissed,
     /// A later group replaced this one permanently.
     Superseded(u64),
     /// The group's log has diverged from this node's.
@@ -282,6 +285,10 @@ impl Member {
                 Ended::Stopped => break,
                 Ended::Hung if stop.is_cancelled() => break,
                 Ended::Hung => Ok(()),
+                Ended::Dismissed => {
+                    tracing::info!(%region, "the group has no place for this node, which drops its Raft log");
+                    self.forget(0).await
+                }
                 Ended::Superseded(group_id) => {
                     reach(RareBranch::SupersededGroup);
                     tracing::warn!(%region, group_id, "a later Raft group has superseded this one");
@@ -372,6 +379,7 @@ impl Member {
             reads: Arc::default(),
             incoming: Arc::default(),
             overwritten: CancellationToken::new(),
+            dismissed: CancellationToken::new(),
         })
     }
 
@@ -430,6 +438,7 @@ impl Member {
                 },
                 _ = superseded.changed() => {}
                 () = running.overwritten.cancelled() => return Ended::Overwritten,
+                () = running.dismissed.cancelled() => return Ended::Dismissed,
                 () = &mut hung => return Ended::Hung,
                 () = &mut work => {}
             }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::simulation::{InjectedBug, RareBranch, has_bug, reach};
 use starling_proto::{
-    purge::{Change, EntryId, kinds::ORDER},
+    purge::{Change, EntryId, Region, kinds::ORDER},
     wire::Proposal,
 };
 use tokio::time::sleep;
@@ -19,6 +19,8 @@ use crate::purges::order::{CHOSEN, SLOW};
 const COMMIT_MAX: Duration = Duration::from_secs(1);
 /// So many trial commits in a row must agree before anything changes.
 const TRIALS: usize = 2;
+/// Releases from this level on read the records of the order.
+const LEVEL_MIN: u8 = 3;
 /// A slow region is tried this often.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
@@ -61,8 +63,7 @@ impl RosterManager {
     pub(super) fn slow_regions(&self) -> Vec<String> {
         let (catalog, roster) = (self.0.parts.records.catalog(), self.roster());
         let set = catalog.records(ORDER.name).filter(|record| record.value.is_some());
-        let slow =
-            set.filter_map(|record| record.key.strip_prefix(SLOW)).map(starling_proto::purge::Region::new);
+        let slow = set.filter_map(|record| record.key.strip_prefix(SLOW)).map(Region::new);
         let mut slow =
             Vec::from_iter(slow.filter(|region| !roster.is_closed(region)).map(|region| region.to_string()));
         slow.sort();
@@ -79,8 +80,7 @@ impl RosterManager {
             let may_have_turned = match was_slow {
                 true => !group.is_stalled(),
                 false => {
-                    (group.is_stalled() || group.take_latest_commit() > COMMIT_MAX)
-                        && replication.leases.held().len() > 1
+                    (group.is_stalled() || group.take_latest_commit() > COMMIT_MAX) && self.can_give_way()
                 }
             };
             if may_have_turned && self.leads() && self.trials_show(!was_slow).await && self.leads() {
@@ -92,6 +92,12 @@ impl RosterManager {
                     .await;
             }
         }
+    }
+
+    /// Whether there is another region, and all nodes would turn to it. Earlier releases go by names alone.
+    fn can_give_way(&self) -> bool {
+        self.0.parts.replication.leases.held().len() > 1
+            && self.roster().nodes.values().all(|node| node.rules_level >= LEVEL_MIN)
     }
 
     async fn trials_show(&self, is_slow: bool) -> bool {

@@ -105,6 +105,11 @@ impl RosterManager {
                 &format!("it has no quorum without {}", names(view, &absent)),
                 format!("start them, or {recover}"),
             )
+        } else if *region == settings.region && replication.group.is_stalled() {
+            because(
+                "the disk of this node does not answer",
+                "check that disk, and the kernel's log".to_owned(),
+            )
         } else if let Some(waiting) = waiting {
             because(
                 &waiting,

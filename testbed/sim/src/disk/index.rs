@@ -72,6 +72,10 @@ impl LogIndex for MemoryIndex {
         catalog: Option<(&Catalog, &Catalog)>,
     ) -> Result<(), IndexError> {
         let mut files = self.writable()?;
+        let Advance { region, after, base, .. } = advance;
+        let written = files.state.applied.get(region).unwrap_or_default().max(Version { index: 0, ..*after });
+        let is_next = written == *after || (written < *after && base.is_some());
+        assert!(is_next, "the log of {region} stands at {written}, and goes on after {after}");
         files.add(advance.entries);
         files.state.applied = applied.clone();
         if let Some(floors) = floors {

@@ -7,7 +7,7 @@ use crate::chaos::{
 
 /// The budget of an idle node in a second: a fixed part, and a part for each other node. A leader uses most of it.
 const CALLS: (u64, u64) = (8, 5);
-const BYTES: (u64, u64) = (2_000, 2_000);
+const BYTES: (u64, u64) = (2_000, 1_000);
 
 /// **Healed.** After healing, every node has the report of every PoP, and no problem remains.
 ///
