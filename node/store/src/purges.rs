@@ -205,9 +205,9 @@ impl Purges {
             return Ok(false);
         }
         let known = here.filter(|here| here.epoch == after.epoch).map_or(0, |here| here.index);
-        let steps_over = known < after.index;
+        let steps_over = known < after.index && !has_bug(InjectedBug::GapsAreAppliedOver);
         let base = base.as_ref().filter(|_| steps_over);
-        if steps_over && (base.is_none() || known < *since) && !has_bug(InjectedBug::GapsAreAppliedOver) {
+        if steps_over && (base.is_none() || known < *since) {
             return Err(StoreError::Gap { region: region.clone(), applied: known, after: after.index });
         }
         let new = entries.iter().position(|entry| entry.version.index > known).unwrap_or(entries.len());

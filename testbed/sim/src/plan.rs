@@ -22,8 +22,7 @@ pub struct Plan {
     pub seed: u64,
     pub sites: Vec<Site>,
     pub limits: Limits,
-    /// The mean pause between two purges.
-    pub pace_ms: u64,
+
     pub rounds: Vec<Round>,
 }
 
@@ -49,6 +48,8 @@ pub struct Limits {
 pub struct Round {
     pub incidents: Vec<Incident>,
     pub lasts_ms: u64,
+    /// The mean pause between two purges.
+    pub pace_ms: u64,
 }
 
 pub struct Incident {
@@ -131,8 +132,7 @@ impl Plan {
             log_entries_max: one_of(rng, &[4, 50, 200_000]),
             selectors_max: one_of(rng, &[6, 2_000_000, 2_000_000]),
         };
-        let mut plan =
-            Self { seed, sites, limits, pace_ms: one_of(rng, &[1_500, 3_000, 6_000]), rounds: Vec::new() };
+        let mut plan = Self { seed, sites, limits, rounds: Vec::new() };
         while plan.rounds.iter().map(|round| round.lasts_ms).sum::<u64>() < ROUNDS_MS {
             plan.rounds.push(plan.draw_round(rng));
         }
@@ -194,11 +194,15 @@ impl Plan {
         }
         incidents.sort_by_key(|incident| incident.from_ms);
         let last_ms = incidents.iter().map(|incident| incident.until_ms).max().unwrap_or_default();
-        Round { incidents, lasts_ms: last_ms + AFTERMATH_MS }
+        // The checker needs many commands to see that a lone fault slows the others.
+        let is_lone =
+            faults == 1 && self.sites.len() > 2 && incidents[0].until_ms > incidents[0].from_ms + 20_000;
+        let pace_ms = if is_lone { 1_500 } else { one_of(rng, &[2_000, 4_000, 8_000]) };
+        Round { incidents, lasts_ms: last_ms + AFTERMATH_MS, pace_ms }
     }
 
     fn draw_fault(&self, rng: &mut ChaCha8Rng, node: usize) -> What {
-        match rng.random_range(0..16) {
+        match rng.random_range(0..17) {
             0 | 1 => What::Kill,
             2 => What::Stop,
             3 => What::PowerCut,
@@ -206,10 +210,10 @@ impl Plan {
             5 => What::Pause,
             6 => What::Disk(Condition::Full),
             7 => What::Disk(Condition::Hanging),
-            8 => What::Disk(Condition::Slow { sync_ms: one_of(rng, &[100, 4_000]) }),
-            9 => What::Clock { off_ms: one_of(rng, &[-3_600_000, -20_000, 20_000, 3_600_000]) },
-            10 => What::Firewall,
-            11 => What::Link { delay_ms: one_of(rng, &[0, 50]), loss_percent: one_of(rng, &[1, 5]) },
+            8 | 9 => What::Disk(Condition::Slow { sync_ms: one_of(rng, &[100, 4_000, 4_000]) }),
+            10 => What::Clock { off_ms: one_of(rng, &[-3_600_000, -20_000, 20_000, 3_600_000]) },
+            11 => What::Firewall,
+            12 => What::Link { delay_ms: one_of(rng, &[0, 50]), loss_percent: one_of(rng, &[1, 5]) },
             _ => self.draw_cut(rng, node),
         }
     }

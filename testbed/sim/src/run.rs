@@ -106,10 +106,10 @@ async fn play(world: &'static World, team: &'static Team, number: u64, round: &'
     for (time, rng) in arrivals(Purpose::Reads, VISIT_EVERY_MS) {
         tasks.start(time.then(move |()| clients::visit(world, rng)));
     }
-    for (time, rng) in arrivals(Purpose::Purges, world.plan.pace_ms) {
+    for (time, rng) in arrivals(Purpose::Purges, round.pace_ms) {
         tasks.start(time.then(move |()| clients::publish(world, rng)));
     }
-    for (time, rng) in arrivals(Purpose::Records, 2 * world.plan.pace_ms) {
+    for (time, rng) in arrivals(Purpose::Records, 2 * round.pace_ms) {
         tasks.start(time.then(move |()| team.act(world, rng)));
     }
     tasks.close();
