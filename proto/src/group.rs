@@ -124,9 +124,11 @@ fn next_voters(
     kept.sort_by_key(left_ms);
     let stayed = kept.iter().filter(|node| !has_left(node)).count().max(kept.len().min(3));
     let is_present = |node: &&NodeId| **node == me || liveness(node) == Liveness::Alive;
-    // Only live nodes make the group grow, and unresponsive voters are not removed without a replacement.
-    let count = odd(candidates.iter().filter(is_present).count().min(bounds.voters_max))
-        .max(odd(stayed.min(bounds.voters_max)));
+    // Only nodes that keep up make the group grow, and unresponsive voters are not removed without a replacement.
+    let keeps_up = |node: &&NodeId| **node == me || seen.get(*node).is_some_and(|seen| seen.caught_up);
+    let present = candidates.iter().filter(is_present);
+    let count_max = present.clone().filter(keeps_up).count().max(voters.len()).min(bounds.voters_max);
+    let count = odd(present.count().min(count_max)).max(odd(stayed.min(bounds.voters_max)));
     let pop = |node: &NodeId| seen.get(node).map_or("", |seen| seen.pop.as_str());
     let choose = |candidates: &[NodeId], count: usize| {
         let mut chosen = spread(candidates, count, |node| (*node != me, !voters.contains(node)), pop);
@@ -221,6 +223,13 @@ mod tests {
             }
         }
         panic!("it does not settle: {voters:?} {learners:?} {seen:?}");
+    }
+
+    #[test]
+    fn a_suspect_voter_does_not_make_the_group_grow() {
+        let mut seen = region(&[(1, "a"), (2, "a"), (4, "a"), (5, "a")]);
+        seen.insert(id(3), Observed { caught_up: false, ..there("a") });
+        assert_eq!(next_change(id(1), &ids(&[1, 2, 3]), &ids(&[4, 5]), &seen, BOUNDS), None);
     }
 
     #[test]

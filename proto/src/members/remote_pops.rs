@@ -88,7 +88,7 @@ impl RemotePops {
         }
         let mut pop = self.pops.get(&place).cloned().unwrap_or_else(|| Pop::new(now));
         let last = pop.speakers.get(&from);
-        if last.is_some_and(|word| summary.seq <= word.seq) {
+        if last.is_some_and(|word| !word.is_older_than(summary, from)) {
             return change;
         }
         let report = || summary.report.clone().bounded();
@@ -266,6 +266,18 @@ impl RemotePops {
         }
         self.nodes -= forgotten.len();
         forgotten
+    }
+}
+
+impl LastSummary {
+    /// A speaker that restarts with its clock set back counts from a lower number, but has a later incarnation.
+    fn is_older_than(&self, summary: &PopSummary, speaker: NodeId) -> bool {
+        let incarnation = |summary: &PopSummary| {
+            let own = summary.roster.iter().find(|entry| entry.profile.node() == speaker)?;
+            Some(own.profile.incarnation)
+        };
+        let both = || self.summary.as_deref().and_then(incarnation).zip(incarnation(summary));
+        self.seq < summary.seq || both().is_some_and(|(last, new)| last < new)
     }
 }
 

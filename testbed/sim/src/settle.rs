@@ -72,6 +72,7 @@ fn defect_of(node: &Node) -> Option<&'static str> {
             !is_member || (group.voters.len() == voters && group.voters.iter().all(is_alive)),
             "is in a group with the wrong voters",
         ),
+        (!is_member || group.learners.iter().all(is_alive), "is in a group with an absent learner"),
         (node.logs.stamp() == first.logs.stamp(), "has other logs than the first node"),
         (
             node.records.catalog().digest() == first.records.catalog().digest(),

@@ -1,7 +1,7 @@
 //! Proposes changes, and transfers leadership.
 //!
 //! A key is written once per epoch. The leader looks it up after applying all entries of earlier terms, and locks it
-//! until the write's outcome is known.
+//! until the write's outcome is known or the term ends.
 //!
 //! Proposals wait during a transfer, so that the successor has the whole log. An entry carries the later of the
 //! proposer's and the leader's time, so that a slow clock cannot expire a purge early.
@@ -44,6 +44,8 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(3);
 enum Attempt {
     Done(Committed),
     Never(NotCommitted),
+    /// The disk of the only voter has failed, so no election can help.
+    Stuck(String),
     /// It may be tried again.
     Not {
         may_be_written: bool,
@@ -79,6 +81,8 @@ impl Member {
             let why = match self.attempt(&proposal, deadline, may_forward, attempts).await {
                 Attempt::Done(committed) => return Ok(committed),
                 Attempt::Never(error) => return Err(error),
+                Attempt::Stuck(why) if may_be_written => return Err(NotCommitted::Unknown(why)),
+                Attempt::Stuck(why) => return Err(self.no_quorum(why)),
                 Attempt::Not { may_be_written: may, why } => {
                     may_be_written |= may;
                     why
@@ -181,6 +185,9 @@ impl Member {
             Ok(Reply::Proposed(Ok(committed))) => Attempt::Done(committed),
             Ok(Reply::Proposed(Err(error @ NotCommitted::Refused(_)))) => Attempt::Never(error),
             Ok(Reply::Proposed(Err(NotCommitted::NoQuorum { why, .. }))) => not(&why),
+            Ok(Reply::Proposed(Err(error @ NotCommitted::NotDurable { .. }))) if self.voters() == [to] => {
+                Attempt::Stuck(error.to_string())
+            }
             Ok(Reply::Proposed(Err(error))) => Attempt::Not { may_be_written: true, why: error.to_string() },
             Ok(_) => not("the peer sent an unexpected reply"),
             Err(lost) => Attempt::Not {
@@ -265,8 +272,9 @@ impl Member {
             _ => None,
         };
         // This comes last, so that a transfer need not wait for the queue of changes to the catalog.
-        let Some(writing) = Arc::clone(&self.writing).try_read_owned().ok().filter(|_| running.leads())
-        else {
+        let term = metrics.current_term;
+        let still_leads = running.leads() && running.metrics().current_term == term;
+        let Some(writing) = Arc::clone(&self.writing).try_read_owned().ok().filter(|_| still_leads) else {
             setting.into_iter().for_each(|setting| self.unlock_key(CATALOG, setting));
             self.unlock_key(key, held);
             return not("the leader is transferring its leadership");
@@ -274,11 +282,17 @@ impl Member {
         let proposed = Proposed { change: change.clone(), key, at_ms };
         let (member, raft) = (Arc::clone(self), running.raft.clone());
         let (sender, response) = oneshot::channel();
-        // The task outlives the caller, so that the key stays locked until the outcome is known.
+        // The task outlives the caller, so that the key stays locked until the outcome is known or the term ends.
         self.tasks.start(async move {
             let began = Instant::now();
-            let written = raft.client_write(proposed).await;
-            if written.is_ok() {
+            // openraft never answers a write that a later leader's snapshot has replaced.
+            let mut server = raft.server_metrics();
+            let written = tokio::select! {
+                biased;
+                written = raft.client_write(proposed) => Some(written),
+                _ = server.wait_for(|server| server.vote.leader_id.term > term) => None,
+            };
+            if matches!(written, Some(Ok(_))) {
                 *member.latest_commit.lock() = began.elapsed();
             }
             drop(writing);
@@ -290,11 +304,11 @@ impl Member {
         });
         let unknown = |why: String| Attempt::Not { may_be_written: true, why };
         match timeout_at(deadline, response).await {
-            Ok(Ok(Ok(written))) => Attempt::Done(self.committed(written.data, at_ms)),
-            Ok(Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))))) => {
+            Ok(Ok(Some(Ok(written)))) => Attempt::Done(self.committed(written.data, at_ms)),
+            Ok(Ok(None | Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))))) => {
                 unknown("the leader was replaced".to_owned())
             }
-            Ok(Ok(Err(error))) => unknown(error.to_string()),
+            Ok(Ok(Some(Err(error)))) => unknown(error.to_string()),
             Ok(Err(_)) => unknown("the group ended".to_owned()),
             Err(_) => unknown("no majority of the voters answered in time".to_owned()),
         }

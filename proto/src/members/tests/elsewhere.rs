@@ -28,6 +28,18 @@ fn a_pop_is_known_by_its_speakers_and_its_silence_is_that_of_all_its_nodes() {
 }
 
 #[test]
+fn a_speaker_that_restarts_with_its_clock_set_back_is_heard() {
+    let mut fixture = Fixture::begins();
+    fixture.par_publishes(1, 1_000, &roster(&[1]));
+    fixture.passes(11_000, &[]);
+    fixture.par_publishes(1, 2, &roster(&[1]));
+    assert_eq!(fixture.status(1), Some(Status::Suspect), "an old summary proves nothing");
+    let restarted = Profile { incarnation: par(1).incarnation + 1, ..par(1) };
+    fixture.par_publishes(1, 2, &[entry(restarted, Status::Alive)]);
+    assert_eq!(fixture.status(1), Some(Status::Alive));
+}
+
+#[test]
 fn a_node_elsewhere_never_times_out_before_a_neighbour() {
     for (suspect_after_ms, dead_after_ms) in
         [(2_000, 6_000), (2_000, 60_000), (20_000, 25_000), (40_000, 60_000)]
