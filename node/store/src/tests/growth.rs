@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 
 use super::{super::record::Record, *};
+use crate::index::Index;
 
 fn disk_usage(dir: &Path) -> u64 {
     let files =
