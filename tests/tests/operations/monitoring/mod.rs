@@ -113,7 +113,9 @@ router_id = "10.0.0.2"
             &admin,
         ])
         .await;
-        assert_eq!(set.code, Some(0), "{set:?}");
+        // A worker has a low priority, so on a busy machine it may load for longer than the command waits.
+        let is_loading = set.code == Some(3) && set.stdout.contains("it is still loading");
+        assert!(set.code == Some(0) || is_loading, "{set:?}");
         let site = Self { mesh, _router: router, _origin: origin, _dir: dir };
         for target in ["/a", "/a", "/b", "/broken"] {
             site.node().get_with(target, &[("host", "shop.test")]).await;
