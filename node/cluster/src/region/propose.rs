@@ -290,7 +290,7 @@ impl Member {
             let written = tokio::select! {
                 biased;
                 written = raft.client_write(proposed) => Some(written),
-                _ = server.wait_for(|server| server.vote.leader_id.term > term) => None,
+                _ = seen(&mut server, |server| server.vote.leader_id.term > term) => None,
             };
             if matches!(written, Some(Ok(_))) {
                 *member.latest_commit.lock() = began.elapsed();
