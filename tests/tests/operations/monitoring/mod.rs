@@ -289,13 +289,16 @@ fn reference(scrape: &str) -> String {
     let comments = |start: &'static str| {
         scrape.lines().filter_map(move |line| line.strip_prefix(start)?.split_once(' '))
     };
-    let mut table = "| metric | type | description |\n| --- | --- | --- |\n".to_owned();
+    let mut table = "| metric | description |\n| --- | --- |\n".to_owned();
     for ((name, help), (_, kind)) in comments("# HELP ").zip(comments("# TYPE ")) {
         let series = if kind == "histogram" { format!("{name}_sum") } else { name.to_owned() };
         let labels: Vec<_> = metrics.labels_of(&series)[0].keys().map(String::as_str).collect();
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
         if !help.starts_with("Deprecated") {
-            table += &format!("| `{name}{labels}` | {kind} | {help} |\n");
+            // The page tells its readers that the name gives the type.
+            assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
+            assert_eq!(kind == "histogram", name.ends_with("_duration_seconds"), "{name}");
+            table += &format!("| `{name}{labels}` | {help} |\n");
         }
     }
     table
