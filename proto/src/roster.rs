@@ -8,6 +8,7 @@
 //! | `revoked` | a node's id | its name |
 //! | `retired` | a region | empty |
 
+mod lag;
 mod public;
 
 use std::{
@@ -15,7 +16,7 @@ use std::{
     fmt,
 };
 
-pub use self::public::Public;
+pub use self::{lag::Lagging, public::Public};
 use crate::{
     NodeId,
     members::{Addresses, Member, Profile, Status},

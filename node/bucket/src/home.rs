@@ -36,7 +36,7 @@ impl Bucket {
         };
         let may_move = || !is_chosen && topology.may_move_home() && (head.is_none() || self.all_merge());
         // A home whose voters lag gives way only to a sound region.
-        let sound = self.shared.lagging().into_iter().fold(topology.clone(), Topology::without);
+        let sound = self.shared.lagging().nodes().fold(topology.clone(), Topology::without);
         let has_sound_region = sound.regions().iter().any(|region| self.may_have_quorum(&sound, region));
         let usable = if has_sound_region { &sound } else { &topology };
         let is_away = !self.may_have_quorum(usable, home) && may_move();

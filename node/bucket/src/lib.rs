@@ -62,7 +62,7 @@ mod tests;
 mod tree;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -76,7 +76,7 @@ use starling_proto::{
     NodeId,
     members::View,
     purge::{Catalog, Change, EntryId, Region, Stamp},
-    roster::Roster,
+    roster::{Lagging, Roster},
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -90,7 +90,7 @@ pub use self::{
     handle::{Bucket, Holder, Progress, Receipt},
     handover::HAND_OVER_TIMEOUT,
     package::{PACKAGE_FILES_MAX, Package},
-    placement::{Member, lagging_nodes},
+    placement::Member,
     releases::{
         Changes, MESSAGE_BYTES_MAX, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary,
     },
@@ -251,8 +251,8 @@ impl Shared {
         Topology::of(&view.borrow(), &catalog)
     }
 
-    fn lagging(&self) -> BTreeSet<NodeId> {
-        lagging_nodes(&self.parts.catalog.borrow())
+    fn lagging(&self) -> Lagging {
+        Lagging::of(&self.parts.catalog.borrow())
     }
 
     /// Whether a bucket's home will never commit again, as that of a lone node that has joined a mesh.

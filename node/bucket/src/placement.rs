@@ -7,8 +7,8 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 use starling_proto::{
     NodeId,
     members::{Status, View},
-    purge::{Catalog, kinds::LAGGING},
-    roster::{NODE, RETIRED, REVOKED},
+    purge::Catalog,
+    roster::{Lagging, NODE, RETIRED, REVOKED},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -55,7 +55,7 @@ impl Topology {
 
     pub fn of(view: &View, catalog: &Catalog) -> Self {
         let mut topology = Self { voters: expected_voters(catalog), ..Self::default() };
-        let lagging = lagging_nodes(catalog);
+        let lagging = Lagging::of(catalog);
         let has_durable = view.members.values().any(|known| known.is_durable());
         for (id, known) in &view.members {
             let claim = &known.profile.ticket.claim;
@@ -169,12 +169,6 @@ impl Topology {
     pub fn first_region(&self) -> &str {
         self.regions().pop_first().unwrap_or_default()
     }
-}
-
-/// The nodes that are recorded as behind a log, or as unable to write it. Nothing should wait for their disks.
-pub fn lagging_nodes(catalog: &Catalog) -> BTreeSet<NodeId> {
-    let set = catalog.records(LAGGING.name).filter(|record| record.value.is_some());
-    set.filter_map(|record| record.key.rsplit('/').next()?.parse().ok()).collect()
 }
 
 /// The log of a region without a quorum names its last voters for ever, even if they are retired, removed, revoked or have moved.

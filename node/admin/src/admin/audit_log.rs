@@ -6,9 +6,8 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
-use starling_bucket::lagging_nodes;
 use starling_link::rpc::ask_each;
-use starling_proto::members::Status;
+use starling_proto::{members::Status, roster::Lagging};
 use starling_state::audit::{AuditEntry, AuditFilter};
 
 use super::{AdminState, Answer, Api, ApiError, Params, calls::NodeCall, settings::parse_time};
@@ -38,7 +37,7 @@ pub(super) async fn list(api: Api, Params(mut filter): Params<AuditFilter>) -> A
     let state = &api.state;
     let view = &(state.view)();
     let filter = &filter;
-    let lagging = &lagging_nodes(&state.records.catalog());
+    let lagging = &Lagging::of(&state.records.catalog());
     // Each reply is merged as it arrives, so the memory does not grow with the number of nodes.
     let found = &parking_lot::Mutex::new(BTreeMap::new());
     let ask = |id| async move {
@@ -76,7 +75,7 @@ impl AdminState {
                 .map(|(id, _)| *id)
                 .collect();
             // A lagging node takes copies that it may never write.
-            let lagging = lagging_nodes(&self.records.catalog());
+            let lagging = Lagging::of(&self.records.catalog());
             peers.sort_by_key(|id| lagging.contains(id));
             for batch in entries.chunks(COPIES_PER_CALL) {
                 let mut copies = 0;

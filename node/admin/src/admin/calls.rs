@@ -11,11 +11,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use starling_analytics::Missing;
 use starling_base::access_log::timestamp;
-use starling_bucket::lagging_nodes;
 use starling_link::rpc::{CallError, Rpc, ask_each};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
+    roster::Lagging,
     ticket::Claim,
     wire::{Call, Reply},
 };
@@ -99,7 +99,7 @@ impl AdminState {
     /// Asks the nodes after a change. As for a purge, suspect nodes count, and absent and lagging ones catch up later.
     pub(super) async fn ask_present<C: NodeCall>(&self, call: C) -> Replies<C::Reply> {
         let view = (self.view)();
-        let lagging = lagging_nodes(&self.records.catalog());
+        let lagging = Lagging::of(&self.records.catalog());
         let present = view
             .expected()
             .filter(|(id, member)| (member.status.is_in_ring() && !lagging.contains(*id)) || **id == view.me);

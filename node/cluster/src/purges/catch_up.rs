@@ -30,6 +30,8 @@ const WAITING_MAX: usize = 1_024;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// While they cannot, it pulls this often.
 const PULL_EVERY: Duration = Duration::from_millis(200);
+/// It pulls from so many voters at once. With more of them, each has its turn less often.
+const PULLS_MAX: usize = 8;
 
 impl Replication {
     /// A node that cannot be called gets no push, and every receipt waits for its acknowledgement. So it pulls often, from the
@@ -45,13 +47,14 @@ impl Replication {
                 **voter != view.me
                     && view.members.get(voter).is_some_and(|member| member.status == Status::Alive)
             };
-            let pulls = roster
-                .voters
-                .values()
-                .flatten()
-                .filter(is_alive)
-                .map(|voter| self.replicator.anti_entropy(*voter));
-            tokio::join!(join_all(pulls), sleep(PULL_EVERY));
+            let voters = Vec::from_iter(roster.voters.values().flatten().filter(is_alive));
+            if voters.is_empty() {
+                sleep(PULL_EVERY).await;
+            }
+            for turn in voters.chunks(PULLS_MAX) {
+                let pulls = turn.iter().map(|voter| self.replicator.anti_entropy(**voter));
+                tokio::join!(join_all(pulls), sleep(PULL_EVERY));
+            }
         }
     }
 }

@@ -46,21 +46,24 @@ impl Purges {
     #[starling_base::boxed]
     pub(super) async fn commit(
         &self,
-        change: Change,
+        mut change: Change,
         key: Option<u128>,
         deadline: Instant,
         regions: Regions,
     ) -> Result<Commit, Failure> {
         loop {
-            let (mut commit, by) = self.propose(change.clone(), key, deadline, regions).await?;
+            // Only a purge is repeated, because the catalog merges the other changes of a past epoch.
+            let repetition = matches!(change, Change::Purge(_)).then(|| change.clone());
+            let (mut commit, by) = self.propose(change, key, deadline, regions).await?;
             let id = &commit.committed.id;
             if commit.applied_after_ms.is_none() && self.await_applied(id, by, deadline).await {
                 commit.applied_after_ms = Some(commit.since_ms());
             }
             // A group that was given up has committed it, and perhaps no node applies that epoch any more.
             let is_lost = commit.applied_after_ms.is_none() && is_passed(&self.0.parts.store.stamp(), id);
-            if !is_lost || !matches!(change, Change::Purge(_)) {
-                return Ok(commit);
+            match repetition {
+                Some(purge) if is_lost => change = purge,
+                _ => return Ok(commit),
             }
             if timeout_at(deadline, sleep(FETCH_EVERY)).await.is_err() {
                 return Err(Failure::Unknown(format!("{id} belongs to a past epoch of its log")));

@@ -11,7 +11,7 @@ use starling_proto::{
     purge::{Region, kinds::ORDER},
 };
 
-use super::Replication;
+use super::{Replication, propose::Proposer};
 
 /// The key of the record that names the operator's choice.
 pub(crate) const CHOSEN: &str = "chosen";
@@ -19,11 +19,16 @@ pub(crate) const CHOSEN: &str = "chosen";
 pub(crate) const SLOW: &str = "slow/";
 
 impl Replication {
-    /// The regions that can order changes, the best first, each with the node to ask there. `None` is the local region.
-    pub(crate) fn ordering_regions(&self) -> Vec<(Region, Option<NodeId>)> {
+    /// The region to which this node sends conditional changes now.
+    pub(crate) fn ordering_region(&self) -> Option<Region> {
+        self.ordering_regions(&self.others()).into_iter().next().map(|(region, _)| region)
+    }
+
+    /// The regions that can order changes, the best first, each with its first node among `others`. `None` is the local region.
+    pub(super) fn ordering_regions(&self, others: &[NodeId]) -> Vec<(Region, Option<NodeId>)> {
         let view = self.view.borrow().clone();
         let mut regions = BTreeMap::new();
-        for node in [view.me].into_iter().chain(super::propose::Proposer::others(self)) {
+        for node in [view.me].into_iter().chain(others.iter().copied()) {
             if let Some(member) = view.members.get(&node) {
                 let region = Region::new(&member.profile.ticket.claim.region);
                 regions.entry(region).or_insert((node != view.me).then_some(node));

@@ -40,8 +40,8 @@ pub trait Proposer: Send + Sync + 'static {
         true
     }
 
-    /// Whom to ask first for a conditional change. `None` is the local region.
-    fn ordering(&self) -> Vec<Option<NodeId>> {
+    /// Whom to ask first for a conditional change, given [`Self::others`]. `None` is the local region.
+    fn ordering(&self, _others: &[NodeId]) -> Vec<Option<NodeId>> {
         Vec::new()
     }
 
@@ -113,11 +113,12 @@ pub async fn commit(
     let mut failures = Failures::default();
     loop {
         let others_max = if pending.regions == Regions::Any { OTHERS_MAX } else { 0 };
-        let others: Vec<NodeId> = proposer.others().into_iter().take(others_max).collect();
-        let mut tries: Vec<_> = std::iter::once(None).chain(others.into_iter().map(Some)).collect();
+        let others = proposer.others();
+        let mut tries: Vec<_> =
+            std::iter::once(None).chain(others.iter().copied().take(others_max).map(Some)).collect();
         tries.rotate_left(usize::from(!proposer.may_have_quorum()));
         if pending.regions == Regions::Any && pending.change.is_conditional() {
-            let first = proposer.ordering();
+            let first = proposer.ordering(&others);
             tries.retain(|whom| !first.contains(whom));
             tries.splice(..0, first);
         }
@@ -251,8 +252,8 @@ impl Proposer for Replication {
         self.group.may_have_quorum() && !self.is_slow(self.logs().region())
     }
 
-    fn ordering(&self) -> Vec<Option<NodeId>> {
-        self.ordering_regions().into_iter().map(|(_, node)| node).take(ORDERING_MAX).collect()
+    fn ordering(&self, others: &[NodeId]) -> Vec<Option<NodeId>> {
+        self.ordering_regions(others).into_iter().map(|(_, node)| node).take(ORDERING_MAX).collect()
     }
 
     fn others(&self) -> Vec<NodeId> {

@@ -1,9 +1,5 @@
-//! Tells the mesh of live nodes that do not keep up, by records of the kind [`LAGGING`].
-//!
-//! | key | value | written by | effect |
-//! | --- | --- | --- | --- |
-//! | a node's id | a region | that region's leader, which the node has not followed for longer than a lease | a problem; no receipt waits for it |
-//! | `disk/` and a node's id | empty | the node, which has applied entries only in memory for that long | a problem |
+//! Tells the mesh of live nodes that do not keep up: see [`Lagging`]. Each is a problem at the others, and no receipt waits for
+//! one that is behind a log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +12,12 @@ use starling_proto::{
     NodeId,
     members::View,
     purge::{Region, Version, kinds::LAGGING},
+    roster::Lagging,
 };
 use tokio::time::sleep;
 
 use super::{Parts, RosterManager, TICK, problems::NODE_LAGGING};
 
-const DISK: &str = "disk/";
 /// A node counts as heard for this long. The silent are left to the failure detector.
 const HEARD_MS: u64 = 3_000;
 /// However short the lease is, a node that has died is not heard in so many ticks.
@@ -34,8 +30,9 @@ impl RosterManager {
     pub(super) async fn watch_lag(&self) {
         let Parts { replication, records, settings, .. } = &self.0.parts;
         let ticks_max = TICKS_MIN.max(settings.fence.as_secs() / TICK.as_secs());
-        let (own_key, mut awaited, mut unwritten_ticks) =
-            (format!("{DISK}{}", self.view().me), Awaited::new(), 0);
+        let own_key = Lagging::key_of_unwritten(self.view().me);
+        let mut awaited = Awaited::new();
+        let mut unwritten_ticks = 0;
         loop {
             sleep(TICK).await;
             unwritten_ticks = if replication.logs().has_unwritten() { unwritten_ticks + 1 } else { 0 };
@@ -53,18 +50,13 @@ impl RosterManager {
     /// The other live nodes that lag. A record counts only while its region works, since only that one takes it back.
     pub(super) fn lagging(&self, view: &View) -> BTreeMap<NodeId, Region> {
         let Parts { replication, records, .. } = &self.0.parts;
-        let catalog = records.catalog();
-        let all = catalog.records(LAGGING.name).filter_map(|record| {
-            let region = Region::new(record.value.as_ref()?);
-            Some((record.key.parse().ok()?, region))
-        });
+        let all = Lagging::of(&records.catalog()).behind.into_iter();
         all.filter(|(node, region)| is_live_peer(view, node) && replication.leases.has(region)).collect()
     }
 
     pub(super) fn of_lag(&self, view: &View) -> Vec<Problem> {
-        let (lagging, catalog) = (self.lagging(view), self.0.parts.records.catalog());
-        let set = catalog.records(LAGGING.name).filter(|record| record.value.is_some());
-        let unwritten = set.filter_map(|record| record.key.strip_prefix(DISK)?.parse().ok());
+        let lagging = self.lagging(view);
+        let unwritten = Lagging::of(&self.0.parts.records.catalog()).unwritten.into_iter();
         let nodes: BTreeSet<NodeId> =
             unwritten.filter(|node| is_live_peer(view, node)).chain(lagging.keys().copied()).collect();
         let problem = |node: &NodeId| {
@@ -96,17 +88,15 @@ impl RosterManager {
             }
         }
 
-        let (lagging, catalog) = (self.lagging(&view), records.catalog());
+        let lagging = self.lagging(&view);
         let new =
             awaited.iter().filter(|(node, (_, ticks))| *ticks > ticks_max && !lagging.contains_key(node));
         let new = new
             .map(|(node, _)| (node.to_string(), Some(region.to_string())))
             .inspect(|_| reach(RareBranch::LaggingNode));
-        let own =
-            catalog.records(LAGGING.name).filter(|record| record.value.as_deref() == Some(region.as_str()));
-        let over =
-            own.filter(|record| record.key.parse().is_ok_and(|node: NodeId| !awaited.contains_key(&node)));
-        new.chain(over.map(|record| (record.key.clone(), None))).collect()
+        let recorded = Lagging::of(&records.catalog()).behind.into_iter();
+        let over = recorded.filter(|(node, behind)| behind == region && !awaited.contains_key(node));
+        new.chain(over.map(|(node, _)| (node.to_string(), None))).collect()
     }
 
     async fn write_lag(&self, changes: Vec<(String, Option<String>)>) -> Result<(), CommitError> {

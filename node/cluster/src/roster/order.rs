@@ -39,7 +39,7 @@ impl RosterManager {
     #[doc(hidden)]
     pub fn order(&self) -> Order {
         let replication = &self.0.parts.replication;
-        let region = replication.ordering_regions().first().map(|(region, _)| region.to_string());
+        let region = replication.ordering_region().map(|region| region.to_string());
         Order { region, chosen: replication.chosen_region(), slow: self.slow_regions() }
     }
 
