@@ -199,6 +199,7 @@ impl Member {
         }
         let has = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let is_whole = has >= rpc.leader_commit && rpc.leader_commit.is_some();
+        running.note_leader(rpc.vote.leader_id);
         let response = running.raft.append_entries(rpc).await.map_err(|error| error.to_string())?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             *running.led.lock() = Some(Instant::now());

@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use openraft::LeaderId;
 use starling_proto::{
     NodeId,
     members::Status,
@@ -20,7 +21,7 @@ use tokio::time::sleep;
 
 use super::{
     member::{Member, Running},
-    types::Membership,
+    types::{Membership, Metrics},
     wire::{Request, Response, Standing, ask},
 };
 
@@ -32,6 +33,20 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const ASKED_MAX: usize = 3;
 
 impl Running {
+    pub fn note_leader(&self, leader: LeaderId<NodeId>) {
+        self.latest_leader.send_if_modified(|latest| {
+            let is_later = Some(leader) > *latest;
+            *latest = Some(leader).max(*latest);
+            is_later
+        });
+    }
+
+    /// The leader of a later term than these metrics show. Raft renews them only after it has worked off its queue, so on a slow
+    /// disk a deposed leader would go on taking proposals, and let them time out.
+    pub fn later_leader(&self, metrics: &Metrics) -> Option<LeaderId<NodeId>> {
+        self.latest_leader.borrow().filter(|leader| leader.term > metrics.current_term)
+    }
+
     /// Whether this node has heard a leader within this time, or a majority as the leader.
     pub fn is_led(&self, within: Duration) -> bool {
         let silence = match self.leads() {
@@ -45,8 +60,13 @@ impl Running {
 impl Member {
     /// The other node that leads. Raft would name the last one for as long as no other reaches this node.
     pub fn heard_leader(&self) -> Option<NodeId> {
-        let running = self.running().filter(|running| running.is_led(self.settings.election))?;
-        let leader = running.metrics().current_leader;
+        let running = self.running()?;
+        let metrics = running.metrics();
+        let leader = match running.later_leader(&metrics) {
+            Some(later) => Some(later.node_id),
+            None if running.is_led(self.settings.election) => metrics.current_leader,
+            None => None,
+        };
         leader.filter(|leader| *leader != self.settings.me && self.status_of(leader) != Status::Left)
     }
 

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Config, ServerState, SnapshotPolicy};
+use openraft::{Config, LeaderId, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use starling_base::{
     clock::{self, Clock},
@@ -126,6 +126,8 @@ pub(super) struct Running {
     pub promised: Arc<AtomicU64>,
     /// When this node last accepted a leader's message. Raft keeps naming the last leader until another node campaigns.
     pub led: Arc<Mutex<Option<Instant>>>,
+    /// The latest leader whose message has arrived, even if Raft has not handled it yet.
+    pub latest_leader: watch::Sender<Option<LeaderId<NodeId>>>,
     pub reads: Arc<Reads>,
     /// Entries that went ahead of their message.
     pub incoming: Arc<Mutex<Incoming>>,
@@ -161,7 +163,9 @@ impl Running {
     }
 
     pub fn leads(&self) -> bool {
-        self.raft.metrics().borrow().state == ServerState::Leader
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        metrics.state == ServerState::Leader && self.later_leader(&metrics).is_none()
     }
 
     /// The entries that were sent ahead under this id, or the bytes received so far.
@@ -376,6 +380,7 @@ impl Member {
             is_newcomer: Arc::new(AtomicBool::new(is_newcomer)),
             promised: Arc::new(AtomicU64::new(promised)),
             led: Arc::default(),
+            latest_leader: watch::Sender::default(),
             reads: Arc::default(),
             incoming: Arc::default(),
             overwritten: CancellationToken::new(),
@@ -419,11 +424,12 @@ impl Member {
     async fn supervise(self: &Arc<Self>, running: Running, stop: &CancellationToken) -> Ended {
         let mut metrics = running.raft.metrics();
         let mut superseded = self.superseded.subscribe();
+        let mut latest_leader = running.latest_leader.subscribe();
         let work = self.work(running.clone());
         let hung = self.until_hung(&running.disk);
         tokio::pin!(work, hung);
         loop {
-            self.publish(&metrics.borrow_and_update());
+            self.publish(&running, &metrics.borrow_and_update());
             if let Err(fatal) = &metrics.borrow().running_state {
                 return Ended::Failed(fatal.to_string());
             }
@@ -437,6 +443,7 @@ impl Member {
                     return Ended::Failed("Raft ended".to_owned());
                 },
                 _ = superseded.changed() => {}
+                _ = latest_leader.changed() => {}
                 () = running.overwritten.cancelled() => return Ended::Overwritten,
                 () = running.dismissed.cancelled() => return Ended::Dismissed,
                 () = &mut hung => return Ended::Hung,
@@ -470,18 +477,20 @@ impl Member {
             let is_lacking = self.has_lost(known, &running).await;
             known = self.known_head();
             if self.is_lacking.swap(is_lacking, Relaxed) != is_lacking {
-                self.publish(&running.metrics());
+                self.publish(&running, &running.metrics());
             }
         }
     }
 
-    fn publish(&self, metrics: &Metrics) {
+    fn publish(&self, running: &Running, metrics: &Metrics) {
+        let later_leader = running.later_leader(metrics);
         let membership = metrics.membership_config.membership();
         let id_and_epoch = id_and_epoch(membership);
         let epoch = id_and_epoch.map_or(0, |(_, epoch)| epoch);
         let voters: Vec<NodeId> = membership.voter_ids().collect();
         let role = match metrics.state {
             _ if id_and_epoch.is_none() => "none",
+            ServerState::Leader | ServerState::Candidate if later_leader.is_some() => "follower",
             ServerState::Leader => "leader",
             ServerState::Candidate => "candidate",
             ServerState::Follower => "follower",
@@ -494,8 +503,8 @@ impl Member {
             .or_else(|| self.waiting.lock().clone().filter(|_| id_and_epoch.is_none()));
         let status = GroupStatus {
             role,
-            leader: metrics.current_leader,
-            term: metrics.current_term,
+            leader: later_leader.map(|leader| leader.node_id).or(metrics.current_leader),
+            term: later_leader.map_or(metrics.current_term, |leader| leader.term),
             epoch,
             voters,
             learners: membership.learner_ids().collect(),
