@@ -96,6 +96,7 @@ mod long {
             "OrphansAreDropped",
             "RevocationsOnlyDelete",
             "HungDisksAreAwaited",
+            "SlowRegionsKeepOrdering",
         ] {
             let (has_passed, output) = simulate(&format!("--seeds 2000 --bug {bug}"));
             assert!(!has_passed && output.contains("breaks"), "{bug}:\n{output}");

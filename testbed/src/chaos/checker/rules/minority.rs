@@ -1,6 +1,6 @@
 //! The rules for a mesh that was whole, and then has one fault and no other.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{
     away::{MEMBERS_MIN, NOTICE_US},
@@ -84,33 +84,35 @@ fn stays_informed(lone: &LoneFault<'_>, node: &str, index: &Index<'_>, findings:
     }
 }
 
-/// **Slow.** Once the others have noticed, most of their purges are complete, and most commands take their usual time.
+/// **Slow.** Once the others have noticed, most of their purges are complete, and most commands take their usual time. That
+/// holds for each of them, and for all together.
 fn slows_nobody(lone: &LoneFault<'_>, sick: &str, events: &[Event], findings: &mut Findings) {
     let usual_us = events.iter().find_map(|event| match event {
         Event::Observed { fact: Fact::UsualCommandMs(ms), .. } => Some(ms * 1_000),
         _ => None,
     });
-    let (mut purges, mut changes) = (Vec::new(), Vec::new());
+    // Whether each command was slow, by its kind and place.
+    let mut judged = BTreeMap::<(&str, &str), Vec<bool>>::new();
     for event in events {
-        let (judged, node, at_us, done_us, is_done) = match event {
+        let (what, node, at_us, done_us, is_done) = match event {
             Event::Purge(purge) if purge.wait == "applied" => {
-                (&mut purges, &purge.node, purge.at_us, purge.done_us, is_complete(purge))
+                ("purges", &purge.node, purge.at_us, purge.done_us, is_complete(purge))
             }
-            Event::Record(change) => (&mut changes, &change.node, change.at_us, change.done_us, true),
+            Event::Record(change) => ("changes", &change.node, change.at_us, change.done_us, true),
             _ => continue,
         };
         if node != sick && at_us >= lone.lasts.start + NOTICE_US && done_us <= lone.lasts.end {
-            judged.push(!is_done || usual_us.is_some_and(|usual_us| done_us - at_us > usual_us));
+            let is_slow = !is_done || usual_us.is_some_and(|usual_us| done_us - at_us > usual_us);
+            for place in [node.as_str(), "other nodes"] {
+                judged.entry((what, place)).or_default().push(is_slow);
+            }
         }
     }
-    for (what, judged) in [("purges", purges), ("changes", changes)] {
+    for ((what, place), judged) in judged {
         let (all, slow) = (judged.len(), judged.iter().filter(|is_slow| **is_slow).count());
         if all >= COMMANDS_MIN && 2 * slow > all {
             findings.add("slow", lone.lasts.end, || {
-                format!(
-                    "after `{}`, {slow} of {all} {what} at other nodes were slow or incomplete",
-                    lone.fault
-                )
+                format!("after `{}`, {slow} of {all} {what} at {place} were slow or incomplete", lone.fault)
             });
         }
     }
