@@ -1,9 +1,9 @@
 //! Step 1, in a mesh: chooses the region that commits a change.
 //!
 //! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. Its
-//! own comes last if it is slow, or most voters are dead. It repeats this until the deadline, because an election ends quickly. All
-//! attempts carry the same key, so a region commits the change once. Two regions may both commit it if the first does
-//! not respond, which is harmless.
+//! own comes last if it is slow, or most voters are dead or unreachable. It repeats this until the deadline, because an election ends
+//! quickly. All attempts carry the same key, so a region commits the change once. Two regions may both commit it if the
+//! first does not respond, which is harmless.
 
 use std::time::Duration;
 
@@ -249,7 +249,10 @@ impl Proposer for Replication {
     }
 
     fn may_have_quorum(&self) -> bool {
-        self.group.may_have_quorum() && !self.is_slow(self.logs().region())
+        let region = self.logs().region();
+        // A voter that takes no connections stays suspect. A lease shows that a detour reaches it.
+        let is_reached = self.group.are_most_voters_alive() || self.leases.has(&Region::new(region));
+        self.group.may_have_quorum() && is_reached && !self.is_slow(region)
     }
 
     fn ordering(&self, others: &[NodeId]) -> Vec<Option<NodeId>> {
