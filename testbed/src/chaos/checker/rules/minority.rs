@@ -14,8 +14,8 @@ use crate::{
     faults::Fault,
 };
 
-/// Fewer commands say nothing about their usual time.
-const COMMANDS_MIN: usize = 5;
+/// Fewer slow commands can be chance.
+const SLOW_COMMANDS_MIN: usize = 3;
 
 /// The only fault between two `settle`s.
 struct LoneFault<'a> {
@@ -110,7 +110,7 @@ fn slows_nobody(lone: &LoneFault<'_>, sick: &str, events: &[Event], findings: &m
     }
     for ((what, place), judged) in judged {
         let (all, slow) = (judged.len(), judged.iter().filter(|is_slow| **is_slow).count());
-        if all >= COMMANDS_MIN && 2 * slow > all {
+        if slow >= SLOW_COMMANDS_MIN && 2 * slow > all {
             findings.add("slow", lone.lasts.end, || {
                 format!("after `{}`, {slow} of {all} {what} at {place} were slow or incomplete", lone.fault)
             });
