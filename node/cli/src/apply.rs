@@ -53,6 +53,9 @@ pub(crate) struct Wanted {
     pub redirects: BTreeMap<String, RedirectList>,
     pub prune: bool,
     pub dry_run: bool,
+    /// The file that defines each service.
+    #[serde(skip)]
+    pub files: BTreeMap<String, PathBuf>,
 }
 
 pub(super) async fn run(options: ApplyOptions) -> Result<u8, ClientError> {
@@ -81,7 +84,7 @@ pub(crate) async fn send(
             ));
             return Ok(TIMED_OUT);
         }
-        answer => answer?,
+        answer => answer.map_err(|error| with_files(error, &wanted.files))?,
     };
     show::print(&answer, client.json, show::applied);
     if !staging.wait {
@@ -99,10 +102,24 @@ pub(crate) async fn send(
     staged::wait(&Vec::from_iter(awaited), client).await
 }
 
+/// Puts the file before each line of a refusal that is about its service. The node knows only the names.
+fn with_files(mut error: ClientError, files: &BTreeMap<String, PathBuf>) -> ClientError {
+    let with_file = |line: &str| {
+        let name = line.strip_prefix("service ").and_then(|rest| rest.split(':').next());
+        match name.and_then(|name| files.get(name)) {
+            Some(file) => format!("{}: {line}", file.display()),
+            None => line.to_owned(),
+        }
+    };
+    if let ClientError::Refused { message, .. } = &mut error {
+        *message = Vec::from_iter(message.lines().map(with_file)).join("\n");
+    }
+    error
+}
+
 /// Returns the definitions and lists, or a line for each problem.
 fn read(dir: &Path) -> Result<Wanted, Vec<String>> {
     let mut wanted = Wanted::default();
-    let mut paths = BTreeMap::new();
     let mut problems = Vec::new();
     let is_visible = |entry: &walkdir::DirEntry| {
         entry.depth() == 0 || !entry.file_name().as_encoded_bytes().starts_with(b".")
@@ -141,7 +158,7 @@ fn read(dir: &Path) -> Result<Wanted, Vec<String>> {
             names.push(path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
         }
         for name in names {
-            if let Some(other) = paths.insert(name.clone(), path.clone()) {
+            if let Some(other) = wanted.files.insert(name.clone(), path.clone()) {
                 problems.push(format!(
                     "{}: {} defines the service {name} already",
                     path.display(),
@@ -151,7 +168,7 @@ fn read(dir: &Path) -> Result<Wanted, Vec<String>> {
             wanted.services.insert(name.clone(), stored(&name, text.clone()));
         }
     }
-    if paths.is_empty() && wanted.redirects.is_empty() && problems.is_empty() {
+    if wanted.files.is_empty() && wanted.redirects.is_empty() && problems.is_empty() {
         problems.push(format!("{}: it has no .toml or .json file", dir.display()));
     }
     if problems.is_empty() { Ok(wanted) } else { Err(problems) }

@@ -64,7 +64,8 @@ pub(crate) enum Command {
     Ring(ring::RingOptions),
     /// Show the requests of all nodes as they end
     Logs(logs::LogsOptions),
-    /// List or show services and their versions, or change them on all nodes or on one PoP first
+    /// List or show services (the dashboard's sites) and their versions, or change them on all nodes or on one PoP first
+    #[command(alias = "sites")]
     Services(services::ServicesOptions),
     /// Make the services of the mesh match the files of a directory
     Apply(apply::ApplyOptions),
@@ -143,13 +144,13 @@ pub(crate) enum Command {
     /// Put the dashboard and the API on a host name
     Dashboard {
         #[command(subcommand)]
-        command: team::DashboardCommand,
+        command: dashboard::DashboardCommand,
     },
     /// Invite people to the dashboard and the API, list their sessions, and revoke them
     Team(team::TeamOptions),
     /// Accept an invitation, so that the other commands go to its mesh in your name
     Login(login::LoginOptions),
-    /// End the session of `starling login` on all nodes
+    /// End the session of `starling login` for good; signing in again takes a new link
     #[command(after_help = "Examples:\n  starling logout\n\nExit codes: 0 done, 1 failed, 2 usage.")]
     Logout,
     /// Show how full the mesh's records are, and the changes that lost to concurrent ones
@@ -248,7 +249,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Compare(options) => block_on(compare::run(options)),
         Command::Deploy(options) => block_on(deploy::run(options)),
         Command::Dns(options) => block_on(dns::run(options)),
-        Command::Dashboard { command } => block_on(team::publish(command)),
+        Command::Dashboard { command } => block_on(dashboard::publish(command)),
         Command::Team(options) => block_on(team::run(options)),
         Command::Login(options) => block_on(login::login(options)),
         Command::Logout => block_on(login::logout()),

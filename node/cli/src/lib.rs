@@ -13,6 +13,7 @@ mod client;
 mod cluster;
 mod command;
 mod compare;
+mod dashboard;
 mod deploy;
 mod dns;
 mod doctor;

@@ -79,7 +79,10 @@ pub(super) async fn logout() -> Result<u8, ClientError> {
     let client = Client::to(&login.admin, Some(login.token), login.ca_file.as_deref())?;
     match client.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
         Ok(_) | Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
-            print_line("signed out");
+            print_line(
+                "signed out: this session has ended for good\n\
+                 to sign in again, get a new link from an administrator, or from Team in a dashboard where you are signed in",
+            );
             Ok(DONE)
         }
         Err(error) => {

@@ -250,7 +250,9 @@ async fn one(client: &Client, body: &PurgeBody, json: bool) -> Result<u8, Client
         }
         answer => answer.map_err(with_flags)?,
     };
-    show::print(&answer, json, show::receipt);
+    show::print(&answer, json, |report| {
+        format!("{}\n{}", show::receipt(report).trim_end(), show::coverage(body))
+    });
     Ok(ended(&answer, body.wait, timeout))
 }
 

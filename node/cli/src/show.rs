@@ -39,7 +39,7 @@ use starling_store::DiskStatus;
 pub(super) use self::{
     analytics::{stats, top},
     audit::audit,
-    certificates::{certificate_set, certificates},
+    certificates::{certificate_set, certificates, pending_certificate},
     check::check,
     dns::dns_choice,
     doctor::diagnosis,
@@ -47,7 +47,7 @@ pub(super) use self::{
     invites::{invite, invites},
     mesh::{order, peers, recovery, regions, ring},
     plan::plan,
-    purge::{preview, receipt, receipts},
+    purge::{coverage, preview, receipt, receipts},
     push::{copies, release_receipt, released, releases},
     records::records,
     requests::requests,

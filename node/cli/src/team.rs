@@ -1,15 +1,13 @@
-//! `starling team` and `starling dashboard`: let people in.
+//! `starling team`: lets people in.
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::PossibleValue};
 use serde_json::json;
 use starling_base::output::complain;
 use starling_proto::settings::units::parse_duration;
 
-use super::{
-    Body, Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, show, tokens,
-};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, show, tokens};
 
 #[derive(Args, Debug)]
 #[command(
@@ -31,8 +29,10 @@ enum TeamCommand {
     Invite {
         /// The person's name or email address, for the audit log
         name: String,
-        /// Each role includes those before it
-        #[arg(long, value_parser = ["view", "purge", "edit", "admin"])]
+        /// What the person can do
+        ///
+        /// Each role includes those before it.
+        #[arg(long, value_parser = roles())]
         role: String,
         /// Limit the role to these services [default: all]
         #[arg(long, value_delimiter = ',')]
@@ -55,18 +55,14 @@ enum TeamCommand {
     },
 }
 
-#[derive(Debug, Subcommand)]
-#[command(
-    after_help = "Examples:\n  starling dashboard publish cdn.example.org\n  starling services delete dashboard\n\nExit codes: 0 done, 1 failed, 2 usage."
-)]
-pub(super) enum DashboardCommand {
-    /// Serve them at all nodes, with the mesh's certificate, to those who have signed in
-    Publish {
-        /// A name that leads to the mesh
-        host: String,
-        #[command(flatten)]
-        client: ClientOptions,
-    },
+fn roles() -> [PossibleValue; 4] {
+    [
+        PossibleValue::new("view").help("See traffic, logs and status"),
+        PossibleValue::new("purge").help("Also purge"),
+        PossibleValue::new("edit")
+            .help("Also change and roll back services, push files and deploy functions"),
+        PossibleValue::new("admin").help("Do everything, for all services, and invite others"),
+    ]
 }
 
 pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
@@ -94,15 +90,4 @@ pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
             Ok(tokens::report(&Client::new(&client)?.delete(&path, 2 * NETWORK_TIMEOUT).await?, client.json))
         }
     }
-}
-
-pub(super) async fn publish(
-    DashboardCommand::Publish { host, client }: DashboardCommand,
-) -> Result<u8, ClientError> {
-    let body = Body::json(&json!({ "host": host }));
-    let answer = Client::new(&client)?.put("/v1/dashboard", body, 2 * NETWORK_TIMEOUT).await?;
-    let url = show::cell(&answer["url"]);
-    let text = format!("the dashboard is at {url}\nto sign in: starling team invite NAME --role admin");
-    show::print_text(&answer, client.json, text);
-    Ok(DONE)
 }

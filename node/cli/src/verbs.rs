@@ -69,6 +69,7 @@ mod tests {
         for (typed, parsed) in [
             ("services list --json", "services --json"),
             ("services remove list", "services delete list"),
+            ("sites remove shop", "sites delete shop"),
             ("tokens delete ci", "tokens revoke ci"),
             ("cluster invites list", "cluster invites"),
             ("peers delete lon-1", "peers remove lon-1"),

@@ -128,7 +128,7 @@ async fn a_staged_change_stays_on_its_pop_and_is_undone_or_promoted() {
     until("the change is promoted", async || {
         get(mesh.node("lon-1"), "/more").await;
         let log = command(ams, "audit --kind change --service shop").await;
-        let has_both = log.contains("undoStagedChange") && log.contains("promoteStagedChange");
+        let has_both = log.contains("undo staged change") && log.contains("promote staged change");
         if has_both { Ok(()) } else { Err(log) }
     })
     .await;

@@ -150,8 +150,10 @@ impl<'a> Review<'a> {
             rule.uses()
                 .try_for_each(|uses| self.expression(&format!("{subject}: {}", rule.name()), uses, &read))?;
         }
-        let mut warnings = self.firewall(service)?;
-        warnings.extend(self.redirects(service)?);
+        let with_subject =
+            |error: ApiError| ApiError { message: format!("{subject}: {}", error.message), ..error };
+        let mut warnings = self.firewall(service).map_err(with_subject)?;
+        warnings.extend(self.redirects(service).map_err(with_subject)?);
         warnings.extend(
             [self.https(service), self.steering(service), self.region(service), self.source(service)]
                 .into_iter()

@@ -1,7 +1,7 @@
 //! Formats the audit log.
 
 use starling_admin::admin::AuditReport;
-use starling_state::audit::AuditEntry;
+use starling_state::audit::{AuditEntry, Author, AuthorKind};
 
 use super::table::{Left, table};
 
@@ -17,8 +17,8 @@ pub(crate) fn audit(report: AuditReport) -> String {
         [
             entry.time,
             entry.node,
-            entry.author.to_string(),
-            entry.action,
+            author_name(&entry.author),
+            in_words(&entry.action),
             result,
             service,
             entry.detail.unwrap_or(entry.target),
@@ -29,4 +29,27 @@ pub(crate) fn audit(report: AuditReport) -> String {
         return "no entries".to_owned();
     }
     table(["TIME", "NODE", "AUTHOR", "ACTION", "RESULT", "SERVICE", "DETAIL"].map(Left), rows)
+}
+
+/// Names a person or a token without a kind, as the dashboard does, because an entry does not say which it was.
+pub(super) fn author_name(author: &Author) -> String {
+    let (AuthorKind::Token, Some(name)) = (author.kind, &author.name) else { return author.to_string() };
+    // Quotes keep a name from posing as another kind of author.
+    let name = if ["local", "unknown"].contains(&name.as_str()) { format!("{name:?}") } else { name.clone() };
+    match &author.user {
+        Some(user) => format!("{name} (reported as {user})"),
+        None => name,
+    }
+}
+
+/// Turns the id of an operation, such as `setService`, into `set service`.
+fn in_words(action: &str) -> String {
+    let mut words = String::new();
+    for letter in action.chars() {
+        if letter.is_ascii_uppercase() {
+            words.push(' ');
+        }
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
 }

@@ -6,7 +6,8 @@ use starling_admin::admin::{
 use starling_base::text::printable;
 
 pub(crate) fn certificates(CertificateList { certificates, pending }: CertificateList) -> String {
-    let lines: Vec<_> = certificates.iter().map(line).chain(pending.iter().map(pending_lines)).collect();
+    let lines: Vec<_> =
+        certificates.iter().map(line).chain(pending.iter().map(pending_certificate)).collect();
     if lines.is_empty() { "the node has no certificates".to_owned() } else { lines.join("\n") }
 }
 
@@ -19,7 +20,9 @@ pub(crate) fn certificate_set(set: CertificateSet) -> String {
     }
 }
 
-fn pending_lines(PendingCertificate { host, state, cause, records, .. }: &PendingCertificate) -> String {
+pub(crate) fn pending_certificate(
+    PendingCertificate { host, state, cause, records, .. }: &PendingCertificate,
+) -> String {
     let cause = printable(cause.as_deref().unwrap_or_default());
     match state {
         PendingState::Ordering => format!("{host}: being ordered"),

@@ -1,7 +1,7 @@
 //! Formats receipts and previews.
 
 use serde_json::Value;
-use starling_admin::admin::{NodePreview, PurgePreview, ReceiptList, ReceiptReport};
+use starling_admin::admin::{NodePreview, PurgeBody, PurgePreview, ReceiptList, ReceiptReport};
 use starling_base::text::{printable, size};
 use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt};
 
@@ -38,6 +38,36 @@ pub(crate) fn receipt(ReceiptReport { receipt, lagging }: ReceiptReport) -> Stri
         text.push_str(&table([Left("CDN"), Left("STATE"), Left("")], receipt.cdns.iter().map(row)));
     }
     text
+}
+
+/// What a purge covers: `covers: the URL example.org/a, the tag news`.
+pub(crate) fn coverage(purge: &PurgeBody) -> String {
+    const SHOWN_MAX: usize = 5;
+    let mut all = Vec::new();
+    if purge.all {
+        all.push(format!("all of {}", purge.service.as_deref().unwrap_or("the service")));
+    }
+    all.extend(purge.hosts.iter().map(|host| format!("the host {host}")));
+    all.extend(purge.prefixes.iter().map(|prefix| format!("the prefix {prefix}")));
+    all.extend(purge.tags.iter().map(|tag| format!("the tag {tag}")));
+    all.extend(purge.urls.iter().map(|url| covered_by_url(url)));
+
+    if all.len() > SHOWN_MAX {
+        let more = all.split_off(SHOWN_MAX).len();
+        all.push(format!("and {more} more"));
+    }
+    printable(&format!("covers: {}{}", all.join(", "), if purge.soft { " (soft)" } else { "" }))
+}
+
+fn covered_by_url(url: &str) -> String {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    if let Some(prefix) = url.strip_suffix('*').filter(|prefix| !prefix.contains('?')) {
+        format!("the prefix {prefix}")
+    } else if rest.contains(['/', '?']) {
+        format!("the URL {url}")
+    } else {
+        format!("only the home page {url}/ (`--host {rest}` purges all of its pages)")
+    }
 }
 
 /// The last purges, one line each.

@@ -10,6 +10,7 @@ use starling_admin::admin::{
 use starling_state::services::{history::VersionAction, outcomes::Outcomes, staging::StagedState};
 
 use super::{
+    audit::author_name,
     read,
     table::{Left, table},
 };
@@ -54,8 +55,9 @@ pub(crate) fn history(history: ServiceHistory) -> String {
             VersionAction::Promote => "staged and promoted".to_owned(),
             VersionAction::File => "this node's file".to_owned(),
         };
-        let (time, author) =
-            version.time.map_or(("-".to_owned(), "-".to_owned()), |time| (time, version.author.to_string()));
+        let (time, author) = version
+            .time
+            .map_or(("-".to_owned(), "-".to_owned()), |time| (time, author_name(&version.author)));
         [
             version.version.to_string(),
             time,
@@ -99,6 +101,7 @@ pub(crate) fn staged(change: StagedStatus) -> String {
         format!("{requests} requests, {server_errors} with 5xx, {client_errors} with 4xx{unanswered}")
     };
     let StagedStatus { name, region, pop, author, started_at, state, .. } = &change;
+    let author = author_name(author);
     let reason = change.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let mut text =
         format!("{name} on {region}/{pop}: {}{reason}\n  staged    {started_at} by {author}", state.as_str());

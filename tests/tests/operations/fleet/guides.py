@@ -54,6 +54,7 @@ BEGINNINGS = {
     "site/moving": [CREATE],
     "features/domains": [f"{CREATE} --acme-email ops@example.org"],
     "features/protection": [*USUAL, f"sudo cp -r {DIR}/modsecurity /etc"],
+    "operate/access": [f"{CREATE} --acme-email ops@example.org", USUAL[-1]],
     "operate/recovery": [*USUAL, "sudo cp /var/lib/starling/mesh/cluster.{key,secret} ."],
     "network/several-cdns": [f"{CREATE} --acme-email ops@example.org"],
     "network/planning": [],
@@ -86,7 +87,7 @@ def start_servers(name):
     names = {"": node, "*.": node, "www.": INTERNET if name in NOT_MOVED else node} | dict.fromkeys(["hooks.", "logs.", "old."], INTERNET)
     published = [record for record in machines.records_in(page) if not record.startswith(SITE)]
     machines.start_resolver([f"{label}example.org. 60 IN A {address}" for label, address in names.items()] + published)
-    if "starling certificates" in AWAITED.get(name, []):
+    if "starling certificates" in AWAITED.get(name, []) or "starling dashboard publish" in page:
         machines.start_authority(f"{INTERNET}:53")
     if name == "features/protection":
         shutil.copytree("/etc/modsecurity", DIR / "modsecurity")

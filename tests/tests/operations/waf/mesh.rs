@@ -67,7 +67,7 @@ async fn a_set_and_the_suggested_exclusions_reach_all_nodes_and_survive_restarts
     assert_eq!((exclusion["path"].as_str(), exclusion["parameter"].as_str()), (Some("/edit"), Some("text")));
     assert!(!command(far, &["waf", "suggest"]).await.contains("[["));
     refused(a, &["waf", "exclusions", "add", "site", "--rule", "94210"], "no rule 94210").await;
-    assert!(command(a, &["audit"]).await.contains("setWafRules"));
+    assert!(command(a, &["audit"]).await.contains("set waf rules"));
 
     mesh.restart("lon-2").await;
     mesh.join("ams-2", "eu", "ams", "lon-1").await;

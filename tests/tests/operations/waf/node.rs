@@ -181,5 +181,5 @@ async fn the_dashboard_shows_matches_as_text_and_applies_an_exclusion() {
     }
     browser.play("waf.js", &json!({ "admin": node.admin_url() })).await;
     let audit = command(&node, &["audit"]).await;
-    assert!(audit.contains("addWafExclusions") && audit.contains("removeWafExclusion"), "{audit}");
+    assert!(audit.contains("add waf exclusions") && audit.contains("remove waf exclusion"), "{audit}");
 }

@@ -130,6 +130,7 @@ async fn a_change_that_would_give_wrong_responses_is_refused_on_every_way() {
                 "{keys}, {way:?}: {}",
                 output.stderr
             );
+            assert!(way[0] != "apply" || output.stderr.contains("shop.toml"), "{keys}: {}", output.stderr);
         }
     }
     assert_eq!(node.admin_json("/v1/services/shop").await["version"], 1);
