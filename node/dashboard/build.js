@@ -33,7 +33,11 @@ function crossingsOf(ring, latitude) {
 }
 
 const { outputFiles } = await build({
-  entryPoints: { dashboard: 'src/main.jsx' },
+  entryPoints: [
+    { in: 'src/main.jsx', out: 'dashboard' },
+    { in: 'src/manual/main.js', out: 'manual' },
+    { in: 'src/manual/main.css', out: 'manual' },
+  ],
   outdir: 'dist',
   bundle: true,
   minify: true,

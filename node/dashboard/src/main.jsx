@@ -32,9 +32,11 @@ import { Visitors } from './pages/visitors.jsx';
 import { Waf } from './pages/waf.jsx';
 import { Failure } from './parts/basics.jsx';
 import { May } from './parts/forms.jsx';
+import { HelpLink } from './parts/help.jsx';
 import { Icon } from './parts/icon.jsx';
 import { RangePicker } from './parts/range.jsx';
 import { link, useRoute } from './route.js';
+import { applyTheme } from './theme.js';
 
 /** A token that is limited to some services cannot read the pages with `needsAll`. */
 const PAGES = [
@@ -152,6 +154,9 @@ function Dashboard({ status, caller }) {
           <span class={`dot ${isGone ? 'bad' : 'good'}`} title={`This page is served by ${status.node}`}>
             {status.node}
           </span>
+          <a class="manual" href="manual/" target="_blank">
+            Manual
+          </a>
           <ThemeButton />
           {caller.name && (
             <button class="plain" title="Sign out" onClick={() => signOut(caller)}>
@@ -178,6 +183,7 @@ function Dashboard({ status, caller }) {
             )}
           </h1>
           {hasRange && !subject && <RangePicker route={route} />}
+          <HelpLink page={id} tab={route.name && route.tab} />
         </div>
         <div class={isGone ? 'stack outdated' : 'stack'}>
           <Failure error={mesh.error} />
@@ -210,6 +216,5 @@ function ThemeButton() {
   );
 }
 
-const preferred = matchMedia('(prefers-color-scheme: dark)').matches ? 'dark' : 'light';
-document.documentElement.dataset.theme = localStorage.getItem('starling-theme') ?? preferred;
+applyTheme();
 render(<App />, document.getElementById('app'));

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { get } from 'node:http';
 import { buffer } from 'node:stream/consumers';
 import { setTimeout } from 'node:timers/promises';
-import { button, card, given, openTab, save, screenshot, visit, withPage } from './browser.js';
+import { button, card, given, openTab, save, visit, withPage } from './browser.js';
 
 const [SCRAPER, SPAMMER] = ['127.0.0.2', '127.0.0.3'];
 const MARKUP = '<img/src=x/class=injected>';
@@ -27,8 +27,10 @@ await withPage(async (page) => {
     purge,
     rollBack,
     editBesideAColleague,
+    useRulesForOlderForms,
     readEveryPage,
     inviteAColleague,
+    signOut,
   ];
   for (const step of steps) {
     console.log(step.name);
@@ -197,7 +199,24 @@ async function editBesideAColleague(page) {
   await page.getByText('somebody else has also changed rules').waitFor();
   await button(page, 'Cancel').click();
   await card(page, 'Cache rules').getByText('4h').waitFor();
-  await screenshot(page, 'site', 800);
+}
+
+async function useRulesForOlderForms(page) {
+  for (const section of ['Lifetimes and cookies', 'Cache key']) {
+    await button(page, `Edit ${section}`).click();
+    const form = await page.getByRole('dialog').innerText();
+    assert.doesNotMatch(form, /^(Default TTL|TTL override|Query|Query allow|Ignored parameters.*)$/m);
+    await button(page, 'Cancel').click();
+  }
+  await review(page, 'Caching', 'Ignore parameters', { 'Ignored parameters, one per line': 'utm_*' });
+  await save(page, '+query_deny = ["utm_*"]');
+  await card(page, 'Cache rules').getByText('utm_*').waitFor();
+  await review(page, 'Caching', 'Set a default TTL', { 'Default TTL': '5m' });
+  await save(page, '+default_ttl = "5m"');
+  await expectEverywhere('/imprint', isHit);
+
+  await definition((text) => `policy.default_ttl = "7m"\n${text}`);
+  await card(page, 'Lifetimes and cookies').getByText('7m').waitFor();
 }
 
 /** No page turns a visitor's text into elements, or is wider than a phone. */
@@ -251,4 +270,15 @@ async function inviteAColleague(page) {
   await page.goto(`${given.admin}/#/services?name=blog`);
   await page.getByRole('alert').getByText('blog').waitFor();
   assert.equal(await page.locator('.tabs').count(), 0);
+}
+
+async function signOut(page) {
+  let question;
+  page.once('dialog', (dialog) => {
+    question = dialog.message();
+    return dialog.accept();
+  });
+  await button(page, 'Sign out').click();
+  await button(page, 'Sign in').waitFor();
+  assert.match(question, /you need a new link/);
 }

@@ -8,6 +8,7 @@ mod doctor;
 mod functions;
 mod layers;
 mod manual;
+mod manual_site;
 mod messages;
 mod pages;
 mod plan;

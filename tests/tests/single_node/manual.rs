@@ -117,13 +117,15 @@ fn assert_links_work(root: &Path) {
 }
 
 #[test]
-fn the_index_links_to_every_page() {
-    let index = workspace().join("docs/README.md");
-    let links = parse(&read(&index)).links;
-    let linked: HashSet<PathBuf> = links.iter().map(|link| index.with_file_name(link)).collect();
-    let mut missing = files(&workspace().join("docs"), "md");
-    missing.retain(|page| *page != index && !linked.contains(page));
-    assert!(missing.is_empty(), "docs/README.md lacks {missing:#?}");
+fn the_index_and_the_summary_link_to_every_page() {
+    let lists = ["docs/README.md", "docs/SUMMARY.md"].map(|list| workspace().join(list));
+    for list in &lists {
+        let links = parse(&read(list)).links;
+        let linked: HashSet<PathBuf> = links.iter().map(|link| list.with_file_name(link)).collect();
+        let mut missing = files(&workspace().join("docs"), "md");
+        missing.retain(|page| !lists.contains(page) && !linked.contains(page));
+        assert!(missing.is_empty(), "{} lacks {missing:#?}", list.display());
+    }
 }
 
 #[test]

@@ -34,6 +34,7 @@ mod hosts;
 mod invites;
 mod levels;
 mod lists;
+mod manual;
 mod mesh;
 mod mesh_settings;
 mod node;
@@ -95,6 +96,7 @@ pub use handles::{
 pub use invites::{InviteList, InviteStatus, NewInvite};
 pub use levels::without_rules;
 pub use lists::{ListChange, ListEntries, ListsReport};
+pub use manual::{ManualFile, install_manual};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use mesh_settings::{SettingChange, SettingStatus, SettingsChange, SettingsReport};
 pub use node::{WARM_PEER, WARM_TIMEOUT};

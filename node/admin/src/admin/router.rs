@@ -13,7 +13,7 @@ use starling_base::tokens::{Scope, bearer};
 use starling_state::audit::{Audit, AuditEntry, AuditKind};
 
 use super::{
-    Answer, Api, ApiError, audit, node,
+    Answer, Api, ApiError, audit, manual, node,
     routes::{
         self,
         row::{Access, Route},
@@ -22,7 +22,7 @@ use super::{
 };
 
 pub(super) fn router(api: Api) -> Router {
-    let mut router = Router::new();
+    let mut router = manual::router();
     for Route { method, path, access, handler, operation, is_audited } in routes::all() {
         let filter = MethodFilter::try_from(method).expect("routes use standard methods");
         let handler = routing::on(filter, move |api, request| handler(request, api));

@@ -74,6 +74,7 @@ function List({ route, mesh, staged }) {
           empty={search.isSet ? 'No site matches.' : 'There is no site yet.'}
         />
       </Card>
+      <p class="muted">Commands, files and the API call a site a service.</p>
       {traffic.data && <Coverage {...traffic.data.coverage} />}
       {figures.has('(other)') && (
         <p class="notice info">

@@ -10,6 +10,9 @@ const Entrance = (form) => (
       <Icon name="logo" /> Starling
     </h1>
     <Form {...form} />
+    <a href="manual/operate/access.html" target="_blank">
+      Help
+    </a>
   </main>
 );
 
@@ -52,6 +55,7 @@ export function Join({ code = '' }) {
 
 export async function signOut({ is_person }) {
   if (is_person) {
+    if (!confirm('Signing out ends this session for good. To sign in again, you need a new link.')) return;
     const warn = ({ message }) => alert(`This browser forgets the session, but could not revoke it. ${message}`);
     await request('DELETE', 'v1/session').catch(warn);
   }

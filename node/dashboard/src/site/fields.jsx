@@ -13,7 +13,7 @@ const EXAMPLES = { 'a time': 'Write 30s, 10m, 1h or 7d.', 'a size': 'Write 64KiB
 export function Fields({ table, value, names = [], needed = [], onChange }) {
   const required = table.keys.filter((key) => key.required).map(({ name }) => name);
   const [shown, setShown] = useState(() => keysOf(table, value, [...required, ...names]));
-  const others = table.keys.filter((key) => !shown.some(({ name }) => name === key.name));
+  const others = table.keys.filter((key) => !key.isOlderForm && !shown.some(({ name }) => name === key.name));
   function show({ target }) {
     setShown([...shown, others[target.selectedIndex - 1]]);
     target.selectedIndex = 0;

@@ -15,6 +15,8 @@ const PREFIX = 'Path starts with';
 const KINDS = {
   cache: { label: 'Cache a path', test: PREFIX, names: ['ttl', 'browser_ttl'] },
   bypass: { label: 'Never cache a path', test: PREFIX, rule: { bypass: true } },
+  default: { label: 'Set a default TTL', names: ['default_ttl'] },
+  query: { label: 'Ignore parameters', names: ['query_deny'] },
   redirect: {
     label: 'Add redirect',
     test: 'Path is',

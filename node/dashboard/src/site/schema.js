@@ -13,6 +13,7 @@ const LABELS = {
   'rules.redirect': 'Redirect to',
   'rules.respond': 'Respond with status',
   'rules.rewrite': 'Rewrite to',
+  'rules.query_deny': 'Ignored parameters',
   'key.query_deny': 'Ignored parameters',
   set: 'Header to set',
   add: 'Header to add',
@@ -20,6 +21,9 @@ const LABELS = {
   'waf.rules': 'Rule set',
   maintenance_allow: 'Exempt addresses',
 };
+
+/** Rules have replaced these keys, so a form shows one only while a site has it. */
+const OLDER_FORMS = ['policy.default_ttl', 'policy.ttl_override', 'key.query', 'key.query_allow', 'key.query_deny'];
 
 const withoutLinks = (markdown) => markdown.replace(/\[([^\]]+)\]\([^)]*\)/g, '$1');
 
@@ -42,6 +46,7 @@ export function schemaOf({ keys }) {
       description: withoutLinks(key.description),
       fallback: key.required ? '' : ({ true: 'on', false: 'off' }[fallback] ?? (fallback || 'none')),
       choices: key.values.startsWith('one of') ? JSON.parse(`[${key.values.slice('one of'.length)}]`) : undefined,
+      isOlderForm: OLDER_FORMS.includes(key.path),
       isSwitch: key.values === 'true or false',
       isSecret: name.startsWith('secret') || (table.endsWith('.keys') && name !== 'id'),
       keys: [],

@@ -100,14 +100,15 @@ function OriginsTab({ site, mesh }) {
 }
 
 function Caching({ site }) {
+  const lifetimes = ['ttl', 'default_ttl', 'ttl_max', 'browser_ttl', 'grace'];
   return (
     <>
       <SiteRules
         site={site}
         title="Cache rules"
         note="What is cached already keeps its lifetime until you purge it."
-        kinds={['cache', 'bypass']}
-        having={['ttl', 'default_ttl', 'ttl_max', 'browser_ttl', 'grace', 'bypass', 'store', 'key']}
+        kinds={['cache', 'bypass', 'default', 'query']}
+        having={[...lifetimes, 'bypass', 'store', 'key', 'query_allow', 'query_deny', 'keep_query', 'drop_query']}
         empty="Without a rule, the origin's Cache-Control header decides."
       />
       <div class="columns">
@@ -122,14 +123,14 @@ function Caching({ site }) {
           site={site}
           title="Lifetimes and cookies"
           path="policy"
-          names={['default_ttl', 'stale_while_revalidate', 'stale_if_error', 'harmless_cookies']}
+          names={['stale_while_revalidate', 'stale_if_error', 'harmless_cookies']}
           about="These lifetimes apply where the origin states none. A harmless cookie is not taken for a session."
         />
         <Section
           site={site}
           title="Cache key"
           path="key"
-          names={['query', 'query_deny', 'cookies']}
+          names={['headers', 'cookies']}
           about="Requests with the same key share a response. A change causes misses."
         />
       </div>

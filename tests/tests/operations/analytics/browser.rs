@@ -187,3 +187,11 @@ async fn a_browser_shows_the_check_of_a_service() {
     browser.play("check.js", &json!({ "admin": node.admin_url() })).await;
     assert_eq!(origin.total(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_follows_the_links_to_the_manual_and_searches_it() {
+    let browser = Browser::find();
+    let service = "[[services]]\nname = 'shop'\nhosts = ['shop.test']\nbucket = {}";
+    let node = Node::builder().toml(service).start().await;
+    browser.play("manual.js", &json!({ "admin": node.admin_url() })).await;
+}

@@ -5,6 +5,7 @@ mod day;
 mod jobs;
 mod mesh;
 mod node;
+mod screenshots;
 
 use starling_tests::{Node, Reply, Request, Response, TestOrigin, send};
 

@@ -110,11 +110,14 @@ async fn a_person_logs_in_at_the_published_host_and_the_audit_log_names_them() {
         String::from_utf8(output.stdout).unwrap()
     };
     let local = format!("--admin {}", node.admin_url());
-    run(&format!("dashboard publish localhost {local}")).await;
+    assert!(run(&format!("dashboard publish localhost {local}")).await.starts_with("the dashboard is at"));
+    assert!(run("team invite --help").await.contains("See traffic, logs and status"));
     call(&node, "", "POST", "/v1/apply", json!({ "services": {}, "prune": true })).await.expect_status(200);
     let link = run(&format!("team invite ann --role edit {local}")).await;
     assert!(run(&format!("login {link} --ca-file ca.pem")).await.starts_with("signed in as ann"));
-    run("purge --tag news").await;
+    assert!(run("purge --tag news").await.ends_with("covers: the tag news\n"));
+    assert!(run("purge shop.test").await.contains("only the home page shop.test/ (`--host shop.test`"));
+    assert!(run("sites").await.contains("shop.test"));
     let file = home.path().join(".config/starling/login.json");
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let login: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
@@ -127,18 +130,25 @@ async fn a_person_logs_in_at_the_published_host_and_the_audit_log_names_them() {
             request(token, "GET", "/v1/status").host(&site["https://".len()..]).header("origin", origin);
         browser.send(&request).await.unwrap().expect_status(expected);
     }
+    let manual = || Request::get("/manual/").host("localhost").header("accept-encoding", "gzip");
+    let page = browser.send(&manual()).await.unwrap().expect_status(200);
+    assert_eq!(page.header("content-encoding"), Some("gzip"));
+    let again = manual().header("if-none-match", page.header("etag").unwrap());
+    browser.send(&again).await.unwrap().expect_status(304);
     assert_eq!(node.send(Request::get("/").host("localhost")).await.status / 100, 3);
     for name in ["dashboard", "*", "%2A"] {
         set(&node, token, name, "rules = []").await.expect_status(403);
     }
-    run("logout").await;
+    assert!(run("logout").await.contains("to sign in again, get a new link"));
     assert_eq!(status(&node, token).await, 401);
     let audit = run(&format!("audit --author ann {local}")).await;
-    assert!(["signIn", "tag news", "signOut"].iter().all(|action| audit.contains(action)), "{audit}");
+    assert!(["sign in", "tag news", "sign out"].iter().all(|action| audit.contains(action)), "{audit}");
+    assert!(audit.contains(" ann ") && !audit.contains("token"), "{audit}");
     assert!(!(audit + &node.stderr() + &node.stdout()).contains("stl_"));
 
+    let uncertified = run(&format!("dashboard publish cdn.test {local}")).await;
+    assert!(uncertified.starts_with("the dashboard will be at"), "{uncertified}");
     // The shop remains the only service for those who name none.
-    run(&format!("dashboard publish cdn.test {local}")).await;
     run(&format!("functions kv list notes {local}")).await;
     let zones = call(&node, "", "GET", "/client/v4/zones?name=test", Value::Null).await;
     assert!(zones.text().contains(r#""total_count":1"#), "{}", zones.text());

@@ -1,0 +1,42 @@
+// The link from each page to its topic in the manual.
+
+/**
+ * By the id of a page, or of a page and its tab.
+ * @type {Record<string, string>}
+ */
+const TOPICS = {
+  overview: 'reference/dashboard.html',
+  services: 'reference/dashboard.html#sites',
+  'services/status': 'reference/checks.html',
+  'services/domains': 'features/domains.html',
+  'services/origins': 'reference/origins.html',
+  'services/caching': 'features/caching.html',
+  'services/rules': 'features/rules.html',
+  'services/images': 'features/images.html',
+  'services/security': 'features/protection.html',
+  'services/versions': 'operate/changes.html',
+  purges: 'features/purging.html',
+  traffic: 'reference/analytics.html',
+  visitors: 'reference/rum.html',
+  cache: 'reference/why.html',
+  requests: 'operate/troubleshooting.html',
+  logs: 'reference/logs.html',
+  rules: 'reference/rules.html',
+  waf: 'reference/waf.html',
+  functions: 'features/functions.html',
+  network: 'operate/grow.html',
+  doctor: 'reference/doctor.html',
+  plan: 'reference/planning.html',
+  certificates: 'reference/certificates.html',
+  settings: 'reference/settings.html',
+  team: 'operate/access.html',
+  tokens: 'reference/tokens.html',
+  audit: 'reference/audit.html',
+};
+
+/** @param {{ page: string, tab?: string }} place */
+export const HelpLink = ({ page, tab }) => (
+  <a href={`manual/${TOPICS[`${page}/${tab}`] ?? TOPICS[page]}`} target="_blank">
+    Help
+  </a>
+);
