@@ -10,14 +10,14 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use openraft::LeaderId;
 use starling_proto::{
     NodeId,
     members::Status,
     wire::{Call, Reply},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     member::{Member, Running},
@@ -119,10 +119,14 @@ impl Member {
     /// Keeps `unreached_by` current. One failed check proves nothing, since a peer may not know this node yet.
     pub async fn check_reach(self: Arc<Self>) {
         let mut has_failed = false;
+        let mut pause = CHECK_EVERY;
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep(pause).await;
+            let began = Instant::now();
             let peers = self.peers_that_cannot_call().await;
             let is_repeated = std::mem::replace(&mut has_failed, !peers.is_empty());
+            // A check that fails waits for timeouts, and until the second one has ended no proposal reaches this leader.
+            pause = if has_failed { CHECK_EVERY.saturating_sub(began.elapsed()) } else { CHECK_EVERY };
             *self.unreached_by.lock() = if is_repeated { peers } else { Vec::new() };
         }
     }
@@ -134,12 +138,23 @@ impl Member {
         if voters.contains(&self.settings.me) {
             peers.sort_by_key(|peer| !voters.contains(peer));
         }
+        peers.truncate(ASKED_MAX);
+
+        let check = |&peer: &NodeId| {
+            self.wire
+                .call(peer, Call::PingFor(self.settings.me), CHECK_TIMEOUT)
+                .map(move |reply| (peer, reply))
+        };
+        let (first, others) = peers.split_at(peers.len().min(1));
         let mut failed = Vec::new();
-        for peer in peers.into_iter().take(ASKED_MAX) {
-            match self.wire.call(peer, Call::PingFor(self.settings.me), CHECK_TIMEOUT).await {
-                Ok(Reply::PongOf(_, true)) => return Vec::new(),
-                Ok(Reply::PongOf(_, false)) => failed.push(peer),
-                _ => {}
+        // The first peer usually can. The others are asked side by side, since each failure takes a timeout.
+        for asked in [first, others] {
+            for (peer, reply) in join_all(asked.iter().map(check)).await {
+                match reply {
+                    Ok(Reply::PongOf(_, true)) => return Vec::new(),
+                    Ok(Reply::PongOf(_, false)) => failed.push(peer),
+                    _ => {}
+                }
             }
         }
         failed
