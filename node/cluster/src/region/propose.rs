@@ -53,6 +53,14 @@ enum Attempt {
     },
 }
 
+struct StayOnDrop<'a>(&'a Member);
+
+impl Drop for StayOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.stay();
+    }
+}
+
 impl Member {
     pub async fn propose(
         self: &Arc<Self>,
@@ -377,8 +385,9 @@ impl Member {
     }
 
     pub async fn step_down(&self) {
+        // A disk that hangs ends Raft and cancels this. The node must campaign again once its log is reopened.
+        let _stay = StayOnDrop(self);
         self.hand_over(HAND_OVER_TIMEOUT).await;
-        self.stay();
     }
 
     pub async fn hand_over(&self, limit: Duration) {

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::FutureExt;
 use starling_proto::wire::NotCommitted;
 use tokio::task::JoinSet;
 
@@ -177,6 +178,17 @@ async fn leadership_is_not_transferred_to_a_leaving_voter_unless_it_stays_after_
     world.group(others[0]).stay();
     world.group(leader).hand_over(limit).await;
     assert!(leads(others[0]) && !leads(leader));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_stepping_down_is_cancelled_may_campaign_again() {
+    let world = World::formed(&[1, 2, 3]).await;
+    let member = world.group(world.settled(3).await).0;
+    let _write_in_progress = member.writing.read().await;
+    let mut stepping_down = Box::pin(member.step_down());
+    assert!(stepping_down.as_mut().now_or_never().is_none() && member.is_leaving());
+    drop(stepping_down);
+    assert!(!member.is_leaving());
 }
 
 /// This prints the throughput but sets no target for it.
