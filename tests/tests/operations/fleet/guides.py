@@ -4,19 +4,25 @@ Unless a table below says otherwise, a guide begins with a mesh of the node lon-
 A fence runs there, or where its first line says, as in `# on ams-1`. STARLING_GUIDES selects pages by a regular expression.
 """
 
-import concurrent.futures
-import functools
-import os
 import pathlib
 import re
 import shutil
-import subprocess
 import sys
 
 import machines
 import transcript
-from machines import ADDRESSES, BINARY, CERT, DIR, HOME, INTERNET, KEY, LOGS, SITE, Host, shell, until
+from machines import ADDRESSES, CERT, DIR, INTERNET, KEY, SITE, shell
 from origin import FILES, Origin
+from reader import (
+    CREATE,
+    SET_CERTIFICATE,
+    SITE_FILE,
+    check_mentions,
+    follow_each,
+    host,
+    run,
+    write_files,
+)
 
 # The slowest come first. page.py follows three-machines.md.
 GUIDES = {
@@ -45,9 +51,7 @@ AWAITED = {
     "network/several-cdns": ["starling certificates", "starling steering"],
 }
 
-SITE_FILE = f'hosts = ["{SITE}"]\norigins = ["https://origin.example.org"]\n'
-CREATE = "sudo starling cluster create --region eu --pop lon"
-USUAL = [CREATE, "starling certificates set own fullchain.pem privkey.pem", "starling services set site site.toml"]
+USUAL = [CREATE, SET_CERTIFICATE, "starling services set site site.toml"]
 BEGINNINGS = {
     "start/install": ["sudo systemctl restart starling"],
     "start/one-machine": ["sudo systemctl restart starling"],
@@ -97,38 +101,8 @@ def start_servers(name):
         machines.start("bird", "-f", "-c", DIR / "bird.conf", "-s", DIR / "bird.sock")
 
 
-@functools.cache
-def host(place):
-    made = Host(place.split()[-1], (ADDRESSES | {"your laptop": "203.0.113.99", "the origin": "203.0.113.98"})[place])
-    if place == "the origin":
-        # Its commands come from the origin's own address.
-        made.enter.remove("--net")
-    return made
-
-
-def check_mentions(page):
-    """A command in the prose does not run, but its subcommands and flags must exist."""
-    for words in set(re.findall(r"`(?:sudo )?starling ([^`|<>]+)`", page)):
-        done = subprocess.run([BINARY, *words.split(), "--help"], capture_output=True, text=True)
-        assert not re.search("unexpected argument|unrecognized subcommand", done.stderr), f"starling {words}: {done.stderr}"
-
-
-def run(place, command, shown, is_awaited, values):
-    """Returns whether the command does what the guide shows. It may fail only with an error that is shown."""
-    for short, real in values.items():
-        command = command.replace(short, real)
-
-    def agrees():
-        code, output = host(place).attempt(command)
-        found = transcript.compare(shown, output)
-        values.update(found or {})
-        return found is not None and (code == 0 or re.search("^(starling: |FAILURE)", shown, re.M))
-
-    return until(f"`{command}` prints:\n{shown}", agrees) if is_awaited else agrees()
-
-
 def follow(name):
-    check_mentions(GUIDES[name])
+    check_mentions(transcript.mentions(GUIDES[name]))
     steps = [
         ((re.findall(r"\A# on (.+)", body) or ["lon-1"])[0], command, shown)
         for language, body in transcript.fences(GUIDES[name])
@@ -143,9 +117,7 @@ def follow(name):
         return
     start_servers(name)
     first, values = host("lon-1"), {}
-    for file, text in (FILES | {"site.toml": SITE_FILE}).items():
-        (HOME / file).write_text(text)
-        shutil.chown(HOME / file, 1000)
+    write_files(FILES | {"site.toml": SITE_FILE})
     for command in BEGINNINGS.get(name, USUAL):
         first.run(command)
     awaited = tuple(AWAITED.get(name, []))
@@ -153,26 +125,10 @@ def follow(name):
     assert not wrong, "these commands fail, or do not print this:\n" + "\n".join(wrong)
 
 
-def passes_in_namespaces(name):
-    for root in [DIR, LOGS]:
-        (root / name).mkdir(parents=True, exist_ok=True)
-    for file in ["ca.pem", "city.mmdb"]:
-        shutil.copy(DIR / file, DIR / name)
-    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    log = LOGS / name / "transcript.log"
-    with open(log, "w") as out:
-        code = subprocess.call([*unshare, sys.executable, "-B", __file__, BINARY, DIR / name, CERT, KEY, LOGS / name, name], stdout=out, stderr=out)
-    print(f"FAILED {name}\n{log.read_text()[-6000:]}" if code else f"ok {name}, not run: {NOT_RUN.get(name, 'nothing')}", flush=True)
-    return code == 0
-
-
 def main():
     for shown, output in [("HTTP/2 200", "HTTP/2 403"), ("a\nb", "b\na"), ("a\na", "a"), ("hit; ttl=600", "hit; ttl=6000"), ("a…c", "a\nc")]:
         assert transcript.compare(shown, output) is None and transcript.compare(shown, shown) is not None, shown
-    names = [name for name in GUIDES if re.search(os.environ.get("STARLING_GUIDES", ""), name)]
-    with concurrent.futures.ThreadPoolExecutor(8) as pool:
-        failed = [name for name, passed in zip(names, pool.map(passes_in_namespaces, names)) if not passed]
-    assert names and not failed, failed
+    follow_each(GUIDES)
 
 
 if sys.argv[6:]:

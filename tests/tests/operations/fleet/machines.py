@@ -29,6 +29,12 @@ ENVIRONMENT = {"PATH": "/run/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": str(HOM
 TIMEOUT_S = 120
 
 SYSTEMCTL = f"""#!/bin/bash
+if [[ $* == "set-property starling MemoryMax="* ]]; then
+    # The node reads this limit, but nothing enforces it.
+    mount -t tmpfs none /sys/fs/cgroup && mkdir /sys/fs/cgroup/memory || exit 1
+    numfmt --from=iec "${{3#*=}}" | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes
+    exit
+fi
 [ "$*" = "restart starling" ] || exit 1
 if read -r pid 2>/dev/null </run/node.pid; then
     kill "$pid"

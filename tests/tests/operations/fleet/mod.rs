@@ -17,6 +17,11 @@ async fn the_guides_run_and_print_what_they_show() {
     follow("guides.py").await;
 }
 
+#[tokio::test]
+async fn the_page_of_each_reference_topic_shows_real_output() {
+    follow("reference.py").await;
+}
+
 async fn follow(name: &str) {
     ["namespaces", "nftables", "pebble", "unbound", "dig", "curl"].into_iter().for_each(require);
     let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());

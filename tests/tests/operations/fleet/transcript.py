@@ -4,9 +4,9 @@ import re
 import textwrap
 
 COMMAND = r"(?:.*\\\n)*(?:.*<<'?EOF'?.*\n(?s:.*?)^EOF$|.+)"
-# These differ between runs: ids, times, measured durations and sizes.
+# These differ between runs: ids, times, measured durations, sizes and loss.
 ID = r"\b[0-9a-f]{12,}\b"
-VARYING = [ID, r"\d{4}-\d\d-\d\d(?:[T ][\d:.]+Z?)?", r"\d\d:\d\d:[\d.]+", r"\b\d[\d.]* (?:µs|ms|s|min|h|B|[KMG]iB)\b"]
+VARYING = [ID, r"\d{4}-\d\d-\d\d(?:[T ][\d:.]+Z?)?", r"\d\d:\d\d:[\d.]+", r"\b\d[\d.]* (?:µs|ms|s|min|h|B|[KMG]iB)\b", r"[\d.]+ % loss"]
 AGE_MAX_S = 60
 
 
@@ -28,6 +28,11 @@ def commands(language, body):
     named = re.match(r"(?:#|//) (add to )?(\S+\.\w+)\n", body)
     assert named, f"this fence is no command and names no file:\n{body}"
     return [(f"mkdir -p $(dirname {named[2]}); cat {'>>' if named[1] else '>'} {named[2]} <<'EOF'\n{body[named.end():]}EOF", "")]
+
+
+def mentions(page):
+    """Returns the arguments of each `starling` command in the prose."""
+    return {tuple(words.split()) for words in re.findall(r"`(?:sudo )?starling ([^`|<>]+)`", page)}
 
 
 def pattern(shown):
