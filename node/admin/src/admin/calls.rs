@@ -102,7 +102,7 @@ impl AdminState {
         let lagging = Lagging::of(&self.records.catalog());
         let present = view
             .expected()
-            .filter(|(id, member)| (member.status.is_in_ring() && !lagging.contains(*id)) || **id == view.me);
+            .filter(|(id, member)| (member.status.is_in_ring() && !lagging.contains(id)) || **id == view.me);
         self.ask_members(&view, present.map(|(id, _)| *id).collect(), call, |_| true).await
     }
 
