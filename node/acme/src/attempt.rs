@@ -9,7 +9,7 @@ use super::{
     authority::{Failure, FailureKind, Issued},
     dns::Publisher,
     issuer::Issuer,
-    waiting::{Lookup, Wait},
+    waiting::{Lookup, Wait, is_only_delegated},
 };
 
 const NO_WAY: &str =
@@ -38,9 +38,7 @@ impl Attempt<'_> {
         account: &Account,
         former: Option<&CertificateDer<'static>>,
     ) -> Result<Issued, Failure> {
-        let invalid = self.acme.0.state.lock().names.get(self.name).map_or(0, |about| about.invalid);
-        let challenges = self.issuer.challenges(self.name);
-        let challenge = challenges[invalid % challenges.len()];
+        let challenge = self.challenge();
         let publish = |answer| self.publish(answer);
         let issued = self.issuer.client.order(account, self.name, former, challenge, publish).await;
         if let Err(failure) = &issued
@@ -49,6 +47,28 @@ impl Attempt<'_> {
             self.note_cause(challenge, failure).await;
         }
         issued
+    }
+
+    fn challenge(&self) -> Challenge {
+        let mut challenges = self.issuer.challenges(self.name).to_vec();
+        let state = self.acme.0.state.lock();
+        let Some(about) = state.names.get(self.name) else { return challenges[0] };
+
+        let by_address = self.issuer.challenges_by_address(self.name);
+        if about.is_handshake_order && !by_address.is_empty() {
+            return by_address[about.handshake_orders().failed as usize % by_address.len()];
+        }
+
+        // Whoever delegates the challenge of a live site to the nodes wants it used, whatever `challenges` lists.
+        if about.dns_steps.is_some_and(is_only_delegated) {
+            if about.causes.iter().all(|cause| cause.challenge != Challenge::Dns01) {
+                return Challenge::Dns01;
+            }
+            if !challenges.contains(&Challenge::Dns01) {
+                challenges.push(Challenge::Dns01);
+            }
+        }
+        challenges[about.invalid % challenges.len()]
     }
 
     async fn publish(&self, answer: Answer) -> Result<(), String> {
@@ -71,7 +91,8 @@ impl Attempt<'_> {
         let has_no_way = challenge == Challenge::Dns01 && !is_elsewhere && targets.zones.is_empty();
         let why = if has_no_way { format!("{} ({NO_WAY})", failure.why) } else { failure.why.clone() };
         if let Some(about) = self.acme.0.state.lock().names.get_mut(self.name) {
-            *about.dns_steps.get_or_insert(0) |= lookup.steps();
+            // Later steps are left to the watcher. A record that appears during an order would otherwise cause no retry.
+            about.dns_steps.get_or_insert(lookup.steps());
             about.causes.retain(|cause| cause.challenge != challenge);
             about.causes.push(Cause { challenge, why, wait, has_no_way });
             about.causes.sort_by_key(|cause| {

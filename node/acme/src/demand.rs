@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Acme, Exchange, authority::AcmeClient, plan};
+use super::{Acme, Exchange, Name, authority::AcmeClient, plan};
 
 /// Handshakes that wait at a time.
 const WAITING_MAX: usize = 256;
@@ -88,26 +88,27 @@ impl AllowList {
 }
 
 impl Acme {
-    /// Serves the handshakes that wait for a certificate. Without `demands`, none waits until the settings first allow it.
+    /// Serves the handshakes that wait for a certificate. Without `demands`, none waits until ACME is first turned on.
     pub(super) async fn serve_demands(
         &self,
         demands: Option<mpsc::Receiver<Demand>>,
         exchange: Option<&Exchange>,
     ) {
         let mut changes = self.0.issuer.subscribe();
-        while demands.is_none() && !self.orders_on_demand() && changes.changed().await.is_ok() {}
+        while demands.is_none() && self.issuer().is_none() && changes.changed().await.is_ok() {}
         let mut demands = demands.unwrap_or_else(|| self.0.front.demands());
         let serve = async |demand: Demand| {
             let Some(issuer) = self.issuer() else { return };
-            let Some(allow_list) = &issuer.allow_list else { return };
+            let allow_list = issuer.allow_list.as_ref();
             // The handshake goes on either way.
             let _ = timeout(WAIT_TIMEOUT, self.serve_demand(&demand.name, allow_list, exchange)).await;
         };
         stream::poll_fn(|cx| demands.poll_recv(cx)).for_each_concurrent(WAITING_MAX, serve).await;
     }
 
-    async fn serve_demand(&self, name: &str, allow_list: &AllowList, exchange: Option<&Exchange>) {
+    async fn serve_demand(&self, name: &str, allow_list: Option<&AllowList>, exchange: Option<&Exchange>) {
         if !self.0.front.is_awaited(name) {
+            let Some(allow_list) = allow_list else { return };
             let permission = allow_list.allows(name).await;
             self.0.state.lock().ask_problem = permission.clone().err();
             if permission != Ok(true) {
@@ -123,6 +124,12 @@ impl Acme {
         loop {
             let mut progressed = pin!(self.0.progressed.notified());
             progressed.as_mut().enable();
+            if self.0.front.is_awaited(name)
+                && self.note_handshake(name)
+                && let Some(exchange) = exchange
+            {
+                self.relay_handshake(exchange, name).await;
+            }
             if self.is_settled(name) {
                 return;
             }
@@ -134,8 +141,14 @@ impl Acme {
     fn is_settled(&self, name: &str) -> bool {
         let state = self.0.state.lock();
         let now = self.0.clock.wall_ms();
-        let about = state.names.get(name);
-        about.is_some_and(|about| about.rests_until > now || !self.0.front.is_awaited(name))
+        let about = match state.names.get(name) {
+            // The orderer has yet to take it up.
+            None if state.demanded.contains_key(name) => return false,
+            None => HostPattern::wildcard_over(name).and_then(|wildcard| state.names.get(&wildcard)),
+            own => own,
+        };
+        let rests = |about: &Name| about.rests_until > now && !about.is_due_by_handshake(now);
+        about.is_none_or(rests) || !self.0.front.is_awaited(name)
     }
 
     /// Notes a demand that a node has allowed. Returns whether it is new.

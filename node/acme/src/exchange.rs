@@ -80,6 +80,8 @@ struct SyncMessage {
     retry: bool,
     /// Names that a handshake asked for, and that the sender allowed.
     demanded: Vec<String>,
+    /// A resting name for which the sender got a handshake.
+    handshake: Option<String>,
 }
 
 impl Exchange {
@@ -125,6 +127,12 @@ impl Acme {
     /// Makes all nodes expect a certificate for this name, and one of them order it.
     pub(super) async fn relay_demand(&self, exchange: &Exchange, name: &str) {
         let message = SyncMessage { demanded: vec![name.to_owned()], ..SyncMessage::default() };
+        self.send_to_all(exchange, &message).await;
+    }
+
+    /// Passes a handshake on to the node that orders.
+    pub(super) async fn relay_handshake(&self, exchange: &Exchange, name: &str) {
+        let message = SyncMessage { handshake: Some(name.to_owned()), ..SyncMessage::default() };
         self.send_to_all(exchange, &message).await;
     }
 
@@ -201,6 +209,9 @@ impl Acme {
         }
         for name in message.demanded {
             self.want(name);
+        }
+        if let Some(name) = &message.handshake {
+            self.note_handshake(name);
         }
         for answer in message.answers {
             self.keep_answer(answer, message.alias.clone());

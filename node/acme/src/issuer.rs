@@ -26,6 +26,12 @@ impl Issuer {
     pub fn challenges(&self, name: &str) -> &[Challenge] {
         if plan::is_wildcard(name) { &[Challenge::Dns01] } else { &self.client.settings.challenges }
     }
+
+    /// The challenges that need the name to lead to the nodes. TLS comes first, since a handshake shows that its port is open.
+    pub fn challenges_by_address(&self, name: &str) -> Vec<Challenge> {
+        let all = [Challenge::TlsAlpn01, Challenge::Http01];
+        all.into_iter().filter(|challenge| self.challenges(name).contains(challenge)).collect()
+    }
 }
 
 impl Acme {

@@ -7,6 +7,7 @@ mod authority;
 mod demand;
 mod dns;
 mod exchange;
+mod handshakes;
 mod issuer;
 mod metrics;
 mod orderer;
@@ -121,6 +122,10 @@ struct Name {
     /// What this node has seen of the name in DNS, since a challenge failed.
     dns_steps: Option<u8>,
     rests_until: UnixMs,
+    /// Until then a handshake asks for an order, although the name rests.
+    handshake_until: UnixMs,
+    /// A handshake has started the order in progress.
+    is_handshake_order: bool,
     problem: Option<Problem>,
     /// The CA's suggested renewal window, and when to poll it again.
     window: Option<Range<UnixMs>>,
@@ -144,6 +149,11 @@ struct Problem {
     why: String,
     /// Earlier releases neither send nor read it.
     wait: Option<waiting::Wait>,
+    /// A validation has failed, and one can succeed once the name leads here. A handshake ends no other pause.
+    #[serde(default)]
+    awaits_visitor: bool,
+    #[serde(default)]
+    handshake_orders: handshakes::HandshakeOrders,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::future::join3;
 use instant_acme::{Account, CertificateIdentifier, Error};
+use starling_base::text::without_error_numbers;
 use starling_front::Certificates;
 use starling_proto::{HostPattern, UnixMs};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
@@ -69,7 +70,7 @@ impl Orderer {
     /// Installs stored certificates before it returns. The future orders until `stop`, which cancels pending orders.
     pub fn run(self, wires: Channels, stop: CancellationToken) -> impl Future<Output = ()> + Send {
         self.update_names(&wires);
-        let demands = self.acme.orders_on_demand().then(|| self.acme.0.front.demands());
+        let demands = self.acme.issuer().is_some().then(|| self.acme.0.front.demands());
         async move {
             let serve_demands = self.acme.serve_demands(demands, self.exchange.as_ref());
             stop.run_until_cancelled_owned(join3(self.follow(wires), serve_demands, self.acme.watch_dns()))
@@ -304,7 +305,11 @@ impl Acme {
         let mut state = self.0.state.lock();
         let State { records, names, orders_after_ms, budget, .. } = &mut *state;
         let Some(after) = *orders_after_ms else { return Vec::new() };
-        let ready = names.iter_mut().filter(|(_, about)| !about.is_busy && about.rests_until <= now);
+        // All regions learn of a handshake at once, so those that only stand in would order duplicates.
+        let is_hastened = |about: &Name| after == 0 && about.is_due_by_handshake(now);
+        let ready = names
+            .iter_mut()
+            .filter(|(_, about)| !about.is_busy && (about.rests_until <= now || is_hastened(about)));
         let begun = ready.filter_map(|(name, about)| {
             let kept = self.current(records, name);
             about.is_busy = if about.due_at(name, kept).saturating_add(after) <= now {
@@ -313,6 +318,7 @@ impl Acme {
                 // Asking for the renewal window costs no order.
                 kept.is_some() && about.asks_window_at <= now
             };
+            about.is_handshake_order = about.is_busy && about.rests_until > now;
             about.is_busy.then(|| name.clone())
         });
         begun.take(max).collect()
@@ -385,7 +391,15 @@ impl Acme {
             return tracing::info!(name, why, "no certificate is ordered");
         }
         tracing::warn!(name, why, again_in = ?pause, "there is no certificate");
-        about.problem = Some(Problem { at_ms: now, why, wait });
+
+        let mut handshake_orders = about.handshake_orders();
+        if about.is_handshake_order {
+            handshake_orders.count_failure(now);
+        }
+        let awaits_visitor = kind.is_of_challenge()
+            && self.issuer().is_some_and(|issuer| !issuer.challenges_by_address(name).is_empty());
+        let why = without_error_numbers(&why);
+        about.problem = Some(Problem { at_ms: now, why, wait, awaits_visitor, handshake_orders });
         self.0.counters.failed.increment();
     }
 }

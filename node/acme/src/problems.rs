@@ -19,6 +19,8 @@ pub enum Pending {
     WaitingForDns {
         reason: String,
         records: Vec<String>,
+        /// Another server has the visitors, who should stay there until the certificate is issued.
+        leads_elsewhere: bool,
     },
     /// The last order has failed for another reason.
     Failed(String),
@@ -30,7 +32,9 @@ impl Acme {
     pub fn pending(&self) -> Vec<(String, Pending)> {
         let pending = |about: &Name| match about.problem.clone().map(|problem| (problem.why, problem.wait)) {
             None => Pending::Ordering,
-            Some((_, Some(Wait { reason, records }))) => Pending::WaitingForDns { reason, records },
+            Some((_, Some(Wait { reason, records, leads_elsewhere }))) => {
+                Pending::WaitingForDns { reason, records, leads_elsewhere }
+            }
             Some((why, None)) => Pending::Failed(why),
         };
         let state = self.0.state.lock();
@@ -99,11 +103,13 @@ impl Acme {
     }
 }
 
-fn waiting(name: &str, Wait { reason, records }: &Wait) -> Problem {
-    let remedy = if records.is_empty() {
+fn waiting(name: &str, Wait { reason, records, leads_elsewhere }: &Wait) -> Problem {
+    let remedy = if *leads_elsewhere {
+        "get its certificate before you move its visitors; `starling certificates` shows how".to_owned()
+    } else if records.is_empty() {
         "add A or AAAA records with the addresses of the nodes".to_owned()
     } else {
-        format!("add `{}`", records.join("`, `"))
+        format!("add `{}` at your DNS provider", records.join("`, `"))
     };
     Problem::warning(WAITING, format!("{name} is waiting for DNS: {reason}"), remedy).without_alert()
 }

@@ -21,6 +21,12 @@ const HOST_PAUSE: Duration = Duration::from_millis(200);
 const LOOKUPS_MAX: usize = 8;
 const RECORDS_MAX: usize = 16;
 
+// The bits of `Lookup::steps`.
+const HAS_ADDRESS: u8 = 1;
+const LEADS_HERE: u8 = 2;
+const HAS_ALIAS: u8 = 4;
+const IS_DELEGATED: u8 = 8;
+
 /// What DNS records can point at.
 #[derive(Default)]
 pub struct Targets {
@@ -37,6 +43,9 @@ pub(super) struct Wait {
     pub reason: String,
     /// As lines of a zone file.
     pub records: Vec<String>,
+    /// Another server has the host's visitors.
+    #[serde(default)]
+    pub leads_elsewhere: bool,
 }
 
 /// What the node's resolver says of a host.
@@ -67,8 +76,13 @@ impl Lookup {
 
     /// The steps that DNS has taken, as bits. Each causes one retry, so answers that alternate use up no orders.
     pub fn steps(&self) -> u8 {
-        let steps = [!self.addresses.is_empty(), self.leads_here, self.has_alias, self.is_delegated];
-        steps.into_iter().fold(0, |bits, step| bits << 1 | u8::from(step))
+        let steps = [
+            (HAS_ADDRESS, !self.addresses.is_empty()),
+            (LEADS_HERE, self.leads_here),
+            (HAS_ALIAS, self.has_alias),
+            (IS_DELEGATED, self.is_delegated),
+        ];
+        steps.into_iter().filter(|(_, is_taken)| *is_taken).map(|(bit, _)| bit).sum()
     }
 
     /// What the host waits for, if DNS explains why the challenge failed. `is_unresolved` is the CA's view.
@@ -96,7 +110,8 @@ impl Lookup {
             _ => return None,
         };
         records.truncate(RECORDS_MAX);
-        Some(Wait { reason, records })
+        let leads_elsewhere = !self.leads_here && self.addresses.first().is_some_and(is_foreign);
+        Some(Wait { reason, records, leads_elsewhere })
     }
 }
 
@@ -113,7 +128,7 @@ impl Targets {
         }
         // A name of two labels is an apex, which cannot have a CNAME.
         if host.split('.').count() > 2
-            && let Some(steered) = self.zones.iter().find_map(|zone| steered_name(zone, host))
+            && let Some(steered) = self.zones.iter().find_map(|zone| zone.cname_target(host))
         {
             return vec![format!("{host}. CNAME {steered}.")];
         }
@@ -121,6 +136,14 @@ impl Targets {
         let has_global = self.addresses.iter().any(is_global);
         let addresses = self.addresses.iter().filter(|address| is_global(address) || !has_global);
         addresses.map(|address| address_record(host, address)).collect()
+    }
+
+    /// The records that let the nodes prove a host, and move none of its visitors. The delegation of its whole zone would.
+    pub fn for_challenge_only(&self, host: &str) -> Vec<String> {
+        if self.delegation(base_of(host)).is_some() {
+            return Vec::new();
+        }
+        self.for_challenge(host).unwrap_or_default()
     }
 
     fn for_challenge(&self, host: &str) -> Option<Vec<String>> {
@@ -143,14 +166,9 @@ impl Targets {
     }
 }
 
-/// A name of the zone that leads to the PoPs.
-fn steered_name(zone: &ZoneSettings, host: &str) -> Option<String> {
-    let name = zone.names.iter().min_by_key(|name| *name == "@")?.replace('*', host.split('.').next()?);
-    match &*name {
-        "@" => plain(&zone.name),
-        _ if name.ends_with('.') => plain(&name),
-        _ => plain(&format!("{name}.{}", zone.name)),
-    }
+/// Whether, by these [steps](Lookup::steps), a host's challenge leads to the nodes while its visitors do not.
+pub(super) fn is_only_delegated(steps: u8) -> bool {
+    steps & (IS_DELEGATED | LEADS_HERE) == IS_DELEGATED
 }
 
 fn address_record(name: &str, address: &IpAddr) -> String {

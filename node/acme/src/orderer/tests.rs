@@ -96,3 +96,36 @@ async fn a_rate_limit_paces_all_names_and_its_own_rests_as_long_as_asked() {
         assert_eq!(acme.begin_due(ORDERS_MAX), [next]);
     }
 }
+
+/// Sends a handshake every minute of a day, while all orders fail. Returns the minutes in which one started an order.
+async fn orders_of_a_stranger(place: usize, kind: FailureKind) -> Vec<u32> {
+    const WAITING: &str = "new.example.org";
+    let (acme, _data) = node(place).await;
+    acme.expect(&BTreeSet::from([WAITING.to_owned()]));
+    let mut minutes = Vec::new();
+    for minute in 0..24 * 60 {
+        loop {
+            acme.note_handshake(WAITING);
+            if acme.begin_due(ORDERS_MAX).is_empty() {
+                break;
+            }
+            if acme.0.state.lock().names[WAITING].is_handshake_order {
+                minutes.push(minute);
+            }
+            acme.end(WAITING, Some(Failure { why: "refused".to_owned(), kind }));
+        }
+        advance(MINUTE).await;
+    }
+    minutes
+}
+
+#[tokio::test(start_paused = true)]
+async fn handshakes_start_ever_fewer_orders() {
+    assert_eq!(orders_of_a_stranger(0, FailureKind::Invalid).await, [0, 1, 31, 91, 211, 451, 811, 1171]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn handshakes_start_no_order_under_a_rate_limit_or_in_a_second_region() {
+    assert!(orders_of_a_stranger(0, FailureKind::Limited(None)).await.is_empty());
+    assert!(orders_of_a_stranger(1, FailureKind::Invalid).await.is_empty());
+}

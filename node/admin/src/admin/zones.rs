@@ -28,7 +28,7 @@ pub struct ZoneStatus {
     pub name: String,
     /// The NS and glue records for the parent zone, as lines of a zone file.
     pub delegation: Vec<String>,
-    /// CNAME records that lead hosts of services into the zone; at most 20.
+    /// CNAME records that lead hosts of services into the zone; at most 20. A host whose certificate comes first has none.
     pub aliases: Vec<String>,
 }
 
@@ -146,7 +146,10 @@ fn is_called(zone: &Value, name: &str) -> bool {
 
 fn served(api: &Api) -> Answer<Vec<ZoneStatus>> {
     let services = api.state.service_views();
-    let hosts = Vec::from_iter(services.sorted().flat_map(|service| &service.hosts));
+    let mut hosts = Vec::from_iter(services.sorted().flat_map(|service| &service.hosts));
+    for live in api.state.certificates.pending().iter().filter(|one| one.certificate_first) {
+        hosts.retain(|host| **host != live.host);
+    }
     Ok(api.state.applier()?.zones().iter().map(|zone| status(zone, &hosts)).collect())
 }
 
@@ -171,9 +174,9 @@ fn status(zone: &ZoneSettings, hosts: &[&String]) -> ZoneStatus {
             && !is_below(host, &name)
             && !is_below(&name, host)
     };
-    let has_www = zone.names.iter().any(|name| name == "*" || name == "www");
-    let aliases = hosts.iter().filter(|host| has_www && may_be_alias(host)).take(ALIASES_MAX);
-    let aliases = aliases.map(|host| line(host, "CNAME", format!("www.{name}."))).collect();
+    let alias = |host: &&String| Some(line(host, "CNAME", zone.cname_target(host)? + "."));
+    let aliases =
+        hosts.iter().filter(|host| may_be_alias(host)).filter_map(alias).take(ALIASES_MAX).collect();
     ZoneStatus { name, delegation, aliases }
 }
 

@@ -148,3 +148,18 @@ impl Settings {
         }
     }
 }
+
+impl ZoneSettings {
+    /// The name of this zone to which a host's CNAME should lead, without the last dot.
+    #[doc(hidden)]
+    pub fn cname_target(&self, host: &str) -> Option<String> {
+        let label = host.split('.').next().filter(|label| *label != "*").unwrap_or("www");
+        let name = self.names.iter().min_by_key(|name| *name == "@")?.replace('*', label);
+        let target = match name.as_str() {
+            "@" => self.name.clone(),
+            _ if name.ends_with('.') => name,
+            _ => format!("{name}.{}", self.name),
+        };
+        Some(target.trim_end_matches('.').to_ascii_lowercase())
+    }
+}

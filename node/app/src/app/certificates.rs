@@ -126,10 +126,17 @@ impl admin::Certificates for AdminCertificates {
     }
 
     fn pending(&self) -> Vec<PendingCertificate> {
+        let targets = std::cell::LazyCell::new(|| self.acme.targets());
         let certificate = |(host, pending)| match pending {
             Pending::Ordering => PendingCertificate::new(host, PendingState::Ordering, None, Vec::new()),
-            Pending::WaitingForDns { reason, records } => {
-                PendingCertificate::new(host, PendingState::WaitingForDns, Some(reason), records)
+            Pending::WaitingForDns { reason, records, leads_elsewhere } => {
+                let mut waiting =
+                    PendingCertificate::new(host, PendingState::WaitingForDns, Some(reason), records);
+                if leads_elsewhere {
+                    waiting.certificate_first = true;
+                    waiting.challenge_records = targets.for_challenge_only(&waiting.host);
+                }
+                waiting
             }
             Pending::Failed(why) => {
                 PendingCertificate::new(host, PendingState::Failed, Some(why), Vec::new())

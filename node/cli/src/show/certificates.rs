@@ -20,12 +20,33 @@ pub(crate) fn certificate_set(set: CertificateSet) -> String {
     }
 }
 
-pub(crate) fn pending_certificate(
-    PendingCertificate { host, state, cause, records, .. }: &PendingCertificate,
-) -> String {
+/// The steps that move a live host to the nodes, each with its label.
+pub(super) fn moving_steps(pending: &PendingCertificate) -> Vec<(&'static str, &str)> {
+    let mut steps = vec![(
+        "first",
+        "leave its visitors where they are, and upload its certificate with `starling certificates set`",
+    )];
+    if pending.challenge_records.is_empty() {
+        steps.push((
+            "or",
+            "let the nodes prove the name by DNS: `starling dns enable ZONE`, with a zone that it is not in",
+        ));
+    }
+    steps.extend(pending.challenge_records.iter().map(|record| ("or add", record.as_str())));
+    let moving = pending.records.iter().filter(|record| !pending.challenge_records.contains(record));
+    steps.extend(moving.map(|record| ("later", record.as_str())));
+    steps
+}
+
+pub(crate) fn pending_certificate(pending: &PendingCertificate) -> String {
+    let PendingCertificate { host, state, cause, records, .. } = pending;
     let cause = printable(cause.as_deref().unwrap_or_default());
     match state {
         PendingState::Ordering => format!("{host}: being ordered"),
+        PendingState::WaitingForDns if pending.certificate_first => {
+            let steps = moving_steps(pending).into_iter().map(|(label, step)| format!("{label:>8}  {step}"));
+            format!("{host}: waiting for DNS: {cause}\n{}", Vec::from_iter(steps).join("\n"))
+        }
         PendingState::WaitingForDns if records.is_empty() => format!("{host}: waiting for DNS: {cause}"),
         PendingState::WaitingForDns => {
             format!("{host}: waiting for DNS: {cause}; add:\n  {}", records.join("\n  "))

@@ -5,7 +5,10 @@ use std::fmt::Write;
 use starling_admin::admin::{CheckReport, CheckState, PendingState};
 use starling_base::text::printable;
 
-use super::doctor::{counted, nodes};
+use super::{
+    certificates::moving_steps,
+    doctor::{counted, nodes},
+};
 
 pub(crate) fn check(report: CheckReport) -> String {
     let mut text = String::new();
@@ -13,6 +16,10 @@ pub(crate) fn check(report: CheckReport) -> String {
         let _ = writeln!(text, "{label:>7}  {}", printable(line));
     };
     for result in &report.results {
+        // The lines of the pending certificates say the same, with the cause.
+        if result.state == CheckState::Waiting && !report.pending.is_empty() {
+            continue;
+        }
         line(words(result.state).0, &result.summary());
         if let Some(detail) = &result.detail {
             line("", detail);
@@ -36,7 +43,13 @@ pub(crate) fn check(report: CheckReport) -> String {
         if let Some(cause) = &pending.cause {
             line("", cause);
         }
-        pending.records.iter().for_each(|record| line("add", record));
+        if pending.certificate_first {
+            for (label, step) in moving_steps(pending) {
+                line(label, step);
+            }
+        } else {
+            pending.records.iter().for_each(|record| line("add", record));
+        }
     }
     for missing in &report.missing {
         line("skipped", &format!("{}: {}", missing.node, missing.reason));

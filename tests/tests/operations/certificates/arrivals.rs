@@ -77,6 +77,7 @@ async fn any_node_names_the_cause_of_a_failure_and_its_reload_retries() {
     status_reports(node, &["HTTPS for moving.test is refused", "refuses"]).await;
     pebble.lead("moving.test", "127.0.0.1").await;
     reload(node).await;
+    issued(node).await;
     trusted(&pebble.roots().await, node.https(), "moving.test").await;
 }
 

@@ -7,7 +7,7 @@ use super::{
     *,
 };
 
-async fn authority(knot: &Knot) -> Pebble {
+pub async fn authority(knot: &Knot) -> Pebble {
     let mut pebble = Pebble::prepare();
     pebble.resolve_at(knot.resolver);
     pebble.start().await;
@@ -15,14 +15,14 @@ async fn authority(knot: &Knot) -> Pebble {
 }
 
 /// The keys of `[acme]`, and a service.
-async fn site(knot: &Knot, acme: &str, hosts: &str) -> (String, TestOrigin) {
+pub async fn site(knot: &Knot, acme: &str, hosts: &str) -> (String, TestOrigin) {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let site = service("site", hosts, &origin);
     (format!("resolvers = '127.0.0.1:{}'\ndns_delay = '0s'\n{acme}\n{site}", knot.resolver), origin)
 }
 
 /// Waits until the host waits for DNS, and returns the records to add.
-async fn awaited_records(node: &Node, host: &str) -> Vec<String> {
+pub async fn awaited_records(node: &Node, host: &str) -> Vec<String> {
     until(&format!("{host} waits for DNS"), async || {
         let list = node.admin_json("/v1/certificates").await;
         let mut pending = list["pending"].as_array().into_iter().flatten();
@@ -155,6 +155,7 @@ async fn hosts_wait_for_dns_at_every_node_and_go_on_when_the_records_are_there()
     for record in &records {
         knot.add(record).await;
     }
+    issued(node).await;
     trusted(&pebble.roots().await, node.https(), "new.site.test").await;
 }
 

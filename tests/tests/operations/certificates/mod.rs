@@ -3,6 +3,7 @@
 mod arrivals;
 mod elsewhere;
 mod knot;
+mod moving;
 mod pebble;
 mod uploaded;
 
@@ -38,6 +39,11 @@ async fn status_reports(node: &Node, words: &[&str]) {
         if words.iter().all(|word| problems.contains(word)) { Ok(()) } else { Err(problems) }
     })
     .await;
+}
+
+/// Waits for the node's first certificate without a handshake, which would start an order itself.
+async fn issued(node: &Node) {
+    node.metric_is("starling_acme_names", &[("certificate", "valid")], 1.0).await;
 }
 
 async fn reload(node: &Node) {

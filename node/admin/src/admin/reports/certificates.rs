@@ -40,6 +40,13 @@ pub struct PendingCertificate {
     pub cause: Option<String>,
     /// The DNS records to add, as lines of a zone file.
     pub records: Vec<String>,
+    /// The host leads to another server. Its visitors should stay there until it has a certificate, by an upload or by
+    /// `challenge_records`.
+    #[serde(default)]
+    pub certificate_first: bool,
+    /// The records that let the nodes prove such a host, and move no visitor. They need the nodes' DNS.
+    #[serde(default)]
+    pub challenge_records: Vec<String>,
 }
 
 /// How far the order of a certificate is.
@@ -57,6 +64,6 @@ pub enum PendingState {
 
 impl PendingCertificate {
     pub fn new(host: String, state: PendingState, cause: Option<String>, records: Vec<String>) -> Self {
-        Self { host, state, cause, records }
+        Self { host, state, cause, records, certificate_first: false, challenge_records: Vec::new() }
     }
 }
