@@ -32,7 +32,8 @@ impl Problem {
 
     /// Something may stop working, or works worse than it could.
     pub fn warning(code: &'static str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (text, remedy) = (text.into(), remedy.into());
+        let text = crate::text::without_error_numbers(&text.into());
+        let remedy = remedy.into();
         let line = format!("{text}: {remedy}");
         Self {
             code,

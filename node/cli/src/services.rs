@@ -215,16 +215,21 @@ async fn set(
     if staging.wait && code == DONE { staged::wait(&[name], &options.client).await } else { Ok(code) }
 }
 
-/// Asks before it deletes a service of the file, if a person is there to answer.
+/// Asks before it deletes the dashboard or a service of the file, if a person is there to answer.
 async fn may_delete(name: &str, client: &ClientOptions) -> Result<bool, ClientError> {
-    if !stdin().is_terminal()
-        || Client::new(client)?.get(&path_of(name), NETWORK_TIMEOUT).await?["source"] != "file"
-    {
+    if !stdin().is_terminal() {
         return Ok(true);
     }
-    complain(format_args!(
-        "{name} is defined in the node's file. Delete it on all nodes until `starling services reset`? [y/N]"
-    ));
+    let service = Client::new(client)?.get(&path_of(name), NETWORK_TIMEOUT).await?;
+    if service["is_dashboard"] == true {
+        complain("This locks out everybody who uses the dashboard or the API at its host. Delete it? [y/N]");
+    } else if service["source"] == "file" {
+        complain(format_args!(
+            "{name} is defined in the node's file. Delete it on all nodes until `starling services reset`? [y/N]"
+        ));
+    } else {
+        return Ok(true);
+    }
     let mut answer = String::new();
     Ok(stdin().read_line(&mut answer).is_ok() && answer.trim().starts_with(['y', 'Y']))
 }

@@ -157,7 +157,7 @@ impl FetchError {
             }
             cause = error.source();
         }
-        text
+        starling_base::text::without_error_numbers(&text)
     }
 
     pub fn is_timeout(&self) -> bool {

@@ -10,6 +10,10 @@ use md5::{Digest, Md5};
 const CREDENTIALS_BYTES_MAX: usize = 1 << 10;
 /// A hash of SHA-2 with more rounds would take minutes.
 const ROUNDS_MAX: usize = 1_000_000;
+/// The cost of new hashes. Each wrong guess of a visitor costs the node as much.
+const BCRYPT_COST: u32 = 10;
+/// bcrypt ignores the rest of a longer password.
+pub const PASSWORD_BYTES_MAX: usize = 72;
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
@@ -26,6 +30,12 @@ pub fn credentials(authorization: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let decoded = BASE64_STANDARD.decode(encoded.trim_ascii()).ok()?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
     Some((decoded[..colon].to_vec(), decoded[colon + 1..].to_vec()))
+}
+
+/// Hashes a password as `htpasswd -B` does. This is heavy work.
+pub fn hash(password: &str, salt: [u8; 16]) -> String {
+    let parts = bcrypt::hash_with_salt(password, BCRYPT_COST, salt).expect("the cost is valid");
+    parts.format_for_version(bcrypt::Version::TwoY)
 }
 
 impl User {

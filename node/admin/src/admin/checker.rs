@@ -9,6 +9,8 @@ use starling_base::problem::Problem;
 use starling_proto::traffic::Prefix;
 use tokio::{sync::Semaphore, time::Instant};
 
+use super::origin_faults::OriginFaults;
+
 /// So many checks of operators, and as many of staged changes, run at a time.
 const CHECKS_MAX: usize = 4;
 
@@ -23,6 +25,8 @@ pub(super) struct CheckerParts {
     pub reports: Semaphore,
     pub comparisons: Semaphore,
     pub withdrawal: Mutex<Withdrawal>,
+    /// The last reports of all nodes, and their time. The lock is held while new ones are gathered.
+    pub origin_faults: tokio::sync::Mutex<Option<(Instant, Arc<OriginFaults>)>>,
 }
 
 /// Whether a node has a certificate for a host.
@@ -71,6 +75,7 @@ impl Checker {
             reports: Semaphore::new(CHECKS_MAX),
             comparisons: Semaphore::new(CHECKS_MAX),
             withdrawal: Mutex::default(),
+            origin_faults: tokio::sync::Mutex::default(),
         }))
     }
 

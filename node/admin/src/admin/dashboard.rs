@@ -19,7 +19,8 @@ use super::{
     services::change,
 };
 
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; \
+/// The manual has it too, since both share an origin, and thus the stored session.
+pub(super) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
 #[derive(Deserialize, JsonSchema)]
@@ -60,6 +61,28 @@ pub(super) async fn publish(
         api.applied(id).await;
     }
     Ok(Json(PublishedDashboard { url: url_of(&api, &host), warnings: set.warnings }))
+}
+
+impl super::AdminState {
+    /// The name of the dashboard's service, if it is published. Otherwise a site may have that name.
+    pub(super) fn dashboard_service(&self) -> Option<&'static str> {
+        self.service_views().get(DASHBOARD).is_some_and(is_dashboard).then_some(DASHBOARD)
+    }
+
+    /// Narrows a filter of requests so that the dashboard does not watch its own polls, unless the filter asks for them.
+    pub(super) fn without_dashboard(&self, filter: String) -> String {
+        let is_asked_for = filter.contains("service") && filter.contains(DASHBOARD);
+        if is_asked_for || self.dashboard_service().is_none() {
+            return filter;
+        }
+        if filter.trim().is_empty() {
+            return format!("service!={DASHBOARD}");
+        }
+        // An error must quote the caller's own text, and a filter at its limit of length must stay valid.
+        let narrowed = format!("({filter}) and service!={DASHBOARD}");
+        let is_valid = |text: &str| text.parse::<starling_telemetry::Filter>().is_ok();
+        if is_valid(&filter) && is_valid(&narrowed) { narrowed } else { filter }
+    }
 }
 
 /// The address of the published dashboard.

@@ -46,7 +46,8 @@ pub struct ErrorDetail {
 
 impl ApiError {
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), field: None }
+        let message = starling_base::text::without_error_numbers(&message.into());
+        Self { status, code, message, field: None }
     }
 
     pub(super) fn not_found(message: impl Into<String>) -> Self {

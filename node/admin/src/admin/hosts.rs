@@ -7,9 +7,13 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use starling_base::tasks::spawn_blocking;
 use starling_proto::Authority;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 
 use super::Finding;
 
@@ -22,8 +26,16 @@ const RESERVED: [&str; 4] = ["test", "example", "invalid", "localhost"];
 /// A lookup cannot be cancelled. This bounds the threads that a silent resolver holds.
 static LOOKUPS: Semaphore = Semaphore::const_new(HOSTS_MAX);
 
+/// The last result for each host, and its time.
+static REMEMBERED: Mutex<BTreeMap<String, (Instant, Resolution)>> = Mutex::new(BTreeMap::new());
+const REMEMBERED_MAX: usize = 50_000;
+const REFRESH_AFTER: Duration = Duration::from_secs(30);
+const FORGET_AFTER: Duration = Duration::from_secs(3_600);
+
+type Resolution = Result<BTreeSet<IpAddr>, String>;
+
 pub struct Hosts {
-    resolved: Vec<(String, Result<BTreeSet<IpAddr>, String>)>,
+    resolved: BTreeMap<String, Resolution>,
     skipped: usize,
 }
 
@@ -35,7 +47,35 @@ impl Hosts {
             let found = timeout(TIMEOUT, look_up(host.clone())).await;
             (host, found.unwrap_or_else(|_| Err("the resolver did not answer in time".to_owned())))
         });
-        Self { resolved: join_all(lookups).await, skipped }
+        let resolved = BTreeMap::from_iter(join_all(lookups).await);
+
+        let now = Instant::now();
+        let mut remembered = REMEMBERED.lock();
+        remembered.retain(|host, (since, _)| now - *since < FORGET_AFTER && !resolved.contains_key(host));
+        let room = REMEMBERED_MAX.saturating_sub(remembered.len());
+        remembered
+            .extend(resolved.iter().take(room).map(|(host, found)| (host.clone(), (now, found.clone()))));
+        Self { resolved, skipped }
+    }
+
+    /// Uses earlier results, and looks up only the most outdated. Repeated calls thus cover any number of hosts.
+    pub async fn recall(hosts: Vec<String>) -> Self {
+        let looked_up = |host: &String| REMEMBERED.lock().get(host).map(|(since, _)| *since);
+        let mut outdated = hosts.clone();
+        outdated.retain(|host| looked_up(host).is_none_or(|since| since.elapsed() >= REFRESH_AFTER));
+        outdated.sort_by_cached_key(looked_up);
+        let skipped = Self::resolve(outdated).await.skipped;
+
+        let remembered = REMEMBERED.lock();
+        let known = hosts
+            .into_iter()
+            .filter_map(|host| remembered.get(&host).map(|(_, found)| (host, found.clone())));
+        Self { resolved: known.collect(), skipped }
+    }
+
+    /// Leaves a host out of the findings.
+    pub fn forget(&mut self, host: &str) {
+        self.resolved.remove(host);
     }
 
     pub fn count(&self) -> usize {
@@ -44,7 +84,7 @@ impl Hosts {
 
     /// The result for a name that was looked up.
     pub fn of(&self, name: &str) -> Option<&Result<BTreeSet<IpAddr>, String>> {
-        self.resolved.iter().find(|(host, _)| host == name).map(|(_, found)| found)
+        self.resolved.get(name)
     }
 
     /// Whether this name is known not to resolve.
@@ -53,7 +93,7 @@ impl Hosts {
     }
 
     pub fn addresses(&self) -> Vec<IpAddr> {
-        let all = self.resolved.iter().filter_map(|(_, found)| found.as_ref().ok()).flatten();
+        let all = self.resolved.values().filter_map(|found| found.as_ref().ok()).flatten();
         Vec::from_iter(BTreeSet::from_iter(all.copied()))
     }
 

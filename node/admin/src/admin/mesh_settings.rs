@@ -23,6 +23,7 @@ use super::{
     calls::NodeCall,
     levels::demand_level,
     operations::SET_TIMEOUT,
+    services::summary::Reader,
     services::{change::definition_of, versions},
 };
 
@@ -264,12 +265,9 @@ pub(super) async fn history(
     Path(name): Path<String>,
     permit: Permit,
 ) -> Answer<Json<ServiceHistory>> {
-    let mut versions =
-        versions::listed(settings::versions(&api.state.records.catalog(), section(&api, &name)?));
-    if !permit.is_admin() {
-        versions.iter_mut().for_each(|version| version.definition = None);
-    }
-    Ok(Json(ServiceHistory { name, versions }))
+    let versions = versions::listed(settings::versions(&api.state.records.catalog(), section(&api, &name)?));
+    let reader = if permit.is_admin() { Reader::Editor } else { Reader::Viewer };
+    Ok(Json(ServiceHistory { name, versions: versions::described(versions, reader).await? }))
 }
 
 pub(super) async fn roll_back(

@@ -15,8 +15,8 @@ use starling_proto::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, JsonBody, MemoryStatus, PeerState,
-    RoutesReport, StatusReport, add_route_aliases,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, JsonBody, MemoryStatus, Params, PeerState,
+    Permit, RoutesReport, StatusReport, add_route_aliases,
     announce::{DrainCall, WithAliases},
     calls::NodeCall,
 };
@@ -94,8 +94,22 @@ async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     }
 }
 
-pub(super) async fn purges(api: Api) -> Answer<Json<RecentPurges>> {
-    let purges = api.state.analytics()?.recent_purges().await;
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct PurgesQuery {
+    /// Only this service's purges, among the last 1,000 entries of each log. A token for some services must name one.
+    service: Option<String>,
+}
+
+pub(super) async fn purges(
+    api: Api,
+    permit: Permit,
+    Params(query): Params<PurgesQuery>,
+) -> Answer<Json<RecentPurges>> {
+    match &query.service {
+        Some(name) => permit.demand(name)?,
+        None => permit.demand_all()?,
+    }
+    let purges = api.state.analytics()?.recent_purges_of(query.service).await;
     let purges =
         purges.map_err(|error| ApiError::unavailable(format!("this node cannot read the logs: {error}")))?;
     Ok(Json(RecentPurges { purges }))

@@ -85,7 +85,10 @@ impl Parameters {
     }
 }
 
-async fn search_mesh(state: &AdminState, search: Search) -> (Found, Vec<Missing>) {
+async fn search_mesh(state: &AdminState, mut search: Search) -> (Found, Vec<Missing>) {
+    if search.services.is_none() {
+        search.filter = state.without_dashboard(search.filter);
+    }
     let (answers, missing) = state.ask_all(search.clone()).await;
     (Found::merge(answers.into_iter().map(|(_, found)| found).collect(), &search), missing)
 }

@@ -15,14 +15,17 @@ use self::{
 };
 use super::{
     Answer, Api, ApiError, ETag, Empty, IfMatch, JsonBody, Permit, ServiceSource, ServiceView,
-    review::Reviewed,
+    dashboard_service::is_dashboard, review::Reviewed,
 };
 
 pub(super) mod apply;
 pub(super) mod change;
 pub(super) mod domains;
 pub(super) mod forms;
+pub(super) mod health;
+pub(super) mod origins;
 pub(super) mod staged;
+pub(super) mod summary;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -56,6 +59,9 @@ pub struct ServiceStatus {
     // An earlier release does not say.
     #[schemars(with = "bool")]
     pub has_bucket: Option<bool>,
+    /// It publishes the dashboard and the API, and is no site.
+    #[serde(default)]
+    pub is_dashboard: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -127,8 +133,13 @@ pub(super) async fn put(
 }
 
 pub(super) async fn delete(api: Api, Path(name): Path<String>, condition: IfMatch) -> Answer<Changed> {
-    api.state.known_service(&name)?;
-    change::unset(&api, name, None, condition).await.map(Json)
+    let service = api.state.known_service(&name)?;
+    let mut deleted = change::unset(&api, name, None, condition).await?;
+    if is_dashboard(&service) {
+        let warning = "everybody who used the dashboard's host is locked out; `starling services rollback dashboard` at a node restores it";
+        deleted.warnings.push(warning.to_owned());
+    }
+    Ok(Json(deleted))
 }
 
 pub(super) async fn reset(
@@ -154,6 +165,7 @@ fn status(service: &ServiceView, permit: &Permit) -> ServiceStatus {
         version: None,
         problem: service.problem.clone(),
         etag: ETag::of(stored).0,
+        is_dashboard: is_dashboard(service),
         has_bucket: Some(service.bucket.is_some()),
     }
 }

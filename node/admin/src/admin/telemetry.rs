@@ -4,11 +4,11 @@ use std::{convert::Infallible, future::ready};
 
 use axum::{Json, body::Body, response::IntoResponse};
 use futures_util::StreamExt as _;
-use http::{HeaderMap, header};
+use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::tokens::Scope;
-use starling_telemetry::{FollowError, alerts::AlertReport};
+use starling_telemetry::{FollowError, alerts::AlertReport, places::Viewer};
 
 use super::{Answer, Api, ApiError, Params, Permit};
 
@@ -27,13 +27,25 @@ pub(super) async fn logs(
     Params(query): Params<LogsQuery>,
 ) -> Answer {
     let services = permit.services();
-    let lines = (api.state.follow)(query.filter, services.clone()).map_err(|error| match error {
-        FollowError::Filter(why) => ApiError::field("where", why),
-        FollowError::Busy => ApiError::unavailable(error.to_string()),
-    })?;
+    let viewer = match &services {
+        Some(services) => Viewer::Of(services.clone()),
+        None if permit.is_admin() => Viewer::Administrator,
+        None => Viewer::OfAllServices,
+    };
+    let refused = |why| ApiError::new(StatusCode::TOO_MANY_REQUESTS, "share", why);
+    let place = api.log_followers.take(viewer).map_err(refused)?;
+    let lines =
+        (api.state.follow)(api.state.without_dashboard(query.filter), services.clone()).map_err(|error| {
+            match error {
+                FollowError::Filter(why) => ApiError::field("where", why),
+                FollowError::Busy => ApiError::unavailable(error.to_string()),
+            }
+        })?;
     // The stream ends when its token is revoked or changed.
-    let is_allowed =
-        move || api.authorizer.check(&headers, Scope::Read).is_ok_and(|permit| permit.services() == services);
+    let is_allowed = move || {
+        let _held_by_stream = &place;
+        api.authorizer.check(&headers, Scope::Read).is_ok_and(|permit| permit.services() == services)
+    };
     let lines = lines.take_while(move |_| ready(is_allowed())).filter(|text| ready(!text.is_empty()));
     let fields = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
     Ok((fields, Body::from_stream(lines.map(Ok::<_, Infallible>))).into_response())

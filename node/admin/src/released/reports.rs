@@ -190,6 +190,7 @@ impl From<ServiceStatus> for admin::ServiceStatus {
             problem,
             etag: None,
             has_bucket: None,
+            is_dashboard: false,
         }
     }
 }

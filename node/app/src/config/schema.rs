@@ -59,12 +59,17 @@ pub fn settable_keys() -> Vec<&'static Key> {
 
 /// The keys at any depth below `services` or one of its tables.
 pub(crate) fn service_keys(table: &str) -> Vec<ServiceKey> {
-    let with_children = |key: &'static Key| {
-        let aliases = spelling::names(key).filter(|name| *name != spelling::name(key)).collect();
-        let own = ServiceKey::new(key, spelling::path(key).strip_prefix("services.")?, aliases)?;
-        Some(std::iter::once(own).chain(service_keys(&key.path)))
+    SCHEMA.keys(table).iter().flat_map(with_children).collect()
+}
+
+/// A key and all below it. The paths of a service's keys begin inside its definition.
+pub(super) fn with_children(key: &'static Key) -> Vec<ServiceKey> {
+    let aliases = spelling::names(key).filter(|name| *name != spelling::name(key)).collect();
+    let path = spelling::path(key);
+    let Some(own) = ServiceKey::new(key, path.strip_prefix("services.").unwrap_or(path), aliases) else {
+        return Vec::new();
     };
-    SCHEMA.keys(table).iter().filter_map(with_children).flatten().collect()
+    std::iter::once(own).chain(SCHEMA.keys(&key.path).iter().flat_map(with_children)).collect()
 }
 
 /// Splits a path into its table and its name.

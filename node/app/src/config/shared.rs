@@ -102,6 +102,12 @@ impl Shared {
         Self { name, part, path: name, needs: None, read }
     }
 
+    /// The section's table, and all keys below it.
+    pub fn keys(&self) -> Vec<starling_admin::admin::ServiceKey> {
+        let (table, name) = split(self.path);
+        SCHEMA.key(table, name).map(super::schema::with_children).unwrap_or_default()
+    }
+
     /// Returns `config` with this section read anew, from the mesh's text and the node's own keys. It may read files.
     pub fn apply(&self, config: &Config, text: Option<&Text>) -> Result<Config, ConfigError> {
         let mut document = Document::parse(SOURCE, text.map_or("", |text| &text.toml), "")?;

@@ -40,7 +40,7 @@ pub(super) async fn findings(services: &Services, only: Option<&str>) -> Vec<Fin
 
 async fn check(service: &Service, index: usize, health: OriginHealth) -> Option<Finding> {
     let host = service.settings.hosts.iter().find(|host| !host.contains('*')).map(String::as_str);
-    let origin = format!("the origin {} of {}", without_url_details(&health.url), service.name);
+    let origin = Finding::origin_subject(&without_url_details(&health.url), &service.name);
     let (kind, cause) = match timeout(CHECK_TIMEOUT, service.pool.try_connect(index, host)).await {
         Ok(Ok(())) => return of_requests(&origin, &health),
         Ok(Err(error)) => (error.kind, error.cause()),

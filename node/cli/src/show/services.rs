@@ -7,6 +7,7 @@ use starling_admin::admin::{
     ApplyReport, ServiceDiff, ServiceHistory, ServiceList, ServiceSet, ServiceSource, ServiceStatus,
     StagedStatus,
 };
+use starling_base::text::printable;
 use starling_state::services::{history::VersionAction, outcomes::Outcomes, staging::StagedState};
 
 use super::{
@@ -54,6 +55,12 @@ pub(crate) fn history(history: ServiceHistory) -> String {
             VersionAction::Rollback => format!("rolled back to {}", version.restores.unwrap_or_default()),
             VersionAction::Promote => "staged and promoted".to_owned(),
             VersionAction::File => "this node's file".to_owned(),
+        };
+        let action = match version.action {
+            _ if version.summary.is_empty() => action,
+            VersionAction::Set => printable(&version.summary),
+            VersionAction::Promote => format!("{action}: {}", printable(&version.summary)),
+            _ => action,
         };
         let (time, author) = version
             .time
@@ -126,7 +133,11 @@ fn line(service: &ServiceStatus) -> String {
         ServiceSource::Mesh => "mesh",
     };
     let hosts = service.hosts.join(", ");
-    let origins = service.origins.join(", ");
+    let origins = if service.is_dashboard {
+        "the dashboard and the API".to_owned()
+    } else {
+        service.origins.join(", ")
+    };
     let other = if service.has_bucket == Some(false) { "its rules" } else { "bucket" };
     let origins = if origins.is_empty() { other } else { &origins };
     let mut text = if hosts.is_empty() {

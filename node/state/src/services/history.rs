@@ -24,7 +24,13 @@ use crate::audit::Author;
 
 /// The kind of the records. It has its own room in the catalog, apart from that of the definitions.
 pub const VERSION: &str = kinds::VERSION.name;
-const VERSIONS_MAX: usize = 20;
+/// So many versions stay whatever their age.
+const VERSIONS_MIN: usize = 20;
+/// Up to so many stay if they were in effect within [`KEPT_FOR_MS`].
+const VERSIONS_MAX: usize = 200;
+const KEPT_FOR_MS: u64 = 30 * 24 * 3_600_000;
+/// One change deletes so many outdated versions, since each is a commit.
+const DELETIONS_MAX: usize = 8;
 /// The rest of the kind's room is left for tombstones and concurrent writers.
 const BYTES_MAX: usize = Catalog::RECORDS_BYTES_MAX / 4 * 3;
 const RECORD_TIMEOUT: Duration = Duration::from_secs(4);
@@ -143,7 +149,7 @@ async fn write(
     let delete = |keys: Vec<String>| {
         try_join_all(keys.into_iter().map(|key| async move { records.set(VERSION, &key, None, None).await }))
     };
-    let surplus = versions.len().saturating_sub(VERSIONS_MAX);
+    let surplus = surplus(&versions, unix_ms()).min(DELETIONS_MAX);
     delete(versions.drain(..surplus).filter_map(|version| version.key).collect()).await?;
     for version in versions.iter().filter(|version| version.key.is_none()) {
         let value = serde_json::to_string(version).expect("strings and numbers are JSON");
@@ -154,6 +160,13 @@ async fn write(
         records.set(VERSION, &key.expect("the catalog is finite"), Some(value), None).await?;
     }
     Ok(())
+}
+
+/// The number of the oldest versions that need not stay. A version ages from when the next one replaced it.
+fn surplus(versions: &[Version], now: UnixMs) -> usize {
+    let successors = versions.iter().skip(1);
+    let outdated = successors.take_while(|next| now.saturating_sub(next.time_ms) > KEPT_FOR_MS).count();
+    outdated.clamp(versions.len().saturating_sub(VERSIONS_MAX), versions.len().saturating_sub(VERSIONS_MIN))
 }
 
 fn stored(catalog: &Catalog, name: &str) -> Vec<Version> {
@@ -279,7 +292,7 @@ mod tests {
     #[tokio::test]
     async fn the_history_is_bounded_and_large_services_do_not_displace_a_small_one() {
         let records = Records::in_memory();
-        for ms in 1..=30 {
+        for ms in 1..=210 {
             set_and_record(&records, "small", ms, &ms.to_string()).await;
         }
         assert_eq!(records.catalog().records(VERSION).count(), VERSIONS_MAX, "slots are reused");
@@ -288,6 +301,24 @@ mod tests {
             assert_eq!(version, Some(ms.div_ceil(2)));
         }
         let kept = ["small", "one", "two"].map(|name| of(&records.catalog(), name).0.len());
-        assert_eq!(kept, [VERSIONS_MAX, 12, 14], "26 large versions fit");
+        assert_eq!([kept[0], kept[1] + kept[2]], [VERSIONS_MAX, 25], "25 large versions fit");
+        assert!(kept[1].abs_diff(kept[2]) <= 2, "{kept:?}");
+    }
+
+    #[test]
+    fn a_version_stays_for_a_month_after_its_replacement() {
+        let version = |time_ms| Version {
+            number: 1,
+            change: String::new(),
+            time_ms,
+            cause: Cause::default(),
+            definition: None,
+            key: None,
+        };
+        let now = 2 * KEPT_FOR_MS;
+        for (old, recent, expected) in [(20, 0, 0), (50, 0, 30), (1, 50, 0), (10, 50, 9), (0, 205, 5)] {
+            let versions = [vec![version(0); old], vec![version(now); recent]].concat();
+            assert_eq!(surplus(&versions, now), expected, "{old} old and {recent} recent versions");
+        }
     }
 }

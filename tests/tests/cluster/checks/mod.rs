@@ -1,5 +1,6 @@
 //! The check by real requests, behind `services set`, `doctor`, staging and DNS.
 
+mod causes;
 mod mistakes;
 mod verdicts;
 mod withdrawal;
@@ -41,7 +42,11 @@ async fn doctor(node: &Node) -> (Option<i32>, Vec<String>) {
     let (code, text) = run(node, &["doctor", "--json"]).await;
     let diagnosis: Value = serde_json::from_str(&text).expect("it is JSON");
     let findings = diagnosis["findings"].as_array().expect("a list").iter();
-    let lines = findings.filter(|finding| finding["check"] == "requests").map(|finding| {
+    // The requests that fail by an origin are the detail of its finding.
+    let is_of_requests = |finding: &&Value| {
+        finding["check"] == "requests" || (finding["check"] == "origins" && finding["detail"].is_string())
+    };
+    let lines = findings.filter(is_of_requests).map(|finding| {
         assert_ne!(finding["remedy"], "", "{finding}");
         ["severity", "problem", "detail", "nodes"]
             .map(|key| finding[key].to_string().replace('"', ""))

@@ -9,10 +9,12 @@
 //! | [`visit`] | one URL at one node, with its redirects |
 //! | [`outcome`] | what a response means, and its remedy |
 //! | [`survey`] | who requests what, and the second opinion on a node that is out of reach |
+//! | [`causes`] | which outcomes have the same cause |
 //! | [`report`] | the verdict for `services set`, `doctor` and the dashboard |
 //! | [`staged`] | whether a staged definition breaks what the current one serves |
 //! | [`withdrawal`] | which nodes leave DNS |
 
+mod causes;
 pub(super) mod listeners;
 pub(super) mod outcome;
 pub(super) mod report;

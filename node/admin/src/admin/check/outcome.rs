@@ -2,8 +2,22 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_base::text::without_error_numbers;
 
 use self::CheckState::{Failed, Passed, Unchecked, Waiting, Warning};
+
+/// The codes of a node that gets no response from the origin.
+pub(super) const ORIGIN_FAILURES: [&str; 9] = [
+    "connect",
+    "connect-timeout",
+    "circuit-open",
+    "no-origin",
+    "tls",
+    "reset",
+    "bad-response",
+    "head-timeout",
+    "timeout",
+];
 
 /// The gravest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -40,7 +54,7 @@ impl Outcome {
     }
 
     pub fn because(mut self, detail: impl ToString) -> Self {
-        self.detail.push(detail.to_string());
+        self.detail.push(without_error_numbers(&detail.to_string()));
         self
     }
 
@@ -72,6 +86,10 @@ impl Outcome {
     /// Whether the network between the two nodes may be the cause.
     pub fn is_unreachable(&self) -> bool {
         matches!(&*self.code, "port-closed" | "port-silent" | "connection-lost" | "other-server")
+    }
+
+    pub fn is_origin_failure(&self) -> bool {
+        ORIGIN_FAILURES.contains(&&*self.code)
     }
 
     pub fn needs_second_opinion(&self) -> bool {
@@ -149,6 +167,7 @@ impl Outcome {
             "body-coding" => {
                 ("the body is not what its `Content-Encoding` says", "remove the edit of that header")
             }
+            "basic-auth" if self.state == Passed => ("it asks for a password", ""),
             _ if self.state == Passed => ("it answers {status}", ""),
             "unknown-host" => (
                 "no service of the node has the host",

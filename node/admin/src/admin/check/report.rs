@@ -14,14 +14,15 @@ use starling_proto::settings::formats::is_dns_name;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    causes,
     outcome::{
-        CheckState::{self, Failed, Passed, Unchecked, Waiting, Warning},
-        Outcome,
+        CheckState::{self, Failed, Passed, Unchecked, Warning},
+        ORIGIN_FAILURES, Outcome,
     },
     survey::{Page, Seen, Survey},
 };
 use crate::admin::{
-    AdminState, Answer, Api, ApiError, Finding, Params, PendingCertificate, PendingState, Permit,
+    AdminState, Answer, Api, ApiError, Params, PendingCertificate, PendingState, Permit,
     hosts::{Hosts, is_public_name},
     purge,
 };
@@ -100,35 +101,6 @@ pub(crate) async fn check(
 }
 
 impl AdminState {
-    /// Certificates that are awaited have findings of their own.
-    pub(crate) async fn findings_of_requests(&self, service: Option<&str>) -> Vec<Finding> {
-        let skipped =
-            |problem| Finding::warning("requests", problem, "check one service at a time, with --service");
-        let report = match self.check_hosts(service, None).await {
-            Ok(report) => report,
-            Err(error) => return vec![skipped(format!("the hosts were not requested: {}", error.message))],
-        };
-        let finding = |result: CheckResult| {
-            let finding = Finding::warning("requests", result.summary(), result.remedy?)
-                .failing_if(result.state == Failed);
-            (result.state != Waiting).then_some(Finding {
-                detail: result.detail,
-                nodes: result.nodes,
-                ..finding
-            })
-        };
-        let rest = (report.skipped_hosts > 0)
-            .then(|| skipped(format!("{} more hosts were not requested", report.skipped_hosts)));
-        let missing = report.missing.into_iter().map(|Missing { node, reason }| {
-            let remedy = "upgrade the node, or mend the other findings about it";
-            Finding {
-                nodes: vec![node],
-                ..Finding::warning("requests", "no host was requested at the node", remedy).because(reason)
-            }
-        });
-        report.results.into_iter().filter_map(finding).chain(missing).chain(rest).collect()
-    }
-
     /// Gives new hosts the time to get their certificates, or to turn out to wait for DNS.
     async fn await_orders(&self, service: &str) {
         let (hosts, began) = (BTreeSet::from_iter(self.hosts_of(Some(service))), Instant::now());
@@ -153,6 +125,11 @@ impl AdminState {
         if is_own && is_dns_name(&page.host) { Ok(page) } else { Err(invalid()) }
     }
 
+    /// Checks the front pages of one service, or of all.
+    pub(crate) async fn check_front_pages(&self, service: Option<&str>) -> Answer<CheckReport> {
+        self.check_hosts(service, None).await
+    }
+
     async fn check_hosts(&self, service: Option<&str>, only: Option<Page>) -> Answer<CheckReport> {
         let checker = self.checker()?;
         let mut hosts = only.as_ref().map_or_else(|| self.hosts_of(service), |page| vec![page.host.clone()]);
@@ -165,6 +142,7 @@ impl AdminState {
             let survey = self.survey_of(service, &pages).await;
             let mut all = survey.everywhere(&pages, Depth::Origin).await;
             resolve_redirects(&mut all).await;
+            causes::unify(&mut all, &self.service_views());
             (results(&survey, all), survey)
         };
         let late = |_| ApiError::unavailable("the check did not end in time");
@@ -196,7 +174,15 @@ impl AdminState {
 impl CheckResult {
     /// The first URLs and the text, in one line.
     pub fn summary(&self) -> String {
-        let (named, rest) = self.urls.split_at(self.urls.len().min(URLS_MAX));
+        self.summary_for(&self.urls)
+    }
+
+    pub(crate) fn is_origin_failure(&self) -> bool {
+        ORIGIN_FAILURES.contains(&&*self.code)
+    }
+
+    pub(crate) fn summary_for(&self, urls: &[String]) -> String {
+        let (named, rest) = urls.split_at(urls.len().min(URLS_MAX));
         let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
         format!("{}{more}: {}", named.join(", "), self.text)
     }
@@ -247,6 +233,8 @@ fn weigh(survey: &Survey<'_>, Seen { node, address, page, outcome, .. }: Seen) -
         (_, "origin" | "rule" | "rule-for-all" | "redirect-unresolved", Some(..500)) if page.is_made_up() => {
             Passed
         }
+        // Visitors have the password.
+        (_, "basic-auth", Some(401)) => Passed,
         (_, "no-certificate", _) if page.is_made_up() => Unchecked,
         (Failed, "origin" | "tls" | "reset" | "redirect-dead-end", _)
             if page.is_made_up() && outcome.status != Some(508) =>

@@ -1,6 +1,7 @@
 //! `/v1/doctor`: every node examines itself, and the node that was asked compares and merges the results.
 
 mod clocks;
+mod requests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use self::clocks::Offset;
 use super::{
     AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
-    Params, StatusReport,
+    Params, Severity, StatusReport,
     calls::NodeCall,
     hosts::Hosts,
     overview::{AnyReport, ReportCall},
@@ -61,9 +62,10 @@ pub(super) async fn diagnose(
     }
     let (mut diagnosis, of_requests) = tokio::join!(
         examine_all(state, service.clone(), details),
-        state.findings_of_requests(service.as_deref())
+        state.check_front_pages(service.as_deref())
     );
-    diagnosis.findings = merge([diagnosis.findings, of_requests].concat());
+    requests::add(&mut diagnosis.findings, of_requests, &state.service_views());
+    diagnosis.findings = merge(diagnosis.findings);
     Ok(Json(diagnosis))
 }
 
@@ -71,7 +73,7 @@ async fn examine_all(state: &AdminState, service: Option<String>, details: bool)
     let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
     let (view, services) = ((state.view)(), state.service_views());
     let chosen = services.sorted().filter(|one| service.as_ref().is_none_or(|name| *name == one.name));
-    let hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
+    let mut hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
     let request = ExaminationRequest { service, addresses: hosts.addresses(), details };
     let (view, request) = (&*view, &request);
     let mut outcomes = ask_each(view.expected().map(|(id, _)| *id).collect(), |id| async move {
@@ -83,7 +85,22 @@ async fn examine_all(state: &AdminState, service: Option<String>, details: bool)
         let claim = &member.profile.ticket.claim;
         (&claim.region, &claim.pop, &claim.name)
     });
-    combine(outcomes, &hosts)
+
+    // A host that waits for DNS has a finding already, with the steps to take. It is a failure if nobody can reach the host.
+    let looked_up = hosts.count();
+    let mut unresolved = BTreeSet::new();
+    for problem in (state.diagnosis)().iter().filter(|problem| problem.code == "WaitingForDns") {
+        let Some((_, host)) = &problem.subject else { continue };
+        if hosts.lacks(host) {
+            unresolved.insert(Finding::from(problem).problem);
+        }
+        hosts.forget(host);
+    }
+    let mut diagnosis = Diagnosis { hosts: looked_up, ..combine(outcomes, &hosts) };
+    for finding in diagnosis.findings.iter_mut().filter(|finding| unresolved.contains(&finding.problem)) {
+        finding.severity = Severity::Failure;
+    }
+    diagnosis
 }
 
 async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationRequest) -> Outcome {

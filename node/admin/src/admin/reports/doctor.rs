@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use starling_base::problem::Problem;
+use starling_base::{problem::Problem, text::without_error_numbers};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
@@ -83,7 +83,7 @@ impl Finding {
         Self {
             severity: Severity::Failure,
             check: check.to_owned(),
-            problem: problem.into(),
+            problem: without_error_numbers(&problem.into()),
             detail: None,
             remedy: remedy.into(),
             nodes: Vec::new(),
@@ -99,7 +99,19 @@ impl Finding {
     }
 
     pub fn because(self, detail: impl ToString) -> Self {
-        Self { detail: Some(detail.to_string()), ..self }
+        Self { detail: Some(without_error_numbers(&detail.to_string())), ..self }
+    }
+
+    /// The beginning of a `problem` about an origin. Nodes of all releases name its service only there, so these words are a part
+    /// of the protocol.
+    #[doc(hidden)]
+    pub fn origin_subject(url: &str, service: &str) -> String {
+        format!("the origin {url} of {service}")
+    }
+
+    pub(crate) fn is_about_origin_of(&self, service: &str) -> bool {
+        let url = self.problem.split(' ').nth(2).unwrap_or_default();
+        self.problem.starts_with(&(Self::origin_subject(url, service) + " "))
     }
 
     /// A `problem` line of the status, about which nothing else is known.

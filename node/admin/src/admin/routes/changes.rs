@@ -1,7 +1,7 @@
 //! The rows for versions, staged changes and the audit log.
 
 use http::Method;
-use starling_base::tokens::Scope::{Admin, Read};
+use starling_base::tokens::Scope::{Admin, Edit, Read};
 
 use super::row::{
     Access::{Editor, Global, PerService},
@@ -10,7 +10,7 @@ use super::row::{
 use crate::admin::{
     audit_log,
     describe::{BODY_ERRORS, JSON, schema},
-    services::{apply, domains, forms, staged, versions},
+    services::{apply, domains, forms, health, staged, versions},
 };
 
 pub(super) fn routes() -> Vec<Route> {
@@ -18,6 +18,20 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::GET, "/v1/schema/service", PerService(&[Read]), forms::schema)
             .named("getServiceSchema", "List the keys that the definition of a service can have")
             .status(200, "The keys, with their descriptions, defaults and ranges."),
+        route(Method::GET, "/v1/schema/settings", Global(&[Read]), forms::settings_schema)
+            .named("getSettingsSchema", "List the keys that the settings of the mesh can have")
+            .status(200, "The keys, with their descriptions, defaults and ranges."),
+        route(Method::GET, "/v1/service-health", PerService(&[Read]), health::list)
+            .named("listServiceHealth", "Show whether and why each service is broken")
+            .note("No site or origin gets a request. A call looks up at most 64 hosts, and later calls the others.")
+            .status(200, "The services, with their problems of DNS, certificates and origins.")
+            .status(404, "There is no such service."),
+        route(Method::POST, "/v1/services/{name}/password-hash", Editor, forms::hash_password)
+            .named("hashPassword", "Turn a name and a password into an item of `basic_auth.users`")
+            .note("Nothing is stored.")
+            .unaudited()
+            .status(200, "The name with a bcrypt hash.")
+            .status(503, "The node is busy with other passwords."),
         route(Method::GET, "/v1/services/{name}/domains", PerService(&[Read]), domains::list)
             .named("listServiceDomains", "Show the DNS records and the certificate of each host of a service")
             .status(200, "The hosts, as this node resolves them.")
@@ -32,7 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
             .status(200, "The difference, the warnings, and where the change can be staged."),
         route(Method::GET, "/v1/services/{name}/history", PerService(&[Read]), versions::list)
             .named("listServiceVersions", "List the versions of a service, even of a deleted one")
-            .status(200, "The last 20 versions, and the one in this node's file.")
+            .status(200, "The versions that are kept, and the one in this node's file.")
             .status(404, "There is no such service."),
         route(Method::GET, "/v1/services/{name}/diff", Editor, versions::compare)
             .named("diffService", "Compare two versions of a service")
@@ -75,7 +89,7 @@ pub(super) fn routes() -> Vec<Route> {
             .status(409, "Another change is staged, or a node cannot serve a definition.")
             .status(413, "The body is incomplete or larger than 48 MiB.")
             .statuses(COMMIT_ERRORS),
-        route(Method::GET, "/v1/audit", Global(&[Admin]), audit_log::list)
+        route(Method::GET, "/v1/audit", PerService(&[Admin, Edit]), audit_log::list)
             .named("listAuditEntries", "List who purged or changed what, in the whole mesh")
             .status(200, "The entries."),
     ]

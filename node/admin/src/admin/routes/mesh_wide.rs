@@ -83,7 +83,7 @@ pub(super) fn settings() -> Vec<Route> {
             .with(changes),
         route(Method::GET, "/v1/settings/{section}/history", Global(&[Read]), mesh_settings::history)
             .named("listSettingVersions", "List the versions of a section")
-            .status(200, "The last 20 versions.")
+            .status(200, "The versions that are kept.")
             .status(404, "There is no such section."),
         route(Method::POST, "/v1/settings/{section}/rollback", Global(&[Admin]), mesh_settings::roll_back)
             .named("rollBackSetting", "Make an earlier text of a section its next version")

@@ -1,6 +1,6 @@
 //! The DNS records and the certificate of each host of a service.
 
-use std::net::IpAddr;
+use std::{collections::HashMap, net::IpAddr};
 
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
@@ -8,7 +8,7 @@ use serde::Serialize;
 use starling_proto::HostPattern;
 
 use crate::admin::{
-    Answer, Api, CertificateSource, CertificateStatus, PendingCertificate, Permit, hosts::Hosts,
+    AdminState, Answer, Api, CertificateSource, DnsTargets, PendingCertificate, Permit, hosts::Hosts,
 };
 
 #[derive(Serialize, JsonSchema)]
@@ -17,20 +17,24 @@ pub(crate) struct Domains {
 }
 
 #[derive(Serialize, JsonSchema)]
-struct Domain {
-    host: String,
-    dns: DnsState,
+pub(super) struct Domain {
+    pub host: String,
+    pub dns: DnsState,
     /// What the resolver of this node returns.
     addresses: Vec<IpAddr>,
     /// The records that lead the host to the nodes, as lines of a zone file.
     records: Vec<String>,
-    certificate: Option<DomainCertificate>,
-    pending: Option<PendingCertificate>,
+    /// The host leads to another server, and has no certificate here. It should get one before `records` move its visitors.
+    pub certificate_first: bool,
+    /// The records that let the nodes order that certificate, and move no visitor. They need ACME and the nodes' DNS.
+    challenge_records: Vec<String>,
+    pub certificate: Option<DomainCertificate>,
+    pub pending: Option<PendingCertificate>,
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-enum DnsState {
+pub(super) enum DnsState {
     /// All addresses are those of nodes.
     Mesh,
     /// An address is not known as that of a node.
@@ -42,46 +46,75 @@ enum DnsState {
 }
 
 /// It lacks the certificate's other hosts, which may be those of other services.
-#[derive(Serialize, JsonSchema)]
-struct DomainCertificate {
+#[derive(Clone, Serialize, JsonSchema)]
+pub(super) struct DomainCertificate {
     source: CertificateSource,
-    ends_at: String,
-    problem: Option<String>,
+    pub ends_at: String,
+    pub problem: Option<String>,
+}
+
+/// What this node knows of hosts, by their names.
+pub(super) struct DomainFacts {
+    resolved: Hosts,
+    targets: Option<Box<dyn DnsTargets>>,
+    certificates: HashMap<String, DomainCertificate>,
+    pending: HashMap<String, PendingCertificate>,
+    has_https: bool,
 }
 
 pub(crate) async fn list(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<Domains>> {
     permit.demand(&name)?;
     let hosts = api.state.known_service(&name)?.hosts;
-    let resolved = Hosts::resolve(hosts.clone()).await;
-    let (certificates, pending) = (api.state.certificates.list(), api.state.certificates.pending());
-    let targets = (api.state.dns_targets)();
-    let is_own = |address| targets.as_ref().is_some_and(|targets| targets.has(address));
-    let domain = |host: String| {
-        let (found, is_name) = (resolved.of(&host), host.contains('.') && host.parse::<IpAddr>().is_err());
-        Domain {
-            dns: match found {
-                Some(Ok(addresses)) if addresses.iter().all(is_own) => DnsState::Mesh,
-                Some(Ok(_)) => DnsState::Elsewhere,
-                Some(Err(_)) => DnsState::Missing,
-                None => DnsState::Unknown,
-            },
-            addresses: found.into_iter().flatten().flatten().copied().collect(),
-            records: targets.iter().filter(|_| is_name).flat_map(|targets| targets.for_host(&host)).collect(),
-            certificate: certificate_of(&host, &certificates),
-            pending: pending.iter().find(|one| one.host == host).cloned(),
-            host,
-        }
-    };
-    Ok(Json(Domains { domains: hosts.into_iter().map(domain).collect() }))
+    let facts = DomainFacts::gather(&api.state, Hosts::resolve(hosts.clone()).await);
+    Ok(Json(Domains { domains: hosts.iter().map(|host| facts.domain(host)).collect() }))
 }
 
-fn certificate_of(host: &str, all: &[CertificateStatus]) -> Option<DomainCertificate> {
-    let named =
-        |name: String| all.iter().filter(|one| one.hosts.contains(&name)).max_by_key(|one| &one.ends_at);
-    let found = named(host.to_owned()).or_else(|| named(HostPattern::wildcard_over(host)?))?;
-    Some(DomainCertificate {
-        source: found.source,
-        ends_at: found.ends_at.clone(),
-        problem: found.problem.clone(),
-    })
+impl DomainFacts {
+    pub fn gather(state: &AdminState, resolved: Hosts) -> Self {
+        // Of a host's certificates, the one that ends last remains.
+        let mut all = state.certificates.list();
+        all.sort_by(|one, other| one.ends_at.cmp(&other.ends_at));
+        let mut certificates = HashMap::new();
+        for one in all {
+            let shown = DomainCertificate { source: one.source, ends_at: one.ends_at, problem: one.problem };
+            certificates.extend(one.hosts.into_iter().map(|host| (host, shown.clone())));
+        }
+        Self {
+            resolved,
+            targets: (state.dns_targets)(),
+            certificates,
+            pending: state.certificates.pending().into_iter().map(|one| (one.host.clone(), one)).collect(),
+            has_https: !(state.public)().https.is_empty(),
+        }
+    }
+
+    pub fn domain(&self, host: &str) -> Domain {
+        let is_own = |address| self.targets.as_ref().is_some_and(|targets| targets.has(address));
+        let found = self.resolved.of(host);
+        let dns = match found {
+            Some(Ok(addresses)) if addresses.iter().all(is_own) => DnsState::Mesh,
+            Some(Ok(_)) => DnsState::Elsewhere,
+            Some(Err(_)) => DnsState::Missing,
+            None => DnsState::Unknown,
+        };
+        let is_name = host.contains('.') && host.parse::<IpAddr>().is_err();
+        let wildcard = || self.certificates.get(&HostPattern::wildcard_over(host)?);
+        let certificate = self.certificates.get(host).or_else(wildcard).cloned();
+        let pending = self.pending.get(host);
+        let is_live_elsewhere = self.has_https && dns == DnsState::Elsewhere;
+        Domain {
+            host: host.to_owned(),
+            addresses: found.into_iter().flatten().flatten().copied().collect(),
+            records: match &self.targets {
+                Some(targets) if is_name => targets.for_host(host),
+                _ => Vec::new(),
+            },
+            certificate_first: certificate.is_none()
+                && (is_live_elsewhere || pending.is_some_and(|one| one.certificate_first)),
+            challenge_records: pending.map(|one| one.challenge_records.clone()).unwrap_or_default(),
+            pending: pending.cloned(),
+            dns,
+            certificate,
+        }
+    }
 }

@@ -1,17 +1,36 @@
-//! What a form for a service needs: the keys of a definition, and the effect of a change before it is made.
+//! What a form for a service needs: the keys of a definition, the hash of a password, and the effect of a change before it is made.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use axum::{Json, body::Body, extract::Path};
 use http::Request;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use starling_base::pool::Class;
+use starling_rules::password::{self, PASSWORD_BYTES_MAX};
+use tokio::time::Instant;
 
 use super::{
     change::{check, definition_of},
     versions,
 };
-use crate::admin::{Answer, Api, IfMatch, Permit, ServiceKey};
+use crate::admin::{Answer, Api, ApiError, IfMatch, JsonBody, Permit, ServiceKey};
+
+const NAME_BYTES_MAX: usize = 255;
+const HASH_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PlainUser {
+    name: String,
+    password: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct HashedUser {
+    /// `NAME:HASH`
+    user: String,
+}
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ServiceSchema {
@@ -32,6 +51,30 @@ pub(crate) struct ServicePreview {
 
 pub(crate) async fn schema(api: Api) -> Json<ServiceSchema> {
     Json(ServiceSchema { keys: (api.state.service_keys)() })
+}
+
+pub(crate) async fn settings_schema(api: Api) -> Json<ServiceSchema> {
+    Json(ServiceSchema { keys: (api.state.setting_keys)() })
+}
+
+pub(crate) async fn hash_password(JsonBody(user): JsonBody<PlainUser>) -> Answer<Json<HashedUser>> {
+    // RFC 7617 section 2.
+    let fits =
+        |text: &str, bytes_max| (1..=bytes_max).contains(&text.len()) && !text.contains(char::is_control);
+    let name = user.name.trim().to_owned();
+    if !fits(&name, NAME_BYTES_MAX) || name.contains(':') {
+        let message = format!("a name has 1 to {NAME_BYTES_MAX} bytes, and no colon or control character");
+        return Err(ApiError::field("name", message));
+    }
+    if !fits(&user.password, PASSWORD_BYTES_MAX) {
+        let message = format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes, and no control character");
+        return Err(ApiError::field("password", message));
+    }
+
+    let busy = || ApiError::unavailable("the node is busy with other passwords: try again");
+    let turn = Class::Passwords.turn(Instant::now() + HASH_TIMEOUT).await.map_err(|_| busy())?;
+    let hash = turn.run(move || password::hash(&user.password, rand::random())).await.ok_or_else(busy)?;
+    Ok(Json(HashedUser { user: format!("{name}:{hash}") }))
 }
 
 pub(crate) async fn preview(

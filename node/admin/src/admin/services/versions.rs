@@ -4,7 +4,7 @@ use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::access_log::timestamp;
+use starling_base::{access_log::timestamp, tasks::spawn_blocking};
 use starling_state::{
     audit::Author,
     services::{
@@ -19,8 +19,12 @@ use starling_state::{
 use super::{
     change::{ServiceSet, check, commit},
     staged::not_running,
+    summary::{self, Reader},
 };
-use crate::admin::{Answer, Api, ApiError, IfMatch, JsonBody, Params, Permit, Reviewed, audit, confinement};
+use crate::admin::{
+    Answer, Api, ApiError, IfMatch, JsonBody, Params, Permit, Reviewed, audit,
+    grants::{self, upkeep::Writer},
+};
 
 const STAGED: &str = "staged";
 
@@ -42,6 +46,9 @@ pub struct ServiceVersion {
     /// The version that a rollback returned to.
     pub restores: Option<u64>,
     pub current: bool,
+    /// The difference from the version before, in words. It is empty if either has no definition.
+    #[serde(default)]
+    pub summary: String,
     /// Only a token that may edit the service sees it. A definition from the file lacks its secrets, and a deletion has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
@@ -74,11 +81,37 @@ pub(crate) struct ServiceRollback {
 
 pub(crate) async fn list(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<ServiceHistory>> {
     permit.demand(&name)?;
-    let (with_definition, mut versions) = (permit.may_edit(&name), versions(&api, &name)?);
+    let mut versions = versions(&api, &name)?;
     for version in &mut versions {
-        version.definition = shown(&api, &name, version.definition.take().filter(|_| with_definition));
+        version.definition = shown(&api, &name, version.definition.take());
     }
-    Ok(Json(ServiceHistory { name, versions }))
+    let reader = if permit.may_edit(&name) { Reader::Editor } else { Reader::Viewer };
+    Ok(Json(ServiceHistory { name, versions: described(versions, reader).await? }))
+}
+
+/// Adds the summaries to a history with the newest version first, and removes the definitions for a viewer.
+pub(crate) async fn described(
+    mut versions: Vec<ServiceVersion>,
+    reader: Reader,
+) -> Answer<Vec<ServiceVersion>> {
+    let describe = move || {
+        let mut earlier: Option<(u64, toml::Table)> = None;
+        for version in versions.iter_mut().rev() {
+            let table = version.definition.as_deref().and_then(|text| text.parse::<toml::Table>().ok());
+            // Versions between the file's and the oldest that is kept may be gone.
+            if let (Some((number, old)), Some(new)) = (&earlier, &table)
+                && number + 1 == version.version
+            {
+                version.summary = summary::of(old, new, reader);
+            }
+            earlier = table.map(|table| (version.version, table));
+            if reader == Reader::Viewer {
+                version.definition = None;
+            }
+        }
+        versions
+    };
+    Ok(spawn_blocking(describe).await?)
 }
 
 pub(crate) async fn compare(
@@ -139,8 +172,7 @@ pub(crate) async fn roll_back(
         )));
     };
     let warnings = if definition == FROM_FILE {
-        confinement::check(&api, &permit, &name, FROM_FILE).await?;
-        Vec::new()
+        grants::definition::check(&api, &permit, &name, FROM_FILE).await?
     } else {
         check(&api, &permit, &name, &definition).await?.1
     };
@@ -149,7 +181,7 @@ pub(crate) async fn roll_back(
         action: VersionAction::Rollback,
         restores: Some(wanted.version),
     };
-    commit(&api, name, Some(definition), cause, IfMatch::any_of([tag]))
+    commit(&api, Writer::of(&permit), name, Some(definition), cause, IfMatch::any_of([tag]))
         .await
         .map(|result| Json(Reviewed { result, warnings }))
 }
@@ -184,6 +216,7 @@ fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
         action: VersionAction::File,
         restores: None,
         current: of_mesh.iter().all(|version| !version.current),
+        summary: String::new(),
         definition: Some(FROM_FILE.to_owned()),
     });
     Some(Vec::from_iter(of_mesh.into_iter().chain(of_file)))
@@ -200,6 +233,7 @@ pub(crate) fn listed((stored, current): (Vec<history::Version>, Option<u64>)) ->
         action: version.cause.action,
         restores: version.cause.restores,
         current: current == Some(version.number),
+        summary: String::new(),
         definition: version.definition,
     });
     versions.collect()
