@@ -53,6 +53,9 @@ impl Members {
         let all: Vec<NodeId> = self.near.keys().chain(self.met.keys()).copied().collect();
         for node in all {
             self.ask_its_pop(node, now);
+            if self.met.get(&node).is_some_and(|record| record.path.is_bad && !record.is_out()) {
+                self.miss(node, now, out);
+            }
             self.settle(node, now, out);
             self.greet_or_forget(node, now, out);
         }
@@ -106,14 +109,14 @@ impl Members {
     }
 
     /// Picks three reachable intermediaries, which vary by round and by prober. Neighbours are probed through this PoP
-    /// if it has a third node, and remote nodes through other PoPs too.
+    /// if a third node of it is reachable, and remote nodes through other PoPs too.
     pub(super) fn vias(&self, target: NodeId, round: u32) -> Vec<NodeId> {
         let place = self.met.get(&target).map(|record| record.profile().place());
         let is_of_use = |(node, record): &(&NodeId, &Record)| {
             let is_beside_it = place.as_ref().is_some_and(|place| record.profile().stands_in(place));
             record.shown == Status::Alive && record.is_first_hand && **node != target && !is_beside_it
         };
-        let has_third = self.near.iter().any(|(node, record)| *node != target && record.status.is_in_ring());
+        let has_third = self.near.iter().any(|neighbour| is_of_use(&neighbour));
         let elsewhere = self.met.iter().filter(|_| place.is_some() || !has_third);
         let others = self.near.iter().chain(elsewhere).filter(is_of_use);
         let others: Vec<NodeId> = others.map(|(node, _)| *node).collect();

@@ -1,4 +1,4 @@
-//! Probes remote nodes that a caller is waiting for.
+//! Probes remote nodes that a caller is waiting for, or has failed to reach.
 //!
 //! Normally a node's PoP reports its death. If the whole PoP is silent, the timeout is long, because remote messages
 //! may be lost. The node is therefore probed directly and indirectly. If all probes fail, it times out like a

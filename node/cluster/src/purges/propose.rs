@@ -1,7 +1,7 @@
 //! Step 1, in a mesh: chooses the region that commits a change.
 //!
-//! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. Its
-//! own comes last if it is slow, or most voters are dead or unreachable. It repeats this until the deadline, because an election ends
+//! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. A
+//! region comes last if it is slow, or most voters are dead or unreachable. It repeats this until the deadline, because an election ends
 //! quickly. All attempts carry the same key, so a region commits the change once. Two regions may both commit it if the
 //! first does not respond, which is harmless.
 
@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use starling_link::{AskErrorKind, Peer};
 use starling_proto::{
     NodeId, UnixMs,
+    members::Status,
     purge::{Change, Region},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
@@ -218,6 +219,18 @@ impl Failures {
 }
 
 impl Replication {
+    /// Whether a region is worth asking before the others. That also holds before its group has formed.
+    fn may_commit_soon(&self, name: &str) -> bool {
+        let (view, roster) = (self.view.borrow().clone(), self.roster.borrow().clone());
+        let region = Region::new(name);
+        let voters = roster.voters_of(&region);
+        let members = voters.iter().filter_map(|voter| view.members.get(voter));
+        let alive = members.filter(|member| member.status == Status::Alive).count();
+        // A voter that takes no connections stays suspect. A lease shows that a detour reaches it.
+        let is_reached = voters.is_empty() || 2 * alive > voters.len() || self.leases.has(&region);
+        is_reached && !self.is_slow(name)
+    }
+
     /// An only voter with an old disk reuses positions until it meets a peer and begins a new epoch. This node would never
     /// apply such an entry, so it proposes the change again.
     async fn unless_reused(&self, key: u128, committed: Committed) -> Result<Committed, NotCommitted> {
@@ -249,10 +262,7 @@ impl Proposer for Replication {
     }
 
     fn may_have_quorum(&self) -> bool {
-        let region = self.logs().region();
-        // A voter that takes no connections stays suspect. A lease shows that a detour reaches it.
-        let is_reached = self.group.are_most_voters_alive() || self.leases.has(&Region::new(region));
-        self.group.may_have_quorum() && is_reached && !self.is_slow(region)
+        self.group.may_have_quorum() && self.may_commit_soon(self.logs().region())
     }
 
     fn ordering(&self, others: &[NodeId]) -> Vec<Option<NodeId>> {
@@ -265,7 +275,7 @@ impl Proposer for Replication {
         // A cache can only forward the proposal, and a suspect node may use up the time.
         nodes.sort_by_cached_key(|node| {
             let member = &view.members[node];
-            (self.is_slow(&member.profile.ticket.claim.region), member.status, !member.is_durable())
+            (!self.may_commit_soon(&member.profile.ticket.claim.region), member.status, !member.is_durable())
         });
         nodes
     }

@@ -468,11 +468,10 @@ impl Member {
             *self.forming.lock() = None;
             *self.ungrouped_since.lock() = None;
             self.abandoned.lock().take_if(|abandoned| running.group_id() > Some(*abandoned));
-            match metrics.state {
-                ServerState::Leader => {
-                    self.lead(&running, &mut leading).await;
-                }
-                _ => self.follow(&running, &metrics, &mut leading).await,
+            if running.leads() {
+                self.lead(&running, &mut leading).await;
+            } else {
+                self.follow(&running, &metrics, &mut leading).await;
             }
             let is_lacking = self.has_lost(known, &running).await;
             known = self.known_head();

@@ -287,11 +287,6 @@ impl Group {
         self.0.may_have_quorum()
     }
 
-    /// Whether most voters are not even suspect. That also holds before a group has formed.
-    pub(crate) fn are_most_voters_alive(&self) -> bool {
-        self.0.are_most_voters_alive()
-    }
-
     /// Hands leadership over, if this node has it, before it leaves. To be called before `run` is stopped.
     #[starling_base::boxed]
     pub async fn hand_over(&self, timeout: Duration) {

@@ -134,10 +134,6 @@ impl Member {
         !self.has_only_caches() && (self.voters().is_empty() || self.most_voters(works))
     }
 
-    pub fn are_most_voters_alive(&self) -> bool {
-        self.voters().is_empty() || self.most_voters(|voter| self.status_of(voter) == Status::Alive)
-    }
-
     /// Names the voters without which there is no quorum, and the remedy.
     fn absent_majority(&self) -> Option<String> {
         let (voters, region) = (self.voters(), &self.settings.region);

@@ -47,18 +47,23 @@ impl RosterManager {
         }
     }
 
-    /// The other live nodes that lag. A record counts only while its region works, since only that one takes it back.
+    /// The other live nodes that lag.
     pub(super) fn lagging(&self, view: &View) -> BTreeMap<NodeId, Region> {
-        let Parts { replication, records, .. } = &self.0.parts;
-        let all = Lagging::of(&records.catalog()).behind.into_iter();
-        all.filter(|(node, region)| is_live_peer(view, node) && replication.leases.has(region)).collect()
+        self.in_force(&Lagging::of(&self.0.parts.records.catalog()), view)
+    }
+
+    /// A record counts only while its region works, since only that one takes it back.
+    fn in_force(&self, recorded: &Lagging, view: &View) -> BTreeMap<NodeId, Region> {
+        let leases = &self.0.parts.replication.leases;
+        let all = recorded.behind.iter().map(|(node, region)| (*node, region.clone()));
+        all.filter(|(node, region)| is_live_peer(view, node) && leases.has(region)).collect()
     }
 
     pub(super) fn of_lag(&self, view: &View) -> Vec<Problem> {
-        let lagging = self.lagging(view);
-        let unwritten = Lagging::of(&self.0.parts.records.catalog()).unwritten.into_iter();
-        let nodes: BTreeSet<NodeId> =
-            unwritten.filter(|node| is_live_peer(view, node)).chain(lagging.keys().copied()).collect();
+        let recorded = Lagging::of(&self.0.parts.records.catalog());
+        let lagging = self.in_force(&recorded, view);
+        let unwritten = recorded.unwritten.into_iter().filter(|node| is_live_peer(view, node));
+        let nodes: BTreeSet<NodeId> = unwritten.chain(lagging.keys().copied()).collect();
         let problem = |node: &NodeId| {
             let name = view.name_of(node);
             let text = match lagging.get(node) {
@@ -88,13 +93,14 @@ impl RosterManager {
             }
         }
 
-        let lagging = self.lagging(&view);
+        let recorded = Lagging::of(&records.catalog());
+        let lagging = self.in_force(&recorded, &view);
         let new =
             awaited.iter().filter(|(node, (_, ticks))| *ticks > ticks_max && !lagging.contains_key(node));
         let new = new
             .map(|(node, _)| (node.to_string(), Some(region.to_string())))
             .inspect(|_| reach(RareBranch::LaggingNode));
-        let recorded = Lagging::of(&records.catalog()).behind.into_iter();
+        let recorded = recorded.behind.into_iter();
         let over = recorded.filter(|(node, behind)| behind == region && !awaited.contains_key(node));
         new.chain(over.map(|(node, _)| (node.to_string(), None))).collect()
     }

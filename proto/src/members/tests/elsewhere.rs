@@ -189,6 +189,27 @@ fn a_node_elsewhere_that_is_missed_and_not_found_is_dead_as_soon_as_a_neighbour(
 }
 
 #[test]
+fn an_unreached_node_of_a_silent_pop_is_dead_before_any_purge_waits_for_it() {
+    let mut fixture = Fixture::among(&[60]);
+    fixture.par_publishes(1, 1, &roster(&[1]));
+    fixture.feed(Input::LinkFailed { node: id(1), refused: true });
+    fixture.passes(6_000, &[60]);
+    assert_eq!(fixture.status(1), Some(Status::Suspect));
+    fixture.passes(500, &[60]);
+    assert_eq!(fixture.status(1), Some(Status::Dead));
+}
+
+#[test]
+fn a_neighbour_is_probed_through_another_pop_when_no_other_neighbour_is_reachable() {
+    let mut fixture = Fixture::among(&[60, 61]);
+    fixture.feed(Input::Greeted(Box::new(state(profile_in(70, "us", "nyc"), 1))));
+    fixture.feed(Input::LinkFailed { node: id(60), refused: true });
+    assert_eq!(fixture.probes(), [(id(60), None), (id(60), Some(id(61)))]);
+    fixture.feed(Input::LinkFailed { node: id(61), refused: true });
+    assert_eq!(fixture.probes(), [(id(61), None), (id(61), Some(id(70)))]);
+}
+
+#[test]
 fn a_suspect_remote_node_lives_while_a_probe_finds_it_or_its_pop_lists_it() {
     let mut silent = Fixture::among(&[60]);
     silent.feed(Input::Greeted(Box::new(state(profile_in(70, "us", "nyc"), 1))));
