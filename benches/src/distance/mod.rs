@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `rows` | the table: what is compared, and the targets |
 //! | `site` | a network of namespaces with its servers |
+//! | `tunnel` | a connector or `ssh -R` between the origin and the node |
 //! | `work` | what the clients do, and the figure that results |
 //! | `transfer` | one request, in any version of HTTP |
 
 mod rows;
 mod site;
 mod transfer;
+mod tunnel;
 mod work;
 
 pub use self::{

@@ -17,6 +17,10 @@ pub struct Trial {
 pub(super) enum Work {
     /// MB/s of this many cold downloads together.
     Cold(usize),
+    /// MB/s of a cold download of 1 GiB.
+    LongDownload,
+    /// MB/s of an upload of 1 GiB to a distant origin.
+    LongUpload,
     /// MB/s of a cold download beside this many paused ones.
     BesidePaused(usize, Content),
     /// Seconds for a small miss beside four downloads.
@@ -53,6 +57,10 @@ pub(super) enum Via {
     Edge,
     /// A node that asks a second one beside the origin.
     Shield,
+    /// A node that a connector beside the origin has dialled.
+    Connector,
+    /// A node to whose machine the origin has forwarded its port with `ssh -R`.
+    Ssh,
 }
 
 impl Trial {
@@ -127,7 +135,7 @@ fn rounded(figure: f64) -> String {
 }
 
 pub fn rows() -> Vec<Row> {
-    [between_pops("shield", Via::Shield), between_pops("edge", Via::Edge), of_visitors()]
+    [between_pops("shield", Via::Shield), between_pops("edge", Via::Edge), of_visitors(), of_connectors()]
         .into_iter()
         .flatten()
         .collect()
@@ -168,6 +176,38 @@ fn between_pops(hop: &str, via: Via) -> Vec<Row> {
             rows.push(if count == 3 { row.beside_nginx() } else { row });
         }
     }
+    rows
+}
+
+fn of_connectors() -> Vec<Row> {
+    use {Target::*, Work::*};
+    let trial = |work, loss_percent| Trial {
+        work,
+        via: Via::Connector,
+        kernel: "bbr",
+        rate_mbit: 200.0,
+        loss_percent,
+    };
+    let row = |name: &str, ours, (other, via), target| Row {
+        reference: Some((other, Trial { via, ..ours })),
+        ..Row::new(format!("connector: {name}"), ours, target)
+    };
+    let public = ("a public origin", Via::Edge);
+
+    let mut rows = Vec::new();
+    for (kind, work) in [("cold download", LongDownload), ("upload", LongUpload)] {
+        for loss_percent in [0.0, 1.0] {
+            let name = format!("{kind} of 1 GiB, {loss_percent} % loss, MB/s");
+            rows.push(row(&name, trial(work, loss_percent), public, RatioAtLeast(0.9)));
+            rows.push(row(&name, trial(work, loss_percent), ("ssh -R", Via::Ssh), RatioAtLeast(1.0)));
+        }
+    }
+    rows.push(row("first byte of a miss, ms", trial(FirstByte, 0.0), public, RatioAtMost(1.1)));
+    let beside_paused = trial(BesidePaused(3, Content::Private), 0.0);
+    rows.push(
+        row("beside 3 paused downloads, MB/s", beside_paused, public, RatioAtLeast(0.9))
+            .against("its rate alone", Cold(1)),
+    );
     rows
 }
 

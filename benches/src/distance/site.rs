@@ -23,7 +23,10 @@ use starling_testbed::{
 };
 use tempfile::TempDir;
 
-use super::rows::{Trial, Via, Work};
+use super::{
+    rows::{Trial, Via, Work},
+    tunnel::FORWARDED_PORT,
+};
 use crate::{
     process::Process,
     servers::{Identity, nginx, wait_until_listening},
@@ -36,8 +39,9 @@ pub(super) const SMALL: u64 = 100_000;
 pub(super) const MEDIUM: u64 = 20_000_000;
 pub(super) const LARGE: u64 = 100_000_000;
 pub(super) const FILM: u64 = 1_000_000_000;
+pub(super) const GIBIBYTE: u64 = 1 << 30;
 
-const NEAR: &str = "near-1";
+pub(super) const NEAR: &str = "near-1";
 pub(super) const FAR: &str = "far-1";
 
 pub struct Programs {
@@ -50,12 +54,12 @@ pub struct Programs {
 }
 
 pub(super) struct Site<'a> {
-    programs: &'a Programs,
+    pub(super) programs: &'a Programs,
     pub trial: Trial,
     /// The proxy is the last.
     servers: Vec<Process>,
     identity: Identity,
-    network: NetGuard,
+    pub(super) network: NetGuard,
     dir: TempDir,
 }
 
@@ -69,11 +73,17 @@ impl<'a> Site<'a> {
             create_cluster_key(&programs.starling, site.dir.path())?;
             site.servers.push(site.node(FAR)?);
         }
+        if trial.via == Via::Ssh {
+            site.servers.extend(site.ssh()?);
+        }
         site.servers.push(if trial.via == Via::Nginx {
             site.nginx_proxy()
         } else {
             site.node(site.proxy())
         }?);
+        if trial.via == Via::Connector {
+            site.servers.insert(0, site.connector()?);
+        }
         Ok(site)
     }
 
@@ -90,7 +100,7 @@ impl<'a> Site<'a> {
     pub fn at<T: Send>(&self, machine: &str, work: impl AsyncFnOnce() -> Result<T> + Send) -> Result<T> {
         net::inside(&self.place(machine).namespace, || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(async { tokio::time::timeout(Duration::from_secs(120), work()).await? })
+            runtime.block_on(async { tokio::time::timeout(Duration::from_secs(900), work()).await? })
         })?
     }
 
@@ -115,11 +125,11 @@ impl<'a> Site<'a> {
         }
     }
 
-    fn place(&self, machine: &str) -> &Place {
+    pub(super) fn place(&self, machine: &str) -> &Place {
         &self.network.net().places[machine]
     }
 
-    fn subdirectory(&self, name: &str) -> Result<PathBuf> {
+    pub(super) fn subdirectory(&self, name: &str) -> Result<PathBuf> {
         let dir = self.dir.path().join(name);
         fs::create_dir(&dir)?;
         Ok(dir)
@@ -127,7 +137,7 @@ impl<'a> Site<'a> {
 
     fn origin(&self) -> Result<Process> {
         let files = self.subdirectory("files")?;
-        for bytes in [TINY, SMALL, MEDIUM, LARGE, FILM] {
+        for bytes in [TINY, SMALL, MEDIUM, LARGE, FILM, GIBIBYTE] {
             let file = File::create(files.join(bytes.to_string()))?;
             file.set_len(bytes)?;
             file.set_modified(SystemTime::now() - Duration::from_secs(86_400))?;
@@ -200,14 +210,18 @@ limits.write_idle_timeout_ms = "10m"
 [[services]]
 name = "distance"
 hosts = ["*"]
-origins = ["https://{origin}"]
+origins = ["{origin}"]
 origin.ca_file = {cert_file:?}
 origin.sni = "localhost"
 origin.concurrency_max = 8192
 {shield}
 {more}
 "#,
-            origin = self.network.net().origin.address,
+            origin = match self.trial.via {
+                Via::Connector => "connector+https://far".to_owned(),
+                Via::Ssh => format!("https://{address}:{FORWARDED_PORT}"),
+                _ => format!("https://{}", self.network.net().origin.address),
+            },
             shield = if has_shield { r#"shield_region = "far-region""# } else { "" },
             more = self.programs.more,
         );

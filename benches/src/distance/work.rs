@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     rows::{Content, Trial, Via, Work},
-    site::{FAR, FILM, LARGE, MEDIUM, Programs, SMALL, Site, TINY},
+    site::{FAR, FILM, GIBIBYTE, LARGE, MEDIUM, Programs, SMALL, Site, TINY},
     transfer::Transfer,
 };
 use crate::{
@@ -72,6 +72,8 @@ async fn work(site: &Site<'_>) -> Result<f64> {
     };
     match site.trial.work {
         Work::Cold(count) => rate(&client, count, || cold(LARGE)).await,
+        Work::LongDownload => Ok(GIBIBYTE as f64 / 1e6 / seconds(&client, &cold(GIBIBYTE)).await?),
+        Work::LongUpload => upload_rate(&client, GIBIBYTE).await,
         Work::Hit(version) => rate(&site.client(version)?, 1, || hit(MEDIUM)).await,
         Work::LocalHit => {
             Ok(MEDIUM as f64 / 1e6 / median_seconds(&site.client(Version::Three)?, || hit(MEDIUM)).await?)
@@ -104,11 +106,7 @@ async fn work(site: &Site<'_>) -> Result<f64> {
             wait_until_quiet(site).await?;
             Ok((site.counts().await?.bytes - before.bytes) as f64 / 1e6)
         }
-        Work::Upload(version) => {
-            let upload = vec![0; MEDIUM as usize].into();
-            let transfer = Transfer { path: "/upload".to_owned(), upload, ..Transfer::default() };
-            Ok(MEDIUM as f64 / 1e6 / seconds(&site.client(version)?, &transfer).await?)
-        }
+        Work::Upload(version) => upload_rate(&site.client(version)?, MEDIUM).await,
         Work::Memory(content) => {
             let (idle, mut most) = (site.resident_bytes(), 0);
             let _paused = pause(&client, 2_000, content).await?;
@@ -153,6 +151,12 @@ async fn rate(client: &Client, count: usize, transfer: impl Fn() -> Transfer) ->
     timeout(TIME_MAX, all).await.ok().transpose()?;
     let bytes: u64 = transfers.iter().map(|transfer| transfer.received.get()).sum();
     Ok(bytes as f64 / 1e6 / start.elapsed().as_secs_f64())
+}
+
+async fn upload_rate(client: &Client, bytes: u64) -> Result<f64> {
+    let upload = vec![0; bytes as usize].into();
+    let transfer = Transfer { path: "/upload".to_owned(), upload, ..Transfer::default() };
+    Ok(bytes as f64 / 1e6 / seconds(client, &transfer).await?)
 }
 
 async fn keep_downloading(client: &Client) -> Result<Infallible> {

@@ -226,7 +226,7 @@ impl Acceptor {
     }
 
     async fn serve_tls(&self, tls: &Tls, stream: TcpStream, peer: (SocketAddr, SocketAddr)) {
-        let Some(accepted) = Box::pin(tls.accept(stream, &self.shared)).await else { return };
+        let Some(accepted) = Box::pin(tls.accept(stream, peer.0, &self.shared)).await else { return };
         let client = self.client(peer, (Scheme::Https, false), accepted.shown, self.offer);
         if accepted.is_http2 {
             Box::pin(h2::serve(accepted.stream, Bytes::new(), client)).await;

@@ -167,6 +167,14 @@ impl Front {
         self.is_outlived = true;
     }
 
+    /// Hands the TLS connections that offer this ALPN protocol to `divert`.
+    #[doc(hidden)]
+    pub fn divert(&mut self, protocol: &'static [u8], divert: tls::Divert) {
+        if let Some(tls) = &mut self.tls {
+            tls.diverted = Some((protocol, divert));
+        }
+    }
+
     pub fn counters(&self) -> Arc<Counters> {
         self.shared.counters.clone()
     }

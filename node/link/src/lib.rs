@@ -86,6 +86,7 @@ pub use metrics::LinkMetrics;
 pub use path::PathStats;
 pub use server::{Answering, BodySender};
 pub use settings::{Carrier, LinkError, Peer, Settings};
+pub use tls::{mutual_tls, owner_of};
 
 use self::{auth::Authenticator, events::EventSenders, metrics::Totals, peers::Peers, settings::Limits};
 

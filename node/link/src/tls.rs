@@ -108,6 +108,16 @@ impl Configs {
     }
 }
 
+/// The configurations for another protocol whose ends prove their keys as nodes do. [`owner_of`] gives the other end's key.
+pub fn mutual_tls(keypair: &Keypair, protocol: &[u8]) -> Result<(ClientConfig, ServerConfig), String> {
+    let configs = Configs::new(keypair)?;
+    let mut client = Arc::unwrap_or_clone(configs.client);
+    let mut server = Arc::unwrap_or_clone(configs.server);
+    client.alpn_protocols = vec![protocol.to_vec()];
+    server.alpn_protocols = vec![protocol.to_vec()];
+    Ok((client, server))
+}
+
 /// The peer's id after a successful handshake that negotiated `protocol`.
 pub(super) fn shown_by(
     certificates: Option<&[CertificateDer<'_>]>,
@@ -120,7 +130,7 @@ pub(super) fn shown_by(
 }
 
 /// The id that a verified certificate carries.
-pub(super) fn owner_of(certificates: Option<&[CertificateDer<'_>]>) -> Result<NodeId, String> {
+pub fn owner_of(certificates: Option<&[CertificateDer<'_>]>) -> Result<NodeId, String> {
     let [certificate] = certificates.unwrap_or_default() else {
         return Err("it showed no certificate".to_owned());
     };

@@ -4,8 +4,9 @@ pub mod certificates;
 mod managed;
 mod tickets;
 
-use std::sync::Arc;
+use std::{io, net::SocketAddr, sync::Arc};
 
+use futures_util::future::BoxFuture;
 use rustls::{
     ServerConfig,
     crypto::aws_lc_rs,
@@ -13,7 +14,7 @@ use rustls::{
 };
 use starling_base::{clock::Clock, secret::ClusterSecret};
 use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsAcceptor, server::TlsStream};
 
 use self::certificates::{Certificate, CertificateError, CertificateResolver, Validity};
 pub use self::managed::{Demand, Managed};
@@ -37,11 +38,17 @@ pub enum TlsError {
 /// The SNI name, and the certificate presented for it.
 pub(crate) type Presented = (String, Arc<Certificate>);
 
+/// Takes over a connection from this client. Until the future ends, the limits on handshakes and connections hold for it.
+pub type Divert =
+    Arc<dyn Fn(StartHandshake<TcpStream>, SocketAddr) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
+
 /// Accepts TLS connections.
 #[derive(Clone)]
 pub(crate) struct Tls {
     acceptor: TlsAcceptor,
     chooser: Arc<CertificateResolver>,
+    /// An ALPN protocol that is not HTTP, and who speaks it.
+    pub(crate) diverted: Option<(&'static [u8], Divert)>,
 }
 
 /// A connection after its handshake.
@@ -73,7 +80,7 @@ impl Tls {
             Some(secret) => Arc::new(Tickets { secret, clock: Clock::start() }),
             None => aws_lc_rs::Ticketer::new()?,
         };
-        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), chooser })
+        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), chooser, diverted: None })
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
@@ -137,19 +144,29 @@ impl Tls {
         is_wanted.then(|| (managed, name.to_owned()))
     }
 
-    /// Performs the handshake. Returns `None` after a failure, which is counted, or an ACME challenge.
+    /// Performs the handshake. Returns `None` after a failure, which is counted, an ACME challenge or a diversion.
     ///
     /// Handshakes have no limit beside that of connections: they mostly wait for their clients, who could hold all its slots.
-    pub(crate) async fn accept(&self, stream: TcpStream, shared: &Shared) -> Option<Accepted> {
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+        shared: &Shared,
+    ) -> Option<Accepted> {
         let handshake = async {
             let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+            if let Some((protocol, divert)) = &self.diverted
+                && begun.client_hello().alpn().is_some_and(|mut offered| offered.any(|one| one == *protocol))
+            {
+                return divert(begun, from).await.map(|()| None);
+            }
             if let Some((managed, name)) = self.demanded(&begun.client_hello()) {
                 managed.demand(name).await;
             }
-            begun.into_stream(Arc::clone(self.acceptor.config())).await
+            begun.into_stream(Arc::clone(self.acceptor.config())).await.map(Some)
         };
         let mut stream = match timeout(shared.limits.handshake_timeout, handshake).await {
-            Ok(Ok(stream)) => stream,
+            Ok(Ok(stream)) => stream?,
             Ok(Err(error)) => {
                 tracing::debug!(%error, "a TLS handshake failed");
                 shared.counters.handshake_failures.increment();

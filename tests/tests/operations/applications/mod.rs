@@ -4,13 +4,13 @@ use starling_tests::{binary, python, require};
 
 use crate::waf;
 
-async fn play(program: &str, needs: &[&str]) {
+async fn play(program: &str, needs: &[&str], flags: &[&str]) {
     for need in ["nginx", "openssl"].iter().chain(needs) {
         require(need);
     }
     let home = tempfile::tempdir().unwrap();
     let mut lab = python("tests/tests/operations/applications", home.path());
-    lab.args(["run.py", program]).env("STARLING", binary()).env("CRS", waf::CRS);
+    lab.args(["run.py", program]).args(flags).env("STARLING", binary()).env("CRS", waf::CRS);
     // Other tests can stall a node for longer than the promised second.
     lab.env("LAB_WRITE_SECONDS", "3");
     for name in ["CHROMIUM", "LAB_WRITE_SECONDS"] {
@@ -24,7 +24,7 @@ macro_rules! programs {
     ($($program:ident: $needs:expr,)*) => {$(
         #[tokio::test]
         async fn $program() {
-            crate::applications::play(stringify!($program), &$needs).await;
+            crate::applications::play(stringify!($program), &$needs, &[]).await;
         }
     )*};
 }
@@ -36,6 +36,21 @@ programs! {
 }
 
 mod long {
+    #[tokio::test]
+    async fn gitea_through_a_connector() {
+        super::play("gitea", &["gitea", "crs"], &["--connector"]).await;
+    }
+
+    #[tokio::test]
+    async fn nginx_through_a_connector() {
+        super::play("nginx", &[], &["--connector"]).await;
+    }
+
+    #[tokio::test]
+    async fn webdav_through_a_connector() {
+        super::play("webdav", &["apache", "crs"], &["--connector"]).await;
+    }
+
     programs! {
         dokuwiki: ["dokuwiki"],
         live_stream: ["ffmpeg"],

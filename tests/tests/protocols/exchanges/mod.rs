@@ -11,6 +11,7 @@
 mod case;
 mod claims;
 mod client;
+mod connectors;
 mod long;
 mod origin;
 mod resolver;
@@ -30,7 +31,7 @@ use self::{
     case::{Case, Habit, LARGE_BYTES, Protocol, SHARD_BYTES},
     claims::Run,
     client::{Endpoint, visit},
-    origin::{NEW_ADDRESS, Origin},
+    origin::{NEW_ADDRESS, Origin, Reach},
     resolver::{Resolver, TTL_S},
 };
 
@@ -47,15 +48,23 @@ const IDLE_TIME: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_succeeds_directly_succeeds_through_one_node() {
-    explore(1, if long_mode() { 0..9_500 } else { 0..120 }).await;
+    explore(1, Reach::Address, if long_mode() { 0..9_500 } else { 0..120 }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_succeeds_directly_succeeds_through_three_nodes() {
-    explore(3, if long_mode() { 9_500..10_000 } else { 9_500..9_580 }).await;
+    explore(3, Reach::Address, if long_mode() { 9_500..10_000 } else { 9_500..9_580 }).await;
 }
 
-async fn explore(nodes: usize, seeds: Range<u64>) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_succeeds_directly_succeeds_through_a_connector() {
+    explore(1, Reach::Connector, if long_mode() { 0..1_000 } else { 0..30 }).await;
+    if long_mode() {
+        explore(3, Reach::Connector, 9_500..9_700).await;
+    }
+}
+
+async fn explore(nodes: usize, reach: Reach, seeds: Range<u64>) {
     let number = |text: &str| text.parse::<u64>().expect("a number");
     let seeds = env::var("STARLING_SEEDS").map_or(seeds, |text| match text.split_once("..") {
         Some((first, end)) => number(first)..number(end),
@@ -64,8 +73,9 @@ async fn explore(nodes: usize, seeds: Range<u64>) {
     // Large files take most of the time, and have their own paths mainly in a mesh.
     let cases = Vec::from_iter(seeds.map(|seed| Case::draw(seed, if nodes == 1 { 0.1 } else { 0.5 })));
     let mut failures = BTreeMap::<_, Vec<u64>>::new();
-    for batch in cases.chunks(CASES_PER_MESH) {
-        for (case, claim, evidence) in run_batch(batch, nodes).await {
+    // Each connector is a process.
+    for batch in cases.chunks(if reach == Reach::Connector { CASES_AT_ONCE } else { CASES_PER_MESH }) {
+        for (case, claim, evidence) in run_batch(batch, nodes, reach).await {
             let habit = format!("{:?}", case.habit).split(['(', ' ']).next().unwrap().to_owned();
             let seeds = failures.entry((claim, habit)).or_default();
             if seeds.len() < 3 {
@@ -85,7 +95,7 @@ async fn explore(nodes: usize, seeds: Range<u64>) {
     assert!(failures.is_empty(), "some claims are contradicted");
 }
 
-async fn run_batch(cases: &[Case], size: usize) -> Vec<(Case, &'static str, String)> {
+async fn run_batch(cases: &[Case], size: usize, reach: Reach) -> Vec<(Case, &'static str, String)> {
     let dir = tempfile::tempdir().unwrap();
     let resolver = &Resolver::start(dir.path()).await;
     let origins: Vec<_> = stream::iter(cases.to_vec()).then(Origin::start).collect().await;
@@ -98,7 +108,7 @@ async fn run_batch(cases: &[Case], size: usize) -> Vec<(Case, &'static str, Stri
     let tls = ["--cert", files.cert.to_str().unwrap(), "--key", files.key.to_str().unwrap()];
     let https = || format!("--https=127.0.0.1:{}", free_port());
     let wrapper = Vec::from_iter(resolver.wrapper.iter().map(String::as_str));
-    let services = String::from_iter(origins.iter().map(Origin::toml));
+    let services = String::from_iter(origins.iter().map(|origin| origin.toml(reach)));
     let (node, mesh);
     let nodes = if size == 1 {
         node = Node::builder().under(&wrapper).args(&[&https()]).args(&tls).toml(services).start().await;
@@ -119,6 +129,10 @@ async fn run_batch(cases: &[Case], size: usize) -> Vec<(Case, &'static str, Stri
     };
 
     let nodes = &nodes;
+    let _connectors = match reach {
+        Reach::Address => Vec::new(),
+        Reach::Connector => connectors::start(&origins, nodes, &wrapper).await,
+    };
     let large_turns = &Semaphore::new(LARGE_CASES_AT_ONCE);
     let compare = async |origin: &Origin| {
         let case = &origin.site.case;

@@ -36,6 +36,13 @@ pub enum Role {
     Storage,
 }
 
+/// How nodes reach an origin.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Reach {
+    Address,
+    Connector,
+}
+
 #[derive(Clone)]
 pub struct Asked {
     pub target: String,
@@ -118,23 +125,40 @@ impl Origin {
         self.servers.lock().unwrap().pop();
     }
 
-    /// Its service.
-    pub fn toml(&self) -> String {
-        let Site { case, storage, .. } = &*self.site;
-        let Self { address, mirror, .. } = self;
-        let scheme = if case.origin_speaks_http2 { "h2c" } else { "http" };
-        let origins = match case.habit {
+    pub fn service(&self) -> String {
+        format!("s{}", self.site.case.seed)
+    }
+
+    /// The URL of its server, and that of a mirror if the case has one.
+    pub fn urls(&self) -> Vec<String> {
+        let Self { address, mirror, site, .. } = self;
+        let scheme = if site.case.origin_speaks_http2 { "h2c" } else { "http" };
+        match site.case.habit {
             // An origin with a name may be on another machine, to which connections are worth more.
             Habit::FewThreads | Habit::SilentResolver | Habit::Moves => {
-                format!("'{scheme}://{}:{}'", self.name(), address.port())
+                vec![format!("{scheme}://{}:{}", self.name(), address.port())]
             }
+            Habit::FailingMirror { .. } => {
+                vec![format!("{scheme}://{address}"), format!("{scheme}://{mirror}")]
+            }
+            _ => vec![format!("{scheme}://{address}")],
+        }
+    }
+
+    /// Its service.
+    pub fn toml(&self, reach: Reach) -> String {
+        let Site { case, storage, .. } = &*self.site;
+        let address = self.address;
+        let mut urls = self.urls();
+        if reach == Reach::Connector {
+            let scheme = if case.origin_speaks_http2 { "connector+h2c" } else { "connector" };
+            urls = (0..urls.len()).map(|number| format!("{scheme}://{}-{number}", self.service())).collect();
+        }
+        let origins = match case.habit {
             Habit::FailingMirror { is_backup, .. } => {
-                format!(
-                    "'{scheme}://{address}', {{ url = '{scheme}://{mirror}', priority = {} }}",
-                    u8::from(is_backup)
-                )
+                format!("'{}', {{ url = '{}', priority = {} }}", urls[0], urls[1], u8::from(is_backup))
             }
-            _ => format!("'{scheme}://{address}'"),
+            _ => format!("'{}'", urls[0]),
         };
         let more = match case.habit {
             Habit::LinksWorkOnce(Link::Unkeyed) => "rules = [{ query_deny = ['token'] }]".to_owned(),

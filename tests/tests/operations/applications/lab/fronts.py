@@ -110,11 +110,15 @@ class Mesh(Direct):
             program.before_service(site)
         service = program.SERVICE(site) if callable(program.SERVICE) else program.SERVICE
         definition = self.folder / "site.toml"
-        definition.write_text(f'hosts = ["{HOST}"]\norigins = ["http://127.0.0.1:{self.lab.counter_port}"]\n{service}')
+        definition.write_text(f'hosts = ["{HOST}"]\norigins = ["{self.prepare_origin()}"]\n{service}')
         self.starling("services", "set", "site", definition)
         if hasattr(program, "after_service"):
             program.after_service(site)
         until("the nodes have applied the same", self.has_converged)
+
+    def prepare_origin(self) -> str:
+        """Returns the URL at which the nodes reach the program."""
+        return f"http://127.0.0.1:{self.lab.counter_port}"
 
     def start_nodes(self) -> None:
         lab = self.lab
@@ -159,3 +163,13 @@ class Mesh(Direct):
 
     def starling(self, *arguments) -> str:
         return run([STARLING, *arguments, "--admin", self.admin_url], cwd=self.lab.home, env=environment(self.folder))
+
+
+class MeshWithConnector(Mesh):
+    """The same nodes, which reach the program only through a connector."""
+
+    def prepare_origin(self) -> str:
+        token = self.starling("connectors", "create", "lab", "--service=site")
+        connector = self.launch("connector", [STARLING, "connect", token, "--to", super().prepare_origin()])
+        until("the connector has reached all nodes", lambda: connector.log.read_text().count("connected") >= len(self.NODES))
+        return "connector://lab"

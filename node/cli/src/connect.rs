@@ -1,0 +1,68 @@
+//! `starling connect`: runs a connector beside an origin.
+
+use clap::Args;
+use futures_util::FutureExt;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use starling_app::config::LogSettings;
+use starling_connector::agent::{self, Target};
+use starling_proto::Authority;
+
+use super::{ClientError, DONE, events::log_to_stderr, interruption};
+
+/// Each connection in use takes two files.
+const FILES_MAX: usize = 32_768;
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  starling connect TOKEN --to http://localhost:3000\n  starling connect TOKEN --to unix:/run/app.sock --address www.example.org:443\n\nExit codes: 0 stopped, 1 failed or revoked, 2 usage."
+)]
+pub(super) struct ConnectOptions {
+    /// The token of `starling connectors create`; the variable hides it from other users of this machine
+    #[arg(env = "STARLING_CONNECT_TOKEN", hide_env_values = true)]
+    token: String,
+    /// The only server that the mesh can reach: `http://HOST:PORT`, `https://HOST:PORT`, `h2c://HOST:PORT` or `unix:/PATH`
+    #[arg(long, value_name = "URL", env = "STARLING_CONNECT_TO")]
+    to: Target,
+    /// Also look for nodes here, such as at a site's name or a load balancer [repeatable]
+    #[arg(long, value_name = "HOST:PORT", env = "STARLING_CONNECT_ADDRESS", value_delimiter = ',', value_parser = host_and_port)]
+    address: Vec<String>,
+    /// Reach the nodes through this HTTP proxy; an empty value means none
+    #[arg(long, value_name = "URL", env = "HTTPS_PROXY", hide_env_values = true)]
+    proxy: Option<String>,
+    /// Log events from this level on
+    #[arg(long, value_name = "LEVEL", default_value = "info", value_parser = ["error", "warn", "info", "debug"])]
+    log_level: String,
+}
+
+pub(super) async fn run(options: ConnectOptions) -> Result<u8, ClientError> {
+    log_to_stderr(&LogSettings { level: options.log_level, ..LogSettings::default() });
+    // Huge pages would multiply the little memory that a connector needs.
+    let _ = nix::sys::prctl::set_thp_disable(true);
+    // The token and the proxy are parsed here, because clap's errors would repeat their secrets.
+    let proxy = options.proxy.or_else(|| std::env::var("https_proxy").ok()).filter(|url| !url.is_empty());
+    let options = agent::Options {
+        token: options.token.parse().map_err(failed)?,
+        target: options.to,
+        addresses: options.address,
+        proxy: proxy.map(|url| url.parse()).transpose().map_err(failed)?,
+        connections_max: raise_open_files().min(FILES_MAX) / 2,
+    };
+    agent::run(options, interruption()?.boxed()).await.map_err(failed)?;
+    Ok(DONE)
+}
+
+/// Raises the limit of open files as far as allowed, and returns it.
+fn raise_open_files() -> usize {
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return FILES_MAX };
+    let files = setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard);
+    usize::try_from(files).unwrap_or(FILES_MAX)
+}
+
+fn failed(error: impl ToString) -> ClientError {
+    ClientError::Failed(error.to_string())
+}
+
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    let has_port = Authority::parse(text).is_some_and(|address| address.port().is_some());
+    if has_port { Ok(text.to_owned()) } else { Err("write a host and a port, such as www.example.org:443") }
+}

@@ -1,0 +1,41 @@
+//! Tries several ways to one end, without waiting long for a silent one.
+
+use std::{io, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
+
+/// An attempt runs alone for this long.
+const HEAD_START: Duration = Duration::from_secs(1);
+
+/// Begins each attempt when an earlier one has failed or had its head start. Returns the first success, or all errors.
+pub(crate) async fn first_success<T, E>(
+    attempts: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<T, Vec<E>> {
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut errors = Vec::new();
+    loop {
+        running.extend(waiting.next());
+        match timeout(HEAD_START, running.next()).await {
+            Ok(Some(Ok(success))) => return Ok(success),
+            Ok(Some(Err(error))) => errors.push(error),
+            Ok(None) => return Err(errors),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Connects to the first address of `HOST:PORT` that answers.
+pub(crate) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
+    let attempts = lookup_host(address).await?.map(TcpStream::connect).collect();
+    let last = |mut errors: Vec<io::Error>| {
+        errors.pop().unwrap_or_else(|| io::Error::other("the name has no address"))
+    };
+    let socket = first_success(attempts).await.map_err(last)?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}

@@ -1,0 +1,213 @@
+//! A node's connectors. A dial uses one of the node's own sessions (`session`), or else those of another node (`peers`).
+
+mod accept;
+mod carried;
+mod connector;
+mod directory;
+mod peers;
+mod session;
+mod stock;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+use starling_base::{
+    identity::Identity,
+    metrics::{By, Collector, Scrape, expose},
+    problem::Problem,
+    records::Records,
+    tasks::Tasks,
+};
+use starling_origin::connector::{Open, Opened, Wanted};
+use starling_proto::{
+    members::View,
+    purge::{Catalog, kinds::CONNECTOR},
+    roster::Public,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval, timeout_at},
+};
+use tokio_rustls::TlsConnector;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use self::connector::{Presence, Report};
+use self::{connector::Connector, directory::Directory};
+use crate::{
+    Registration,
+    wire::{DialError, PROTOCOL},
+};
+
+const DIRECTORY_EVERY: Duration = Duration::from_secs(1);
+/// Agents need this long to find a node that has restarted, so its first dials wait for them.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(4);
+/// The addresses in a token.
+const SEEDS_MAX: usize = 8;
+
+pub struct Parts {
+    pub identity: Arc<Identity>,
+    pub records: Records,
+    pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+    /// Where visitors reach this node.
+    pub public: watch::Receiver<Public>,
+    pub tasks: TaskTracker,
+    pub stop: CancellationToken,
+}
+
+#[derive(Clone)]
+pub struct Hub(Arc<Inner>);
+
+struct Inner {
+    parts: Parts,
+    client: TlsConnector,
+    server: Arc<ServerConfig>,
+    connectors: Mutex<BTreeMap<String, Arc<Connector>>>,
+    /// It is kept current only while the mesh has a connector.
+    directory: watch::Sender<Arc<Directory>>,
+    started: Instant,
+}
+
+impl Hub {
+    pub fn start(parts: Parts) -> Self {
+        let (client, server) = starling_link::mutual_tls(&parts.identity.keypair, PROTOCOL)
+            .expect("a node's key can sign a certificate");
+        let hub = Self(Arc::new(Inner {
+            parts,
+            client: Arc::new(client).into(),
+            server: Arc::new(server),
+            connectors: Mutex::default(),
+            directory: watch::Sender::default(),
+            started: Instant::now(),
+        }));
+        let Parts { records, tasks, stop, .. } = &hub.0.parts;
+        let catalog = records.catalog();
+        hub.apply_records(&catalog, &Catalog::default());
+        tasks.keep_until("connectors", stop, hub.clone().follow_mesh(catalog));
+        tasks.keep_until("connectors at other nodes", stop, hub.clone().find_holders());
+        hub
+    }
+
+    /// What the pools of origins dial with.
+    pub fn opener(&self) -> Box<dyn Open> {
+        Box::new(Opener(Arc::downgrade(&self.0)))
+    }
+
+    /// The addresses for a new token. There are none if no node listens for HTTPS.
+    pub fn seeds(&self) -> Vec<String> {
+        let addresses = self.current_directory().nodes.into_iter().flat_map(|node| node.addresses);
+        addresses.take(SEEDS_MAX).map(|address| address.to_string()).collect()
+    }
+
+    pub fn reports(&self) -> Vec<Report> {
+        self.connectors().iter().map(|connector| connector.report()).collect()
+    }
+
+    pub fn diagnosis(&self) -> Vec<Problem> {
+        self.connectors().iter().flat_map(|connector| connector.diagnosis()).collect()
+    }
+
+    fn connector(&self, name: &str) -> Option<Arc<Connector>> {
+        self.0.connectors.lock().get(name).cloned()
+    }
+
+    fn connectors(&self) -> Vec<Arc<Connector>> {
+        self.0.connectors.lock().values().cloned().collect()
+    }
+
+    async fn dial(self, wanted: Wanted) -> io::Result<Opened> {
+        let Some(connector) = self.connector(&wanted.connector) else {
+            return Err(io::Error::other(format!(
+                "the connector {} is revoked, or was never created",
+                wanted.connector
+            )));
+        };
+        let session_begun = connector.session_begun.notified();
+        let mut opened = connector.open(&wanted).await;
+        if matches!(opened, Err(DialError::Away)) {
+            opened = self.open_through_peer(&connector, &wanted).await;
+        }
+        if matches!(opened, Err(DialError::Away))
+            && timeout_at(self.0.started + RETURN_TIMEOUT, session_begun).await.is_ok()
+        {
+            opened = connector.open(&wanted).await;
+        }
+        opened.map_err(|error| io::Error::other(connector.explain(&error)))
+    }
+
+    async fn follow_mesh(self, mut applied: Arc<Catalog>) {
+        let mut catalogs = self.0.parts.records.watch();
+        let mut ticks = interval(DIRECTORY_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let catalog = Arc::clone(&catalogs.borrow_and_update());
+            self.apply_records(&catalog, &applied);
+            applied = catalog;
+            let has_connectors = !self.0.connectors.lock().is_empty();
+            tokio::select! {
+                Ok(()) = catalogs.changed() => {}
+                _ = ticks.tick(), if has_connectors => self.update_directory(),
+                else => return,
+            }
+        }
+    }
+
+    fn apply_records(&self, catalog: &Catalog, earlier: &Catalog) {
+        let changed = catalog.changed_records(earlier, CONNECTOR.name);
+        if !changed.is_empty() {
+            self.update_directory();
+        }
+        let mut connectors = self.0.connectors.lock();
+        for name in changed {
+            let registration = Registration::of(catalog, name);
+            if registration.as_ref() == connectors.get(name).map(|known| &known.registration) {
+                continue;
+            }
+            if let Some(former) = connectors.remove(name) {
+                former.revoked.cancel();
+            }
+            if let Some(registration) = registration {
+                connectors.insert(name.to_owned(), Arc::new(Connector::new(name.to_owned(), registration)));
+            }
+        }
+    }
+
+    fn current_directory(&self) -> Directory {
+        let Parts { view, records, public, .. } = &self.0.parts;
+        let own = public.borrow().clone();
+        Directory::of(&view(), &records.catalog(), &own)
+    }
+
+    fn update_directory(&self) {
+        let directory = self.current_directory();
+        if directory != **self.0.directory.borrow() {
+            self.0.directory.send_replace(Arc::new(directory));
+        }
+    }
+}
+
+/// The hub holds parts of the node that hold the services, so a strong reference from those would never be dropped.
+struct Opener(Weak<Inner>);
+
+impl Open for Opener {
+    fn open(&self, wanted: Wanted) -> BoxFuture<'static, io::Result<Opened>> {
+        let hub = self.0.upgrade().map(Hub).ok_or_else(|| io::Error::other("the node has stopped"));
+        async move { hub?.dial(wanted).await }.boxed()
+    }
+}
+
+impl Collector for Hub {
+    fn collect(&self, out: &mut Scrape) {
+        let sessions = self.reports().into_iter().map(|report| (report.name, report.present.len()));
+        expose! { out;
+            /// Running connectors of this name that are connected to this node.
+            gauge starling_connector_sessions = By("connector", sessions);
+        }
+    }
+}

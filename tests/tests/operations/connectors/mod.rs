@@ -1,0 +1,37 @@
+//! Connectors behind NAT. Each test runs the function of its name in `stories.py`.
+
+use starling_tests::{binary, log_dir, require, workspace};
+use tokio::process::Command;
+
+async fn run_story(name: &str) {
+    ["namespaces", "nftables", "openssl", "tinyproxy"].into_iter().for_each(require);
+    let dir = tempfile::tempdir().unwrap();
+    // The script is the first process of its own namespaces, so all that it starts ends with it.
+    let mut script = Command::new("unshare");
+    script.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "python3", "-B"]);
+    script.arg(workspace().join("tests/tests/operations/connectors/stories.py"));
+    script.arg(binary()).arg(log_dir()).arg(name);
+    assert!(script.current_dir(dir.path()).kill_on_drop(true).status().await.unwrap().success());
+}
+
+macro_rules! stories {
+    ($($name:ident,)*) => {$(
+        #[tokio::test]
+        async fn $name() {
+            crate::connectors::run_story(stringify!($name)).await;
+        }
+    )*};
+}
+
+stories! {
+    a_connector_is_an_origin_like_any_other,
+    a_connector_serves_only_its_services_until_it_is_revoked,
+    no_get_fails_when_a_connector_or_a_node_dies,
+}
+
+mod long {
+    stories! {
+        the_site_returns_after_faults_of_the_router,
+        a_connector_follows_the_nodes_and_its_token_outlasts_them,
+    }
+}
