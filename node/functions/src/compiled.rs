@@ -20,6 +20,8 @@ use crate::Options;
 
 /// A function keeps the files that it has used last.
 const FILES_MAX: usize = 3;
+/// The functions of one service keep no further file beyond this size.
+const SERVICE_BYTES_MAX: u64 = 1 << 30;
 /// A function starts without its file if the disk takes longer.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A disk that hangs holds only so many threads, with the code that they write.
@@ -38,9 +40,8 @@ impl Compiled {
         let built = fs::metadata(executable).ok()?;
         let identity =
             (&options.hash, &options.file, built.len(), built.mtime(), built.ctime(), built.ctime_nsec());
-        let name = |text: &str| blake3::hash(text.as_bytes()).to_string();
-        let dir = root.join(name(key));
-        Some(Self { file: dir.join(name(&format!("{identity:?}"))), dir })
+        let dir = root.join(file_name(key));
+        Some(Self { file: dir.join(file_name(&format!("{identity:?}"))), dir })
     }
 
     /// A missing or damaged file has no bytes.
@@ -55,7 +56,8 @@ impl Compiled {
         on_disk(read).await.flatten().unwrap_or_default()
     }
 
-    pub async fn write(self, code: Vec<u8>) {
+    /// Keeps the code, if it fits beside that of `siblings`: the keys of the service's functions.
+    pub async fn write(self, code: Vec<u8>, siblings: Vec<String>) {
         self.change(move |Self { dir, file }| {
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let mut others: Vec<_> =
@@ -64,6 +66,10 @@ impl Compiled {
                 Reverse(other.metadata().and_then(|about| about.modified()).ok())
             });
             others.iter().skip(FILES_MAX - 1).try_for_each(|other| fs::remove_file(other.path()))?;
+            let held: u64 = siblings.iter().map(|key| bytes_in(&dir.with_file_name(file_name(key)))).sum();
+            if held + code.len() as u64 > SERVICE_BYTES_MAX {
+                return Ok(());
+            }
             let mut out = File::create(file)?;
             let written = out.write_all(blake3::hash(&code).as_bytes()).and_then(|()| out.write_all(&code));
             written.inspect_err(|_| drop(fs::remove_file(file)))
@@ -88,6 +94,15 @@ impl Compiled {
             tracing::warn!(%error, dir = %dir.display(), "the compiled code of a function cannot be updated");
         }
     }
+}
+
+fn file_name(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_string()
+}
+
+fn bytes_in(dir: &Path) -> u64 {
+    let Ok(files) = fs::read_dir(dir) else { return 0 };
+    files.flatten().filter_map(|file| file.metadata().ok()).map(|about| about.len()).sum()
 }
 
 /// Returns nothing if the disk does not answer in time. Work that has begun still ends later.

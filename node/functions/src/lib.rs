@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod addresses;
 mod assets;
 mod cache;
 mod call;
@@ -23,7 +22,6 @@ mod subrequest;
 mod worker;
 
 pub use self::{
-    addresses::is_remote,
     assets::{AssetSettings, IgnoredFiles},
     deploy::{Changed, Deployment, Edit, FunctionError, SCRIPT_BYTES_MAX, WASM_BYTES_MAX},
     metrics::Usage,

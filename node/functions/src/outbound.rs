@@ -1,8 +1,9 @@
 //! The HTTP client for requests that leave their service.
 
 use std::{
+    collections::HashMap,
     io,
-    net::{SocketAddr, ToSocketAddrs},
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -17,6 +18,7 @@ use hyper_util::client::legacy::{
     connect::{HttpConnector, dns::Name},
 };
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use starling_base::{
     handler::{CDN_ID, login},
     http_client::{self, HttpClient, root_cause},
@@ -27,8 +29,9 @@ use starling_edge::{
     Service,
     types::{Request, RequestBody, Response, Scheme},
 };
+use starling_origin::reach::{Claims, Directory, Reach, Server, names_client};
 use starling_proto::{
-    Authority, FieldList, UrlParts,
+    FieldList,
     cache::{fields, key},
 };
 use tokio::{
@@ -36,59 +39,116 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{Settings, addresses, content::Content};
+use crate::{Settings, content::Content};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A lookup blocks one of the threads that also read the disk.
 const LOOKUPS_MAX: usize = 32;
+/// Connections are kept for so many pairs of a service and a port.
+const JUDGED_MAX: usize = 1_024;
 
 type Client = HttpClient<RequestBody, Resolver>;
 
 pub struct Outbound {
-    /// For other ports, and for 80 and 443.
-    guarded: [Clients; 2],
-    /// For origins and the gateway, which the operator has named.
+    /// For the servers that a grant names, and for the gateway.
     open: Clients,
-    allowed: Arc<[IpNet]>,
+    /// For other servers, by service and port. A connection that one grant has admitted must serve no other.
+    judged: Mutex<HashMap<(Arc<str>, u16), Judged>>,
+    build: Box<dyn Fn(Option<Verdicts>) -> Clients + Send + Sync>,
+    directory: Directory,
+    open_networks: Arc<[IpNet]>,
     gateway: Option<Uri>,
 }
 
+#[derive(Clone)]
 struct Clients {
-    pooled: Client,
+    pooled: Arc<Client>,
     /// For credentials that may authenticate their connection, which no other request may then use.
-    unpooled: Client,
+    unpooled: Arc<Client>,
 }
 
-/// Drops the addresses that are not allowed, unless it has no list. The flag is set for the ports of the web.
+struct Judged {
+    verdicts: Verdicts,
+    clients: Clients,
+}
+
+/// All that the verdicts on a client's connections depend on, beside their hosts.
+#[derive(Clone, PartialEq)]
+struct Verdicts {
+    reach: Reach,
+    port: u16,
+    directory_version: u64,
+}
+
+/// With `verdicts`, it drops the addresses that the grant does not admit.
 #[derive(Clone)]
-struct Resolver(Option<Arc<[IpNet]>>, Arc<Semaphore>, bool);
+struct Resolver {
+    verdicts: Option<Verdicts>,
+    lookups: Arc<Semaphore>,
+}
 
 impl Outbound {
     /// It reads files.
-    pub fn new(settings: &Settings) -> Result<Self, String> {
+    pub fn new(settings: &Settings, directory: Directory) -> Result<Self, String> {
         let roots = pem::roots(settings.ca_file.as_deref()).map_err(|error| error.to_string())?;
         let tls = http_client::tls(roots);
-        let (allowed, lookups) =
-            (Arc::from(&*settings.allow_networks), Arc::new(Semaphore::new(LOOKUPS_MAX)));
-        let client = |allowed, is_web_port| {
+        let lookups = Arc::new(Semaphore::new(LOOKUPS_MAX));
+        let build = move |verdicts| {
             let mut tcp =
-                HttpConnector::new_with_resolver(Resolver(allowed, Arc::clone(&lookups), is_web_port));
+                HttpConnector::new_with_resolver(Resolver { verdicts, lookups: Arc::clone(&lookups) });
             tcp.set_nodelay(true);
             tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
             let keeping = |idle_max| {
-                http_client::Builder::new(tls.clone())
-                    .keep_idle(idle_max, CONNECT_TIMEOUT)
-                    .build_over(tcp.clone())
+                let builder = http_client::Builder::new(tls.clone()).keep_idle(idle_max, CONNECT_TIMEOUT);
+                Arc::new(builder.build_over(tcp.clone()))
             };
             Clients { pooled: keeping(32), unpooled: keeping(0) }
         };
         Ok(Self {
-            guarded: [false, true].map(|is_web_port| client(Some(Arc::clone(&allowed)), is_web_port)),
-            open: client(None, false),
-            allowed,
+            open: build(None),
+            judged: Mutex::default(),
+            build: Box::new(build),
+            directory,
+            open_networks: Arc::from(&*settings.allow_networks),
             gateway: settings.gateway.clone(),
         })
+    }
+
+    /// Returns clients that stay within the service's grant, and makes the request truthful about its visitor.
+    async fn confine(&self, service: &Service, request: &mut Request) -> Result<Clients, String> {
+        let settings = &service.settings;
+        let implied = || Reach::new(&service.name, &settings.named_servers(), Claims::new(), &self.directory);
+        let reach = settings
+            .reach
+            .clone()
+            .unwrap_or_else(implied)
+            .with_open_networks(Arc::clone(&self.open_networks));
+        let server =
+            Server::of_authority(&request.authority, if request.scheme == Scheme::Https { 443 } else { 80 });
+        if reach.names(&server) {
+            return Ok(self.open.clone());
+        }
+
+        // The connector resolves no literal address.
+        if let Some(address) = server.address() {
+            let socket = SocketAddr::new(address, server.port);
+            reach.admit(&server, &[socket]).await.map_err(|refusal| refusal.to_string())?;
+        }
+        correct_client(&mut request.fields, request.peer.ip());
+
+        let verdicts = Verdicts { reach, port: server.port, directory_version: self.directory.version() };
+        let key = (Arc::clone(&service.name), server.port);
+        let mut judged = self.judged.lock();
+        if let Some(known) = judged.get(&key).filter(|known| known.verdicts == verdicts) {
+            return Ok(known.clients.clone());
+        }
+        if judged.len() >= JUDGED_MAX {
+            judged.clear();
+        }
+        let clients = (self.build)(Some(verdicts.clone()));
+        judged.insert(key, Judged { verdicts, clients: clients.clone() });
+        Ok(clients)
     }
 
     /// The permit stays with the response's body.
@@ -98,24 +158,18 @@ impl Outbound {
         (mut request, body): (Request, RequestBody),
         permit: OwnedSemaphorePermit,
     ) -> Result<Response, String> {
-        let (mut scheme, mut server) = (request.scheme.as_str(), request.authority.as_str());
-        let is_web_port = matches!(Authority::split(server).port(), None | Some(80 | 443));
-        let Clients { pooled, unpooled } = match self.gateway.as_ref().and_then(Uri::authority) {
-            Some(gateway) => {
-                request.fields.set("x-forwarded-proto", scheme);
-                (scheme, server) = ("http", gateway.as_str());
-                &self.open
-            }
-            None if is_origin(service, request.scheme, server) => &self.open,
-            // The connector resolves no literal address.
-            None if Authority::split(server)
-                .ip()
-                .is_some_and(|ip| !addresses::may_connect(ip, &self.allowed, is_web_port)) =>
-            {
-                return Err(not_public(server));
-            }
-            None => &self.guarded[usize::from(is_web_port)],
-        };
+        let (Clients { pooled, unpooled }, scheme, server) =
+            match self.gateway.as_ref().and_then(Uri::authority) {
+                Some(gateway) => {
+                    request.fields.set("x-forwarded-proto", request.scheme.as_str());
+                    (self.open.clone(), "http", gateway.as_str())
+                }
+                None => (
+                    self.confine(service, &mut request).await?,
+                    request.scheme.as_str(),
+                    request.authority.as_str(),
+                ),
+            };
         let client = if request.fields.all("authorization").any(login::may_bind) { unpooled } else { pooled };
         request.fields.set("host", &request.authority);
         request.fields.add("cdn-loop", CDN_ID);
@@ -154,41 +208,31 @@ impl tower_service::Service<Name> for Resolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let Self(allowed, lookups, is_web_port) = self.clone();
-        let resolve = move |_permit| {
-            let is_allowed = |one: &SocketAddr| {
-                allowed.as_ref().is_none_or(|allowed| addresses::may_connect(one.ip(), allowed, is_web_port))
-            };
-            let found: Vec<_> = (name.as_str(), 0).to_socket_addrs()?.filter(is_allowed).collect();
-            if found.is_empty() {
-                Err(io::Error::other(not_public(name.as_str())))
-            } else {
-                Ok(found.into_iter())
-            }
-        };
+        let Self { verdicts, lookups } = self.clone();
+        let host = name.as_str().to_owned();
+        let resolve = move |_permit| (name.as_str(), 0).to_socket_addrs();
         async move {
             let permit = lookups.acquire_owned().await;
-            spawn_blocking(move || resolve(permit)).await?
+            let found = spawn_blocking(move || resolve(permit)).await??;
+            let Some(Verdicts { reach, port, .. }) = verdicts else { return Ok(found) };
+            let admitted = reach.admit(&Server::new(&host, port), found.as_slice()).await;
+            admitted.map(Vec::into_iter).map_err(io::Error::other)
         }
         .boxed()
     }
 }
 
-fn is_origin(service: &Service, scheme: Scheme, authority: &str) -> bool {
-    let place = |authority: &str, is_tls: bool| {
-        let authority = Authority::split(authority);
-        (
-            authority.host().to_ascii_lowercase(),
-            authority.port().unwrap_or(if is_tls { 443 } else { 80 }),
-            is_tls,
-        )
-    };
-    let wanted = place(authority, scheme == Scheme::Https);
-    let urls = service.with_routes().flat_map(|route| &route.settings.pool.origins).map(|origin| &origin.url);
-    urls.filter_map(|url| UrlParts::split(url))
-        .any(|url| place(url.authority, url.scheme == "https") == wanted)
-}
-
-fn not_public(host: &str) -> String {
-    format!("{host} is neither public nor an origin of the service; `functions.allow_networks` can allow it")
+/// A server that trusts the nodes believes these fields, so they may name only the real visitor. The node's own requests, such as
+/// those that warm the cache, come from loopback and have no visitor.
+fn correct_client(fields: &mut FieldList, visitor: IpAddr) {
+    let names =
+        Vec::from_iter(fields.iter().filter(|(name, _)| names_client(name)).map(|(name, _)| name.to_vec()));
+    for name in names {
+        // `Forwarded` has a syntax of its own.
+        if visitor.is_loopback() || name == b"forwarded" {
+            fields.remove(name);
+        } else {
+            fields.set(name, visitor.to_string());
+        }
+    }
 }

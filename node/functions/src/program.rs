@@ -26,7 +26,7 @@ use crate::{
     compiled::Compiled,
     metrics::Counters,
     pool::Pool,
-    record::{Definition, code_key},
+    record::{Definition, KIND, code_key},
     registry::Host,
     store::read_whole,
     worker::{Slot, Worker},
@@ -130,6 +130,18 @@ impl ProgramParts {
         format!("{}/{}", self.service, self.name)
     }
 
+    /// The keys of all functions of this one's service.
+    fn keys_of_service(&self) -> Vec<String> {
+        let prefix = format!("{}/", self.service);
+        let catalog = self.host.parts.records.catalog();
+        catalog
+            .records(KIND)
+            .map(|record| &record.key)
+            .filter(|key| key.starts_with(&prefix))
+            .cloned()
+            .collect()
+    }
+
     fn cached_version(&self) -> Option<Arc<str>> {
         self.options.variables.get(Options::CACHE).filter(|value| *value == "true")?;
         let hash = blake3::hash(serde_json::json!([self.options, self.secrets]).to_string().as_bytes());
@@ -204,7 +216,7 @@ impl ProgramParts {
         let was_kept = !kept.is_empty();
         match worker.load(self.id, program, kept).await {
             Ok(new) if new.is_empty() => self.host.compiled_loads.add(was_kept.into()),
-            Ok(new) => compiled.write(new).await,
+            Ok(new) => compiled.write(new, self.keys_of_service()).await,
             Err(why) => {
                 // The next attempt begins with the source.
                 compiled.remove().await;

@@ -90,6 +90,7 @@ pub struct Host {
     pub compiled_dir: Option<PathBuf>,
     values: Arc<Values>,
     outbound: OnceCell<Outbound>,
+    directory: starling_origin::reach::Directory,
 }
 
 #[derive(Default)]
@@ -164,6 +165,7 @@ impl Functions {
             assets: assets::Memory::default(),
             values,
             outbound,
+            directory: edge.current_services().directory().clone(),
         });
         let (table, programs, slots, counters, last_program, writing) = Default::default();
         let functions = Self(Arc::new(Inner {
@@ -427,7 +429,9 @@ impl Host {
     pub async fn outbound(&self) -> Result<&Outbound, String> {
         let open = || async {
             let settings = self.parts.settings.clone();
-            spawn_blocking(move || Outbound::new(&settings)).await.map_err(|error| error.to_string())?
+            let directory = self.directory.clone();
+            let opened = spawn_blocking(move || Outbound::new(&settings, directory));
+            opened.await.map_err(|error| error.to_string())?
         };
         self.outbound.get_or_try_init(open).await
     }

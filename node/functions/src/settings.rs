@@ -9,7 +9,7 @@ starling_proto::settings! {
     /// The node runs [functions](functions.md) in worker processes, at least one for each service and language.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Settings {
-        /// Functions may also reach these networks, beside public addresses and their service's origins.
+        /// All functions may reach these networks beside their [grant](grants.md), except for other services' origins.
         allow_networks: Vec<IpNet> = network().list(),
         /// All requests that leave their service go to this `http://host:port` instead, with their own `Host` and with
         /// `X-Forwarded-Proto`. That server then decides what functions may reach.

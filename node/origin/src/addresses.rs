@@ -18,6 +18,8 @@ use tokio::{
 };
 use tokio_util::task::TaskTracker;
 
+use super::reach::Server;
+
 /// Connections are spread over this many addresses.
 const RESOLVED_MAX: usize = 256;
 /// A name is not resolved more often than this.
@@ -58,6 +60,10 @@ impl Addresses {
         let state =
             State { known, failure: None, is_resolving: false, resolved: now, ttl: TTL_MIN, used: now };
         Arc::new(Self { host: host.to_owned(), port, ttl_max, state: watch::Sender::new(state), tasks })
+    }
+
+    pub(super) fn server(&self) -> Server {
+        Server::new(&self.host, self.port)
     }
 
     /// The addresses for a new connection. The caller bounds the time.

@@ -5,6 +5,7 @@
 use super::{
     BoxError,
     addresses::Addresses,
+    connector::{Connectors, Opened, Wanted},
     dial::Dialer,
     error::FetchErrorKind,
     exchange::Connection,
@@ -15,7 +16,7 @@ use super::{
     owner::Owner,
     settings::PoolSettings,
     sharing::Sharing,
-    stream::Stream,
+    stream::{Behind, Carrier, Stream},
     target::{OriginUrl, Outgoing},
     tls::{self, Tls},
 };
@@ -24,17 +25,17 @@ use rustls_pki_types::ServerName;
 use starling_proto::FieldList;
 use std::{
     collections::{HashMap, VecDeque},
+    io,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
 use tokio::{
-    net::{TcpStream, UnixStream},
+    net::UnixStream,
     time::{Instant, timeout},
 };
-use tokio_rustls::client::TlsStream;
 use tokio_util::task::TaskTracker;
 
 /// Limit on idle connections per origin and HTTP version.
@@ -68,7 +69,9 @@ enum Need {
 /// An origin's connections. Each serves only requests for its [`Name`].
 pub(super) struct Connections {
     pub(super) place: OriginUrl,
-    dialer: Dialer,
+    pub(super) dialer: Dialer,
+    /// The service in whose name it uses a connector.
+    pub(super) connectors: OnceLock<(String, Connectors)>,
     tls: Option<Tls>,
     idle: Mutex<VecDeque<Box<Http1>>>,
     shared: Mutex<Vec<Arc<Shared>>>,
@@ -91,6 +94,8 @@ pub(super) struct Connections {
     counters: Arc<Counters>,
 }
 
+type Dialed = (Box<dyn Carrier>, Option<Behind>);
+
 pub(super) type ConnectError = (FetchErrorKind, Option<BoxError>);
 
 impl Connections {
@@ -108,6 +113,7 @@ impl Connections {
             last_kept: Mutex::default(),
             place,
             dialer: Dialer::new(addresses),
+            connectors: OnceLock::new(),
             tls,
             idle: Mutex::default(),
             shared: Mutex::default(),
@@ -293,7 +299,7 @@ impl Connections {
     }
 
     fn takes_requests(&self, shared: &Shared, now: Instant) -> bool {
-        shared.is_open() && now < shared.made + self.age_max
+        shared.is_open() && now < shared.made + self.age_max && !shared.meter.is_retired()
     }
 
     #[starling_base::boxed]
@@ -315,16 +321,11 @@ impl Connections {
 
     async fn connect(&self, name: Name, need: Need) -> Result<Connection, ConnectError> {
         let (made, is_alone) = (Instant::now(), need == Need::Http1);
-        let stream = match (&self.place.socket, &self.tls, &name.sni) {
-            (Some(socket), ..) => {
-                let connected = UnixStream::connect(socket).await;
-                Stream::plain(
-                    connected.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))?,
-                    false,
-                )
-            }
-            (_, Some(tls), Some(name)) => Stream::tls(self.secure(tls, name, is_alone).await?),
-            _ => Stream::plain(self.dial().await?, self.place.is_h2c && !is_alone),
+        let stream = if let (Some(tls), Some(name)) = (&self.tls, &name.sni) {
+            self.secure(tls, name, is_alone).await?
+        } else {
+            let (carrier, behind) = self.dial().await?;
+            Stream::plain(carrier, self.place.is_h2c && !is_alone).through(behind)
         };
         self.counters.connects.increment();
         let is_http2 = stream.is_http2();
@@ -351,9 +352,29 @@ impl Connections {
         (self.tls.is_none() && !self.place.is_h2c) || self.speaks_http1.load(Relaxed)
     }
 
-    pub(super) async fn dial(&self) -> Result<TcpStream, ConnectError> {
-        let dialed = self.dialer.dial().await;
-        dialed.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))
+    pub(super) async fn dial(&self) -> Result<Dialed, ConnectError> {
+        self.open_carrier().await.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))
+    }
+
+    async fn open_carrier(&self) -> io::Result<Dialed> {
+        if let Some(socket) = &self.place.socket {
+            return Ok((Box::new(UnixStream::connect(socket).await?), None));
+        }
+        let Some(scheme) = self.place.scheme_behind else {
+            return Ok((Box::new(self.dialer.dial().await?), None));
+        };
+        let Some((service, connectors)) = self.connectors.get() else {
+            return Err(io::Error::other("only the definition of one service can name a connector"));
+        };
+        let wanted = Wanted {
+            connector: self.place.host.clone(),
+            service: service.clone(),
+            scheme: scheme.to_owned(),
+        };
+        let Opened { carrier, target, retired } = connectors.open(wanted).await?;
+        let target = OriginUrl::parse(&target).map_err(io::Error::other)?;
+        let place = OriginUrl { base: self.place.base.clone(), ..target };
+        Ok((carrier, Some(Behind { place, retired })))
     }
 
     /// Handshakes with SNI `name`. If the server rejects it, retries with the name in the origin's URL.
@@ -362,14 +383,17 @@ impl Connections {
         tls: &Tls,
         name: &ServerName<'static>,
         is_alone: bool,
-    ) -> Result<TlsStream<TcpStream>, ConnectError> {
+    ) -> Result<Stream, ConnectError> {
         let connector = tls.connector(is_alone).map_err(|error| (FetchErrorKind::Tls, Some(error.into())))?;
-        let error = match connector.connect(name.clone(), self.dial().await?).await {
-            Ok(stream) => return Ok(stream),
+        let (carrier, behind) = self.dial().await?;
+        let error = match connector.connect(name.clone(), carrier).await {
+            Ok(stream) => return Ok(Stream::tls(stream).through(behind)),
             Err(error) => (FetchErrorKind::Tls, Some(tls::explain(error))),
         };
         let Some(own) = tls.instead_of(name) else { return Err(error) };
-        connector.connect(own.clone(), self.dial().await?).await.map_err(|_| error)
+        let (carrier, behind) = self.dial().await?;
+        let stream = connector.connect(own.clone(), carrier).await.map_err(|_| error)?;
+        Ok(Stream::tls(stream).through(behind))
     }
 
     /// Adds a shared connection. At the limit, evicts the one that has been idle longest.

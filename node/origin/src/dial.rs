@@ -6,14 +6,14 @@ use std::{
     net::SocketAddr,
     pin::pin,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 
-use super::addresses::Addresses;
+use super::{addresses::Addresses, reach::Reach};
 
 /// The connection attempt delay (RFC 8305 section 5).
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -25,12 +25,14 @@ const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// Connects to one name.
 pub(super) struct Dialer {
     pub(super) addresses: Arc<Addresses>,
+    /// It is unset where administrators have named all servers.
+    pub(super) reach: OnceLock<Reach>,
     dialed: AtomicUsize,
 }
 
 impl Dialer {
     pub(super) fn new(addresses: Arc<Addresses>) -> Self {
-        Self { addresses, dialed: AtomicUsize::new(0) }
+        Self { addresses, reach: OnceLock::new(), dialed: AtomicUsize::new(0) }
     }
 
     /// Connects to the first address that answers. The caller bounds the time.
@@ -51,8 +53,14 @@ impl Dialer {
     }
 
     async fn connect_to(&self, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+        let admitted = match self.reach.get() {
+            Some(reach) => {
+                reach.admit(&self.addresses.server(), addresses).await.map_err(io::Error::other)?
+            }
+            None => addresses.to_vec(),
+        };
         let turn = self.dialed.fetch_add(1, Relaxed);
-        connect(alternate(rotate(addresses.to_vec(), turn).take(ADDRESSES_MAX))).await
+        connect(alternate(rotate(admitted, turn).take(ADDRESSES_MAX))).await
     }
 }
 

@@ -61,7 +61,7 @@ impl Drop for Driver {
 pub(super) struct Shared {
     sender: client::SendRequest<Bytes>,
     driver: Driver,
-    meter: Arc<Meter>,
+    pub(super) meter: Arc<Meter>,
     tasks: TaskTracker,
     readers: Arc<Readers>,
     sharing: Arc<Sharing>,

@@ -27,6 +27,7 @@
 //! - *The origin refused it* (REFUSED_STREAM, RFC 9113 section 8.7): once more, while the retry budget lasts.
 //! - *A reused connection closed before any response byte*: a safe method without a body is retried once on a new
 //!   connection (RFC 9110 section 9.2.2). Others fail, without counting against the circuit.
+//! - *A connection through a connector closed before any response byte*: the same, since another connector may run.
 //! - *A reused connection acknowledges nothing* (`stream`): the same, after three seconds.
 //! - *A new connection closed, a head broke off, or none came in time*: that is a failure. A safe method goes on to another
 //!   origin, while the retry budget lasts. Only a failover that fails too draws on that.
@@ -49,6 +50,7 @@ mod addresses;
 mod breaker;
 mod budget;
 mod connections;
+pub mod connector;
 mod dial;
 mod digest;
 mod error;
@@ -66,6 +68,7 @@ mod owner;
 mod paused;
 mod pool;
 mod queue;
+pub mod reach;
 pub mod redirects;
 pub mod released;
 mod relocate;

@@ -164,7 +164,10 @@ impl ActiveRequest {
     /// The request or its response failed.
     pub(super) fn failed(mut self, error: &FetchError) {
         self.member.failed(error);
-        if error.kind.is_failing_origin() {
+        // A connector that dies breaks all its connections at once, which says nothing about the others of its name.
+        let may_be_connector =
+            error.kind == FetchErrorKind::Reset && self.member.connections.place.is_connector();
+        if error.kind.is_failing_origin() && !may_be_connector {
             self.member.breaker.lock().failed(self.admission, Instant::now());
             self.reported = true;
         }
@@ -286,7 +289,8 @@ impl Member {
                 SendState::Dropped => after.is_none() && (is_reused || attempt.budget.lock().spend()),
                 SendState::Refused => after.is_none() && attempt.budget.lock().spend(),
                 SendState::Unanswered => {
-                    after.is_none() && is_reused && attempt.outgoing.is_safe_and_bodyless()
+                    let may_be_stale = is_reused || self.connections.place.is_connector();
+                    after.is_none() && may_be_stale && attempt.outgoing.is_safe_and_bodyless()
                 }
                 SendState::Sent => false,
             };
@@ -409,7 +413,9 @@ impl Member {
         if let Incoming::Http1(body) = &mut incoming {
             body.frame(framing);
         }
-        let names = Names::of(&self.connections.place, outgoing);
+        let meter = connection.meter();
+        let place = meter.behind.get().map_or(&self.connections.place, |behind| &behind.place);
+        let names = Names::of(place, outgoing);
         let is_redirect = matches!(head.status.as_u16(), 301..=303 | 307 | 308);
         let destination =
             if is_redirect { names.destination(&head.headers, outgoing.target.as_str()) } else { None };

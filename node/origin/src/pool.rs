@@ -4,6 +4,7 @@ use super::{
     breaker::{Breaker, Circuit},
     budget::Budget,
     connections::Connections,
+    connector::Connectors,
     error::{FetchError, FetchErrorKind, PoolError},
     exchange::SendState,
     health_check::{self, HealthState},
@@ -13,6 +14,7 @@ use super::{
     owner::Owner,
     paused::Downloads,
     queue::FairQueue,
+    reach::Reach,
     redirects::Redirects,
     request::{Request, empty, take_in},
     response::Response,
@@ -99,7 +101,8 @@ impl Pool {
             check_request(&health.path, "localhost")
                 .ok_or_else(|| PoolError::HealthPath(health.path.clone()))?;
         }
-        let any_tls = settings.origins.iter().any(|o| o.url.starts_with("https:"));
+        let any_tls =
+            settings.origins.iter().any(|origin| OriginUrl::parse(&origin.url).is_ok_and(|place| place.tls));
         let trust = if any_tls { Some(Arc::new(Trust::new(&settings)?)) } else { None };
         let s3 = settings.s3.clone().map(|credentials| Arc::new(Signer::new(credentials)));
         let tasks = TaskTracker::new();
@@ -231,6 +234,25 @@ impl Pool {
         }
     }
 
+    /// Lets it reach the connectors that serve this service. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn use_connectors(&self, service: &str, connectors: &Connectors) {
+        for member in self.0.members.iter().filter(|member| member.connections.place.is_connector()) {
+            member.connections.connectors.get_or_init(|| (service.to_owned(), connectors.clone()));
+        }
+    }
+
+    /// Lets it connect only where a grant allows, also after a redirect. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn confine(&self, reach: &Reach) {
+        for member in &self.0.members {
+            member.connections.dialer.reach.get_or_init(|| reach.clone());
+        }
+        if let Some(redirects) = &self.0.redirects {
+            redirects.reach.get_or_init(|| reach.clone());
+        }
+    }
+
     /// Whether this is the same pool: the same connections, and one view of its origins.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -357,7 +379,7 @@ impl Inner {
 
     /// The `Host` of a health check.
     fn checked_host(&self, place: &OriginUrl) -> String {
-        let lacks_name = place.tls && place.host.parse::<IpAddr>().is_ok();
+        let lacks_name = place.is_connector() || (place.tls && place.host.parse::<IpAddr>().is_ok());
         match (&self.host_header, &*self.public_host.lock()) {
             (Some(host), _) => host.to_string(),
             (None, Some(host)) if lacks_name => host.clone(),

@@ -1,6 +1,10 @@
 //! Follows an origin's redirects to the hosts that the operator has listed.
 
-use std::{collections::VecDeque, net::IpAddr, sync::Arc};
+use std::{
+    collections::VecDeque,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
 
 use http::{HeaderName, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
@@ -12,6 +16,7 @@ use starling_proto::{
 use super::{
     FetchError, OriginSettings, Pool, PoolSettings, Whereabouts,
     parsed::{Request, Response},
+    reach::Reach,
 };
 
 /// This field of a request lists what the response keeps of the origin's redirect. It passes relays, and reaches no origin.
@@ -47,6 +52,7 @@ const SENT_ON: [HeaderName; 9] = [
 
 pub(super) struct Redirects {
     settings: PoolSettings,
+    pub(super) reach: OnceLock<Reach>,
     /// By scheme and authority, the oldest first.
     pools: Mutex<VecDeque<(String, Pool)>>,
 }
@@ -82,7 +88,11 @@ struct Hop {
 
 impl Redirects {
     pub(super) fn of(settings: &PoolSettings) -> Option<Self> {
-        settings.follows_redirects().then(|| Self { settings: settings.clone(), pools: Mutex::default() })
+        settings.follows_redirects().then(|| Self {
+            settings: settings.clone(),
+            reach: OnceLock::new(),
+            pools: Mutex::default(),
+        })
     }
 
     /// Sends a `GET` or `HEAD` without a body, and follows its redirects. `kept` is its [`KEEP`].
@@ -143,6 +153,9 @@ impl Redirects {
             ..PoolSettings::default()
         };
         let pool = Pool::build(settings).ok()?;
+        if let Some(reach) = self.reach.get() {
+            pool.confine(reach);
+        }
         if pools.len() == POOLS_MAX {
             pools.pop_front();
         }

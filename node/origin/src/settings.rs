@@ -6,7 +6,7 @@ use http::Uri;
 use starling_base::pem;
 use starling_proto::settings::{Format, Section, formats};
 
-use super::{redirects, relocate::LocationPair, s3::S3Credentials};
+use super::{connector, redirects, relocate::LocationPair, s3::S3Credentials};
 
 const ORIGIN: &str =
     "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
@@ -96,6 +96,7 @@ starling_proto::settings! {
         /// The origin is at `http://host:port` (HTTP/1.1), `https://host:port` (HTTP/2 if it offers that) or
         /// `h2c://host:port` (cleartext HTTP/2, as for gRPC), or at the socket `unix:/run/app.sock`. A path, as in
         /// `http://s3.example/bucket`, is prepended to all targets, including health checks, and is removed from redirects.
+        /// `connector://office` is the server behind a [connector](connectors.md).
         url: String = text().try_map(|url| origin_url(&url)).required(),
         /// The healthy origins with the lowest number get all requests.
         priority: u32 = number(0..=1000).default(0),
@@ -188,7 +189,8 @@ impl PoolSettings {
         section.needs("origin.client_key_file", "origin.client_cert_file", "`client_cert_file` is missing");
         section.needs("origin.client_key", "origin.client_cert", "`client_cert` is missing");
         section.needs("origin.client_cert", "origin.client_key", "`client_key` is missing");
-        let has_h2c = self.origins.iter().any(|origin| origin.url.starts_with("h2c:"));
+        let has_h2c =
+            self.origins.iter().any(|origin| origin.url.trim_start_matches("connector+").starts_with("h2c:"));
         if has_h2c && self.http_version == HttpVersion::Http1 {
             section
                 .problem("origin.http_version", "found \"1.1\", but `h2c://` means HTTP/2: write `http://`");
@@ -260,7 +262,11 @@ fn normalise(url: &str) -> Result<String, &'static str> {
     }
     let uri: Uri = url.parse().map_err(|_| "this is not a URL")?;
     let scheme = uri.scheme_str().ok_or("the scheme is missing")?;
-    if !matches!(scheme, "http" | "https" | "h2c") {
+    if let Some(name) = connector::name_in(url) {
+        if !connector::is_name(name) {
+            return Err("a connector is given by its name alone, as in `connector://office`");
+        }
+    } else if !matches!(scheme, "http" | "https" | "h2c") {
         return Err("the scheme is another one");
     }
     let authority = uri.authority().ok_or("the host is missing")?;

@@ -1,10 +1,10 @@
-//! The bytes of a connection: by TCP, in TLS, or through a Unix socket.
+//! The bytes of a connection: by TCP, in TLS, or through a Unix socket or a connector.
 
 use std::{
     io,
     pin::Pin,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -18,6 +18,9 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 use tokio_rustls::client::TlsStream;
+use tokio_util::sync::CancellationToken;
+
+use super::target::OriginUrl;
 
 /// A kept connection is dead if the origin's machine has not acknowledged a request after this time.
 pub(super) const DEAD_AFTER: Duration = Duration::from_secs(3);
@@ -41,9 +44,22 @@ pub(super) struct Meter {
     is_dead: AtomicBool,
     /// The task of an HTTP/2 connection.
     reader: AtomicWaker,
+    pub(super) behind: OnceLock<Box<Behind>>,
+}
+
+/// What a connector has said about one of its connections.
+pub(super) struct Behind {
+    /// The origin by its own host and port, which its redirects may name.
+    pub(super) place: OriginUrl,
+    pub(super) retired: CancellationToken,
 }
 
 impl Meter {
+    /// Whether the connection leads through a connector that is stopping or gone.
+    pub(super) fn is_retired(&self) -> bool {
+        self.behind.get().is_some_and(|behind| behind.retired.is_cancelled())
+    }
+
     pub(super) fn received(&self) -> u64 {
         self.received.load(Relaxed)
     }
@@ -68,7 +84,8 @@ impl Meter {
     }
 }
 
-pub(super) trait Carrier: AsyncRead + AsyncWrite + Send + Sync + 'static {
+/// What carries the bytes of a connection.
+pub trait Carrier: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     fn socket(&self) -> Option<&TcpStream> {
         None
     }
@@ -82,27 +99,40 @@ impl Carrier for TcpStream {
     }
 }
 
-impl Carrier for TlsStream<TcpStream> {
+impl Carrier for TlsStream<Box<dyn Carrier>> {
     fn socket(&self) -> Option<&TcpStream> {
-        Some(self.get_ref().0)
+        self.get_ref().0.socket()
     }
 }
 
 impl Stream {
-    pub(super) fn plain(stream: impl Carrier, is_http2: bool) -> Self {
+    pub(super) fn plain(stream: Box<dyn Carrier>, is_http2: bool) -> Self {
         let meter = Arc::new(Meter {
             received: 0.into(),
             limit: u64::MAX.into(),
             is_doubted: false.into(),
             is_dead: false.into(),
             reader: AtomicWaker::new(),
+            behind: OnceLock::new(),
         });
-        Self { carrier: Box::pin(stream), is_http2, meter }
+        Self { carrier: Box::into_pin(stream), is_http2, meter }
     }
 
-    pub(super) fn tls(stream: TlsStream<TcpStream>) -> Self {
+    pub(super) fn tls(stream: TlsStream<Box<dyn Carrier>>) -> Self {
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        Self::plain(stream, is_http2)
+        Self::plain(Box::new(stream), is_http2)
+    }
+
+    /// Notes the connector through which it leads, if any.
+    pub(super) fn through(self, behind: Option<Behind>) -> Self {
+        if let Some(behind) = behind {
+            self.meter.behind.get_or_init(|| Box::new(behind));
+        }
+        self
+    }
+
+    pub(super) fn is_retired(&self) -> bool {
+        self.meter.is_retired()
     }
 
     /// Whether HTTP/2 was negotiated, or is known to be spoken.

@@ -1,6 +1,7 @@
 //! Where an origin is, and the request line and fields that go there.
 
 use super::{
+    connector,
     error::{FetchErrorKind, PoolError},
     owner::Owner,
     request::{AHEAD_BYTES_MAX, Request},
@@ -27,6 +28,8 @@ pub(super) struct OriginUrl {
     pub(super) base: String,
     /// The Unix socket that stands in for host and port.
     pub(super) socket: Option<PathBuf>,
+    /// If `host` names a connector, the scheme of the server behind it.
+    pub(super) scheme_behind: Option<&'static str>,
     /// Host and port as they were written.
     pub(super) authority: uri::Authority,
 }
@@ -37,13 +40,19 @@ impl OriginUrl {
         self.host == "localhost" || self.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
     }
 
+    pub(super) fn is_connector(&self) -> bool {
+        self.scheme_behind.is_some()
+    }
+
     pub(super) fn parse(url: &str) -> Result<Self, PoolError> {
         if let Some(path) = url.strip_prefix(UNIX) {
             return Ok(Self { socket: Some(path.into()), ..Self::parse("http://localhost")? });
         }
         let refused = || PoolError::Url(url.to_owned());
         let uri: Uri = url.parse().map_err(|_| refused())?;
-        let tls = match uri.scheme_str() {
+        let scheme_behind = uri.scheme_str().and_then(connector::scheme_behind);
+        let scheme = scheme_behind.or(uri.scheme_str());
+        let tls = match scheme {
             Some("http" | "h2c") => false,
             Some("https") => true,
             _ => return Err(refused()),
@@ -57,7 +66,7 @@ impl OriginUrl {
             return Err(refused());
         }
         let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
-        let is_h2c = uri.scheme_str() == Some("h2c");
+        let is_h2c = scheme == Some("h2c");
         Ok(Self {
             tls,
             is_h2c,
@@ -65,6 +74,7 @@ impl OriginUrl {
             port,
             base,
             socket: None,
+            scheme_behind,
             authority: authority.clone(),
         })
     }

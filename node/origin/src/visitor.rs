@@ -39,6 +39,15 @@ pub async fn handshake(
     Ok((stream, fault))
 }
 
+/// The hosts for which a visitor would accept any of these certificates, in lower case.
+pub fn certified_names(certificates: &[CertificateDer<'_>]) -> Vec<String> {
+    let mut names = Vec::new();
+    for parsed in certificates.iter().filter_map(|der| webpki::EndEntityCert::try_from(der).ok()) {
+        names.extend(parsed.valid_dns_names().map(str::to_ascii_lowercase));
+    }
+    names
+}
+
 fn verify(chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Result<(), CertificateFault> {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let (leaf, rest) = chain.split_first().ok_or(CertificateFault::Untrusted)?;

@@ -1,4 +1,5 @@
-//! What a node answers by itself, before any rule: ACME, loops, purges, the redirect to HTTPS, maintenance and its own URLs.
+//! What a node answers by itself, before any rule: ACME, loops, purges, the redirect to HTTPS, maintenance, a monthly limit
+//! and its own URLs.
 
 use http::{HeaderValue, Method, StatusCode, header};
 use starling_proto::{Authority, cache::path::Readings};
@@ -64,6 +65,9 @@ pub(crate) fn answer(service: &Service, cx: &Context<'_>, request: &Request) -> 
     } else if settings.maintenance && !is_allowed() {
         Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, MAINTENANCE, "the site is down for maintenance")
             .retry_after(60)
+    } else if service.counted.is_refusing() && matches!(cx.caller, Caller::Client | Caller::Trial) {
+        let text = "the site has reached its monthly limit";
+        Synthetic::new(StatusCode::TOO_MANY_REQUESTS, "monthly-limit", text).retry_after(3_600)
     } else if is_reserved && request.target.starts_with("/.starling/") {
         node.own_url(service, request)?
     } else {

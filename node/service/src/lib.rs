@@ -10,6 +10,7 @@ pub mod content {
     pub mod replace;
     pub mod settings;
 }
+mod connectors;
 mod devices;
 pub mod error_page;
 pub mod forward;
@@ -17,6 +18,7 @@ pub mod key;
 pub mod keyed_body;
 pub mod level;
 mod origin_request;
+mod outside;
 pub mod purge;
 pub mod released;
 pub mod request;

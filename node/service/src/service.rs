@@ -6,6 +6,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use http::Method;
+use starling_origin::reach::Directory;
 use starling_origin::{Pool, PoolError, PoolSettings};
 use starling_proto::{Authority, CowMap, UrlParts};
 
@@ -73,6 +74,9 @@ pub struct Services {
     others: CounterSlot,
     /// The number of services with their own counters.
     counted_alone: usize,
+    pub connectors: starling_origin::connector::Connectors,
+    /// All tables of a node share it.
+    directory: Directory,
 }
 
 /// Why services could not be set up.
@@ -141,6 +145,8 @@ impl Service {
             }
             None => before,
         };
+        // Connections that another grant has admitted must not be used again.
+        let known = known.filter(|known| known.settings.reach == settings.reach);
         let failed = |source| ServicesError::Pool { service: settings.name.clone(), source };
         let own = match known {
             Some(known) if known.settings.pool == settings.pool => known.pool.clone(),
@@ -166,6 +172,10 @@ impl Service {
         let rules =
             Rules::new(Arc::clone(shared), RuleSet::compile(&settings.name, rules, pool).map_err(failed)?);
         let mut service = Self::new(settings, own, Arc::new(rules), counted);
+        if let Some(reach) = &service.settings.reach {
+            service.pool.confine(reach);
+            service.rules.own().confine(reach);
+        }
         service.unstaged = unstaged.transpose()?;
         for (position, compiled) in Arc::clone(&service.rules).iter() {
             if compiled
@@ -285,6 +295,7 @@ impl Services {
                         _ => services.others.clone(),
                     };
                     Service::set_up(settings, known.map(|known| &**known), counted, &services.shared.0)
+                        .inspect(|service| service.use_connectors(&self.connectors))
                         .map(Arc::new)
                 }
             };
@@ -358,6 +369,15 @@ impl Services {
         self.all.get(name)
     }
 
+    /// The settings of a service, or those of the rules for all.
+    pub fn settings_of(&self, name: &str) -> Option<&ServiceSettings> {
+        if name == ALL { self.shared.1.as_deref() } else { Some(&*self.by_name(name)?.settings) }
+    }
+
+    pub fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
     pub(crate) fn shared_rules(&self) -> &RuleSet {
         &self.shared.0
     }
@@ -396,6 +416,8 @@ impl Default for Services {
             exact: CowMap::default(),
             wildcard: CowMap::default(),
             counted_alone: 0,
+            connectors: Default::default(),
+            directory: Directory::default(),
             catch_all: None,
             shared: Default::default(),
             others: CounterSlot { is_shared: true, ..CounterSlot::default() },

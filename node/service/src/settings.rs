@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 use starling_bucket::BucketSettings;
-use starling_origin::PoolSettings;
+use starling_origin::{PoolSettings, reach::Reach};
 use starling_proto::{
     Authority,
     cache::{Policy, fields::SURROGATE_KEY, key::KeyRules},
@@ -110,6 +110,8 @@ starling_proto::settings! {
         tags: Vec<String> = internal(Vec::new),
         /// The TOML of a service of the file, without its secrets.
         shown: Option<Arc<str>> = internal(|| None),
+        /// The servers of its grant. Without it, administrators have named all servers of the definition.
+        reach: Option<Reach> = internal(|| None),
         /// Only this PoP serves these settings.
         staged: Option<Staged> = internal(|| None),
     }

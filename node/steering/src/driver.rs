@@ -12,7 +12,9 @@ use std::{
 
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
 use starling_base::tasks::Tasks;
-use starling_origin::{HealthSettings, OriginSettings, Pool, PoolSettings, Request, RequestBody};
+use starling_origin::{
+    HealthSettings, OriginSettings, Pool, PoolSettings, Request, RequestBody, reach::Reach,
+};
 use starling_proto::traffic::{Fitness, PopReport};
 use starling_rum::{Audience, Measured, Scope, Speeds};
 use tokio_util::{
@@ -36,6 +38,8 @@ pub struct Driver {
     steering: Steering,
     tasks: TaskTracker,
     services: HashMap<Arc<str>, Steered>,
+    /// The grants that bound the health checks, by service.
+    reaches: HashMap<Arc<str>, Reach>,
     /// A moving average.
     load_permille: Option<u64>,
 }
@@ -43,12 +47,14 @@ pub struct Driver {
 #[derive(Default)]
 struct Steered {
     policy: Policy,
+    reach: Option<Reach>,
     /// By URL, so that another price or name keeps what is known.
     checks: HashMap<String, Check>,
     shares: Shares,
 }
 
 struct Check {
+    reach: Option<Reach>,
     settings: HealthSettings,
     pool: Result<Pool, String>,
     /// Until then one failure counts, since the CDN may have been down before the first check.
@@ -70,7 +76,13 @@ enum Health {
 
 impl Driver {
     pub fn new(steering: Steering, tasks: TaskTracker) -> Self {
-        Self { steering, tasks, services: HashMap::new(), load_permille: None }
+        Self { steering, tasks, services: HashMap::new(), reaches: HashMap::new(), load_permille: None }
+    }
+
+    /// Takes the grants of the services that have one, for the next step.
+    #[doc(hidden)]
+    pub fn confine(&mut self, reaches: HashMap<Arc<str>, Reach>) {
+        self.reaches = reaches;
     }
 
     /// Decides for all steered services, and publishes the result.
@@ -96,6 +108,7 @@ impl Driver {
         let no_audience = Audience::new();
         for (service, settings) in services {
             let mut steered = before.remove(service).unwrap_or_default();
+            steered.reach = self.reaches.get(service).cloned();
             let (mut problems, mut unchecked) = (BTreeMap::new(), Vec::new());
             for cdn in &settings.cdns {
                 let url = cdn.url.as_ref().filter(|_| !cdn.is_own());
@@ -139,9 +152,9 @@ impl Driver {
 
 impl Steered {
     fn check(&mut self, url: &str, settings: &HealthSettings, tasks: &TaskTracker, now_ms: u64) -> Health {
-        let start = |meanwhile| Check::start(url, settings, meanwhile, tasks, now_ms);
+        let start = |meanwhile| Check::start(url, settings, self.reach.clone(), meanwhile, tasks, now_ms);
         let check = self.checks.entry(url.to_owned()).or_insert_with(|| start(Health::Unchecked));
-        if check.settings != *settings {
+        if check.settings != *settings || check.reach != self.reach {
             *check = start(check.health(now_ms));
         }
         check.health(now_ms)
@@ -152,15 +165,17 @@ impl Check {
     fn start(
         url: &str,
         settings: &HealthSettings,
+        reach: Option<Reach>,
         meanwhile: Health,
         tasks: &TaskTracker,
         now_ms: u64,
     ) -> Self {
-        let pool = pool_of(url, Some(settings.clone()));
+        let pool = pool_of(url, Some(settings.clone()), reach.as_ref());
         let (stop, has_result) = (CancellationToken::new(), Arc::new(AtomicBool::new(false)));
         pool.iter().for_each(|pool| pool.spawn_health_checks(tasks, stop.clone()));
         // A pool looks the same before its first check and after a good one, so another request tells them apart.
-        let (first, has_passed) = (passes(url.to_owned(), settings.clone()), Arc::clone(&has_result));
+        let first = passes(url.to_owned(), settings.clone(), reach.clone());
+        let has_passed = Arc::clone(&has_result);
         tasks.start_until(&stop, async move {
             has_passed.fetch_or(first.await == Some(true), Relaxed);
         });
@@ -168,6 +183,7 @@ impl Check {
         let new_for = (settings.interval.max(settings.timeout)).saturating_mul(settings.unhealthy_after + 1);
         Self {
             settings: settings.clone(),
+            reach,
             pool,
             new_until_ms: after(new_for),
             meanwhile,
@@ -194,14 +210,18 @@ impl Check {
     }
 }
 
-fn pool_of(url: &str, health: Option<HealthSettings>) -> Result<Pool, String> {
+fn pool_of(url: &str, health: Option<HealthSettings>, reach: Option<&Reach>) -> Result<Pool, String> {
     let origins = vec![OriginSettings { url: url.to_owned(), ..OriginSettings::default() }];
-    Pool::build(PoolSettings { origins, health, ..PoolSettings::default() })
-        .map_err(|error| error.to_string())
+    let pool = Pool::build(PoolSettings { origins, health, ..PoolSettings::default() })
+        .map_err(|error| error.to_string())?;
+    if let Some(reach) = reach {
+        pool.confine(reach);
+    }
+    Ok(pool)
 }
 
 /// Whether one request like a health check gets a good status. It is `None` without an answer.
-async fn passes(url: String, settings: HealthSettings) -> Option<bool> {
+async fn passes(url: String, settings: HealthSettings, reach: Option<Reach>) -> Option<bool> {
     let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION"), " (health check)"));
     let request = Request {
         method: Method::GET,
@@ -214,7 +234,7 @@ async fn passes(url: String, settings: HealthSettings) -> Option<bool> {
         upgrade: None,
         interim: None,
     };
-    let response = pool_of(&url, None).ok()?.fetch(request).await.ok()?;
+    let response = pool_of(&url, None, reach.as_ref()).ok()?.fetch(request).await.ok()?;
     Some((settings.status_min..=settings.status_max).contains(&response.status.as_u16()))
 }
 

@@ -175,6 +175,7 @@ impl Http1 {
     /// Whether an idle connection has idled too long, or the origin has closed it or sent something.
     pub(super) fn is_over(&mut self, now: Instant) -> bool {
         self.idles_until.is_some_and(|until| now >= until)
+            || self.io.is_retired()
             || self.poll_read(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 

@@ -6,6 +6,7 @@
 
 use std::sync::LazyLock;
 
+use starling_origin::connector;
 use starling_proto::settings::{Declared, Key};
 use starling_rules::{Condition, facts::FACTS, redirects};
 use toml::{Table, Value};
@@ -56,6 +57,9 @@ pub fn needed_by(definition: &Table) -> (u8, String) {
         if let Some(name) = names.split(' ').find(|name| text.contains(name)) {
             demand(fact.level(), name);
         }
+    }
+    if connector::SCHEMES.iter().any(|(scheme, _)| text.contains(&format!("{scheme}://"))) {
+        demand(connector::LEVEL, "connector://");
     }
     if text.contains("has_redirect") {
         demand(redirects::LEVEL, "has_redirect");

@@ -10,7 +10,7 @@ use std::{
 
 use http::HeaderName;
 use starling_base::per_core::PerCore;
-use starling_origin::{Pool, PoolError, PoolSettings};
+use starling_origin::{Pool, PoolError, PoolSettings, reach::Reach};
 use starling_proto::FieldList;
 use starling_rules::{
     Expression,
@@ -82,6 +82,25 @@ pub struct RuleSet {
 }
 
 impl RuleSet {
+    /// Lets the origins and authenticators of its rules connect only where a grant allows.
+    pub(crate) fn confine(&self, reach: &Reach) {
+        for compiled in &self.rules {
+            if let Some(pool) = &compiled.pool {
+                pool.confine(reach);
+            }
+            if let (Some(pool), Some(auth)) = (&compiled.authenticator, &compiled.rule.forward_auth)
+                && !reach.names_auth_url(&auth.url.to_string())
+            {
+                pool.confine(reach);
+            }
+        }
+    }
+
+    /// The origins and authenticators of its rules.
+    pub(crate) fn pools(&self) -> impl Iterator<Item = &Pool> {
+        self.rules.iter().flat_map(|compiled| compiled.pool.iter().chain(&compiled.authenticator))
+    }
+
     /// `pool` supplies the origins of a rule.
     pub fn compile(
         service: &str,
