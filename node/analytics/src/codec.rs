@@ -1,6 +1,6 @@
 //! The format of analytics on disk and between nodes.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use starling_proto::codec::{Codec, CodecError, Trailing};
 
 use super::Error;
@@ -25,4 +25,11 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
         CodecError::Schema(_) => Error::Format("another release wrote them".to_owned()),
         error => Error::Format(error.to_string()),
     })
+}
+
+/// Reads a last field, which the values of earlier releases lack.
+pub(super) fn unless_ended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }

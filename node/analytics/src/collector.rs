@@ -25,7 +25,7 @@ const INTERVAL_MS: u64 = TABLES[0].step * 1_000;
 /// Within an interval, a node with many busy services writes less often, to stay near this rate.
 const BYTES_PER_MS: u64 = 64;
 /// The service of requests that belong to none.
-const NO_SERVICE: &str = "(none)";
+pub(super) const NO_SERVICE: &str = "(none)";
 
 pub(super) struct Collector {
     edge: Edge,

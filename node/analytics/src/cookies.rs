@@ -176,9 +176,9 @@ impl Summary for Cookies {
     type Block = TopAndPlaces;
 
     fn add(&mut self, scan: &Scan, _: u64, TopAndPlaces { mut cookies, .. }: TopAndPlaces) {
-        cookies.costly.retain(|service| scan.filter.allows_service(service));
-        cookies.set.retain(|service, _| scan.filter.allows_service(service));
-        cookies.incomplete.retain(|service| scan.filter.allows_service(service));
+        cookies.costly.retain(|service| scan.allows_service(service));
+        cookies.set.retain(|service, _| scan.allows_service(service));
+        cookies.incomplete.retain(|service| scan.allows_service(service));
         self.merge(&cookies);
     }
 

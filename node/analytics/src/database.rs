@@ -3,6 +3,7 @@
 //! | key | value |
 //! | --- | --- |
 //! | table, node id, start of the interval (big-endian) | a [`Block`] |
+//! | [`LEDGERS`], month (big-endian) | a [`Ledger`] |
 //! | [`HEADS`], node id | a [`Head`] |
 //!
 //! Writes are not synced: they survive the death of the process, and a power cut loses the last ones. The database is
@@ -26,8 +27,14 @@ use serde::{Deserialize, Serialize};
 use starling_proto::NodeId;
 use starling_rocksdb::{formats, synced::is_damage};
 
-use super::{Error, codec, counts::Block, table::TABLES};
+use super::{
+    Error, codec,
+    counts::Block,
+    table::TABLES,
+    usage::{Ledger, Month},
+};
 
+const LEDGERS: u8 = HEADS - 1;
 const HEADS: u8 = u8::MAX;
 const REOPEN_AFTER: Duration = Duration::from_secs(5);
 /// A run ends after this many bytes, so that it holds up no other calls.
@@ -182,7 +189,25 @@ impl Database {
         Ok(self.with(heads)?.into_iter().map(|(node, head)| (node, head.source)).collect())
     }
 
-    /// Deletes the blocks that are past their retention, and the nodes that have none left.
+    pub fn ledger(&self, month: Month) -> Result<Ledger, Error> {
+        if !self.exists() {
+            return Ok(Ledger::default());
+        }
+        self.with(|db| read(db, &ledger_key(month)))
+    }
+
+    /// Merges a ledger into the stored one, and returns the result.
+    pub fn merge_ledger(&self, month: Month, ledger: &Ledger) -> Result<Ledger, Error> {
+        let _writing = self.writing.lock();
+        let mut merged = self.ledger(month)?;
+        if !ledger.0.is_empty() {
+            merged.merge(ledger);
+            self.with(|db| Ok(db.put(ledger_key(month), codec::encode(&merged)?)?))?;
+        }
+        Ok(merged)
+    }
+
+    /// Deletes the blocks and ledgers that are past their retention, and the nodes that have none left.
     pub fn expire(&self, now: u64) -> Result<(), Error> {
         if !self.exists() {
             return Ok(());
@@ -191,6 +216,7 @@ impl Database {
         let _writing = self.writing.lock();
         self.with(|db| {
             let mut writes = WriteBatch::default();
+            writes.delete_range(ledger_key(Month::default()), ledger_key(Month::of(now).oldest_kept()));
             for (node, head) in heads(db)? {
                 for (table, oldest) in oldest.iter().enumerate() {
                     writes.delete_range(block_key(table, node, 0), block_key(table, node, *oldest));
@@ -309,6 +335,10 @@ fn heads(db: &DB) -> Result<Vec<(NodeId, Head)>, Error> {
 
 fn block_key(table: usize, node: NodeId, start: u64) -> Vec<u8> {
     [&[table as u8][..], node.as_bytes(), &start.to_be_bytes()].concat()
+}
+
+fn ledger_key(month: Month) -> Vec<u8> {
+    [&[LEDGERS][..], &month.to_be_bytes()].concat()
 }
 
 fn head_key(node: NodeId) -> Vec<u8> {

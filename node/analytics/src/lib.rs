@@ -19,6 +19,7 @@ mod table;
 mod tests;
 mod timings;
 mod top;
+pub mod usage;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -39,6 +40,7 @@ use self::{
     database::{Batch, Database},
     query::Scan,
     replication::Replicas,
+    usage::{Accounts, Meter, Month},
 };
 pub use self::{
     cookies::{OriginCookies, SET_COOKIE_DAYS, TopCookie, TopLists},
@@ -75,7 +77,10 @@ pub struct Parts {
 
 /// The analytics of a node; a cheap handle.
 #[derive(Clone)]
-pub struct Analytics(Arc<Inner>);
+pub struct Analytics(Arc<Inner>, HiddenService);
+
+/// The service that the queries of a handle count only if their filter names it.
+type HiddenService = Option<String>;
 
 struct Inner {
     edge: Edge,
@@ -85,6 +90,7 @@ struct Inner {
     database: Database,
     collector: Arc<Mutex<Collector>>,
     replicas: Mutex<Replicas>,
+    accounts: parking_lot::Mutex<Accounts>,
     /// The last speeds that this node gathered, and when.
     speeds: Mutex<Option<(u64, starling_rum::Measured)>>,
     /// Wakes the replication after a write.
@@ -121,12 +127,13 @@ enum Request {
     Probes(Scan),
     Speeds,
     Cookies(Scan),
+    Ledger(Month, Filter),
 }
 
 impl Analytics {
     /// The database is opened at its first use.
     pub fn new(Parts { dir, edge, store, peers, clock }: Parts) -> Self {
-        Self(Arc::new(Inner {
+        let inner = Inner {
             edge: edge.clone(),
             store,
             peers,
@@ -134,23 +141,36 @@ impl Analytics {
             database: Database::new(dir),
             collector: Arc::new(Mutex::new(Collector::new(edge))),
             replicas: Mutex::default(),
+            accounts: parking_lot::Mutex::default(),
             speeds: Mutex::default(),
             written: Notify::new(),
             query_threads: Arc::new(Semaphore::new(THREADS_MAX)),
             copy_threads: Arc::new(Semaphore::new(THREADS_MAX)),
-        }))
+        };
+        Self(Arc::new(inner), None)
     }
 
-    /// Collects and replicates until it is dropped.
+    /// A handle whose queries count this service only if their filter names it.
+    #[doc(hidden)]
+    pub fn hiding(&self, service: Option<&str>) -> Self {
+        Self(Arc::clone(&self.0), service.map(str::to_owned))
+    }
+
+    fn hidden_service(&self) -> Option<&str> {
+        self.1.as_deref()
+    }
+
+    /// Collects, replicates and enforces monthly limits until it is dropped.
     #[starling_base::boxed]
     pub async fn run(self) {
-        tokio::join!(self.keep_collecting(), self.keep_replicating());
+        tokio::join!(self.keep_collecting(), self.keep_replicating(), Meter::of(&self).run());
     }
 
     /// Writes and replicates the last counts. The link must still be open.
     #[starling_base::boxed]
     pub async fn close(self) {
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
+        let _ = timeout(CLOSE_TIMEOUT, Meter::of(&self).save()).await;
         let _ = timeout(CLOSE_TIMEOUT, self.replicate()).await;
         let _ = timeout(CLOSE_TIMEOUT, spawn_blocking(move || self.0.database.close())).await;
     }
@@ -171,6 +191,7 @@ impl Analytics {
             Request::Timings(scan) => self.scan::<starling_rum::Timings>(scan).await,
             Request::Probes(scan) => self.scan::<timings::Probes>(scan).await,
             Request::Cookies(scan) => self.scan::<cookies::Cookies>(scan).await,
+            Request::Ledger(month, filter) => codec::encode(&Meter::of(self).ledger(month, &filter).await?),
             Request::Speeds => codec::encode(&self.speeds_and_limits().await),
         }
     }

@@ -2,11 +2,12 @@
 //!
 //! They are stored behind the [`Top`] of that interval, where earlier releases skip them.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use starling_edge::Sample;
 use starling_rum::Timings;
 
 use super::{
+    codec::unless_ended,
     cookies::Cookies,
     counts::Block,
     query::{Scan, Summary},
@@ -32,13 +33,6 @@ pub(super) struct TopAndPlaces {
     pub timings: Timings,
     #[serde(deserialize_with = "unless_ended")]
     pub cookies: Cookies,
-}
-
-/// The blocks of earlier releases end here.
-fn unless_ended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    deserializer: D,
-) -> Result<T, D::Error> {
-    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 impl Places {
@@ -79,7 +73,7 @@ impl Summary for Places {
 
     fn add(&mut self, scan: &Scan, _: u64, TopAndPlaces { mut places, .. }: TopAndPlaces) {
         for sketch in [&mut places.countries, &mut places.networks] {
-            sketch.retain(|service| scan.filter.allows_service(service));
+            sketch.retain(|service| scan.allows_service(service));
         }
         self.merge(&places);
     }

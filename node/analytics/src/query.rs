@@ -44,6 +44,9 @@ pub(super) struct Scan {
     pub filter: Filter,
     /// These nodes answer for themselves.
     pub asked: BTreeSet<NodeId>,
+    /// This service counts only if the filter names it. Earlier releases skip the field.
+    #[serde(deserialize_with = "codec::unless_ended")]
+    pub hidden: Option<String>,
 }
 
 /// The sum of one node's blocks.
@@ -97,7 +100,8 @@ impl Analytics {
         let mut asked: BTreeSet<NodeId> = alive.map(|(id, _)| *id).collect();
         let (mut best, mut failures) = (Summaries::<S>::new(), BTreeMap::new());
         for _ in 0..2 {
-            let request = &request(Scan { window, filter: filter.clone(), asked: asked.clone() });
+            let hidden = self.hidden_service().map(str::to_owned);
+            let request = &request(Scan { window, filter: filter.clone(), asked: asked.clone(), hidden });
             let ask = |node| async move { (node, self.ask::<Summaries<S>>(node, request).await) };
             for (node, answer) in rpc::ask_each(Vec::from_iter(asked.clone()), ask).await {
                 match answer {
@@ -146,6 +150,10 @@ pub(super) fn keep_best<S: Summary>(best: &mut Summaries<S>, more: Summaries<S>)
 }
 
 impl Scan {
+    pub fn allows_service(&self, service: &str) -> bool {
+        self.filter.allows_service(service, self.hidden.as_deref())
+    }
+
     pub fn run<S: Summary>(&self, database: &Database, me: NodeId) -> Result<Summaries<S>, Error> {
         let (Window { table, from, to, .. }, begun) = (self.window, Instant::now());
         let mut summaries = Summaries::new();
@@ -168,8 +176,11 @@ impl Scan {
 }
 
 impl Filter {
-    pub(super) fn allows_service(&self, service: &str) -> bool {
-        self.services.as_ref().is_none_or(|names| names.iter().any(|name| name == service))
+    pub(super) fn allows_service(&self, service: &str, hidden: Option<&str>) -> bool {
+        match &self.services {
+            Some(names) => names.iter().any(|name| name == service),
+            None => hidden != Some(service),
+        }
     }
 
     fn allows_source(&self, Source { name, region, pop }: &Source) -> bool {
@@ -183,7 +194,7 @@ impl Summary for Traffic {
 
     fn add(&mut self, scan: &Scan, start: u64, block: ByService) {
         let point = self.series.entry(start - start % scan.window.step.max(1)).or_default();
-        for (service, counts) in block.0.iter().filter(|(service, _)| scan.filter.allows_service(service)) {
+        for (service, counts) in block.0.iter().filter(|(service, _)| scan.allows_service(service)) {
             point.merge(counts);
             self.services.add(service, counts);
         }
@@ -201,7 +212,7 @@ impl Summary for Top {
     type Block = Self;
 
     fn add(&mut self, scan: &Scan, _: u64, mut block: Self) {
-        block.retain(|service| scan.filter.allows_service(service));
+        block.retain(|service| scan.allows_service(service));
         self.merge(&block);
     }
 

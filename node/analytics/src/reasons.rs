@@ -30,7 +30,7 @@ impl Summary for Reasons {
     type Block = TopAndPlaces;
 
     fn add(&mut self, scan: &Scan, _: u64, TopAndPlaces { mut reasons, .. }: TopAndPlaces) {
-        reasons.misses.retain(|service| scan.filter.allows_service(service));
+        reasons.misses.retain(|service| scan.allows_service(service));
         self.merge(&reasons);
     }
 

@@ -70,6 +70,11 @@ impl Window {
         }
     }
 
+    /// The window of the traffic of whole days.
+    pub(super) fn of_days(time: Range<u64>) -> Self {
+        Self::new(TRAFFIC.end - 1, time, DAY)
+    }
+
     /// The window of top lists.
     pub fn of_top(time: Range<u64>, now: u64) -> Self {
         let (table, time) = retained(TOP, time, now);

@@ -163,7 +163,7 @@ impl Summary for Timings {
     type Block = TopAndPlaces;
 
     fn add(&mut self, scan: &Scan, _: u64, TopAndPlaces { mut timings, .. }: TopAndPlaces) {
-        timings.0.retain(|series, _| scan.filter.allows_service(&series.service));
+        timings.0.retain(|series, _| scan.allows_service(&series.service));
         self.merge(&timings, SERIES_MAX);
     }
 

@@ -1,6 +1,7 @@
 //! Blocks: immutable bytes that are named by their hash, and the memory in which they are assembled.
 
 use std::{
+    collections::HashMap,
     fmt,
     str::FromStr,
     sync::{Arc, Weak},
@@ -48,6 +49,10 @@ pub(super) struct Block {
 /// A bound on the memory of [`Buffer`]s.
 pub(super) struct Budget {
     bytes: Arc<Semaphore>,
+    /// The part of the budget that the uploads of one service may hold.
+    share_bytes: usize,
+    /// The rest of that part, for each service with an upload under way.
+    shares: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// Buffers own the pool, so it is freed with the last of them.
     pool: Mutex<Weak<Pool>>,
 }
@@ -60,6 +65,7 @@ pub(super) struct Buffer {
     memory: Vec<u8>,
     start: usize,
     permit: OwnedSemaphorePermit,
+    share_permit: Option<OwnedSemaphorePermit>,
     pool: Option<Arc<Pool>>,
 }
 
@@ -127,7 +133,29 @@ impl Block {
 
 impl Budget {
     pub fn of_blocks(count: usize) -> Self {
-        Self { bytes: Arc::new(Semaphore::new(count * BLOCK_BYTES)), pool: Mutex::default() }
+        Self {
+            bytes: Arc::new(Semaphore::new(count * BLOCK_BYTES)),
+            share_bytes: count * BLOCK_BYTES / 4 * 3,
+            shares: Mutex::default(),
+            pool: Mutex::default(),
+        }
+    }
+
+    /// Waits for a buffer within the share of a service, whose slow uploads then hold up no other service.
+    pub async fn buffer_of(&self, service: &str, bytes: u64) -> Buffer {
+        let share = {
+            let mut shares = self.shares.lock();
+            shares.retain(|_, share| Arc::strong_count(share) > 1);
+            Arc::clone(
+                shares
+                    .entry(service.to_owned())
+                    .or_insert_with(|| Arc::new(Semaphore::new(self.share_bytes))),
+            )
+        };
+        let permit = share.acquire_many_owned(bytes.min(BLOCK_BYTES as u64) as u32).await;
+        let mut buffer = self.buffer(bytes).await;
+        buffer.share_permit = permit.ok();
+        buffer
     }
 
     /// Waits for memory for `bytes`, or for a whole block if that is less.
@@ -139,7 +167,7 @@ impl Budget {
         let mut memory = reused.unwrap_or_else(|| Vec::with_capacity(bytes as usize + ALIGNMENT));
         let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
         memory.resize(start, 0);
-        Buffer { memory, start, permit, pool }
+        Buffer { memory, start, permit, share_permit: None, pool }
     }
 
     fn pool(&self) -> Arc<Pool> {

@@ -26,7 +26,9 @@ use super::{
     head::{Head, Space},
     home::MOVE_AFTER,
     merge::Source,
-    rules, site,
+    rules,
+    share::Charge,
+    site,
     tree::{Edits, Tree},
 };
 
@@ -219,7 +221,14 @@ impl Bucket {
             let old = self.head()?.unwrap_or_else(new);
             let mut head = old.clone();
             let at_ms = head.begin(self.shared.writer, parts.clock.now_ms());
-            let mut draft = Draft { bucket: self, head, at_ms, edits: BTreeMap::new(), has_merged: false };
+            let mut draft = Draft {
+                bucket: self,
+                head,
+                at_ms,
+                edits: BTreeMap::new(),
+                growth_bytes: 0,
+                has_merged: false,
+            };
             let mut releases = Vec::new();
             let prepare = async {
                 for waiting in batch {
@@ -284,6 +293,8 @@ struct Draft<'a> {
     /// The time of its commit.
     at_ms: u64,
     edits: BTreeMap<Space, Edits>,
+    /// How much longer the files that `edits` puts into the served release are than those that they replace.
+    growth_bytes: u64,
     has_merged: bool,
 }
 
@@ -314,10 +325,19 @@ impl Draft<'_> {
         match operation {
             Operation::Create | Operation::MoveHome | Operation::TakeOver(_) => {}
             Operation::Put(space, key, file, condition) => {
-                if !condition.holds(self.current(*space, key).await?.as_ref()) {
+                let replaced = self.current(*space, key).await?;
+                if !condition.holds(replaced.as_ref()) {
                     return Ok(Err(BucketError::Precondition(format!(
                         "the condition does not hold for {key:?}"
                     ))));
+                }
+                if *space == Space::Live {
+                    let growth =
+                        file.content.bytes.saturating_sub(replaced.map_or(0, |old| old.content.bytes));
+                    if let Err(error) = self.check_grant(self.served_bytes() + growth) {
+                        return Ok(Err(error));
+                    }
+                    self.growth_bytes += growth;
                 }
                 let file = File { modified_ms: self.at_ms, ..File::clone(file) };
                 self.edits.entry(*space).or_default().insert(key.clone(), Some(file));
@@ -338,13 +358,17 @@ impl Draft<'_> {
             }
             Operation::Release { tree, message, kept } => {
                 self.flush().await?;
+                if let Err(error) = self.check_grant(tree.bytes) {
+                    return Ok(Err(error));
+                }
                 self.head.add_release(*tree, message.clone(), self.at_ms, *kept);
                 self.head.note_switch(self.at_ms);
                 return Ok(Ok(Some(self.head.current)));
             }
             Operation::Rollback(number) => {
                 self.flush().await?;
-                if let Err(error) = self.head.rollback_target(Some(*number)) {
+                let target = self.head.rollback_target(Some(*number));
+                if let Err(error) = target.and_then(|release| self.check_grant(release.tree.bytes)) {
                     return Ok(Err(error));
                 }
                 self.head.switch_to(*number);
@@ -365,6 +389,7 @@ impl Draft<'_> {
             }
             Operation::Clear => {
                 self.edits.clear();
+                self.growth_bytes = 0;
                 self.head.note_switch(self.at_ms);
                 self.head.releases.clear();
                 (self.head.current, self.head.staging) = (0, Tree::default());
@@ -382,7 +407,9 @@ impl Draft<'_> {
         self.flush().await?;
         let (other, mut head) = (Head::parse(other)?, self.head.clone());
         if !head.contains(&other) {
-            if let Err(error) = self.bucket.merge(&mut head, &other, source, self.at_ms).await {
+            if let Err(error) =
+                self.bucket.charged(Charge::Exempt).merge(&mut head, &other, source, self.at_ms).await
+            {
                 return Ok(Err(error));
             }
             (self.head, self.has_merged) = (head, true);
@@ -390,10 +417,20 @@ impl Draft<'_> {
         Ok(Ok(None))
     }
 
+    fn served_bytes(&self) -> u64 {
+        self.head.tree(Space::Live).bytes + self.growth_bytes
+    }
+
+    fn check_grant(&self, bytes_after: u64) -> Result<(), BucketError> {
+        self.bucket.check_grant(self.served_bytes(), bytes_after)
+    }
+
     async fn flush(&mut self) -> Result<(), BucketError> {
+        self.growth_bytes = 0;
         for (space, edits) in std::mem::take(&mut self.edits) {
             edits.keys().filter(|_| space == Space::Live).for_each(|key| self.head.note_write(key));
-            let (tree, _) = self.bucket.edit(self.head.tree(space), edits).await?;
+            let charge = if edits.values().all(Option::is_none) { Charge::Exempt } else { Charge::ToShare };
+            let (tree, _) = self.bucket.charged(charge).edit(self.head.tree(space), edits).await?;
             self.head.set_tree(space, tree, self.at_ms);
         }
         Ok(())

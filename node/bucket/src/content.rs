@@ -18,6 +18,7 @@ use super::{
     block::{Block, Buffer, Kind, SMALL_BYTES_MAX},
     codec,
     replicas::COPYING_MAX,
+    service_of,
 };
 
 /// The list of a file's blocks must fit into one block.
@@ -174,9 +175,13 @@ impl Bucket {
     async fn upload_buffer(&self, bytes: u64) -> Result<Buffer, BucketError> {
         let budget =
             if bytes <= SMALL_BYTES_MAX as u64 { &self.shared.small_buffers } else { &self.shared.buffers };
-        let buffer = tokio::time::timeout(BUFFER_TIMEOUT, budget.buffer(bytes)).await;
+        let service = service_of(&self.name);
+        let buffer = tokio::time::timeout(BUFFER_TIMEOUT, budget.buffer_of(service, bytes)).await;
         buffer.map_err(|_| {
-            BucketError::Unavailable(format!("{} has too many uploads under way", self.me().name))
+            BucketError::Unavailable(format!(
+                "{} has too many uploads under way to take another of {service}",
+                self.me().name
+            ))
         })
     }
 

@@ -32,6 +32,7 @@ use tokio::{
 use super::{
     BlockId, Settings,
     block::{ALIGNMENT, Block, Kind, SMALL_BYTES_MAX},
+    share::{DiskShare, Holdings, share_is_used},
 };
 
 /// Ends the name of a bucket's directory: the version of the layout.
@@ -54,6 +55,7 @@ struct Inner {
     settings: Settings,
     is_scanned: Mutex<bool>,
     used: AtomicU64,
+    holdings: Mutex<Holdings>,
     damaged: Counter,
     /// By the first byte of the hash. A lock covers creating, confirming and deleting the names of its blocks.
     shards: Vec<Mutex<Unneeded>>,
@@ -77,6 +79,7 @@ impl Disk {
             settings: settings.clone(),
             is_scanned: Mutex::new(false),
             used: AtomicU64::new(0),
+            holdings: Mutex::default(),
             damaged: Counter::default(),
             shards: (0..=u8::MAX).map(|_| Mutex::default()).collect(),
             reads: lane(),
@@ -100,10 +103,27 @@ impl Disk {
         ids: Vec<BlockId>,
         kind: Kind,
         spare: u64,
+        share: Option<DiskShare>,
     ) -> io::Result<(Vec<bool>, u64)> {
         let bucket = Arc::clone(bucket);
         self.modify(move |disk| {
-            Ok((ids.iter().map(|id| disk.confirm(&bucket, id)).collect(), disk.room(kind, spare)))
+            let held = disk.holdings.lock().of(&bucket);
+            let room = disk.room(kind, spare).min(disk.share_bytes(share, kind, held).saturating_sub(held));
+            Ok((ids.iter().map(|id| disk.confirm(&bucket, id)).collect(), room))
+        })
+        .await
+    }
+
+    /// The bytes that the service of a bucket has here, and those that it may have.
+    pub async fn held_and_share(
+        &self,
+        bucket: &Arc<str>,
+        share: Option<DiskShare>,
+    ) -> io::Result<(u64, u64)> {
+        let bucket = Arc::clone(bucket);
+        self.modify(move |disk| {
+            let held = disk.holdings.lock().of(&bucket);
+            Ok((held, disk.share_bytes(share, Kind::Data, held)))
         })
         .await
     }
@@ -115,9 +135,15 @@ impl Disk {
     }
 
     /// The block is durable when this returns.
-    pub async fn write(&self, bucket: &Arc<str>, block: Block, kind: Kind) -> io::Result<()> {
+    pub async fn write(
+        &self,
+        bucket: &Arc<str>,
+        block: Block,
+        kind: Kind,
+        share: Option<DiskShare>,
+    ) -> io::Result<()> {
         let bucket = Arc::clone(bucket);
-        self.modify(move |disk| disk.write(&bucket, &block, kind)).await
+        self.modify(move |disk| disk.write(&bucket, &block, kind, share)).await
     }
 
     pub async fn read(
@@ -239,15 +265,23 @@ impl Inner {
         fs::create_dir_all(root.join(INCOMING))?;
         entries(&root.join(INCOMING))?.iter().try_for_each(fs::remove_file)?;
         let mut used = 0;
-        for bucket in entries(root)?.iter().filter(|path| path.to_string_lossy().ends_with(SUFFIX)) {
+        let mut holdings = Holdings::default();
+        for bucket in &entries(root)? {
+            let Some(name) = bucket.file_name().and_then(|name| name.to_str()?.strip_suffix(SUFFIX)) else {
+                continue;
+            };
             for shard in entries(bucket)? {
-                used += blocks_in(&shard)?.iter().map(BlockId::bytes).sum::<u64>();
+                for id in blocks_in(&shard)? {
+                    used += id.bytes();
+                    holdings.add(name, &id);
+                }
                 sync(&shard)?;
             }
             sync(bucket)?;
         }
         root.ancestors().take(2).try_for_each(sync)?;
         self.used.store(used, Relaxed);
+        *self.holdings.lock() = holdings;
         *is_scanned = true;
         Ok(())
     }
@@ -300,19 +334,24 @@ impl Inner {
         free.min(self.quota(kind))
     }
 
-    fn write(&self, bucket: &Arc<str>, block: &Block, kind: Kind) -> io::Result<()> {
+    fn write(
+        &self,
+        bucket: &Arc<str>,
+        block: &Block,
+        kind: Kind,
+        share: Option<DiskShare>,
+    ) -> io::Result<()> {
         if !self.wants(bucket, &block.id, kind)? {
             return Ok(());
         }
-        // It counts from now on, so that the writes beside it see the quota shrink.
-        self.used.fetch_add(block.id.bytes(), Relaxed);
+        self.reserve(bucket, &block.id, kind, share)?;
         let incoming = self.settings.dir.join(INCOMING);
         let file = incoming.join(format!("{:032x}", rand::random::<u128>()));
         let is_new = fs::create_dir_all(incoming)
             .and_then(|()| write_synced(&file, &block.bytes))
             .and_then(|()| self.install(&file, bucket, &block.id));
         if !matches!(is_new, Ok(true)) {
-            self.release(&block.id);
+            self.release(bucket, &block.id);
             // The next start removes it otherwise.
             let _ = fs::remove_file(file);
         }
@@ -370,14 +409,32 @@ impl Inner {
 
     fn remove(&self, bucket: &str, id: &BlockId) -> io::Result<()> {
         // The name goes before the call returns, and a write that finds the block gone must find its room too.
-        self.release(id);
+        self.release(bucket, id);
         fs::remove_file(self.path(bucket, id)).or_else(|error| {
             self.used.fetch_add(id.bytes(), Relaxed);
+            self.holdings.lock().add(bucket, id);
             if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
         })
     }
 
-    fn release(&self, id: &BlockId) {
+    fn share_bytes(&self, share: Option<DiskShare>, kind: Kind, held: u64) -> u64 {
+        share.map_or(u64::MAX, |share| share.bytes(kind, held, self.room(Kind::Data, share.cache_bytes)))
+    }
+
+    /// Counts a block before it is written, so that the writes beside it see the quota and the share shrink.
+    fn reserve(&self, bucket: &str, id: &BlockId, kind: Kind, share: Option<DiskShare>) -> io::Result<()> {
+        let mut holdings = self.holdings.lock();
+        let held = holdings.of(bucket);
+        if held + id.bytes() > self.share_bytes(share, kind, held) {
+            return Err(share_is_used(bucket, held));
+        }
+        holdings.add(bucket, id);
+        self.used.fetch_add(id.bytes(), Relaxed);
+        Ok(())
+    }
+
+    fn release(&self, bucket: &str, id: &BlockId) {
+        self.holdings.lock().remove(bucket, id);
         let _ = self.used.fetch_update(Relaxed, Relaxed, |used| Some(used.saturating_sub(id.bytes())));
     }
 

@@ -14,6 +14,7 @@ use super::{
     content::Layout,
     head::{Head, Space},
     replicas::Durability,
+    share::Charge,
     tree::Tree,
 };
 
@@ -27,6 +28,7 @@ pub struct Bucket {
     pub(super) name: Arc<str>,
     pub(super) settings: BucketSettings,
     pub(super) space: Space,
+    pub(super) charge: Charge,
 }
 
 /// The answer to a write: where its bytes are, and which nodes serve it.

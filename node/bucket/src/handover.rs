@@ -12,6 +12,7 @@ use super::{
     placement::Topology,
     replicas::{COPYING_MAX, Located},
     rpc::IDS_MAX,
+    share::Charge,
 };
 
 /// The longest time that [`Buckets::hand_over`] takes.
@@ -64,7 +65,7 @@ impl Buckets {
 
     async fn evacuate(&self, buckets: Vec<Bucket>) {
         for bucket in buckets {
-            if let Err(error) = bucket.evacuate().await {
+            if let Err(error) = bucket.charged(Charge::Exempt).evacuate().await {
                 tracing::warn!(bucket = &*bucket.name, %error, "blocks were not copied to other nodes");
             }
         }

@@ -21,6 +21,7 @@
 //! | `placement`, `replicas` | which nodes hold a block, and how it gets there |
 //! | `rpc` | requests between nodes |
 //! | `disk` | the blocks of this node |
+//! | `share` | how much one service may store |
 //! | `home` | the region and the node that commit |
 //! | `backup`, `lineage`, `merge` | copies of heads; which writes a head contains; joining two heads |
 //! | `problems` | lost blocks and conflicts, for the status |
@@ -56,6 +57,7 @@ mod rpc;
 pub mod rule_syntax;
 mod rules;
 mod settings;
+mod share;
 mod site;
 #[cfg(test)]
 mod tests;
@@ -97,6 +99,7 @@ pub use self::{
     repair::Copies,
     rules::{FILES as RULE_FILES, check_rules},
     settings::{BucketSettings, Settings},
+    share::{service_of, stored_bytes},
     site::{Lookup, SiteRequest, SiteResponse},
 };
 use self::{disk::Disk, placement::Topology};
@@ -143,6 +146,12 @@ pub trait Host: Send + Sync {
     fn commit(&self, change: Change, deadline: Instant) -> BoxFuture<'_, Result<EntryId, BucketError>>;
     /// Waits, for a bounded time, until all live nodes have applied an entry.
     fn progress(&self, id: EntryId) -> BoxFuture<'_, Progress>;
+
+    /// Whether a service must leave room for others.
+    #[doc(hidden)]
+    fn has_several_services(&self) -> bool {
+        false
+    }
 
     /// The bytes that the cache holds on the disk of the buckets.
     fn cache_bytes(&self) -> u64 {
@@ -218,7 +227,13 @@ impl Buckets {
 
     /// The bucket of a service whose settings the caller has.
     pub fn with(&self, service: &str, settings: BucketSettings) -> Bucket {
-        Bucket { shared: Arc::clone(&self.0), name: service.into(), settings, space: head::Space::Live }
+        Bucket {
+            shared: Arc::clone(&self.0),
+            name: service.into(),
+            settings,
+            space: head::Space::Live,
+            charge: share::Charge::ToShare,
+        }
     }
 
     /// Whether this node hears from all durable nodes, so that none is making changes apart from it.

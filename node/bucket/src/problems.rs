@@ -17,6 +17,8 @@ pub(super) struct Health {
     pub unmerged: Option<BucketError>,
     /// The blocks that no live node has.
     pub lost: u64,
+    /// Whether the service of this name has nearly used its share of this node's disk.
+    pub is_share_nearly_used: bool,
     /// The number and the time of each release with an open conflict.
     conflicts: Vec<(u64, u64, Conflict)>,
 }
@@ -30,12 +32,25 @@ impl Buckets {
         self.0.health.lock().iter().filter_map(line).collect()
     }
 
-    /// Lost blocks, and writes that were made apart and are not served.
+    /// Lost blocks, shares that are nearly used, and writes that were made apart and are not served.
     pub fn diagnosis(&self) -> Vec<Problem> {
         let (mut problems, now_ms) = (Vec::new(), self.0.parts.clock.now_ms());
-        for (name, Health { unmerged, lost, conflicts, .. }) in self.0.health.lock().iter() {
+        for (name, Health { unmerged, lost, conflicts, is_share_nearly_used, .. }) in
+            self.0.health.lock().iter()
+        {
             let service = name.trim_end_matches(FUNCTIONS_SUFFIX);
             let mut add = |problem: Problem| problems.push(problem.about("service", service));
+            if *is_share_nearly_used {
+                add(Problem::warning(
+                    "StorageNearlyFull",
+                    format!(
+                        "the service {service} has used most of its share of the disk of {}",
+                        self.0.parts.me.name
+                    ),
+                    "delete files, keep fewer releases, add room, or raise `storage_bytes_max` in its grant",
+                )
+                .in_check("limits"));
+            }
             if *lost > 0 {
                 add(Problem::failure(
                     "BlocksLost",

@@ -12,6 +12,7 @@ use super::{
     check_key,
     commit::Operation,
     rpc::IDS_MAX,
+    share::Charge,
     tree::{Edits, Tree},
 };
 
@@ -151,7 +152,11 @@ impl Bucket {
             return Ok(Released { changes, receipt: None });
         }
         self.create().await?;
-        let (tree, mut index) = self.edit(Tree::default(), new).await?;
+        let served = self.tree().await?;
+        let bytes: u64 = data.iter().map(BlockId::bytes).sum();
+        let is_smaller = bytes < served.bytes && new.len() as u64 <= served.files;
+        let charge = if is_smaller { Charge::Exempt } else { Charge::ToShare };
+        let (tree, mut index) = self.charged(charge).edit(Tree::default(), new).await?;
         index.extend(self.store_index(lists).await?);
         let operation = Operation::Release { tree, message, kept: self.settings.releases_kept };
         Ok(Released { changes, receipt: Some(self.write(operation, data, &index).await?) })

@@ -13,7 +13,7 @@ use std::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::tasks::Tasks;
+use starling_base::{shares::is_nearly_used, tasks::Tasks};
 use tokio::time::Instant;
 
 use super::{
@@ -24,6 +24,7 @@ use super::{
     placement::Topology,
     replicas::{COPYING_MAX, Located},
     rpc::IDS_MAX,
+    share::{Charge, service_of},
 };
 
 const TICK: Duration = Duration::from_secs(1);
@@ -180,7 +181,7 @@ impl Bucket {
 
         let mut copied = Ok(());
         for id in index.difference(&local) {
-            copied = copied.and(self.fetch(*id, Kind::Index).await);
+            copied = copied.and(self.charged(Charge::Exempt).fetch(*id, Kind::Index).await);
         }
         if mirrors {
             self.mirror(absent.into_iter().filter(|id| !lost.contains(id)).collect()).await;
@@ -193,6 +194,11 @@ impl Bucket {
                     .await
                     .map_err(|error| self.shared.disk_error(&error))?;
             }
+        }
+        if let Ok((held, share)) = disk.held_and_share(&self.name, self.disk_share()).await {
+            // A node that holds only indexes has a share of almost nothing.
+            let is_nearly_full = parts.settings.disk_bytes_max > 0 && held > 0 && is_nearly_used(held, share);
+            self.shared.note(service_of(&self.name), |health| health.is_share_nearly_used = is_nearly_full);
         }
         if is_leader && head.home == parts.me.region {
             self.expire_staging(&head).await?;

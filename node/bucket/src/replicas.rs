@@ -21,6 +21,7 @@ use super::{
     block::{Block, Kind},
     placement::Topology,
     rpc::IDS_MAX,
+    service_of,
 };
 
 /// Blocks that one operation copies at a time.
@@ -239,6 +240,8 @@ impl Bucket {
     /// Refuses an upload that cannot fit before it fills the disks. In a large mesh the writes find that out.
     #[starling_base::boxed]
     pub async fn check_room(&self, bytes: u64) -> Result<(), BucketError> {
+        // The upload may replace all files, so this refuses only what cannot fit even then.
+        self.check_grant(self.tree().await?.bytes, bytes)?;
         let topology = self.shared.topology();
         let count = topology.required(self.settings.copies);
         if !(count..=2 * NAMED_MAX).contains(&topology.live.len()) {
@@ -259,7 +262,8 @@ impl Bucket {
             .map(|(node, room)| format!("the disk of {} is full after {room} bytes", node.name))
             .collect();
         Err(BucketError::Full(format!(
-            "{bytes} bytes do not fit into the free space or `buckets.disk_bytes_max`: {}",
+            "{bytes} bytes do not fit into the share of the service {}, the free space or `buckets.disk_bytes_max`: {}",
+            service_of(&self.name),
             short.join("; ")
         )))
     }

@@ -28,11 +28,14 @@ use super::{
     block::{Block, Budget, Kind, SMALL_BYTES_MAX},
     codec,
     commit::{Committed, Proposal},
+    share::Charge,
 };
 
 const METHOD: &str = "BUCKET";
-/// The one field of a request or an answer. It holds the encoded message.
+/// This field of a request or an answer holds the encoded message.
 const FIELD: &str = "message";
+/// A request with this field is [`Charge::Exempt`]. Earlier releases have no shares, and ignore it.
+const EXEMPT_FIELD: &str = "exempt";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A push asks every node for its blocks. One that is known to lag gives its disk only this long.
 const LAGGING_TIMEOUT: Duration = Duration::from_millis(500);
@@ -89,7 +92,10 @@ impl Buckets {
     /// Answers such a fetch in a task of its own. The link bounds their number.
     pub fn serve_peer(&self, incoming: Incoming) {
         let Incoming { from, fetch, mut answering } = incoming;
-        let bucket = self.with(&fetch.request.authority, BucketSettings::default());
+        let mut bucket = self.with(&fetch.request.authority, BucketSettings::default());
+        if fetch.request.headers.iter().any(|(name, _)| name == EXEMPT_FIELD) {
+            bucket.charge = Charge::Exempt;
+        }
         self.0.spawn(async move {
             let answer = tokio::select! {
                 answer = bucket.answer(from, &fetch.request) => answer,
@@ -133,7 +139,7 @@ impl Bucket {
         }
         self.shared.demand_staying()?;
         let spare = self.shared.parts.host.cache_bytes();
-        let confirm = self.shared.disk.confirm(&self.name, ids, kind, spare);
+        let confirm = self.shared.disk.confirm(&self.name, ids, kind, spare, self.disk_share());
         let confirmed = if self.shared.lagging().contains(&node) {
             tokio::time::timeout(LAGGING_TIMEOUT, confirm).await.unwrap_or_else(|late| Err(late.into()))
         } else {
@@ -145,7 +151,9 @@ impl Bucket {
     pub(super) async fn store_at(&self, node: NodeId, block: &Block, kind: Kind) -> Result<(), BucketError> {
         if node == self.me().id {
             self.shared.demand_staying()?;
-            self.shared.with_room(|| self.shared.disk.write(&self.name, block.clone(), kind)).await?;
+            self.shared
+                .with_room(|| self.shared.disk.write(&self.name, block.clone(), kind, self.disk_share()))
+                .await?;
             // A hand-over that has begun meanwhile may not have seen the block.
             return self.shared.demand_staying();
         }
@@ -249,6 +257,10 @@ impl Bucket {
             true => BucketError::Unknown(format!("it is not known whether {name} committed it: {error}")),
             false => BucketError::Unavailable(format!("{name}: {error}")),
         };
+        let mut headers = vec![(FIELD.to_owned(), codec::encode(&request))];
+        if self.charge == Charge::Exempt {
+            headers.push((EXEMPT_FIELD.to_owned(), Bytes::new()));
+        }
         let fetch = Fetch {
             request: HttpRequest {
                 method: METHOD.to_owned(),
@@ -256,7 +268,7 @@ impl Bucket {
                 authority: self.name.to_string(),
                 path_and_query: "/".to_owned(),
                 version: 11,
-                headers: vec![(FIELD.to_owned(), codec::encode(&request))],
+                headers,
                 client: ([0, 0, 0, 0], 0).into(),
             },
             hop: Hop::Shield,

@@ -47,6 +47,7 @@ impl Collector for Edge {
             gauge starling_fills_waiting = self.0.node.cache.fetching_keys();
         }
         let services = self.current_services();
+        services.directory().collect(out);
         for (name, counters) in services.service_counters() {
             out.with_label("service", name, |out| expose_service(counters, out));
         }

@@ -121,6 +121,7 @@ fn answered(rule: Option<String>, status: u16, reason: &str) -> Finding {
         "redirect" | "certificate-awaited" => {
             Some("The service has `https = \"redirect\"`. Ask for the https:// URL.")
         }
+        "monthly-limit" => Some("Raise the monthly limit in the grant of the service."),
         "maintenance" => Some("Set `maintenance = false` in the service."),
         "image-options" => Some("Request the URL: the response names the cause."),
         _ => None,

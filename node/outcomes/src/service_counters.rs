@@ -6,7 +6,7 @@
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 
 use starling_base::{metrics::Counter, per_core::PerCoreArc};
@@ -165,6 +165,16 @@ pub struct CounterSlot {
     pub counters: Arc<PerCoreArc<ServiceCounters>>,
     /// Whether other services share these counters.
     pub is_shared: bool,
+    /// Whether the service has reached a monthly limit. Requests only read it, so it lies apart from the counters.
+    pub is_over_limit: Arc<AtomicBool>,
+}
+
+impl CounterSlot {
+    /// Whether visitors are refused for the rest of the month.
+    #[inline]
+    pub fn is_refusing(&self) -> bool {
+        self.is_over_limit.load(Relaxed)
+    }
 }
 
 #[cfg(test)]

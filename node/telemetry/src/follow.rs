@@ -28,7 +28,7 @@ use super::{
     tail::{Lines, Poll},
 };
 
-const FOLLOWERS_MAX: usize = 16;
+pub(super) const FOLLOWERS_MAX: usize = 16;
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Polls of one round. In a larger mesh the nodes take turns.
 const POLLS_MAX: usize = 64;

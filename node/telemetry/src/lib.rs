@@ -7,6 +7,7 @@
 //! | `shipping/` | `[[logs]]`: batches of lines, their spool on disk, their delivery |
 //! | `format`, `filter` | how a request becomes a line, and which requests do |
 //! | `tail`, `follow` | `starling logs`: what each node collects, and the node that merges it |
+//! | `places` | the share of the followers that the viewers of one service get |
 //! | `recent/` | `starling requests`: the requests that a node keeps, and searches in them |
 //! | `otlp` | `[tracing]`: the export of spans |
 //! | `alerts/` | `[alerts]`: rules over the whole mesh, and the webhook |
@@ -22,6 +23,7 @@ mod follow;
 mod format;
 mod otlp;
 mod peers;
+pub mod places;
 pub mod recent;
 mod settings;
 mod shipping;

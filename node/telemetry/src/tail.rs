@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::{AccessLog, Record, Subscriber};
 
-use super::{Filter, Format, NodeLabels, filter::is_of};
+use super::{Filter, Format, NodeLabels, filter::is_of, places::check_share};
 
 /// Subscriptions at one node, with those whose lease has yet to run out.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -72,6 +72,12 @@ impl Tails {
         }
         if subscriptions.len() >= SUBSCRIPTIONS_MAX {
             return Err(format!("it has {SUBSCRIPTIONS_MAX} followers already"));
+        }
+        // A subscription outlasts its stream, and may come from any node, so the share of streams does not bound these.
+        for service in poll.services.iter().flatten() {
+            let limited = subscriptions.values().filter_map(|(other, _)| other.services.as_ref());
+            let held = limited.filter(|services| services.contains(service)).count();
+            check_share(&format!("the service {service}"), held, SUBSCRIPTIONS_MAX - subscriptions.len())?;
         }
         let subscription = Arc::new(Subscription {
             filter: poll.filter.parse()?,

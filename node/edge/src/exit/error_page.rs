@@ -43,6 +43,7 @@ impl Exit<'_> {
             };
         let reason = if is_own { result.detail.unwrap_or("origin") } else { "origin" };
         let advice = match reason {
+            "monthly-limit" => "This site has reached its monthly limit of traffic.",
             MAINTENANCE => "This site is down for maintenance. Please come back soon.",
             _ if status.is_server_error() => {
                 "This site cannot answer at the moment. Please try again shortly."
