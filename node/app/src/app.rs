@@ -11,6 +11,7 @@ mod buckets;
 mod calls;
 mod certificates;
 mod clients;
+mod connectors;
 mod control;
 mod core;
 mod joining;
@@ -113,7 +114,7 @@ impl Running {
     ) -> anyhow::Result<Self> {
         let lifetime_max_ms = config.store.object_lifetime_max_ms;
         let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
-        let listeners = Listeners::bind(&config, &identity, sources.is_some())?;
+        let mut listeners = Listeners::bind(&config, &identity, sources.is_some())?;
         let admin_addresses = listeners.admin.addresses();
         let parse = move |name: &str, text: &str| {
             config::parse_service(name, text, lifetime_max_ms)
@@ -135,6 +136,7 @@ impl Running {
         let local = core.start_health(&config, announcers.driver());
         public::start(&core, &config, &listeners);
         let view = core.view(Arc::clone(&local));
+        let connectors = connectors::start(&core, &view, &mut listeners.front);
         let routing = core.start_routing(announcers.at(core.public.clone()), &view, &listeners);
         clients::start(&core, &view, listeners.front.counters(), &routing.dns_server());
         let analytics = core.start_analytics(&config, &view);
@@ -154,6 +156,7 @@ impl Running {
             analytics: &analytics,
             acme: &acme,
             forwarder: &forwarder,
+            connectors: &connectors,
             reload: &reload,
             standing: standing.as_ref(),
         };

@@ -22,6 +22,7 @@ pub mod pool;
 pub mod problem;
 pub mod records;
 pub mod secret;
+pub mod shares;
 pub mod sigv4;
 pub mod simulation;
 pub mod tasks;

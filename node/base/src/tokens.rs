@@ -6,6 +6,7 @@
 //! Tokens come from the node's file, or are issued at run time for the whole mesh ([`IssuedTokens`]).
 
 mod issued;
+pub mod people;
 pub mod released;
 pub mod sessions;
 

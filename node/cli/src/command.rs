@@ -45,6 +45,8 @@ pub(crate) enum Command {
     Doctor(doctor::DoctorOptions),
     /// Show the traffic of the whole mesh over time, by service and PoP
     Stats(analytics::StatsOptions),
+    /// Show the requests, bytes and storage of each service in a calendar month
+    Usage(usage::UsageOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
     Top(analytics::TopOptions),
     /// Show what the browsers of visitors have measured, by service, PoP, country and network
@@ -137,6 +139,10 @@ pub(crate) enum Command {
     },
     /// Send the GET and HEAD requests of access logs to your old server and to a node, and group the differences
     Compare(compare::CompareOptions),
+    /// Run a connector, which lets the mesh reach an origin that has no public address
+    Connect(connect::ConnectOptions),
+    /// List connectors and their state, or create and revoke their tokens
+    Connectors(connectors::ConnectorsOptions),
     /// Deploy a project for Cloudflare Workers: its code, variables and assets as one version
     Deploy(deploy::DeployOptions),
     /// Serve DNS zones that send each client to its nearest PoP, and explain that choice
@@ -148,9 +154,11 @@ pub(crate) enum Command {
     },
     /// Invite people to the dashboard and the API, list their sessions, and revoke them
     Team(team::TeamOptions),
+    /// Show or change what a service and its editors may use
+    Grants(grants::GrantsOptions),
     /// Accept an invitation, so that the other commands go to its mesh in your name
     Login(login::LoginOptions),
-    /// End the session of `starling login` for good; signing in again takes a new link
+    /// End the session of `starling login`
     #[command(after_help = "Examples:\n  starling logout\n\nExit codes: 0 done, 1 failed, 2 usage.")]
     Logout,
     /// Show how full the mesh's records are, and the changes that lost to concurrent ones
@@ -163,10 +171,10 @@ pub(crate) enum Command {
 
 /// The subjects of `starling --help`, each with its commands.
 pub(crate) const GROUPS: [(&str, &str); 8] = [
-    ("Site", "services apply rules lists waf certificates sign"),
+    ("Site", "services apply rules lists waf certificates connectors connect sign"),
     ("Content", "purge receipts warm push deploy functions"),
-    ("Diagnostic", "status doctor why requests logs stats top rum ring ready"),
-    ("Access", "dashboard team login logout tokens audit"),
+    ("Diagnostic", "status doctor why requests logs stats usage top rum ring ready"),
+    ("Access", "dashboard team login logout tokens grants audit"),
     ("Mesh", "node cluster join peers regions settings config reload records backup restore"),
     ("Network", "dns routes drain undrain blackhole steering"),
     ("Migration", "import compare plan"),
@@ -196,6 +204,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Ready(options) => block_on(node::ready(options)),
         Command::Doctor(options) => block_on(doctor::run(options)),
         Command::Stats(options) => block_on(analytics::stats(options)),
+        Command::Usage(options) => block_on(usage::run(options)),
         Command::Top(options) => block_on(analytics::top(options)),
         Command::Rum(options) => block_on(analytics::rum(options)),
         Command::Steering(options) => {
@@ -226,6 +235,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Routes(options) => block_on(routes::run(options)),
         Command::Drain(options) => block_on(routes::drain(options)),
         Command::Undrain(options) => block_on(routes::undrain(options)),
+        Command::Grants(options) => block_on(grants::run(options)),
         Command::Blackhole(options) => block_on(blackhole::run(options)),
         Command::Reload(options) => block_on(node::reload(options)),
         Command::Join(options) => block_on(join::join(options)),
@@ -247,6 +257,8 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         }
         Command::Man { dir } => manual::write_pages(&dir),
         Command::Compare(options) => block_on(compare::run(options)),
+        Command::Connect(options) => block_on(connect::run(options)),
+        Command::Connectors(options) => block_on(connectors::run(options)),
         Command::Deploy(options) => block_on(deploy::run(options)),
         Command::Dns(options) => block_on(dns::run(options)),
         Command::Dashboard { command } => block_on(dashboard::publish(command)),

@@ -8,16 +8,19 @@ use std::{
 use clap::Args;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use starling_base::{identity::replace_secret, output::print_line};
+use starling_base::{
+    identity::replace_secret,
+    output::{complain, print_line},
+};
 
 use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, read_file, show};
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  starling login 'https://cdn.example.org/#/join?code=stl_ann~1_3fa9'\n  starling login\n\nExit codes: 0 done, 1 failed, 2 usage."
+    after_help = "Examples:\n  starling login 'https://cdn.example.org/#/join?code=stl_ann~1_3fa9'\n  starling login https://cdn.example.org\n  starling login\n\nExit codes: 0 done, 1 failed, 2 usage."
 )]
 pub(super) struct LoginOptions {
-    /// The link, or - to read it from standard input; without one, show who is signed in
+    /// A link, - to read one from standard input, or the dashboard's address to get one there; without any, show who is signed in
     link: Option<String>,
     #[command(flatten)]
     client: ClientOptions,
@@ -41,9 +44,10 @@ impl Login {
 pub(super) async fn login(LoginOptions { link, client }: LoginOptions) -> Result<u8, ClientError> {
     let Some(link) = link else { return super::get_and_print(&client, "/v1/session", show::caller).await };
     let link = if link == "-" { read_file(Path::new("-"))? } else { link };
+    let is_address = link.contains("://") && !link.contains('#');
+    let link = if is_address { ask_for_link(link.trim())? } else { link };
     let Some((base, code)) = link.trim().split_once("#/join?code=") else {
-        let message =
-            "this is no invitation: get a link from `starling team invite`, or from Team in the dashboard";
+        let message = "this is no invitation: get a link from `starling team invite`, or from your account in the dashboard";
         return Err(ClientError::Failed(message.to_owned()));
     };
     // The link works once, so a directory that cannot be written must fail first.
@@ -69,6 +73,19 @@ pub(super) async fn login(LoginOptions { link, client }: LoginOptions) -> Result
     Ok(DONE)
 }
 
+/// Passkeys and single sign-on need a browser, which may be on another machine.
+fn ask_for_link(dashboard: &str) -> Result<String, ClientError> {
+    let base = dashboard.trim_end_matches('/');
+    complain(format_args!(
+        "Sign in at {base}/#/account, choose \"Link another device\", and paste the link here:"
+    ));
+    let mut link = String::new();
+    io::stdin()
+        .read_line(&mut link)
+        .map_err(|error| ClientError::Failed(format!("the link cannot be read: {error}")))?;
+    Ok(link)
+}
+
 pub(super) async fn logout() -> Result<u8, ClientError> {
     let Some(login) = Login::stored()? else {
         print_line("nobody is signed in");
@@ -79,10 +96,11 @@ pub(super) async fn logout() -> Result<u8, ClientError> {
     let client = Client::to(&login.admin, Some(login.token), login.ca_file.as_deref())?;
     match client.delete("/v1/session", 2 * NETWORK_TIMEOUT).await {
         Ok(_) | Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
-            print_line(
-                "signed out: this session has ended for good\n\
-                 to sign in again, get a new link from an administrator, or from Team in a dashboard where you are signed in",
-            );
+            print_line(format_args!(
+                "signed out\n\
+                 to sign in again, run `starling login {}`; without a passkey or single sign-on, ask an administrator for a link",
+                login.admin
+            ));
             Ok(DONE)
         }
         Err(error) => {

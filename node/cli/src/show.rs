@@ -4,6 +4,7 @@ mod analytics;
 mod audit;
 mod certificates;
 mod check;
+mod connectors;
 mod dns;
 mod doctor;
 mod functions;
@@ -37,10 +38,11 @@ use starling_base::{
 use starling_store::DiskStatus;
 
 pub(super) use self::{
-    analytics::{stats, top},
+    analytics::{stats, top, usage},
     audit::audit,
     certificates::{certificate_set, certificates, pending_certificate},
     check::check,
+    connectors::connectors,
     dns::dns_choice,
     doctor::diagnosis,
     functions::{function, function_change, functions},
@@ -54,7 +56,7 @@ pub(super) use self::{
     routes::{blackholes, drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{applied, diff, history, service, service_set, services, staged, staged_list},
-    tokens::{caller, cell, team, token_change, tokens},
+    tokens::{caller, cell, person, removal, team, token_change, tokens},
     visitors::{rum, steering},
     why::why,
 };

@@ -1,18 +1,23 @@
 //! `starling team`: lets people in.
 
+mod sso;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand, builder::PossibleValue};
-use serde_json::json;
-use starling_base::output::complain;
+use serde_json::{Value, json};
+use starling_base::output::{complain, print_line};
 use starling_proto::settings::units::parse_duration;
 
-use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, escape, get_and_print, show, tokens};
+use super::{
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, client::query, escape, get_and_print, items,
+    show, tokens,
+};
 
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  starling team invite ann --role edit --service shop\n  starling team\n  starling team revoke ann\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
+    after_help = "Examples:\n  starling team invite ann --role edit --service shop\n  starling team\n  starling team set ann --service shop,blog\n  starling team revoke ann\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
 )]
 pub(super) struct TeamOptions {
     #[command(subcommand)]
@@ -23,8 +28,15 @@ pub(super) struct TeamOptions {
 
 #[derive(Debug, Subcommand)]
 enum TeamCommand {
-    /// List the sessions and invitations
+    /// List the people and their sessions, and what removed people have left behind
     List(ClientOptions),
+    /// Show a person's passkeys, and what the person has issued
+    Show {
+        /// The person
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
     /// Print a link that signs a person in, once
     Invite {
         /// The person's name or email address, for the audit log
@@ -37,19 +49,59 @@ enum TeamCommand {
         /// Limit the role to these services [default: all]
         #[arg(long, value_delimiter = ',')]
         service: Option<Vec<String>>,
-        /// End the session after this time [default: 30d]
+        /// End the session, and a new person's access, after this time [default: only the session, after 30d]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         expires: Option<Duration>,
         #[command(flatten)]
         client: ClientOptions,
     },
-    /// End a person's sessions and invitations, and wait until all nodes refuse them
+    /// Change a person's role, services or end of access, in all sessions
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Set {
+        /// The person
+        name: String,
+        /// What the person can do
+        #[arg(long, group = "change", value_parser = roles())]
+        role: Option<String>,
+        /// Limit the role to these services
+        #[arg(long, group = "change", value_delimiter = ',')]
+        service: Option<Vec<String>>,
+        /// Give the role for all services
+        #[arg(long, group = "change", conflicts_with = "service")]
+        all_services: bool,
+        /// End the person's access after this time
+        #[arg(long, group = "change", value_name = "TIME", value_parser = parse_duration)]
+        expires: Option<Duration>,
+        /// Lift the end of the person's access
+        #[arg(long, group = "change", conflicts_with = "expires")]
+        never_expires: bool,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Take over something that a person has issued, so that it no longer depends on that person
+    Keep {
+        /// The person
+        name: String,
+        /// What it is
+        #[arg(value_parser = ["token", "invitation", "invite", "machines", "person", "connector", "sso"])]
+        kind: String,
+        /// Its name, as `starling team show` has it
+        item: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Show or set up single sign-on
+    Sso(sso::SsoOptions),
+    /// Remove a person, end or list what the person has issued, and wait for all nodes
     Revoke {
         /// The person
         name: String,
-        /// End only this one
+        /// End only this session
         #[arg(long, value_name = "NUMBER")]
         session: Option<u32>,
+        /// Delete only this passkey
+        #[arg(long, value_name = "ID", conflicts_with = "session")]
+        passkey: Option<String>,
         #[command(flatten)]
         client: ClientOptions,
     },
@@ -84,10 +136,49 @@ pub(super) async fn run(options: TeamOptions) -> Result<u8, ClientError> {
             ));
             Ok(DONE)
         }
-        TeamCommand::Revoke { name, session, client } => {
-            let query = session.map(|number| format!("?session={number}")).unwrap_or_default();
-            let path = format!("/v1/team/{}{query}", escape(&name));
-            Ok(tokens::report(&Client::new(&client)?.delete(&path, 2 * NETWORK_TIMEOUT).await?, client.json))
+        TeamCommand::Show { name, client } => {
+            let team = Client::new(&client)?.get("/v1/team", NETWORK_TIMEOUT).await?;
+            let unknown = || {
+                ClientError::Failed(format!("nobody is called {name:?}: `starling team` lists all people"))
+            };
+            let person = items(&team["people"]).find(|person| person["name"] == name).ok_or_else(unknown)?;
+            show::print(person, client.json, show::person);
+            Ok(DONE)
+        }
+        TeamCommand::Set { name, role, service, all_services, expires, never_expires, client } => {
+            let body = json!({
+                "role": role,
+                "services": service,
+                "all_services": all_services,
+                "expires_in_ms": expires.map(|time| time.as_millis() as u64),
+                "never_expires": never_expires,
+            });
+            let path = format!("/v1/team/{}/role", escape(&name));
+            change(&client, &path, &body, format!("the access of {name} is changed")).await
+        }
+        TeamCommand::Keep { name, kind, item, client } => {
+            let path = format!("/v1/team/{}/keep", escape(&name));
+            let done = format!("{kind} {item} no longer depends on {name}");
+            change(&client, &path, &json!({ "kind": kind, "name": item }), done).await
+        }
+        TeamCommand::Sso(options) => sso::run(options).await,
+        TeamCommand::Revoke { name, session, passkey, client } => {
+            let only = query([("session", session.map(|number| number.to_string())), ("passkey", passkey)]);
+            let path = format!("/v1/team/{}?{only}", escape(&name));
+            let answer = Client::new(&client)?.delete(&path, 4 * NETWORK_TIMEOUT).await?;
+            let code = tokens::report(&answer, client.json);
+            if !client.json {
+                for line in show::removal(&answer) {
+                    print_line(line);
+                }
+            }
+            Ok(code)
         }
     }
+}
+
+async fn change(client: &ClientOptions, path: &str, body: &Value, done: String) -> Result<u8, ClientError> {
+    let answer = Client::new(client)?.post(path, body, 2 * NETWORK_TIMEOUT).await?;
+    show::print_text(&answer, client.json, done);
+    Ok(tokens::report_doubts(&answer))
 }

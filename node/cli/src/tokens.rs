@@ -73,6 +73,11 @@ pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
 /// Prints a change of a token, and returns the exit code.
 pub(super) fn report(answer: &serde_json::Value, json: bool) -> u8 {
     show::print(answer, json, show::token_change);
+    report_doubts(answer)
+}
+
+/// Prints the notes of a change and the nodes that lack it, and returns the exit code.
+pub(super) fn report_doubts(answer: &serde_json::Value) -> u8 {
     for note in items(&answer["notes"]).filter_map(|note| note.as_str()) {
         complain(format_args!("starling: note: {note}"));
     }

@@ -61,6 +61,9 @@ pub const SERVICE: Kind = Kind {
         .read_by(Reader::Services)
         .naming(&[Reference { kind: WAF_SET.name, field: Some("waf.rules") }])
 };
+/// A grant may exist before its service. A restore writes it first, so that no service runs without its grant.
+pub const GRANT: Kind =
+    portable("grant", "what a service may use", Unit::Members("parts")).read_by(Reader::Services);
 pub const VERSION: Kind =
     portable("version", "a version of a service or setting", Unit::Latest).naming(OF_SERVICE);
 pub const STAGED: Kind =
@@ -83,6 +86,7 @@ pub const FUNCTION: Kind =
         .naming(OF_SERVICE);
 pub const SETTING: Kind =
     portable("setting", "a section of the mesh's settings", Unit::Whole).read_by(Reader::Settings);
+pub const CONNECTOR: Kind = portable("connector", "a connector's keys and services", Unit::Whole);
 pub const TOKEN: Kind = portable("token", "an issued token", Unit::Whole);
 /// A head is useless without its blocks, so a backup holds buckets apart from the records.
 pub const BUCKET: Kind = local(Record::BUCKET, "the head of a bucket", Unit::Latest);
@@ -97,6 +101,14 @@ pub const REVOKED: Kind = portable("revoked", "a revoked node key", Unit::Latest
 pub const RETIRED: Kind = local("retired", "a retired region", Unit::Latest);
 /// The key is `PERSON~RANDOM`, so that the revocations of two sides add up.
 pub const REVOCATION: Kind = portable("revocation", "a revocation of a person", Unit::Latest);
+pub const PERSON: Kind = portable("person", "a person's role and services", Unit::Whole);
+/// The key is `PERSON~ID`.
+pub const PASSKEY: Kind = portable("passkey", "a passkey of a person", Unit::Whole);
+/// The key is `KIND/KEY/FINGERPRINT`, of the record that was issued.
+pub const ISSUER: Kind = portable("issuer", "who has issued a token, invite or connector", Unit::Latest);
+/// It has the key of its passkey. It is a record of its own, so that a use cannot undo a concurrent deletion.
+pub const PASSKEY_USE: Kind = local("passkey-use", "the last use of a passkey", Unit::Latest);
+pub const SSO: Kind = portable("sso", "the provider of single sign-on", Unit::Whole);
 /// The key is `REGION/EPOCH`, and the value an index.
 pub const CARRIED: Kind =
     local("carried", "how far the purges of a past epoch hold in later ones", Unit::Latest);
@@ -118,6 +130,7 @@ pub const ALL: &[Kind] = &[
     FEED,
     FEED_SOURCE,
     REDIRECT,
+    GRANT,
     SERVICE,
     VERSION,
     STAGED,
@@ -125,7 +138,13 @@ pub const ALL: &[Kind] = &[
     BUCKET,
     FUNCTION,
     REVOCATION,
+    PERSON,
+    PASSKEY,
+    PASSKEY_USE,
+    SSO,
+    ISSUER,
     TOKEN,
+    CONNECTOR,
     BLACKHOLE,
     FORWARD,
     INVITE,

@@ -13,5 +13,6 @@ mod messages;
 mod pages;
 mod plan;
 mod rules;
+mod sites;
 mod structure;
 mod team;

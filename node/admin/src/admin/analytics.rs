@@ -5,10 +5,10 @@ use std::ops::Range;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use starling_analytics::{Filter, TimingsReport, TopLists, TrafficReport, Window};
+use starling_analytics::{Analytics, Filter, TimingsReport, TopLists, TrafficReport, Window};
 use starling_steering::SteeringReport;
 
-use super::{Answer, Api, ApiError, Params, Permit};
+use super::{AdminState, Answer, Api, ApiError, Params, Permit};
 
 const ROWS_DEFAULT: usize = 10;
 const ROWS_MAX: usize = 100;
@@ -43,7 +43,7 @@ pub(super) async fn traffic(
     let step = query.step.as_deref().map(|step| seconds("step", step)).transpose()?;
     let window =
         Window::of_traffic(query.time(now)?, step, now).map_err(|why| ApiError::field("step", why))?;
-    let mut report = api.state.analytics()?.traffic(window, query.filter(&permit)?).await;
+    let mut report = of_sites(&api.state)?.traffic(window, query.filter(&permit)?).await;
     for groups in [&mut report.services, &mut report.pops, &mut report.nodes] {
         groups.truncate(query.limit.unwrap_or(usize::MAX));
     }
@@ -56,7 +56,7 @@ pub(super) async fn top(
     Params(query): Params<Parameters>,
 ) -> Answer<Json<TopLists>> {
     let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
-    Ok(Json(api.state.analytics()?.top_lists(window, query.filter(&permit)?, limit).await))
+    Ok(Json(of_sites(&api.state)?.top_lists(window, query.filter(&permit)?, limit).await))
 }
 
 pub(super) async fn timings(
@@ -65,7 +65,7 @@ pub(super) async fn timings(
     Params(query): Params<Parameters>,
 ) -> Answer<Json<TimingsReport>> {
     let (window, limit) = query.of_lists(api.state.clock.now_ms() / 1_000)?;
-    Ok(Json(api.state.analytics()?.timings(window, query.filter(&permit)?, limit).await))
+    Ok(Json(of_sites(&api.state)?.timings(window, query.filter(&permit)?, limit).await))
 }
 
 pub(super) async fn steering(api: Api, permit: Permit) -> Answer<Json<SteeringReport>> {
@@ -101,11 +101,21 @@ impl Parameters {
     }
 
     fn filter(&self, permit: &Permit) -> Result<Filter, ApiError> {
-        let services = match &self.service {
-            Some(service) => permit.demand(service).map(|()| Some(vec![service.clone()]))?,
-            None => permit.services.clone(),
-        };
+        let services = selected(permit, self.service.as_deref())?;
         Ok(Filter { services, pop: self.pop.clone(), node: self.node.clone() })
+    }
+}
+
+/// The analytics without the dashboard's own requests, which a query gets only if it names that service.
+pub(super) fn of_sites(state: &AdminState) -> Answer<Analytics> {
+    Ok(state.analytics()?.hiding(state.dashboard_service()))
+}
+
+/// The service that a query names, or else those that its token is limited to.
+pub(super) fn selected(permit: &Permit, service: Option<&str>) -> Answer<Option<Vec<String>>> {
+    match service {
+        Some(service) => permit.demand(service).map(|()| Some(vec![service.to_owned()])),
+        None => Ok(permit.services.clone()),
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     announce::DrainCall,
     audit_log,
     calls::{NodeCall, UNKNOWN_REQUEST},
-    check, functions, mesh_settings, overview, purge, roster, rules, services, waf,
+    check, connectors, functions, mesh_settings, overview, purge, roster, rules, services, waf,
 };
 
 /// Begins to answer a message, if it holds one kind of call.
@@ -27,12 +27,14 @@ const CALLS: &[Answerer] = &[
     answer::<check::listeners::ListenersCall>,
     answer::<check::visit::Order>,
     answer::<check::withdrawal::VerdictCall>,
+    answer::<connectors::ConnectorsCall>,
     answer::<functions::FunctionsCall>,
     answer::<mesh_settings::DeparturesCall>,
     answer::<overview::ReportCall>,
     answer::<purge::preview::SurveyCall>,
     answer::<roster::RecoverCall>,
     answer::<rules::MatchesCall>,
+    answer::<services::origins::OriginsCall>,
     answer::<services::watch::StagedCall>,
     answer::<waf::SettleWaf>,
     answer::<waf::matches::WafEvents>,
@@ -85,6 +87,7 @@ mod tests {
         );
         keeps::<check::visit::Order>(json!({ "check": { "visit": order } }));
         keeps::<check::withdrawal::VerdictCall>(json!({ "check": "withdrawn" }));
+        keeps::<connectors::ConnectorsCall>(json!({ "connectors": ["office"] }));
         keeps::<overview::ReportCall>(json!("report"));
         keeps::<roster::RecoverCall>(json!("recover"));
         keeps::<rules::MatchesCall>(json!("matches"));

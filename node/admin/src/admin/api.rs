@@ -23,6 +23,7 @@ pub(crate) struct Api(pub Arc<dyn std::borrow::Borrow<ApiParts> + Send + Sync>);
 pub(crate) struct ApiParts {
     pub state: AdminState,
     pub authorizer: Authorizer,
+    pub log_followers: starling_telemetry::places::FollowerPlaces,
     /// The OpenAPI document follows from the table of routes, which no handler can import.
     pub openapi: fn() -> &'static Map<String, Value>,
 }

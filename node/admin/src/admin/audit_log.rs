@@ -10,7 +10,7 @@ use starling_link::rpc::ask_each;
 use starling_proto::{members::Status, roster::Lagging};
 use starling_state::audit::{AuditEntry, AuditFilter};
 
-use super::{AdminState, Answer, Api, ApiError, Params, calls::NodeCall, settings::parse_time};
+use super::{AdminState, Answer, Api, ApiError, Params, Permit, calls::NodeCall, settings::parse_time};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 /// A lagging node is still asked, since a disk that is only full can be read.
@@ -28,7 +28,21 @@ pub struct AuditReport {
     pub missing: Vec<String>,
 }
 
-pub(super) async fn list(api: Api, Params(mut filter): Params<AuditFilter>) -> Answer<Json<AuditReport>> {
+pub(super) async fn list(
+    api: Api,
+    permit: Permit,
+    Params(mut filter): Params<AuditFilter>,
+) -> Answer<Json<AuditReport>> {
+    if let Some([only]) = permit.services.as_deref() {
+        filter.service.get_or_insert_with(|| only.clone());
+    }
+    if !permit.may_edit(filter.service.as_deref().unwrap_or_default()) {
+        let message = "an editor reads the audit log of one service: name one of yours";
+        return Err(match filter.service {
+            Some(_) => ApiError::forbidden(message),
+            None => ApiError::field("service", message),
+        });
+    }
     if !(1..=AuditFilter::LIMIT_MAX).contains(&filter.limit) {
         return Err(ApiError::field("limit", format!("a page has 1 to {} entries", AuditFilter::LIMIT_MAX)));
     }

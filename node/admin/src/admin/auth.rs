@@ -16,7 +16,7 @@ use http::{HeaderMap, StatusCode, header};
 use starling_base::{
     handler::PROXY_FIELDS,
     records::Records,
-    tokens::{PREFIX, Refusal, Scope, Token, Tokens, bearer, sessions::Grant},
+    tokens::{PREFIX, Refusal, Scope, Token, Tokens, bearer, people::Issuer, person_of, sessions::Grant},
 };
 use starling_proto::Authority;
 use starling_state::settings::Applier;
@@ -80,12 +80,26 @@ impl Authorizer {
     }
 
     fn permit(&self, token: &Token) -> Permit {
+        let catalog = self.records.catalog();
+        let grant = Grant::with_hash(&catalog, &token.name, token.hash);
+        let issuer = match person_of(&token.name) {
+            Some(person) => Issuer {
+                person: Some(person.to_owned()),
+                revocations: grant.as_ref().map_or(0, Grant::known_revocations),
+                ..Issuer::default()
+            },
+            None => {
+                let own = Issuer::at(&catalog, &Issuer::key_of_token(&token.name, &token.hash.to_hex()));
+                Issuer { token: Some(token.name.clone()), ..own.unwrap_or_default() }
+            }
+        };
         Permit {
             holder: Some(token.name.clone()),
             scopes: token.scopes.clone(),
             services: token.services.clone(),
             expires_ms: token.expires_ms,
-            grant: Grant::with_hash(&self.records.catalog(), &token.name, token.hash),
+            grant,
+            issuer,
         }
     }
 

@@ -153,7 +153,7 @@ pub(super) async fn put(
     let deployment: Deployment = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     // Rules and functions came with one release.
     demand_level(&api.state, 1, "run functions").await?;
-    let warnings = review::function(&api.state, &permit, &name, deployment.when.as_deref())?;
+    let warnings = review::function(&api.state, &permit, &service, &name, deployment.when.as_deref())?;
     let Json(result) = settle(&api, (service, name), Edit::Deploy(Box::new(deployment)), condition).await?;
     Ok(Json(Reviewed { result, warnings }))
 }
@@ -167,7 +167,8 @@ pub(super) async fn put_project(
 ) -> Answer<Json<Reviewed<FunctionChange>>> {
     let project: Box<Project> = json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     demand_level(&api.state, 2, "run projects").await?;
-    let warnings = review::function(&api.state, &permit, &function.1, project.function.when.as_deref())?;
+    let warnings =
+        review::function(&api.state, &permit, &function.0, &function.1, project.function.when.as_deref())?;
     let Json(result) = settle(&api, function, Edit::DeployProject(project), condition).await?;
     Ok(Json(Reviewed { result, warnings }))
 }

@@ -9,7 +9,11 @@ use starling_base::access_log::timestamp;
 use starling_proto::{Authority, NodeId, UnixMs};
 use starling_state::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
 
-use super::{Answer, Api, ApiError, JsonBody, operations::SET_TIMEOUT};
+use super::{
+    Answer, Api, ApiError, JsonBody, Permit,
+    operations::SET_TIMEOUT,
+    people::issued::{IssuedKind, attribute},
+};
 
 const ADDRESSES_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -67,6 +71,7 @@ pub(super) async fn list(api: Api) -> Json<InviteList> {
 
 pub(super) async fn create(
     api: Api,
+    permit: Permit,
     JsonBody(new): JsonBody<NewInvite>,
 ) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<InviteStatus>))> {
     let uses = new.check()?;
@@ -97,6 +102,7 @@ pub(super) async fn create(
     let limit = uses.map(|uses| Limit { uses, signer: first.to_string() });
     let create = async move { invites.create_for(new.cache, limit, expires_ms, now).await }.boxed();
     let (id, secret, entry) = api.state.operations.run(SET_TIMEOUT, create).await?;
+    let entry = attribute(&api, &permit, IssuedKind::Invite, &id).await?.unwrap_or(entry);
     // The signer must know the invite before a machine presents it.
     api.applied(entry).await;
     let token = Some(InviteToken { cluster: cluster.id, secret, addresses }.to_string());

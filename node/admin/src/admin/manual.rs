@@ -7,14 +7,18 @@ use axum::{
     response::{IntoResponse, Redirect},
     routing::get,
 };
-use http::{HeaderMap, StatusCode, Uri, header};
-use starling_proto::cache::encoding::{Coding, negotiate};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use starling_bucket::content_type;
+use starling_proto::{
+    UnixMs,
+    cache::{
+        encoding::{Coding, negotiate},
+        precondition::{Precondition, evaluate_fields},
+    },
+};
 
-use super::{Answer, Api, ApiError};
+use super::{Answer, Api, ApiError, dashboard::POLICY};
 
-/// The dashboard's policy, with the manual's own pictures. Both share an origin, and thus the stored session.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self' data:; \
-                      frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 /// A diagram has a style element. The sandbox denies it scripts and the origin.
 const SVG_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'; sandbox";
 
@@ -57,7 +61,8 @@ async fn serve(uri: Uri, request: HeaderMap) -> Answer {
         (header::CONTENT_SECURITY_POLICY, if path.ends_with(".svg") { SVG_POLICY } else { POLICY }),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
-    if is_unchanged(&request, file.etag) {
+    let validator = HeaderMap::from_iter([(header::ETAG, HeaderValue::from_static(file.etag))]);
+    if evaluate_fields(&request, &validator, UnixMs::MAX) == Precondition::NotModified {
         return Ok((StatusCode::NOT_MODIFIED, headers).into_response());
     }
     let content_type = [(header::CONTENT_TYPE, media_type(path))];
@@ -69,23 +74,9 @@ async fn serve(uri: Uri, request: HeaderMap) -> Answer {
     Ok((headers, content_type, file.body).into_response())
 }
 
-/// Whether `If-None-Match` has this tag, by the weak comparison (RFC 9110 section 13.1.2).
-fn is_unchanged(request: &HeaderMap, etag: &str) -> bool {
-    let lines = request.get_all(header::IF_NONE_MATCH).into_iter();
-    let mut tags = lines.flat_map(|line| line.to_str().unwrap_or_default().split(',')).map(str::trim);
-    tags.any(|tag| tag == "*" || tag.trim_start_matches("W/") == etag.trim_start_matches("W/"))
-}
-
-fn media_type(path: &str) -> &'static str {
-    match path.rsplit('.').next().unwrap_or_default() {
-        "html" => "text/html; charset=utf-8",
-        "css" => "text/css; charset=utf-8",
-        // The examples of functions are for reading, and must not count as scripts of this origin.
-        "js" if !path.starts_with("sources/") => "text/javascript; charset=utf-8",
-        "json" => "application/json",
-        "png" => "image/png",
-        "svg" => "image/svg+xml",
-        "webp" => "image/webp",
-        _ => "text/plain; charset=utf-8",
-    }
+fn media_type(path: &str) -> String {
+    // The examples of functions are for reading, and must not count as scripts of this origin.
+    let media_type = if path.starts_with("sources/") { "text/plain" } else { content_type(path) };
+    let charset = if media_type.starts_with("text/") { "; charset=utf-8" } else { "" };
+    format!("{media_type}{charset}")
 }

@@ -1,6 +1,7 @@
 //! The handlers for this node itself: health, metrics, status, warm-up and reload.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
@@ -10,6 +11,7 @@ use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use starling_proto::Authority;
 
 use super::{
     Answer, Api, ApiError, Empty, JsonBody, MemoryStatus, Permit, StatusReport, WarmBody, WarmResult,
@@ -75,7 +77,11 @@ pub(super) async fn openapi(api: Api) -> Json<&'static Map<String, Value>> {
     Json((api.openapi)())
 }
 
-pub(super) async fn warm(api: Api, JsonBody(body): JsonBody<WarmBody>) -> Answer<Json<WarmResults>> {
+pub(super) async fn warm(
+    api: Api,
+    permit: Permit,
+    JsonBody(body): JsonBody<WarmBody>,
+) -> Answer<Json<WarmResults>> {
     if body.urls.is_empty() || body.urls.len() > WARM_URLS_MAX {
         return Err(ApiError::field("urls", format!("give 1 to {WARM_URLS_MAX} URLs")));
     }
@@ -84,8 +90,22 @@ pub(super) async fn warm(api: Api, JsonBody(body): JsonBody<WarmBody>) -> Answer
         .iter()
         .enumerate()
         .map(|(number, url)| target_url(url).map_err(|why| ApiError::field(format!("urls[{number}]"), why)))
-        .collect::<Result<_, _>>()?;
-    let results = api.state.operations.run(WARM_TIMEOUT, api.state.control.warm(urls)).await?;
+        .collect::<Result<Vec<_>, _>>()?;
+
+    let mut warmed = BTreeSet::new();
+    if permit.services.is_some() {
+        let services = api.state.service_views();
+        for url in &urls {
+            let host = Authority::split(&url.authority).name();
+            let Some(service) = services.for_host(host).filter(|service| permit.covers(&service.name)) else {
+                return Err(ApiError::forbidden(format!(
+                    "this token is not for a service with the host {host:?}"
+                )));
+            };
+            warmed.insert(service.name.clone());
+        }
+    }
+    let results = api.state.operations.run_for(warmed, WARM_TIMEOUT, api.state.control.warm(urls)).await?;
     Ok(Json(WarmResults { results }))
 }
 

@@ -1,6 +1,10 @@
 //! Calls into the node that must finish even if the client disconnects.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use http::StatusCode;
 use starling_base::records::{CommitError, EditError};
@@ -22,12 +26,39 @@ pub struct Operations {
     tasks: TaskTracker,
     stop: CancellationToken,
     permits: Arc<Semaphore>,
+    by_service: Arc<parking_lot::Mutex<HashMap<String, Arc<Semaphore>>>>,
 }
 
 impl Operations {
     /// `stop` cancels the operations in progress and refuses new ones.
     pub fn new(tasks: TaskTracker, stop: CancellationToken) -> Self {
-        Self { tasks, stop, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)) }
+        Self { tasks, stop, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)), by_service: Arc::default() }
+    }
+
+    /// Runs a long operation for the tokens of these services. Each service has few, so that it cannot take all permits.
+    pub(super) async fn run_for<T: Send + 'static, E: Into<ApiError> + Send + 'static>(
+        &self,
+        services: BTreeSet<String>,
+        timeout: Duration,
+        operation: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Answer<T> {
+        const PER_SERVICE_MAX: usize = 4;
+
+        let mut held = Vec::new();
+        for service in services {
+            let message =
+                format!("{service} has {PER_SERVICE_MAX} such requests running: wait for one to end");
+            let busy = |_| ApiError::new(StatusCode::TOO_MANY_REQUESTS, "busy", message);
+            let mut all = self.by_service.lock();
+            all.retain(|_, permits| permits.available_permits() < PER_SERVICE_MAX);
+            let permits = all.entry(service).or_insert_with(|| Arc::new(Semaphore::new(PER_SERVICE_MAX)));
+            held.push(Arc::clone(permits).try_acquire_owned().map_err(busy)?);
+        }
+        let holding = async move {
+            let _held = held;
+            operation.await
+        };
+        self.run(timeout, holding).await
     }
 
     /// Runs an operation that is safe to repeat.

@@ -41,7 +41,7 @@ pub(super) async fn plan(
 }
 
 async fn observe(state: &AdminState, seconds: u64, service: Option<String>) -> Answer<Observed> {
-    let (analytics, now) = (state.analytics()?, state.clock.now_ms() / 1_000);
+    let (analytics, now) = (super::analytics::of_sites(state)?, state.clock.now_ms() / 1_000);
     let range = || (now + 1).saturating_sub(seconds)..now + 1;
     let filter = Filter { services: service.map(|name| vec![name]), ..Filter::default() };
     let window = Window::of_traffic(range(), None, now).map_err(|why| ApiError::field("last", why))?;

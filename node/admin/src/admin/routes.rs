@@ -5,16 +5,19 @@
 
 mod access;
 mod changes;
+mod connectors;
 mod functions;
+mod grants;
 mod inspection;
 mod mesh_wide;
 mod protection;
 pub(super) mod row;
+mod usage;
 mod waf;
 
 use http::Method;
 use serde_json::{Map, Value};
-use starling_base::tokens::Scope::{Admin, Purge, Read, Upload};
+use starling_base::tokens::Scope::{Admin, Edit, Purge, Read, Upload};
 use starling_bucket::Manifest;
 
 use self::row::{
@@ -35,6 +38,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         inspection::routes(),
         membership(),
         access::invites(),
+        connectors::routes(),
         traffic(),
         mesh_wide::blackholes(),
         mesh_wide::dns(),
@@ -44,7 +48,9 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         mesh_wide::settings(),
         mesh_wide::zones(),
         changes::routes(),
+        grants::routes(),
         protection::routes(),
+        usage::routes(),
         waf::routes(),
         functions::routes(),
         observability(),
@@ -138,9 +144,10 @@ fn cache() -> Vec<Route> {
             .named("listReceipts", "List the last purges that were sent to this node")
             .status(200, "The current receipts, the latest first.")
             .statuses(NODE_ERRORS),
-        route(Method::POST, "/v1/warm", Global(&[Purge]), node::warm)
+        route(Method::POST, "/v1/warm", PerService(&[Purge]), node::warm)
             .named("warm", "Fetch URLs as a client would")
             .status(200, "One result for each URL, in order.")
+            .status(429, "Tokens that are limited to a service are warming it four times already.")
             .statuses(NODE_ERRORS),
     ]
 }
@@ -195,7 +202,7 @@ fn membership() -> Vec<Route> {
         route(Method::GET, "/v1/mesh", Global(&[Read]), overview::nodes)
             .named("listNodes", "Get the status, load and routes of every node")
             .status(200, "The nodes, sorted by region, PoP and name."),
-        route(Method::GET, "/v1/mesh/purges", Global(&[Read]), overview::purges)
+        route(Method::GET, "/v1/mesh/purges", PerService(&[Read]), overview::purges)
             .named("listPurges", "List the last 50 purges of all regions")
             .status(200, "The purges, the latest first."),
     ]
@@ -285,10 +292,10 @@ fn catalog() -> Vec<Route> {
             .accepts(JSON, schema::<backup::Backup>)
             .status(200, "All of it is committed.")
             .statuses(COMMIT_ERRORS),
-        route(Method::GET, "/v1/certificates", Global(&[Read]), certificates::list)
+        route(Method::GET, "/v1/certificates", PerService(&[Read]), certificates::list)
             .named("listCertificates", "List the certificates that this node presents")
             .status(200, "The certificates from files, from ACME and from uploads."),
-        route(Method::PUT, "/v1/certificates/{name}", Global(&[Admin]), certificates::upload)
+        route(Method::PUT, "/v1/certificates/{name}", PerService(&[Admin, Edit]), certificates::upload)
             .named("setCertificate", "Upload a certificate to all nodes")
             .note(
                 "The body holds the certificate, its chain and its key. It replaces an upload of this name.",
@@ -299,15 +306,16 @@ fn catalog() -> Vec<Route> {
             .status(413, "The body is incomplete or larger than 1 MiB.")
             .status(422, "The name is invalid, or the body is not a chain with its key.")
             .status(507, "There are too many certificates."),
-        route(Method::DELETE, "/v1/certificates/{name}", Global(&[Admin]), certificates::delete)
+        route(Method::DELETE, "/v1/certificates/{name}", PerService(&[Admin, Edit]), certificates::delete)
             .named("deleteCertificate", "Delete an uploaded certificate on all nodes")
             .parameter("name", "The name of the upload.")
             .statuses(CERTIFICATE_CHANGE)
             .status(404, "No certificate was uploaded under this name."),
-        route(Method::GET, "/v1/tokens", Global(&[Admin]), tokens::list)
+        route(Method::GET, "/v1/tokens", PerService(&[Admin, Edit]), tokens::list)
             .named("listTokens", "List the tokens of the mesh and of this node's file")
+            .note("An editor lists, creates and revokes only tokens within the editor's own rights.")
             .status(200, "The tokens, without their secrets."),
-        route(Method::POST, "/v1/tokens", Global(&[Admin]), tokens::create)
+        route(Method::POST, "/v1/tokens", PerService(&[Admin, Edit]), tokens::create)
             .named("createToken", "Create a token on all nodes")
             .note("It replaces an expired token of the same name.")
             .note("The node waits up to five seconds for all nodes to apply it.")
@@ -315,7 +323,7 @@ fn catalog() -> Vec<Route> {
             .status(409, "The name is taken.")
             .status(422, "A field is invalid, or the catalog is full.")
             .statuses(COMMIT_ERRORS),
-        route(Method::DELETE, "/v1/tokens/{name}", Global(&[Admin]), tokens::revoke)
+        route(Method::DELETE, "/v1/tokens/{name}", PerService(&[Admin, Edit]), tokens::revoke)
             .named("revokeToken", "Revoke a token on all nodes")
             .note("The node waits up to five seconds for all nodes to apply it. The call can be repeated.")
             .status(200, "The revocation is committed.")
@@ -344,6 +352,7 @@ fn observability() -> Vec<Route> {
             .note("A token that is limited to some services sees only their requests.")
             .produces("application/x-ndjson", schema::<String>)
             .status(200, "An endless stream. Each line is a request, a `notice` about gaps, or empty.")
+            .status(429, "The viewers of a service have used their share of the streams.")
             .status(503, "The node already has 16 followers."),
         route(Method::GET, "/v1/alerts", Global(&[Read]), telemetry::alerts)
             .named("listAlerts", "List the alerts of the mesh")

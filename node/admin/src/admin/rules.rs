@@ -78,11 +78,12 @@ pub(super) async fn list(
         }
     }
 
+    let dashboard = state.dashboard_service();
     let is_wanted = |rule: &RuleReport| match &*rule.service {
         ALL => permit.demand_all().is_ok(),
         service => {
             permit.demand(service).is_ok()
-                && selection.service.as_ref().is_none_or(|wanted| wanted == service)
+                && selection.service.as_ref().map_or(dashboard != Some(service), |wanted| wanted == service)
         }
     };
     let mut rules: Vec<_> = state.edge()?.current_services().rules().filter(is_wanted).collect();
@@ -103,9 +104,32 @@ pub(super) async fn list(
     Ok((ETag(report.etag.clone()), Json(report)))
 }
 
-pub(super) async fn explain(api: Api, JsonBody(trial): JsonBody<TrialRequest>) -> Answer<Json<Explanation>> {
-    let explanation = api.state.edge()?.try_request(trial.build()?).await;
-    explanation.map(Json).ok_or_else(|| ApiError::field("url", "no service has its host"))
+pub(super) async fn explain(
+    api: Api,
+    permit: Permit,
+    JsonBody(trial): JsonBody<TrialRequest>,
+) -> Answer<Json<Explanation>> {
+    let edge = api.state.edge()?;
+    let request = trial.build()?;
+    let services = edge.current_services();
+    let service = services.for_authority(&request.authority);
+    if !permit.may_edit(service.map_or("", |service| &service.name)) {
+        return Err(ApiError::forbidden(format!(
+            "this token edits no service with the host {:?}",
+            request.authority
+        )));
+    }
+    let explanation = edge.try_request(request).await;
+    let mut explanation = explanation.ok_or_else(|| ApiError::field("url", "no service has its host"))?;
+    if !permit.is_admin() {
+        // The rules for all services come first, and their conditions may hold secrets.
+        let shared = services.settings_of(ALL).map_or(0, |all| all.rules.len());
+        for rule in explanation.rules.iter_mut().take(shared) {
+            rule.when.clear();
+            rule.comparisons.clear();
+        }
+    }
+    Ok(Json(explanation))
 }
 
 pub(super) async fn put(api: Api, permit: Permit, condition: IfMatch, request: Request) -> Answer<Changed> {

@@ -81,7 +81,12 @@ impl Admin {
     #[starling_base::boxed]
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
         let authorizer = Authorizer::new(&self.settings, self.tokens, self.attempts, &state);
-        let api = Api(Arc::new(ApiParts { state, authorizer, openapi: openapi::document }));
+        let api = Api(Arc::new(ApiParts {
+            state,
+            authorizer,
+            log_followers: Default::default(),
+            openapi: openapi::document,
+        }));
         let cleartext = router::health_only(api.clone());
         let router = router::router(api);
         let admission = Admission::default();

@@ -55,6 +55,7 @@ pub struct AdminState {
     pub edge: Option<Edge>,
     pub lists: Option<Lists>,
     pub functions: Option<Functions>,
+    pub connectors: Option<starling_connector::Hub>,
     /// A standalone node has none.
     pub roster: Option<RosterManager>,
     /// An open mesh has none either.
@@ -82,6 +83,8 @@ pub struct AdminState {
     pub search_requests: SearchRequests,
     /// The keys that a definition can have.
     pub service_keys: Getter<Vec<ServiceKey>>,
+    /// The keys of the sections that the mesh can set.
+    pub setting_keys: fn() -> Vec<ServiceKey>,
     /// The disks of the cache.
     pub disks: Getter<Vec<DiskStatus>>,
     /// The typed form of `problems` in the status.

@@ -1,6 +1,9 @@
 //! `/v1/team` and `/v1/session`: invites people, and begins and ends their sessions.
 
-use axum::{Json, extract::Path};
+pub(super) mod changes;
+pub(super) mod listing;
+
+use axum::Json;
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,41 +12,37 @@ use starling_base::{
     clock::unix_ms,
     tokens::{
         SESSION_SEPARATOR,
-        Scope::Read,
+        Scope::{Admin, Read},
+        people::{Person, revocations},
         person_of,
         sessions::{self, Grant, SessionError},
     },
 };
-use starling_proto::purge::kinds::TOKEN;
-use starling_state::audit::Author;
+use starling_proto::purge::Catalog;
 
 use super::{
-    Answer, Api, ApiError, Empty, JsonBody, Params, Permit, TokenChange, audit,
-    auth::{demand_same_origin, role::Role},
+    Answer, Api, ApiError, Empty, JsonBody, Permit, TokenChange, audit,
+    auth::{attempts::SignInMethod, demand_same_origin, role::Role},
     dashboard,
+    people::{
+        issued::{IssuedKind, attribute},
+        passkeys, records,
+    },
     tokens::{self, NewToken},
 };
 
 const DAY_MS: u64 = 86_400_000;
-const SESSION_MS: u64 = 30 * DAY_MS;
+pub(super) const SESSION_MS: u64 = 30 * DAY_MS;
 const INVITATION_MS: u64 = 3 * DAY_MS;
 const DEVICE_LINK_MS: u64 = 600_000;
 
 #[derive(Serialize, JsonSchema)]
-pub(super) struct Team {
-    sessions: Vec<TeamSession>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct TeamSession {
+pub(super) struct InvitationPreview {
     name: String,
-    session: u32,
     role: Role,
     /// All if absent.
     services: Option<Vec<String>>,
-    #[schemars(extend("enum" = ["invited", "active", "expired"]))]
-    state: &'static str,
-    /// The end of the invitation or session (RFC 3339).
+    /// The end of the person's access (RFC 3339).
     expires_at: Option<String>,
 }
 
@@ -55,7 +54,8 @@ pub(super) struct NewInvitation {
     role: Role,
     /// The default is all.
     services: Option<Vec<String>>,
-    /// The session ends this long after the invitation. The default is 30 days.
+    /// The session ends this long after the invitation, and so does a new person's access. By default only the session ends, after
+    /// 30 days.
     expires_in_ms: Option<u64>,
 }
 
@@ -82,6 +82,8 @@ pub(super) struct Caller {
     /// The person or token. A request without a token has none.
     name: Option<String>,
     is_person: bool,
+    /// Whether the person has a passkey or single sign-on, and so needs no new link after this session.
+    can_sign_in_again: bool,
     scopes: Vec<String>,
     /// All if absent.
     services: Option<Vec<String>>,
@@ -92,51 +94,50 @@ pub(super) struct Caller {
     token: Option<String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Revoked {
-    /// Only the session or invitation with this number.
-    session: Option<u32>,
-}
-
-pub(super) async fn list(api: Api) -> Json<Team> {
-    let catalog = api.state.records.catalog();
-    let read = |key: &str| {
-        let ((name, number), grant) = (key.split_once(SESSION_SEPARATOR)?, Grant::of(&catalog, key)?);
-        Some(TeamSession {
-            name: name.to_owned(),
-            session: number.parse().ok()?,
-            role: Role::of(&grant),
-            state: if grant.has_ended() {
-                "expired"
-            } else {
-                grant.accept_by_ms.map_or("active", |_| "invited")
-            },
-            expires_at: grant.end_ms().map(timestamp),
-            services: grant.services,
-        })
-    };
-    let mut sessions: Vec<_> = catalog.records(TOKEN.name).filter_map(|record| read(&record.key)).collect();
-    sessions.sort_by(|one, other| (&one.name, one.session).cmp(&(&other.name, other.session)));
-    Json(Team { sessions })
-}
-
 pub(super) async fn invite(
     api: Api,
     headers: HeaderMap,
     JsonBody(NewInvitation { name, role, services, expires_in_ms }): JsonBody<NewInvitation>,
 ) -> Answer<(StatusCode, Json<Invitation>)> {
-    if !Author::is_user(&name) || !name.starts_with(char::is_alphanumeric) {
+    // The caller may have lost the role while the body arrived.
+    let permit = api.authorizer.check(&headers, Admin)?;
+    if !records::is_name(&name) {
         let message = "a name begins with a letter or digit, and has up to 64 of these and of `-_.@+`";
         return Err(ApiError::field("name", message));
     }
     let expires_ms = unix_ms().saturating_add(expires_in_ms.unwrap_or(SESSION_MS));
-    let grant = Grant::new(role.scopes(), services.clone(), Some(expires_ms));
-    let grant = grant.inviting(&name, &api.state.records.catalog());
-    let new = NewToken { name, scopes: grant.scopes.clone(), services, expires_in_ms };
+    let new = NewToken { name, scopes: role.scope_names(), services, expires_in_ms };
     new.check()?;
-    let warnings = new.describe(&api, grant.expires_ms);
-    let invitation = create_link(&api, &headers, &new.name, grant, INVITATION_MS).await?;
+    let name = &new.name;
+    let former = records::find(&api.state.records.catalog(), name);
+
+    let admit = |catalog: &Catalog| {
+        Ok(Person {
+            scopes: new.scopes.clone(),
+            services: new.services.clone(),
+            // A further link neither shortens a person's access, nor makes it endless.
+            expires_ms: match records::find(catalog, name) {
+                Some(known) => known.expires_ms.map(|end_ms| end_ms.max(expires_ms)),
+                None => expires_in_ms.and(Some(expires_ms)),
+            },
+            revocations: revocations(catalog, name),
+            ..Person::stored(catalog, name).unwrap_or_default()
+        })
+    };
+    let (person, _) = records::save(&api, name, &admit).await?;
+    let mut warnings = new.describe(&api, person.expires_ms);
+    if former.is_some_and(|former| former.scopes != person.scopes || former.services != person.services) {
+        warnings.push(format!("{name} was in the team already, and now has these rights in all sessions"));
+    }
+    attribute(&api, &permit, IssuedKind::Person, name).await?;
+
+    let grant = Grant::for_person(&person, expires_ms);
+    let invitation = create_link(&api, &headers, name, grant, INVITATION_MS).await?;
+    if let Some(id) =
+        attribute(&api, &permit, IssuedKind::Invitation, sessions::key_in(&invitation.code)).await?
+    {
+        api.applied(id).await;
+    }
     Ok((StatusCode::CREATED, Json(Invitation { warnings, ..invitation })))
 }
 
@@ -172,46 +173,73 @@ pub(super) async fn accept(
     JsonBody(Acceptance { code }): JsonBody<Acceptance>,
 ) -> Answer<(StatusCode, Json<Caller>)> {
     demand_same_origin(&headers)?;
-    let refusal = || {
-        let limited = api.authorizer.attempts.count(&headers, Some(code.as_bytes())).err();
-        limited.unwrap_or_else(|| SessionError::BadLink.into())
+    let sign_in = async {
+        let (token, id) = sessions::accept(&api.state.records, &code).await?;
+        api.applied(id).await;
+        // Another log may have taken the same invitation, and won.
+        Caller::signed_in(&api, &headers, token).ok_or(SessionError::BadLink)
     };
-    let (token, id) = match sessions::accept(&api.state.records, &code).await {
-        Err(SessionError::BadLink) => return Err(refusal()),
-        accepted => accepted?,
-    };
-    api.applied(id).await;
-    // Another log may have taken the same invitation, and won.
-    let permit = api.authorizer.check_session(&headers, &token).ok_or_else(refusal)?;
-    let number = sessions::key_in(&code).rsplit(SESSION_SEPARATOR).next().unwrap_or_default();
-    audit::note(None, format!("session {number}"));
-    Ok((StatusCode::CREATED, Json(Caller { token: Some(token), ..Caller::of(permit) })))
+    let outcome = sign_in.await.map_err(ApiError::from);
+    let caller = api.authorizer.attempts.count_sign_in(
+        &headers,
+        SignInMethod::Link,
+        Some(code.as_bytes()),
+        outcome,
+    )?;
+    Ok((StatusCode::CREATED, Json(caller)))
 }
 
-pub(super) async fn show(permit: Permit) -> Json<Caller> {
-    Json(Caller::of(permit))
+pub(super) async fn preview(
+    api: Api,
+    headers: HeaderMap,
+    JsonBody(Acceptance { code }): JsonBody<Acceptance>,
+) -> Answer<Json<InvitationPreview>> {
+    demand_same_origin(&headers)?;
+    let catalog = api.state.records.catalog();
+    let key = sessions::key_in(&code);
+    let grant = Grant::with_hash(&catalog, key, blake3::hash(code.as_bytes()))
+        .filter(|grant| grant.accept_by_ms.is_some() && !grant.has_ended());
+    let Some((name, grant)) = person_of(key).zip(grant) else {
+        api.authorizer.attempts.count(&headers, Some(code.as_bytes()))?;
+        return Err(SessionError::BadLink.into());
+    };
+    Ok(Json(InvitationPreview {
+        name: name.to_owned(),
+        role: Role::of(&grant.scopes),
+        services: grant.services,
+        expires_at: records::find(&catalog, name).and_then(|person| person.expires_ms).map(timestamp),
+    }))
+}
+
+pub(super) async fn show(api: Api, permit: Permit) -> Json<Caller> {
+    Json(Caller::of(&api, permit))
 }
 
 pub(super) async fn sign_out(api: Api, permit: Permit) -> Answer<Json<TokenChange>> {
-    let key = permit.holder.filter(|key| person_of(key).is_some()).ok_or_else(no_session)?;
+    let (person, key) = permit.person().zip(permit.holder.clone()).ok_or_else(no_session)?;
+    records::ensure_recorded(&api, person).await?;
     let id = tokens::issued(&api)?.revoke(&key).await?;
     Ok(Json(tokens::applied(&api, key, id).await))
 }
 
-pub(super) async fn revoke(
-    api: Api,
-    Path(name): Path<String>,
-    Params(Revoked { session }): Params<Revoked>,
-) -> Answer<Json<TokenChange>> {
-    audit::note(None, session.map_or_else(|| name.clone(), |number| format!("{name}, session {number}")));
-    let id = sessions::revoke(&api.state.records, &name, session).await?;
-    Ok(Json(tokens::applied(&api, name, id).await))
-}
-
 impl Caller {
-    fn of(permit: Permit) -> Self {
+    /// The holder of a session that has just begun, unless it has been replaced or revoked.
+    pub fn signed_in(api: &Api, headers: &HeaderMap, token: String) -> Option<Self> {
+        let permit = api.authorizer.check_session(headers, &token)?;
+        let number = sessions::key_in(&token).rsplit(SESSION_SEPARATOR).next().unwrap_or_default();
+        audit::note(None, format!("session {number}"));
+        Some(Self { token: Some(token), ..Self::of(api, permit) })
+    }
+
+    fn of(api: &Api, permit: Permit) -> Self {
+        let catalog = api.state.records.catalog();
+        let can_return = |name: &str| {
+            Person::of(&catalog, name).is_some_and(|person| records::uses_sso(&catalog, &person))
+                || !passkeys::of(&catalog, name).is_empty()
+        };
         Self {
             name: permit.person().or(permit.holder.as_deref()).map(str::to_owned),
+            can_sign_in_again: permit.person().is_some_and(can_return),
             is_person: permit.person().is_some(),
             expires_at: permit.expires_ms.map(timestamp),
             scopes: permit.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
@@ -233,6 +261,6 @@ impl From<SessionError> for ApiError {
     }
 }
 
-fn no_session() -> ApiError {
-    ApiError::not_found("the caller has not signed in by an invitation, and so has no session")
+pub(super) fn no_session() -> ApiError {
+    ApiError::not_found("the caller has not signed in as a person, and so has no session")
 }

@@ -4,19 +4,32 @@ use axum::{Json, extract::Path};
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
-    tokens::{IssueError, IssuedTokens, Scope, Token, person_of, sessions::Grant},
+    tokens::{IssueError, IssuedTokens, Scope, Token, bearer, people::Issuer, person_of, sessions::Grant},
 };
 use starling_proto::{
     UnixMs,
-    purge::{Catalog, EntryId, kinds::TOKEN},
+    purge::{
+        Catalog, EntryId,
+        kinds::{ISSUER, TOKEN},
+    },
     ticket::is_name,
 };
 
-use super::{Answer, Api, ApiError, JsonBody, Permit, ServiceSource, audit, auth::role::Role};
+use super::{
+    Answer, Api, ApiError, JsonBody, Permit, ServiceSource, audit,
+    auth::role::Role,
+    people::{
+        issued::{IssuedKind, attribute},
+        records,
+    },
+};
 
+/// Editors cannot give a service more tokens, since all services share the room for them.
+const SERVICE_TOKENS_MAX: usize = 100;
 const SERVICES_MAX: usize = 1_000;
 const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
@@ -82,34 +95,115 @@ pub(super) struct NewToken {
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct TokenList {
-    tokens: Vec<TokenStatus>,
+    tokens: Vec<ListedToken>,
 }
 
-pub(super) async fn list(api: Api) -> Answer<Json<TokenList>> {
-    let issued = issued(&api)?;
-    let mut all: Vec<_> =
-        api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
-    all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
-    all.retain(|token| person_of(&token.name).is_none());
-    all.sort_by(|one, other| one.name.cmp(&other.name));
+/// A token, without its secret.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Token")]
+struct ListedToken {
+    #[serde(flatten)]
+    status: TokenStatus,
+    /// The person with whose removal it ends.
+    issued_by: Option<String>,
+    /// The token with which it was made.
+    issued_with: Option<String>,
+}
+
+pub(super) async fn list(api: Api, permit: Permit) -> Answer<Json<TokenList>> {
+    demand_manager(&permit)?;
+    let catalog = api.state.records.catalog();
+    let listed = |token: &Token, issued_ms| {
+        let issuer = issuer_of(&catalog, token);
+        ListedToken { status: status(token, issued_ms), issued_by: issuer.person, issued_with: issuer.token }
+    };
+    let mut all = Vec::new();
+    if permit.is_admin() {
+        all.extend(api.authorizer.tokens.configured().iter().map(|token| listed(token, None)));
+    }
+    let managed = issued(&api)?.list().into_iter().filter(|(token, _)| manages(&permit, token));
+    all.extend(managed.map(|(token, at_ms)| listed(&token, Some(at_ms))));
+    all.sort_by(|one, other| one.status.name.cmp(&other.status.name));
     Ok(Json(TokenList { tokens: all }))
+}
+
+/// Whether the caller may see and revoke a token. One that has lost all its rights belongs to no editor's services.
+fn manages(permit: &Permit, token: &Token) -> bool {
+    let is_within = !token.scopes.is_empty() && permit.includes(&token.scopes, token.services.as_deref());
+    person_of(&token.name).is_none() && (permit.is_admin() || is_within)
+}
+
+fn issuer_of(catalog: &Catalog, token: &Token) -> Issuer {
+    Issuer::at(catalog, &Issuer::key_of_token(&token.name, &token.hash.to_hex())).unwrap_or_default()
+}
+
+/// Whether a token has fewer scopes or services than its record, because its issuer has.
+pub(super) fn is_reduced(api: &Api, name: &str) -> bool {
+    let Some(token) = api.authorizer.tokens.issued().and_then(|issued| issued.get(name)) else {
+        return false;
+    };
+    let catalog = api.state.records.catalog();
+    let stored: Value =
+        serde_json::from_str(catalog.value(TOKEN.name, name).unwrap_or_default()).unwrap_or_default();
+    let effective = status(&token, None);
+    stored["scopes"] != json!(effective.scopes) || stored["services"] != json!(effective.services)
+}
+
+/// Refuses an editor a token that reaches further than the editor does.
+fn check_for_editor(api: &Api, permit: &Permit, new: &NewToken, scopes: &[Scope]) -> Answer<()> {
+    if !permit.includes(scopes, new.services.as_deref()) {
+        let own =
+            permit.services.as_ref().map(|all| format!(", and must name services among {}", all.join(", ")));
+        return Err(ApiError::forbidden(format!(
+            "your tokens cannot have the scope admin{}",
+            own.unwrap_or_default()
+        )));
+    }
+    if let Some(name) = new.services.iter().flatten().find(|name| api.state.service(name).is_none()) {
+        return Err(ApiError::field("services", format!("there is no service {name:?}")));
+    }
+    // The audit log shows people and tokens alike by their names.
+    if records::find(&api.state.records.catalog(), &new.name).is_some() {
+        return Err(ApiError::conflict("exists", "a person has this name: choose another"));
+    }
+    records::demand_room(&api.state.records.catalog(), permit, &[TOKEN.name, ISSUER.name])?;
+    let shares_service = |token: &Token| match (&token.services, &new.services) {
+        (Some(its), Some(wanted)) => its.iter().any(|name| wanted.contains(name)),
+        (its, wanted) => its == wanted,
+    };
+    let others = issued(api)?.list().into_iter().filter(|(token, _)| person_of(&token.name).is_none());
+    if others.filter(|(token, _)| shares_service(token)).count() >= SERVICE_TOKENS_MAX {
+        return Err(ApiError::invalid(format!(
+            "these services have {SERVICE_TOKENS_MAX} tokens: revoke one first"
+        )));
+    }
+    Ok(())
 }
 
 pub(super) async fn create(
     api: Api,
     headers: HeaderMap,
-    JsonBody(new): JsonBody<NewToken>,
+    JsonBody(mut new): JsonBody<NewToken>,
 ) -> Answer<(StatusCode, Json<TokenChange>)> {
     // The token is checked again: a caller who was revoked while the body arrived must not get a successor.
-    let permit = api.authorizer.check(&headers, Scope::Admin)?;
-    permit.demand_all()?;
+    let permit = api.authorizer.check_presented(&headers, &[Scope::Admin, Scope::Edit], bearer(&headers))?;
+    demand_manager(&permit)?;
     let issued = issued(&api)?;
     if !is_name(&new.name) {
         return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
     }
     let mut scopes = new.check()?;
     refuse_configured(&api, &new.name)?;
-    let expires_ms = new.expires_in_ms.map(|lifetime_ms| unix_ms() + lifetime_ms);
+    let mut expires_ms = new.expires_in_ms.map(|lifetime_ms| unix_ms() + lifetime_ms);
+    if !permit.is_admin() {
+        // A repeated name would only enlarge the record.
+        new.services = records::union([&new.services].into_iter());
+        check_for_editor(&api, &permit, &new, &scopes)?;
+        if permit.person().is_none() {
+            // A token for deployments must not outlive its expiry through a successor.
+            expires_ms = expires_ms.into_iter().chain(permit.expires_ms).min();
+        }
+    }
     let notes = new.describe(&api, expires_ms);
     if scopes.contains(&Scope::Admin) {
         // An administrator may edit anyway, and unlike an editor can sign.
@@ -119,9 +213,7 @@ pub(super) async fn create(
     let outcome = if is_editor {
         let (token, value) = Grant::new(Role::Edit.scopes(), new.services, expires_ms).mint(&new.name);
         let take = |catalog: &Catalog| {
-            let is_free = catalog.value(TOKEN.name, &new.name).is_none()
-                || issued.get(&new.name).is_some_and(|former| former.is_expired());
-            is_free.then(|| Some(value.clone())).ok_or(IssueError::Exists)
+            issued.is_free(catalog, &new.name).then(|| Some(value.clone())).ok_or(IssueError::Exists)
         };
         api.state.records.edit(TOKEN.name, &new.name, take).await.map(|id| (token, id))
     } else {
@@ -131,29 +223,56 @@ pub(super) async fn create(
         IssueError::Exists => ApiError::conflict("exists", error.to_string()),
         IssueError::Record(error) => error.into(),
     })?;
-    tracing::info!(token = new.name, by = permit.holder, scopes = ?new.scopes, "a token was issued");
-    let change = applied(&api, new.name, id).await;
     let hash = blake3::hash(token.as_bytes());
-    let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
+    let unless_replaced = || {
         let message = "another request created or revoked a token of this name at the same time";
-        return Err(ApiError::conflict("exists", message));
+        issued
+            .get(&new.name)
+            .filter(|valid| valid.hash == hash)
+            .ok_or_else(|| ApiError::conflict("exists", message))
     };
-    let (can_sign, expires_at) = ((!is_editor).then_some(valid.secret.is_some()), expires_ms.map(timestamp));
+    unless_replaced()?;
+    let id = attribute(&api, &permit, IssuedKind::Token, &new.name).await?.unwrap_or(id);
+    tracing::info!(token = new.name, by = permit.holder, scopes = ?new.scopes, "a token was issued");
+    let change = applied(&api, new.name.clone(), id).await;
+    let valid = unless_replaced()?;
+    let can_sign = (!is_editor).then_some(valid.secret.is_some());
+    let expires_at = valid.expires_ms.map(timestamp);
     let change = TokenChange { token: Some(token), can_sign, expires_at, notes, ..change };
     Ok((StatusCode::CREATED, Json(change)))
 }
 
 pub(super) async fn revoke(api: Api, permit: Permit, Path(name): Path<String>) -> Answer<Json<TokenChange>> {
     let issued = issued(&api)?;
-    if issued.get(&name).is_none() {
+    demand_manager(&permit)?;
+    let token = issued.get(&name);
+    if permit.is_admin() && token.is_none() {
         refuse_configured(&api, &name)?;
     }
-    if !issued.was_issued(&name) {
+    let is_visible = permit.is_admin() || token.as_ref().is_some_and(|token| manages(&permit, token));
+    if !is_visible || !issued.was_issued(&name) {
         return Err(ApiError::not_found(format!("there is no token {name:?}")));
+    }
+    if let Some(service) = token.as_ref().and_then(|token| only(token.services.as_deref()?)) {
+        audit::note(Some(service), name.clone());
     }
     let id = issued.revoke(&name).await?;
     tracing::info!(token = name, by = permit.holder, "a token was revoked");
-    Ok(Json(applied(&api, name, id).await))
+
+    let catalog = api.state.records.catalog();
+    let is_successor =
+        |token: &Token| manages(&permit, token) && issuer_of(&catalog, token).token.as_ref() == Some(&name);
+    let successors =
+        issued.list().into_iter().filter(|(token, _)| is_successor(token) && !token.is_expired());
+    let notes = successors
+        .map(|(token, _)| format!("it has made the token {}, which still works", token.name))
+        .collect();
+    Ok(Json(TokenChange { notes, ..applied(&api, name, id).await }))
+}
+
+/// A token of the file can have the scope `admin` for only some services, and is then neither editor nor administrator.
+fn demand_manager(permit: &Permit) -> Answer<()> {
+    if permit.is_editor() { Ok(()) } else { permit.demand_all() }
 }
 
 impl NewToken {

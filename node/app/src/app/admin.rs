@@ -7,7 +7,7 @@ use starling_acme::{Acme, Targets};
 use starling_admin::admin::{
     AdminState, Checker, Getter, HostCertificate, Operations, RecordMetrics, TargetUrl,
 };
-use starling_analytics::Analytics;
+use starling_analytics::{Analytics, usage::Meter};
 use starling_base::{
     handler::{Request, Scheme},
     metrics::{self, Metrics},
@@ -44,6 +44,7 @@ pub struct Deps<'a> {
     pub analytics: &'a Analytics,
     pub acme: &'a Acme,
     pub forwarder: &'a Forwarder,
+    pub connectors: &'a starling_connector::Hub,
     pub reload: &'a Arc<Reload>,
     pub(crate) standing: Option<&'a Arc<crate::join::Standing>>,
 }
@@ -90,6 +91,7 @@ impl Deps<'_> {
             checker: Some(reporter.checker.clone()),
             disks: getter(&core.store, Store::disks),
             services: reconciler.views(),
+            setting_keys: || config::shared::SECTIONS.iter().flat_map(config::shared::Shared::keys).collect(),
             service_keys: Arc::new(|| config::service_keys("services")),
             check: reconciler.check(),
             editor,
@@ -105,6 +107,7 @@ impl Deps<'_> {
             edge: Some(core.edge.clone()),
             lists: Some(core.lists.clone()),
             functions: Some(core.functions.clone()),
+            connectors: Some(self.connectors.clone()),
             roster: core.roster.clone(),
             cluster: config.mesh.as_ref().and_then(MeshSettings::cluster),
             mesh_settings: Some(Arc::new(reload.settings.clone())),
@@ -170,10 +173,12 @@ impl Deps<'_> {
             zones: self.routing.zones(),
             roster: core.roster.clone(),
             buckets: core.buckets.clone(),
+            meter: Meter::of(self.analytics),
             relays: core.relays.clone(),
             file: self.reconciler.of_file(),
             lists: core.lists.clone(),
             functions: core.functions.clone(),
+            connectors: self.connectors.clone(),
             records: core.records.clone(),
             applied: Arc::clone(&self.reload.applied),
             tasks: starling_base::tasks::Supervisor::current(),
@@ -205,6 +210,7 @@ impl Deps<'_> {
         metrics.register(core.purges.clone());
         metrics.register(self.forwarder.clone());
         metrics.register(core.buckets.clone());
+        metrics.register(Meter::of(self.analytics));
         metrics.register(core.edge.clone());
         metrics.register(core.edge.firewall().clone());
         metrics.register(core.functions.clone());
@@ -212,6 +218,7 @@ impl Deps<'_> {
         metrics.register(core.edge.steering().clone());
         metrics.register(core.prefetcher.clone());
         metrics.register(core.relays.clone());
+        metrics.register(self.connectors.clone());
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
         metrics.register(core.audit.clone());

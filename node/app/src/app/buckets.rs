@@ -66,6 +66,10 @@ impl Host for BucketHost {
         .boxed()
     }
 
+    fn has_several_services(&self) -> bool {
+        self.services.borrow().len() > 1
+    }
+
     fn cache_bytes(&self) -> u64 {
         self.cache.as_ref().map_or(0, |store| store.data_dir_body_bytes())
     }

@@ -124,7 +124,8 @@ impl Core {
             name: node.name.clone(),
             replication: mesh.as_ref().map(|mesh| mesh.replication.clone()),
         });
-        let records = Records::new(store.catalog(), identity.id, clock, purges.committer());
+        let commit = starling_state::shares::within_shares(store.catalog(), purges.committer());
+        let records = Records::new(store.catalog(), identity.id, clock, commit);
         let secret =
             config.front.secret.clone().or_else(|| tokens::default_secret(&identity, config.mesh.as_ref()));
         let tokens =

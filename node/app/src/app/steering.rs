@@ -45,6 +45,10 @@ pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: 
                     steered = all
                         .filter_map(|one| Some((Arc::clone(&one.name), one.settings.steering.clone()?)))
                         .collect();
+                    let reaches = services
+                        .iter()
+                        .filter_map(|one| Some((Arc::clone(&one.name), one.settings.reach.clone()?)));
+                    driver.confine(reaches.collect());
                     (known, *needs_speeds.lock()) = (Arc::downgrade(&services), !steered.is_empty());
                 } else if steered.is_empty() {
                     continue;

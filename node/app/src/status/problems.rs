@@ -27,7 +27,9 @@ impl Reporter {
         let refused = self.front_counters.clients_of_refused_connects();
         problems.extend(purge_senders::diagnosis(&self.edge.current_services(), &refused));
         problems.extend(self.buckets.diagnosis());
+        problems.extend(self.meter.diagnosis());
         problems.extend(self.checker.diagnosis());
+        problems.extend(self.connectors.diagnosis());
         problems.extend(self.settings.diagnosis());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems.extend(self.store.space_problem());

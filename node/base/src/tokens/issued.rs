@@ -12,7 +12,11 @@ use starling_proto::{
     purge::{Catalog, EntryId, Record, kinds},
 };
 
-use super::{Scope, Token, TokenSecret, sessions};
+use super::{
+    Scope, Token, TokenSecret,
+    people::{self, Issuer},
+    sessions,
+};
 use crate::{
     records::{CommitError, Records},
     secret::ClusterSecret,
@@ -84,16 +88,27 @@ impl IssuedTokens {
             revocations: None,
         };
         let value = serde_json::to_string(&stored).expect("strings and lists are JSON");
-        let is_taken = |record: &Record| {
-            record.value.is_some() && !self.read(record).is_some_and(|token| token.is_expired())
-        };
-        let take = |catalog: &Catalog| match catalog.record(KIND, name).is_some_and(is_taken) {
-            true => Err(IssueError::Exists),
-            false => Ok(Some(value.clone())),
+        let take = |catalog: &Catalog| {
+            if self.is_free(catalog, name) { Ok(Some(value.clone())) } else { Err(IssueError::Exists) }
         };
         let id = self.records.edit(KIND, name, take).await?;
         // Another log may have taken this name at the same time, and won.
         self.get(name).filter(|token| token.hash == hash).map(|_| (text, id)).ok_or(IssueError::Exists)
+    }
+
+    /// Whether a new token may take this name, because no token has it that has not ended.
+    pub fn is_free(&self, catalog: &Catalog, name: &str) -> bool {
+        let Some(value) = catalog.value(KIND, name) else { return true };
+        let Ok(stored) = serde_json::from_str::<Stored>(value) else { return false };
+        let issuer = Issuer::at(catalog, &Issuer::key_of_token(name, &stored.blake3));
+        let token = catalog.record(KIND, name).and_then(|record| self.read(record));
+        issuer.is_some_and(|issuer| issuer.is_removed(catalog))
+            || token.is_some_and(|token| token.is_expired())
+    }
+
+    /// The key that all nodes have, if there is one.
+    pub fn secret(&self) -> Option<&ClusterSecret> {
+        self.secret.as_ref()
     }
 
     /// Seals the tokens anew that were sealed with `former`, as those of a node that ran alone.
@@ -142,21 +157,23 @@ impl IssuedTokens {
 
     fn read(&self, record: &Record) -> Option<Token> {
         let stored: Stored = serde_json::from_str(record.value.as_ref()?).ok()?;
-        if sessions::is_void(&self.records.catalog(), &record.key, stored.revocations) {
+        let catalog = self.records.catalog();
+        if sessions::is_void(&catalog, &record.key, stored.revocations) {
             return None;
         }
         let open = |sealed: String| {
             let text = self.secret.as_ref()?.open(KIND, &BASE64_STANDARD.decode(sealed).ok()?)?;
             String::from_utf8(text).ok().map(TokenSecret)
         };
-        Some(Token {
+        let token = Token {
             name: record.key.clone(),
             hash: blake3::Hash::from_hex(stored.blake3).ok()?,
             scopes: stored.scopes.iter().filter_map(|scope| Scope::parse(scope)).collect(),
             services: stored.services,
             secret: stored.sealed.and_then(open),
             expires_ms: stored.expires_ms,
-        })
+        };
+        people::limited(&catalog, token)
     }
 }
 

@@ -11,12 +11,16 @@ use serde::{Deserialize, Serialize};
 use starling_proto::{
     UnixMs,
     purge::{
-        Catalog, EntryId, Record,
-        kinds::{REVOCATION, TOKEN},
+        Catalog, EntryId,
+        kinds::{PERSON, REVOCATION, TOKEN},
     },
 };
 
-use super::{PREFIX, SESSION_SEPARATOR, Scope, person_of};
+use super::{
+    PREFIX, SESSION_SEPARATOR, Scope,
+    people::{Issuer, Person, revocations},
+    person_of,
+};
 use crate::{
     clock::unix_ms,
     records::{CommitError, EditError, Records, Retries},
@@ -73,10 +77,27 @@ impl Grant {
         Self { revocations: Some(revocations(catalog, person)).filter(|count| *count > 0), ..self }
     }
 
+    /// The grant for a session of this person. A revocation that the person's record does not know of makes it void.
+    pub fn for_person(person: &Person, expires_ms: UnixMs) -> Self {
+        Self {
+            scopes: person.scopes.clone(),
+            services: person.services.clone(),
+            expires_ms: Some(expires_ms.min(person.expires_ms.unwrap_or(UnixMs::MAX))),
+            revocations: Some(person.revocations).filter(|count| *count > 0),
+            ..Self::default()
+        }
+    }
+
+    pub fn known_revocations(&self) -> usize {
+        self.revocations.unwrap_or(0)
+    }
+
     /// The grant of this name, unless it is revoked.
     pub fn of(catalog: &Catalog, name: &str) -> Option<Self> {
         let grant: Self = serde_json::from_str(catalog.value(TOKEN.name, name)?).ok()?;
-        (!is_void(catalog, name, grant.revocations)).then_some(grant)
+        let is_withdrawn = grant.accept_by_ms.is_some()
+            && !Issuer::may_invite(catalog, &Issuer::key_of_token(name, &grant.blake3));
+        (!is_withdrawn && !is_void(catalog, name, grant.revocations)).then_some(grant)
     }
 
     /// The grant of this name, unless another secret has taken the name.
@@ -143,10 +164,10 @@ pub async fn revoke(records: &Records, person: &str, only: Option<u32>) -> Resul
     let issued = |catalog: &Catalog| {
         Vec::from_iter(keys(person, only).filter(|key| catalog.record(TOKEN.name, key).is_some()))
     };
-    if only.is_none()
-        && !issued(&records.catalog()).is_empty()
-        && !has_bug(InjectedBug::RevocationsOnlyDelete)
-    {
+    let catalog = records.catalog();
+    let is_known = !issued(&catalog).is_empty() || catalog.record(PERSON.name, person).is_some();
+    let mut revocation = None;
+    if only.is_none() && is_known && !has_bug(InjectedBug::RevocationsOnlyDelete) {
         let key = format!("{person}{SESSION_SEPARATOR}{:016x}", rand::random::<u64>());
         // As an edit, it goes into the same log as the deletions.
         match records.edit(REVOCATION.name, &key, |_| Ok(Some(String::new()))).await {
@@ -154,7 +175,7 @@ pub async fn revoke(records: &Records, person: &str, only: Option<u32>) -> Resul
             Err(CommitError::Refused(why)) => {
                 tracing::error!(person, why, "only the sessions that this node knows are revoked")
             }
-            written => drop(written?),
+            written => revocation = Some(written?),
         }
     }
     // Earlier releases know only these deletions.
@@ -165,6 +186,7 @@ pub async fn revoke(records: &Records, person: &str, only: Option<u32>) -> Resul
         .await?
         .into_iter()
         .max_by_key(|id| id.version)
+        .or(revocation)
         .ok_or_else(|| SessionError::Unknown(person.to_owned()))
 }
 
@@ -178,12 +200,8 @@ pub(super) fn is_void(catalog: &Catalog, name: &str, known: Option<usize>) -> bo
     person_of(name).is_some_and(|person| known.unwrap_or(0) < revocations(catalog, person))
 }
 
-fn revocations(catalog: &Catalog, person: &str) -> usize {
-    let is_of_person = |record: &&Record| person_of(&record.key) == Some(person);
-    catalog.records(REVOCATION.name).filter(is_of_person).count()
-}
-
-fn keys(person: &str, only: Option<u32>) -> impl Iterator<Item = String> {
+/// The names that the sessions of a person can have, or `only` that of one.
+pub fn keys(person: &str, only: Option<u32>) -> impl Iterator<Item = String> {
     only.map_or(1..=SESSIONS_MAX, |one| one..=one)
         .map(move |number| format!("{person}{SESSION_SEPARATOR}{number}"))
 }

@@ -1,7 +1,8 @@
-//! Formats traffic and top lists.
+//! Formats traffic, monthly use and top lists.
 
 use starling_analytics::{
     Coverage, Figures, Group, SET_COOKIE_DAYS, TopCookie, TopLists, TopUrl, TrafficReport,
+    usage::{ServiceUsage, UsageReport, UsageState},
 };
 use starling_base::{
     access_log::timestamp,
@@ -27,6 +28,39 @@ pub(crate) fn stats(report: TrafficReport) -> String {
     services.push(Group { name: "(total)".to_owned(), figures: report.total });
     let parts = [heading, lines.concat(), groups("SERVICE", &services), groups("POP", &report.pops)];
     parts.into_iter().chain(savings(&services)).collect::<Vec<_>>().join("\n")
+}
+
+pub(crate) fn usage(report: UsageReport) -> String {
+    // The limits are those of today.
+    let is_current = report.months.first() == Some(&report.month);
+    let cell = |used: u64, limit: Option<u64>, show: fn(u64) -> String| match limit {
+        Some(limit) if is_current => format!("{} of {}", show(used), show(limit)),
+        _ => show(used),
+    };
+    let row = |row: ServiceUsage| {
+        let state = match row.state {
+            UsageState::Ok => "ok",
+            UsageState::Warning => "warning",
+            UsageState::Refusing => "refusing",
+        };
+        [
+            row.service,
+            cell(row.requests, row.shares.monthly_requests_max, |count| count.to_string()),
+            cell(row.bytes, row.shares.monthly_bytes_max, size),
+            size(row.storage_peak_bytes),
+            cell(row.storage_bytes, row.shares.storage_bytes_max, size),
+            state.to_owned(),
+        ]
+    };
+    let columns = [
+        Left("SERVICE"),
+        Right("REQUESTS"),
+        Right("SENT"),
+        Right("PEAK STORED"),
+        Right("STORED NOW"),
+        Left("STATE"),
+    ];
+    period_heading(&report.month, &report.coverage) + &table(columns, report.services.into_iter().map(row))
 }
 
 pub(crate) fn top(TopLists { report, cookies }: TopLists) -> String {
@@ -94,8 +128,12 @@ fn cookie_table(rows: &[TopCookie]) -> Option<String> {
 
 pub(super) fn heading(from: u64, to: u64, coverage: &Coverage) -> String {
     let [from, to] = [from, to].map(|time| timestamp(time * 1_000).replace(".000", ""));
+    period_heading(&format!("{from} to {to}"), coverage)
+}
+
+fn period_heading(period: &str, coverage: &Coverage) -> String {
     let nodes = if coverage.answered == 1 { "node" } else { "nodes" };
-    let mut text = format!("{from} to {to}, {} {nodes} answered\n", coverage.answered);
+    let mut text = format!("{period}, {} {nodes} answered\n", coverage.answered);
     text.extend(coverage.from_replicas.iter().map(|node| format!("{node} is counted from a replica\n")));
     text.extend(coverage.missing.iter().map(|one| format!("{} is not counted: {}\n", one.node, one.reason)));
     text

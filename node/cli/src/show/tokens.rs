@@ -1,4 +1,4 @@
-//! Formats tokens.
+//! Formats tokens and people.
 
 use serde_json::Value;
 use starling_admin::admin::{TokenChange, TokenStatus};
@@ -11,7 +11,7 @@ use crate::items;
 
 /// One row for each token.
 pub(crate) fn tokens(answer: Value) -> String {
-    let row = |token: TokenStatus| {
+    let row = |(token, listed): (TokenStatus, &Value)| {
         [
             token.name,
             token.scopes.join(","),
@@ -22,12 +22,13 @@ pub(crate) fn tokens(answer: Value) -> String {
                 Some(time) if token.expired => format!("{time} (expired)"),
                 time => time.unwrap_or_else(|| "never".to_owned()),
             },
+            issuer(listed),
         ]
     };
     read(&answer["tokens"], |tokens: Vec<TokenStatus>| {
         table(
-            ["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED", "EXPIRES"].map(Left),
-            tokens.into_iter().map(row),
+            ["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED", "EXPIRES", "ISSUED BY"].map(Left),
+            tokens.into_iter().zip(items(&answer["tokens"])).map(row),
         )
     })
 }
@@ -37,8 +38,69 @@ pub(crate) fn token_change(change: TokenChange) -> String {
     change.token.unwrap_or_else(|| format!("{} is revoked: {}", change.name, change.id))
 }
 
-/// A row for each session and invitation.
+/// The sessions, the people, and what removed people have left behind.
 pub(crate) fn team(answer: Value) -> String {
+    let mut lines = vec![sessions(&answer).trim_end().to_owned()];
+    if items(&answer["people"]).len() > 0 {
+        lines.push(format!("\n{}\n", people(items(&answer["people"])).trim_end()));
+    }
+    lines.extend(removal(&answer));
+    lines.join("\n")
+}
+
+pub(crate) fn person(person: Value) -> String {
+    let tables = [people([&person].into_iter()), sessions(&person)];
+    let mut lines = Vec::from_iter(tables.iter().map(|table| format!("{}\n", table.trim_end())));
+    for passkey in items(&person["passkeys"]) {
+        let [id, label, host] = ["id", "label", "host"].map(|key| cell(&passkey[key]));
+        lines.push(format!("passkey {id}: {label}, for {host}"));
+    }
+    lines.extend(items(&person["issued"]).map(|item| format!("issued: {}", issued(item))));
+    lines.join("\n")
+}
+
+/// A line for each thing that a removed person has or may have issued.
+pub(crate) fn removal(answer: &Value) -> Vec<String> {
+    let mut lines = Vec::from_iter(items(&answer["ended"]).map(|item| format!("ended: {}", issued(item))));
+    for item in items(&answer["left_behind"]) {
+        lines.push(format!(
+            "still works: {}, from {}; remove it, or use `starling team keep`",
+            issued(item),
+            issuer(item)
+        ));
+    }
+    lines.extend(
+        items(&answer["unattributed"])
+            .map(|item| format!("still works, and names no person: {}", issued(item))),
+    );
+    lines
+}
+
+fn issued(item: &Value) -> String {
+    let [kind, name, machines] = ["kind", "name", "machines"].map(|key| cell(&item[key]));
+    if machines.is_empty() { format!("{kind} {name}") } else { format!("{kind} {name} ({machines})") }
+}
+
+fn issuer(item: &Value) -> String {
+    let parts = ["issued_by", "issued_with"].into_iter().filter_map(|key| item[key].as_str());
+    Vec::from_iter(parts).join(" with ")
+}
+
+fn people<'a>(all: impl Iterator<Item = &'a Value>) -> String {
+    let row = |person: &Value| {
+        let [name, role, services] = ["name", "role", "services"].map(|key| cell(&person[key]));
+        let method = match items(&person["passkeys"]).len() {
+            _ if person["uses_sso"] == true => "single sign-on",
+            0 => "link",
+            _ => "passkey",
+        };
+        [name, role, services, method.to_owned(), person["expires_at"].as_str().unwrap_or("never").to_owned()]
+    };
+    table(["PERSON", "ROLE", "SERVICES", "SIGNS IN BY", "ACCESS ENDS"].map(Left), all.map(row))
+}
+
+/// A row for each session and invitation.
+fn sessions(answer: &Value) -> String {
     let row = |one: &Value| {
         ["name", "session", "role", "services", "state", "expires_at"].map(|key| cell(&one[key]))
     };

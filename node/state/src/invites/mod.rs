@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_base::{
     access_log::timestamp,
     records::{CommitError, Records},
+    tokens::people::Issuer,
 };
 use starling_proto::{
     NodeId, UnixMs,
@@ -181,7 +182,7 @@ impl Invites {
     pub fn list(&self) -> Vec<(String, Invite)> {
         let catalog = self.0.catalog();
         let keys = catalog.records(INVITE).map(|record| &record.key);
-        keys.filter_map(|id| Some((id.clone(), read(&catalog, INVITE, id)?))).collect()
+        keys.filter_map(|id| Some((id.clone(), in_effect(&catalog, id)?))).collect()
     }
 
     pub fn uses(&self, id: &str) -> Uses {
@@ -237,7 +238,7 @@ impl Invites {
     }
 
     fn get(&self, id: &str) -> Option<Invite> {
-        read(&self.0.catalog(), INVITE, id)
+        in_effect(&self.0.catalog(), id)
     }
 }
 
@@ -256,6 +257,15 @@ impl Uses {
     pub fn names(self) -> Vec<String> {
         self.nodes.into_iter().map(|(_, name)| name).collect()
     }
+}
+
+/// An invite counts as revoked from its start once its issuer is no administrator, also if it was made across a partition.
+fn in_effect(catalog: &Catalog, id: &str) -> Option<Invite> {
+    let invite: Invite = read(catalog, INVITE, id)?;
+    if invite.is_revoked || Issuer::may_invite(catalog, &Issuer::key(INVITE, id, "")) {
+        return Some(invite);
+    }
+    Some(Invite { expires_ms: catalog.version(INVITE, id)?.ms, is_revoked: true, ..invite })
 }
 
 fn read<T: DeserializeOwned>(catalog: &Catalog, kind: &str, id: &str) -> Option<T> {

@@ -8,7 +8,10 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use starling_base::records::Follower;
 use starling_edge::{Service, ServiceSettings};
-use starling_proto::purge::{Catalog, ServiceChange, kinds::SERVICE};
+use starling_proto::purge::{
+    Catalog, ServiceChange,
+    kinds::{GRANT, SERVICE},
+};
 use tokio::sync::{Notify, watch};
 
 use super::{
@@ -155,7 +158,7 @@ impl Editor {
     /// Waits briefly until the edge follows what the catalog has now for this service.
     pub async fn settle(&self, name: &str) {
         let catalog = Arc::clone(&self.catalog.borrow());
-        for kind in [SERVICE.name, STAGED] {
+        for kind in [SERVICE.name, STAGED, GRANT.name] {
             self.follower.reach(&catalog, kind, name).await;
         }
     }

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use starling_base::{
     clock::Clock,
     records::{Commit, EditError, Follower, Records},
-    tasks::spawn_blocking,
+    tasks::{Tasks, spawn_blocking},
 };
 use starling_edge::{Edge, Service, ServiceSettings, Services, ServicesError};
 use starling_origin::Pool;
@@ -45,6 +45,7 @@ use self::{
     definition::Definition,
     registry::{Listed, Parse, Registry},
 };
+use crate::grants::{self, GrantRecord};
 
 pub use self::{
     definition::FROM_FILE,
@@ -89,6 +90,7 @@ pub fn begin(
         update(&registry, &catalog, &Services::build(of_file)?, ServiceViews::default());
     let views = watch::Sender::new(Arc::new(views));
     let follower = Follower::new(Reader::Services);
+    services.directory().set_nodes(grants::nodes_of(&known));
     follower.settle(known);
     let turns = (0..editor::TURNS).map(|_| Default::default()).collect();
     Ok((services, Reconciler { registry, catalog, views, follower, file_changed: Arc::default(), turns }))
@@ -157,6 +159,9 @@ impl Reconciler {
     /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
     #[starling_base::boxed]
     pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
+        let directory = edge.current_services().directory().clone();
+        tracker.keep_until("origin addresses", &stop, directory.clone().run());
+        tracker.keep_until("node addresses", &stop, grants::follow_nodes(directory, self.catalog.clone()));
         let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
         for service in edge.current_services().iter() {
             checks.follow(&service.name, Some(service));
@@ -213,8 +218,15 @@ fn update(
         registry.apply(&catalog);
         let names = registry.take_changed();
         let list = registry.list_of(&names);
-        let wanted =
-            list.iter().filter_map(|listed| Some(registry.with_staged(listed.settings.clone()?))).collect();
+        let mut wanted = Vec::new();
+        for settings in list.iter().filter_map(|listed| listed.settings.clone()) {
+            let of_file = match registry.wanted(&settings.name) {
+                Some((None, _)) => settings.named_servers(),
+                _ => Default::default(),
+            };
+            let grant = GrantRecord::of(&catalog, &settings.name);
+            wanted.push(registry.with_staged(grant.confine(settings, of_file, services.directory())));
+        }
         (catalog, list, wanted, names)
     };
     let (services, errors) = services.update(&names, wanted);
@@ -225,6 +237,9 @@ fn update(
     }
     for name in &names {
         views.remove(name);
+        services
+            .directory()
+            .set_origins(name, services.settings_of(name).map(grants::reserved_by).unwrap_or_default());
     }
     for listed in list {
         let view = view(listed, &services, &errors);

@@ -13,7 +13,7 @@ use std::{
 
 use starling_base::memory::patterns::accepted;
 use starling_edge::{ServiceSettings, Staged, StagedChange};
-use starling_proto::purge::{Catalog, Hlc, ServiceChange};
+use starling_proto::purge::{Catalog, Hlc, ServiceChange, kinds::GRANT};
 
 use super::{
     definition::FROM_FILE,
@@ -119,6 +119,9 @@ impl Registry {
         {
             self.read_staged(name);
         }
+        for name in catalog.changed_records(&before, GRANT.name) {
+            self.retry(name);
+        }
     }
 
     /// Sets the PoP whose staged changes this node serves.
@@ -144,8 +147,9 @@ impl Registry {
         match self.staged.get(&unstaged.name) {
             // The file of this node may differ from that of the node that checked the change.
             Some((change, settings)) if unstaged.mesh_wide_difference(settings).is_none() => {
+                let reach = unstaged.reach.clone();
                 let staged = Some(Staged { change: Arc::clone(change), unstaged });
-                Arc::new(ServiceSettings { staged, ..settings.clone() })
+                Arc::new(ServiceSettings { staged, reach, ..settings.clone() })
             }
             _ => unstaged,
         }

@@ -36,7 +36,7 @@ async fn accept(node: &Node, link: Value) -> String {
 async fn invite_ann(node: &Node) -> String {
     accept(
         node,
-        post(node, node.token().unwrap(), "/v1/team", json!({ "name": "ann", "role": "view" })).await,
+        post(node, node.token().unwrap(), "/v1/team", json!({ "name": "ann", "role": "admin" })).await,
     )
     .await
 }
@@ -56,6 +56,11 @@ async fn a_revocation_ends_the_sessions_of_the_other_side_also_after_a_restore()
     cut(&net, &mesh, "lon-1", "nyc-1");
     call(lon, lon.token().unwrap(), Request::new("DELETE", "/v1/team/ann")).await.expect_status(200);
     let second = accept(nyc, post(nyc, &first, "/v1/session/links", json!({})).await).await;
+    let issue = async |by: &str, name: &str| {
+        let issued = post(nyc, by, "/v1/tokens", json!({ "name": name, "scopes": ["admin"] })).await;
+        issued["token"].as_str().unwrap().to_owned()
+    };
+    let grandchild = issue(&issue(&second, "child").await, "grandchild").await;
     net.heal();
     mesh.settled().await;
     mesh.converged().await;
@@ -67,11 +72,14 @@ async fn a_revocation_ends_the_sessions_of_the_other_side_also_after_a_restore()
     for node in [lon, nyc, &rebuilt] {
         assert_eq!(status_of_session(node, &first).await, 401, "{}", node.name());
         assert_eq!(status_of_session(node, &second).await, 401, "{}", node.name());
+        assert_eq!(status_of_session(node, &grandchild).await, 401, "{}", node.name());
         assert_eq!(node.admin_json("/v1/team").await["sessions"], json!([]));
     }
 
     let third = invite_ann(nyc).await;
     assert_eq!(status_of_session(lon, &second).await, 401, "a new invitation revives nothing");
+    assert_eq!(status_of_session(lon, &grandchild).await, 401);
+    assert_eq!(status_of_session(lon, &issue(&third, "grandchild").await).await, 200, "the name is free");
     let fourth = accept(lon, post(lon, &third, "/v1/session/links", json!({})).await).await;
     assert_eq!(status_of_session(nyc, &fourth).await, 200);
 }

@@ -120,6 +120,9 @@ router_id = "10.0.0.2"
         for target in ["/a", "/a", "/b", "/broken"] {
             site.node().get_with(target, &[("host", "shop.test")]).await;
         }
+        let share =
+            starling(&["grants", "share", "shop", "monthly_bytes_alert=1GiB", "--admin", &admin]).await;
+        assert_eq!(share.code, Some(0), "{share:?}");
         site.node().purge(json!({ "service": "shop", "all": true })).await;
         site
     }

@@ -220,7 +220,7 @@ async fn only_origins_and_allowed_addresses_are_reached_also_after_a_redirect() 
     set(&node, script, &[]).await;
     for url in closed.iter().chain([&format!("{}/away", origin.url()), &format!("http://{HOST}/away")]) {
         let refusal = get(&node, &format!("/?to={url}")).await.expect_status(403).text();
-        assert!(refusal.contains("neither public nor an origin"), "{url}: {refusal}");
+        assert!(refusal.contains("is outside the grant"), "{url}: {refusal}");
     }
     get(&node, "/?to=file:///etc/hostname").await.expect_status(403);
     assert_eq!(private.total(), 0);

@@ -69,6 +69,9 @@ async fn an_editor_changes_one_service_and_reaches_nothing_beyond_it() {
         let page = "shop<esi:include src='http://payroll.test/' onerror='continue'/>";
         Reply::cacheable(page).header("content-type", "text/html")
     });
+    set(&node, &token, "shop", &with_host("new.test")).await.expect_status(403);
+    let domains = json!({ "domains": ["shop.test", "new.test"] });
+    call(&node, "", "PUT", "/v1/services/shop/grant", domains).await.expect_status(200);
     set(&node, &token, "shop", &(with_host("new.test") + "esi = true")).await.expect_status(200);
     assert_eq!(node.send(Request::get("/").host("new.test")).await.text(), "shop");
     post("/v1/services/shop/rollback", json!({})).await.expect_status(200);
@@ -81,7 +84,7 @@ async fn an_editor_changes_one_service_and_reaches_nothing_beyond_it() {
         call(&node, &token, "PUT", "/v1/functions/shop/a", function).await.expect_status(status);
     }
     assert!(
-        node.send(Request::get("/").host("shop.test")).await.text().contains("neither public nor an origin")
+        node.send(Request::get("/").host("shop.test")).await.text().contains("outside the grant of shop")
     );
     assert_eq!(other.total(), 0);
 }

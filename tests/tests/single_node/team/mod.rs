@@ -1,6 +1,8 @@
 //! People sign in by invitations, and get no further than their roles.
 
 mod editor;
+mod passkeys;
+mod people;
 mod routes;
 
 use std::os::unix::fs::PermissionsExt;
@@ -8,6 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use serde_json::{Value, json};
 use starling_tests::{
     Mesh, Node, Received, Reply, Request, Response, TestCa, TestOrigin, binary, send, starling, until,
+    workspace,
 };
 
 /// An empty token is not sent.
@@ -47,6 +50,25 @@ async fn sign_in(node: &Node, role: &str, service: Option<&str>) -> String {
 
 async fn status(node: &Node, token: &str) -> u16 {
     send(node.admin(), request(token, "GET", "/v1/session")).await.status
+}
+
+fn parsed(response: Response) -> Value {
+    serde_json::from_str(&response.expect_status(200).text()).unwrap()
+}
+
+/// The scopes and the services of a token.
+async fn rights(node: &Node, token: &str) -> Value {
+    let caller = parsed(call(node, token, "GET", "/v1/session", Value::Null).await);
+    json!([caller["scopes"], caller["services"]])
+}
+
+/// A node with the records of a fixture, and their secrets. A fixture is a node's backup, with its deadlines moved to the year 2100.
+async fn restored(fixture: &str) -> (Node, Value) {
+    let file = workspace().join(format!("tests/fixtures/people/{fixture}.json"));
+    let mut fixture: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    let node = Node::builder().origin("http://127.0.0.1:1").start().await;
+    call(&node, "", "POST", "/v1/backup", fixture["backup"].take()).await.expect_status(200);
+    (node, fixture["secrets"].take())
 }
 
 async fn set(node: &Node, token: &str, name: &str, definition: &str) -> Response {
@@ -139,7 +161,7 @@ async fn a_person_logs_in_at_the_published_host_and_the_audit_log_names_them() {
     for name in ["dashboard", "*", "%2A"] {
         set(&node, token, name, "rules = []").await.expect_status(403);
     }
-    assert!(run("logout").await.contains("to sign in again, get a new link"));
+    assert!(run("logout").await.contains("to sign in again, run `starling login https://localhost"));
     assert_eq!(status(&node, token).await, 401);
     let audit = run(&format!("audit --author ann {local}")).await;
     assert!(["sign in", "tag news", "sign out"].iter().all(|action| audit.contains(action)), "{audit}");

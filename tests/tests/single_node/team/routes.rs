@@ -6,6 +6,7 @@ use super::*;
 
 const ROLES: [&str; 4] = ["view", "purge", "edit", "admin"];
 const PUBLIC: &str = "getDashboard getDashboardScript getDashboardStyle checkLiveness checkReadiness fastlyGetOpenIdConfiguration";
+const SIGN_IN: &str = "signIn getSignInMethods previewInvitation beginPasskeySignIn signInWithPasskey beginSsoSignIn signInWithSso";
 /// For each role below `admin`: what it adds for its own services, and what only if it has all. No such role may have
 /// a route that is missing here.
 const GRANTED: [[&str; 2]; 3] = [
@@ -13,23 +14,25 @@ const GRANTED: [[&str; 2]; 3] = [
         "getOpenApi getStatus getReceipt explainCaching previewPurge listServices getService listServiceVersions \
          listStagedChanges getStagedChange checkService listRules getWaf listWafMatches suggestWafExclusions \
          listFunctions getTraffic getTopLists getTimings getSteering followLogs listReleases listFiles countCopies \
+         getAccount beginPasskey addPasskey deletePasskey endSession getUsage exportUsage listConnectors \
          getSession signOut linkDevice cloudflareListZones cloudflareListZonesWithSlash cloudflareVerifyToken \
          fastlyListServices fastlyFindService getServiceSchema listServiceDomains searchRequests listSlowestUrls \
-         listFailingUrls",
+         listFailingUrls getGrant listCertificates listServiceHealth",
         "checkRemovable getMetrics listReceipts listPeers listRegions getRing listNodes listPurges getRoutes getAdverts \
-         listCertificates listAlerts listLists getList diagnose listBlackholes explainDns listSettings getSetting \
-         listSettingVersions getPlan listRecords listZones",
+         listAlerts listLists getList diagnose listBlackholes explainDns listSettings getSetting \
+         listSettingVersions getPlan listRecords listZones getSettingsSchema",
     ],
     [
         "purge cloudflarePurge cloudflarePurgeByDelete cloudflareInvalidate fastlyPurgeKeys fastlyPurgeKey \
-         fastlyPurgeAll fastlyPurgeUrl",
-        "warm",
+         fastlyPurgeAll fastlyPurgeUrl warm",
+        "",
     ],
     [
         "setService diffService rollBackService stageChange promoteStagedChange abortStagedChange addWafExclusions \
          removeWafExclusion getFunction setFunction rollBackFunction deleteFunction listKeys getValue setValue \
          deleteValue getFile putFile deleteFile findMissingBlocks putBlock createRelease rollBack previewService \
-         deployProject",
+         setCertificate deleteCertificate explainRules listAuditEntries \
+         listTokens createConnector revokeConnector createToken revokeToken deployProject hashPassword",
         "",
     ],
 ];
@@ -91,7 +94,7 @@ async fn every_route_admits_only_its_roles_and_no_page_of_another_origin() {
         }));
     }
     assert!(routes.len() > 100);
-    routes.retain(|route| !route.is_in(PUBLIC) && route.id != "signIn");
+    routes.retain(|route| !route.is_in(PUBLIC) && !route.is_in(SIGN_IN));
     routes.sort_by_key(|route| route.id == "signOut");
     let foreign = ("origin", "http://shop.test");
     for route in &routes {
@@ -120,7 +123,7 @@ async fn every_route_admits_only_its_roles_and_no_page_of_another_origin() {
             check(matches!(role, "edit" | "admin") || !body.contains("S3CRET"), "it shows a secret");
             if limit.is_some() {
                 check(!body.contains("payroll"), "it shows another service");
-                if route.path.contains('{') && route.id != "getReceipt" {
+                if route.path.contains('{') && !route.is_in("getReceipt revokeToken revokeConnector") {
                     let (is_admitted, body) = route.ask(&node, &token, "payroll", &[]).await;
                     check(!is_admitted, &format!("admitted to another service: {body}"));
                 }

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use starling_base::{
     listen,
-    metrics::{Collector, Counter, Scrape, expose},
+    metrics::{Collector, Counter, Scrape, counters, expose},
 };
 use tokio::time::Instant;
 
@@ -29,6 +29,25 @@ const CLIENTS_MAX: usize = 4_096;
 pub struct Attempts {
     window: Arc<Mutex<Window>>,
     failed: Arc<Counter>,
+    sign_ins: Arc<SignIns>,
+}
+
+#[derive(Clone, Copy)]
+pub enum SignInMethod {
+    Link,
+    Passkey,
+    Sso,
+}
+
+counters! {
+    struct SignIns {}
+
+    /// Sign-ins of people by `link`, `passkey` or `sso`, which are `ok` or have `failed`.
+    counter starling_admin_sign_ins_total {
+        link_ok(method = "link", result = "ok"), link_failed(method = "link", result = "failed"),
+        passkey_ok(method = "passkey", result = "ok"), passkey_failed(method = "passkey", result = "failed"),
+        sso_ok(method = "sso", result = "ok"), sso_failed(method = "sso", result = "failed"),
+    }
 }
 
 #[derive(Default)]
@@ -67,6 +86,31 @@ impl Attempts {
         refuse_if(failures.count > FAILURES_MAX)
     }
 
+    /// Counts the outcome of a sign-in, and passes it on. A refusal counts as a wrong token, with this secret.
+    pub fn count_sign_in<T>(
+        &self,
+        headers: &HeaderMap,
+        method: SignInMethod,
+        secret: Option<&[u8]>,
+        outcome: Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let all = &self.sign_ins;
+        let [ok, failed] = match method {
+            SignInMethod::Link => [&all.link_ok, &all.link_failed],
+            SignInMethod::Passkey => [&all.passkey_ok, &all.passkey_failed],
+            SignInMethod::Sso => [&all.sso_ok, &all.sso_failed],
+        };
+        let counter = if outcome.is_ok() { ok } else { failed };
+        counter.increment();
+        if let Err(error) = &outcome
+            && error.status == StatusCode::UNAUTHORIZED
+        {
+            self.count(headers, secret)?;
+            tracing::info!(client = ?headers.get(CLIENT), why = error.message, "a sign-in is refused");
+        }
+        outcome
+    }
+
     pub fn refuse_guesser(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         let mut window = self.window.lock();
         let client = window.client(headers);
@@ -88,6 +132,7 @@ impl Window {
 
 impl Collector for Attempts {
     fn collect(&self, out: &mut Scrape) {
+        self.sign_ins.expose(out);
         expose! { out;
             /// Requests to the admin API with a wrong token, signature or invitation.
             counter starling_admin_failed_attempts_total = &*self.failed;

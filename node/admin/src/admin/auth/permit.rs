@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use starling_base::tokens::{Scope, person_of, sessions::Grant};
+use starling_base::tokens::{Scope, people::Issuer, person_of, sessions::Grant};
 use starling_proto::{UnixMs, ticket::is_name};
 
 use crate::admin::{ApiError, ServiceView, ServiceViews, dashboard_service::DASHBOARD, describe::Describe};
@@ -19,6 +19,8 @@ pub(crate) struct Permit {
     pub expires_ms: Option<UnixMs>,
     /// The record of a session or of an editor's token.
     pub grant: Option<Grant>,
+    /// The issuer of whatever this request issues.
+    pub issuer: Issuer,
 }
 
 impl Permit {
@@ -38,6 +40,13 @@ impl Permit {
     pub fn may_edit(&self, service: &str) -> bool {
         self.is_admin()
             || (self.is_editor() && self.covers(service) && is_name(service) && service != DASHBOARD)
+    }
+
+    /// Whether it has all of these scopes, for all of these services. An absent list stands for all services.
+    pub fn includes(&self, scopes: &[Scope], services: Option<&[String]>) -> bool {
+        let has_services =
+            services.map_or(self.services.is_none(), |all| all.iter().all(|name| self.covers(name)));
+        self.is_admin() || (has_services && scopes.iter().all(|scope| self.scopes.contains(scope)))
     }
 
     pub fn covers(&self, service: &str) -> bool {

@@ -2,10 +2,10 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::tokens::{Scope, sessions::Grant};
+use starling_base::tokens::Scope;
 
 /// Each role includes those before it.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "TeamRole")]
 pub enum Role {
@@ -25,17 +25,23 @@ impl Role {
         }
     }
 
-    pub fn of(grant: &Grant) -> Self {
+    /// Its scopes, as records have them.
+    pub fn scope_names(self) -> Vec<String> {
+        self.scopes().iter().map(|scope| scope.as_str().to_owned()).collect()
+    }
+
+    pub fn of(scopes: &[String]) -> Self {
         let mut roles = [Self::Admin, Self::Edit, Self::Purge].into_iter();
-        roles
-            .find(|role| grant.scopes.iter().eq(role.scopes().iter().map(|scope| scope.as_str())))
-            .unwrap_or(Self::View)
+        roles.find(|role| role.scope_names() == scopes).unwrap_or(Self::View)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use starling_base::{records::Records, tokens::released::IssuedTokens};
+    use starling_base::{
+        records::Records,
+        tokens::{released::IssuedTokens, sessions::Grant},
+    };
     use starling_proto::purge::kinds::TOKEN;
 
     use super::*;
@@ -48,7 +54,7 @@ mod tests {
             let value = format!(r#"{{"blake3":"{}",{session}{rest}}}"#, blake3::hash(b""));
             records.set(TOKEN.name, "ann~1", Some(value.clone()), None).await.unwrap();
             let grant = Grant::of(&records.catalog(), "ann~1").unwrap();
-            assert!(Role::of(&grant) == Role::Edit && grant.has_ended());
+            assert!(Role::of(&grant.scopes) == Role::Edit && grant.has_ended());
             assert_eq!(serde_json::to_string(&grant).unwrap(), value);
             let token = IssuedTokens::new(records.clone(), None).get("ann~1");
             assert_eq!(token.map(|token| token.scopes.len()), scopes);

@@ -1,7 +1,7 @@
 //! The rows for rules and lists.
 
 use http::Method;
-use starling_base::tokens::Scope::{Admin, Read};
+use starling_base::tokens::Scope::{Admin, Edit, Read};
 
 use super::row::{
     Access::{Global, PerService},
@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
             .named("resetRules", "Return to the rules for all services that each node's file has")
             .status(200, "The change is committed.")
             .statuses(COMMIT_ERRORS),
-        route(Method::POST, "/v1/rules/explain", Global(&[Admin]), rules::explain)
+        route(Method::POST, "/v1/rules/explain", PerService(&[Admin, Edit]), rules::explain)
             .named("explainRules", "Show what the rules would do with a request")
             .unaudited()
             .note("Nothing is fetched or counted.")

@@ -25,6 +25,7 @@ use crate::admin::{
     Answer, Api, ApiError, ETag, IfMatch, audit,
     dashboard_service::defines_dashboard,
     extract::json_within,
+    grants::upkeep::Writer,
     levels::demand_enforcement,
     redirects::{self, RedirectEdit},
     review::{self, Reviewed},
@@ -250,14 +251,21 @@ async fn execute(
         };
         let mut pending = api.state.audit.begin(entry, true);
         let outcome = match records.remove(&change.name) {
-            Some(record) => staged::begin(api, record).await.map(|()| None),
+            Some(record) => staged::begin(api, Writer::Administrator, record).await.map(|()| None),
             None => {
                 let cause = Cause::of(request.author.clone(), definition.as_deref());
                 // The report's diff must hold, unless another run has made the same change.
                 let tags = [api.state.service_tag(basis, &change.name), ETag::of(definition.as_deref())];
-                commit(api, change.name.clone(), definition.take(), cause, IfMatch::any_of(tags))
-                    .await
-                    .map(|set| set.version)
+                commit(
+                    api,
+                    Writer::Administrator,
+                    change.name.clone(),
+                    definition.take(),
+                    cause,
+                    IfMatch::any_of(tags),
+                )
+                .await
+                .map(|set| set.version)
             }
         };
         if let Ok(Some(version)) = outcome {

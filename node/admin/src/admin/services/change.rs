@@ -5,12 +5,17 @@ use http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::records::{EditError, Retries};
+use starling_origin::reach::Claims;
 use starling_proto::purge::EntryId;
 use starling_state::services::history::{self, Cause};
 
 use crate::admin::{
-    AdminState, Answer, Api, ApiError, IfMatch, Permit, audit, confinement,
+    AdminState, Answer, Api, ApiError, IfMatch, Permit, audit,
     extract::{body_of, demand_type, json},
+    grants::{
+        self,
+        upkeep::{self, Writer},
+    },
     levels::demand_enforcement,
     operations::SET_TIMEOUT,
     review::{self, Reviewed},
@@ -63,7 +68,10 @@ pub(crate) async fn set(
     }
     let (definition, warnings) = check(api, permit, &name, &written).await?;
     let cause = Cause::of(audit::current().author, Some(&definition));
-    Ok(Reviewed { result: commit(api, name, Some(definition), cause, condition).await?, warnings })
+    Ok(Reviewed {
+        result: commit(api, Writer::of(permit), name, Some(definition), cause, condition).await?,
+        warnings,
+    })
 }
 
 /// Deletes a service, or returns it to the file.
@@ -75,7 +83,10 @@ pub(crate) async fn unset(
 ) -> Answer<Reviewed<ServiceSet>> {
     let warnings = review::services(&api.state, vec![(name.clone(), definition.clone())]).await?;
     let cause = Cause::of(audit::current().author, definition.as_deref());
-    Ok(Reviewed { result: commit(api, name, definition, cause, condition).await?, warnings })
+    Ok(Reviewed {
+        result: commit(api, Writer::Administrator, name, definition, cause, condition).await?,
+        warnings,
+    })
 }
 
 /// Returns the stored form of a text, and the warnings about it.
@@ -86,7 +97,7 @@ pub(super) async fn check(
     written: &str,
 ) -> Answer<(String, Vec<String>)> {
     let (definition, mut warnings) = api.state.editor.read(name, written).map_err(ApiError::invalid)?;
-    confinement::check(api, permit, name, &definition).await?;
+    warnings.extend(grants::definition::check(api, permit, name, &definition).await?);
     (api.state.check)(name, &definition).map_err(ApiError::invalid)?;
     warnings.extend(review::services(&api.state, vec![(name.to_owned(), Some(definition.clone()))]).await?);
     demand_enforcement(&api.state, &definition).await?;
@@ -96,13 +107,15 @@ pub(super) async fn check(
 /// Commits a checked definition, and records its version, even if the client disconnects.
 pub(super) async fn commit(
     api: &Api,
+    writer: Writer,
     name: String,
     definition: Option<String>,
     cause: Cause,
     condition: IfMatch,
 ) -> Answer<ServiceSet> {
     let restores = cause.restores.map(|number| format!(", as version {number}")).unwrap_or_default();
-    let change = replace(api.state.clone(), name.clone(), definition, cause, condition);
+    let claims = upkeep::claims(&api.state, writer, &name, definition.as_deref()).await?;
+    let change = replace(api.state.clone(), writer, claims, name.clone(), definition, cause, condition);
     let (id, version) = api.state.operations.commit(SET_TIMEOUT, change).await??;
 
     let detail = version.map_or_else(|| id.to_string(), |number| format!("version {number}{restores}"));
@@ -111,15 +124,26 @@ pub(super) async fn commit(
     Ok(ServiceSet { name, id: id.to_string(), version, problem })
 }
 
-/// Returns the entry and the version. The inner error is that of the client's condition.
+/// Returns the entry and the version. The inner error is that of the client's condition, or of the grant.
 async fn replace(
     state: AdminState,
+    writer: Writer,
+    claims: Claims,
     name: String,
     definition: Option<String>,
     cause: Cause,
     condition: IfMatch,
 ) -> Result<Answer<(EntryId, Option<u64>)>, EditError> {
     let _turn = state.editor.turn(&name).await;
+    let prepare = async {
+        condition.check(&state.service_tag(&state.records.catalog(), &name))?;
+        upkeep::prepare(&state, writer, &name, definition.as_deref(), claims).await
+    };
+    let remainder = match prepare.await {
+        Ok(remainder) => remainder,
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+
     let mut retries = Retries::start();
     let (id, before) = loop {
         let basis = state.records.catalog();
@@ -139,5 +163,5 @@ async fn replace(
         return Ok(Ok((id, None)));
     };
     let version = history::record(&state.records, (state.view)().me, before.as_ref(), now, cause).await;
-    Ok(Ok((id, version)))
+    Ok(remainder.finish(&state, &name).await.map(|()| (id, version)))
 }

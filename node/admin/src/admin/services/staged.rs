@@ -21,7 +21,9 @@ use starling_state::{
 
 use super::{change::check, trial::BASELINE_MS, watch::PopReport};
 use crate::admin::{
-    Answer, Api, ApiError, Empty, IfMatch, JsonBody, Permit, Reviewed, audit, operations::SET_TIMEOUT,
+    Answer, Api, ApiError, Empty, IfMatch, JsonBody, Permit, Reviewed, audit,
+    grants::upkeep::{self, Writer},
+    operations::SET_TIMEOUT,
     without_rules,
 };
 
@@ -111,7 +113,7 @@ pub(crate) async fn create(
     condition.check(&api.state.service_tag(&api.state.records.catalog(), &name))?;
     if let Some(mut record) = record {
         add_baselines(&api, std::slice::from_mut(&mut record)).await?;
-        begin(&api, record).await?;
+        begin(&api, Writer::of(&permit), record).await?;
     }
     Ok((StatusCode::CREATED, Json(Reviewed { result: status(&api, &name).await?, warnings })))
 }
@@ -241,7 +243,11 @@ pub(super) async fn add_baselines(api: &Api, records: &mut [StagedRecord]) -> An
     Ok(())
 }
 
-pub(super) async fn begin(api: &Api, record: StagedRecord) -> Answer<()> {
+pub(super) async fn begin(api: &Api, writer: Writer, record: StagedRecord) -> Answer<()> {
+    let claims = upkeep::claims(&api.state, writer, &record.name, record.definition.as_deref()).await?;
+    // The other PoPs still need what the change drops, so the grant only grows.
+    upkeep::prepare(&api.state, writer, &record.name, record.definition.as_deref(), claims).await?;
+
     audit::note(Some(&record.name), format!("staged on {}", record.pop));
     let (state, record) = (api.state.clone(), StagedRecord { started_ms: unix_ms(), ..record });
     let commit = async move {

@@ -45,6 +45,7 @@ impl FakeNode {
             cluster: None,
             lists: None,
             functions: None,
+            connectors: None,
             records: starling_base::records::Records::new(
                 watch::channel(Arc::default()).1,
                 Default::default(),
@@ -76,6 +77,7 @@ impl FakeNode {
             dns_server: None,
             dns_targets: Arc::new(|| None),
             search_requests: Arc::new(|_| ready(Err("it keeps no requests".to_owned())).boxed()),
+            setting_keys: Vec::new,
             service_keys: Arc::new(Vec::new),
             disks: Arc::new(Vec::new),
             diagnosis: Arc::new(Vec::new),

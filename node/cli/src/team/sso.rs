@@ -1,0 +1,96 @@
+//! `starling team sso`: the provider of single sign-on.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::{
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT,
+    client::Body,
+    get_and_print, items, read_file,
+    show::{self, cell},
+};
+
+const PATH: &str = "/v1/sso";
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(super) struct SsoOptions {
+    #[command(subcommand)]
+    command: Option<SsoCommand>,
+    #[command(flatten)]
+    client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+enum SsoCommand {
+    /// Let people sign in at an OpenID Connect provider
+    Set {
+        /// The provider's issuer URL
+        issuer: String,
+        /// The id that the provider has given the dashboard
+        #[arg(long, value_name = "ID")]
+        client_id: String,
+        /// The file with the client's secret, or - for standard input [default: keep the secret]
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
+        /// Give a group a role, as in ops=admin or web=edit:shop,blog; repeat it for each group
+        #[arg(long, required = true, value_name = "GROUP=ROLE[:SERVICES]", value_parser = parse_group)]
+        group: Vec<Value>,
+        /// The claim that lists a person's groups
+        #[arg(long, value_name = "NAME", default_value = "groups")]
+        groups_claim: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Turn single sign-on off; people and their sessions stay
+    Delete(ClientOptions),
+}
+
+pub(super) async fn run(options: SsoOptions) -> Result<u8, ClientError> {
+    let (answer, client) = match options.command {
+        None => return get_and_print(&options.client, PATH, describe).await,
+        Some(SsoCommand::Delete(client)) => {
+            (Client::new(&client)?.delete(PATH, 2 * NETWORK_TIMEOUT).await?, client)
+        }
+        Some(SsoCommand::Set { issuer, client_id, secret_file, group, groups_claim, client }) => {
+            let secret = secret_file.as_deref().map(read_file).transpose()?;
+            let body = json!({
+                "issuer": issuer,
+                "client_id": client_id,
+                "client_secret": secret.as_deref().map(str::trim),
+                "groups_claim": groups_claim,
+                "groups": group,
+            });
+            (Client::new(&client)?.put(PATH, Body::json(&body), 4 * NETWORK_TIMEOUT).await?, client)
+        }
+    };
+    show::print(&answer, client.json, describe);
+    Ok(DONE)
+}
+
+/// The last `=` divides, since a group from LDAP has some in its name.
+fn parse_group(text: &str) -> Result<Value, &'static str> {
+    let (group, rights) = text.rsplit_once('=').ok_or("write GROUP=ROLE, or GROUP=ROLE:SERVICE,SERVICE")?;
+    Ok(match rights.split_once(':') {
+        Some((role, services)) => {
+            json!({ "group": group, "role": role, "services": Vec::from_iter(services.split(',')) })
+        }
+        None => json!({ "group": group, "role": rights }),
+    })
+}
+
+fn describe(answer: Value) -> String {
+    let provider = &answer["provider"];
+    let mut lines = vec![match provider["issuer"].as_str() {
+        Some(issuer) => format!("people sign in at {issuer}, by the client {}", cell(&provider["client_id"])),
+        None => "single sign-on is off".to_owned(),
+    }];
+    for row in items(&provider["groups"]) {
+        let [group, role, services] = ["group", "role", "services"].map(|key| cell(&row[key]));
+        lines.push(format!("  {group}: {role} for {services}"));
+    }
+    lines.extend(answer["redirect_uri"].as_str().map(|uri| format!("redirect URI: {uri}")));
+    lines.join("\n")
+}
