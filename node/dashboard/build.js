@@ -1,11 +1,15 @@
 // Builds dist/, which the node embeds. With --check it fails if the committed files differ from a fresh build.
+// With --out DIR it writes there instead.
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
+import { parseArgs } from 'node:util';
 import { build } from 'esbuild';
 import { feature } from 'topojson-client';
 
 process.chdir(fileURLToPath(new URL('.', import.meta.url)));
+const options = { check: { type: 'boolean' }, out: { type: 'string', default: 'dist' } };
+const { check, out } = parseArgs({ options }).values;
 const read = (path) => readFileSync(path, 'utf8');
 
 /** The land as an SVG path of horizontal lines, `grid` degrees apart. The map draws them dotted. */
@@ -38,7 +42,7 @@ const { outputFiles } = await build({
     { in: 'src/manual/main.js', out: 'manual' },
     { in: 'src/manual/main.css', out: 'manual' },
   ],
-  outdir: 'dist',
+  outdir: out,
   bundle: true,
   minify: true,
   write: false,
@@ -50,8 +54,8 @@ const { outputFiles } = await build({
 const bundled = Object.entries(JSON.parse(read('package-lock.json')).packages).filter(([dir, { dev }]) => dir && !dev);
 const licences = bundled.map(([dir, { version }]) => `${dir.split('/')[1]} ${version}\n\n${read(`${dir}/LICENSE`)}`);
 
-mkdirSync('dist', { recursive: true });
-for (const { path, text } of [...outputFiles, { path: 'dist/LICENSES', text: licences.join('\n\n') }]) {
-  if (!process.argv.includes('--check')) writeFileSync(path, text);
+mkdirSync(out, { recursive: true });
+for (const { path, text } of [...outputFiles, { path: `${out}/LICENSES`, text: licences.join('\n\n') }]) {
+  if (!check) writeFileSync(path, text);
   else if (read(path) !== text) throw new Error(`${path} is out of date: run "npm run build" in node/dashboard`);
 }

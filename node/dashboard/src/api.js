@@ -69,7 +69,10 @@ export async function follow(path, receive, signal) {
   throw new Error('The stream has ended. The page reconnects, and lacks the requests in between.');
 }
 
-/** Sends a question that changes nothing, and again whenever it or `turn` changes. */
+/**
+ * Sends a question that changes nothing, and again whenever it or `turn` changes.
+ * @returns {any}
+ */
 export function useAnswer(path, body, turn) {
   const [state, setState] = useState({});
   useEffect(() => {
@@ -82,7 +85,10 @@ export function useAnswer(path, body, turn) {
   return state;
 }
 
-/** Asks for `path` repeatedly while the page is visible. After an error the last data stays, with its time. */
+/**
+ * Asks for `path` repeatedly while the page is visible. After an error the last data stays, with its time.
+ * @returns {any}
+ */
 export function usePoll(path, pause, timeout) {
   const [state, setState] = useState({});
   useEffect(() => {

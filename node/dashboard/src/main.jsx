@@ -7,62 +7,24 @@ import './style/base.css';
 import './style/layout.css';
 import './style/parts.css';
 import './style/site.css';
+import './people/people.css';
 import { refresh, usePoll, useWarnings } from './api.js';
 import { moment, plural } from './format.js';
+import { menuOf } from './menu.js';
 import { failingOrigins, popsOf, problemsOf } from './mesh.js';
-import { Audit } from './pages/audit.jsx';
-import { Cache } from './pages/cache.jsx';
-import { Certificates } from './pages/certificates.jsx';
-import { Doctor } from './pages/doctor.jsx';
-import { Functions } from './pages/functions.jsx';
-import { Logs } from './pages/logs.jsx';
-import { Network } from './pages/network.jsx';
-import { Overview } from './pages/overview.jsx';
-import { Plan } from './pages/plan.jsx';
-import { Purges } from './pages/purges.jsx';
-import { Requests } from './pages/requests.jsx';
-import { Rules } from './pages/rules.jsx';
-import { Services } from './pages/services.jsx';
-import { Settings } from './pages/settings.jsx';
-import { Join, SignIn, signOut } from './pages/sign-in.jsx';
-import { Team } from './pages/team.jsx';
-import { Tokens } from './pages/tokens.jsx';
-import { Traffic } from './pages/traffic.jsx';
-import { Visitors } from './pages/visitors.jsx';
-import { Waf } from './pages/waf.jsx';
-import { Failure } from './parts/basics.jsx';
+import { Join, SignIn, SsoReturn, isSsoReturn, signOut } from './pages/sign-in.jsx';
+import { Failure, Prose, Tabs } from './parts/basics.jsx';
 import { May } from './parts/forms.jsx';
 import { HelpLink } from './parts/help.jsx';
 import { Icon } from './parts/icon.jsx';
 import { RangePicker } from './parts/range.jsx';
+import { SignInReminder } from './people/account.jsx';
 import { link, useRoute } from './route.js';
 import { applyTheme } from './theme.js';
 
-/** A token that is limited to some services cannot read the pages with `needsAll`. */
-const PAGES = [
-  { id: 'overview', title: 'Overview', View: Overview, hasRange: true },
-  { id: 'services', title: 'Sites', View: Services, hasRange: true },
-  { id: 'purges', title: 'Purges', View: Purges },
-  { id: 'traffic', title: 'Traffic', View: Traffic, beginsGroup: true, hasRange: true },
-  { id: 'visitors', title: 'Visitors', View: Visitors, hasRange: true },
-  { id: 'cache', title: 'Cache', View: Cache, hasRange: true },
-  { id: 'requests', title: 'Requests', View: Requests },
-  { id: 'logs', title: 'Logs', View: Logs },
-  { id: 'rules', title: 'Rules', View: Rules, beginsGroup: true },
-  { id: 'waf', title: 'Firewall', View: Waf },
-  { id: 'functions', title: 'Functions', View: Functions },
-  { id: 'network', title: 'Network', View: Network, beginsGroup: true, needsAll: true },
-  { id: 'doctor', title: 'Doctor', View: Doctor, needsAll: true },
-  { id: 'plan', title: 'Plan', View: Plan, needsAll: true },
-  { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },
-  { id: 'settings', title: 'Settings', View: Settings, needsAll: true },
-  { id: 'team', title: 'Team', View: Team, beginsGroup: true },
-  { id: 'tokens', title: 'Tokens', View: Tokens, needsAdmin: true },
-  { id: 'audit', title: 'Audit', View: Audit, needsAdmin: true },
-];
-
 function App() {
   const { page, code } = useRoute();
+  if (isSsoReturn()) return <SsoReturn />;
   return page === 'join' ? <Join code={code} /> : <Session />;
 }
 
@@ -71,10 +33,14 @@ function Session() {
   const isRefused = [401, 403, 429].includes(caller.error?.status);
   const status = usePoll(caller.data && !isRefused && 'v1/status', 10_000);
   if (isRefused) return <SignIn />;
-  return status.data ? (
-    <Dashboard status={status.data} caller={caller.data} />
-  ) : (
-    <Failure error={caller.error ?? status.error} />
+  if (caller.data) return <Dashboard status={status.data} caller={caller.data} />;
+  return (
+    <main class="card sign-in">
+      <h1 class="brand">
+        <Icon name="logo" /> Starling
+      </h1>
+      {caller.error ? <Failure error={caller.error} /> : <p class="muted">Loading…</p>}
+    </main>
   );
 }
 
@@ -82,18 +48,19 @@ function useMesh(status, caller) {
   const isLimited = Boolean(caller.services);
   const { data, error } = usePoll(!isLimited && 'v1/mesh', 3000);
   const recent = usePoll('v1/analytics?last=1m', 5000).data;
-  const services = usePoll('v1/services', 15_000).data?.services;
+  const all = usePoll('v1/services', 15_000).data?.services;
   const nodes = data?.nodes ?? [];
   // The mesh soon forgets a dead node, but its replicas still name it.
   const replicated = usePoll(data && 'v1/analytics?last=1h&step=5m&limit=0', 15_000).data?.coverage.from_replicas ?? [];
   const gone = replicated.filter((name) => !nodes.some(({ node }) => node === name));
-  const statuses = data ? nodes.flatMap((node) => node.report?.status ?? []) : [status];
+  const statuses = data ? nodes.flatMap((node) => node.report?.status ?? []) : [status].filter(Boolean);
   const mesh = {
     nodes,
     gone,
     statuses,
     recent,
-    services,
+    services: all?.filter(({ is_dashboard }) => !is_dashboard),
+    dashboard: all?.find(({ is_dashboard }) => is_dashboard),
     origins: failingOrigins(statuses),
     pops: popsOf(nodes, recent),
   };
@@ -101,7 +68,7 @@ function useMesh(status, caller) {
     ...mesh,
     problems: problemsOf(mesh),
     isLimited,
-    isLoaded: Boolean(data) || isLimited,
+    isLoaded: Boolean(isLimited ? status : data),
     error,
     caller,
     may: (scope) => caller.scopes.includes(scope) || caller.scopes.includes('admin'),
@@ -113,18 +80,18 @@ function Dashboard({ status, caller }) {
   const mesh = useMesh(status, caller);
   const health = usePoll('healthz', 2000, 5000);
   const heading = useRef();
-  const pages = PAGES.filter((page) => !(page.needsAll && mesh.isLimited) && (!page.needsAdmin || mesh.may('admin')));
+  const menu = menuOf(mesh);
+  const pages = menu.find((group) => group.some(({ id }) => id === route.page)) ?? menu[0];
   const { id, title, View, hasRange } = pages.find((page) => page.id === route.page) ?? pages[0];
   const problems = mesh.problems.filter(({ tone }) => tone !== 'info').length;
-  const warnings = useWarnings(id);
+  const warnings = useWarnings(`${id} ${route.tab}`);
   const subject = id === 'services' && (route.name ?? (route.step && 'new'));
   const isGone = Boolean(health.error);
   useEffect(() => {
-    document.title = `${problems ? `(${problems}) ` : ''}${title} · Starling`;
-  }, [title, problems]);
+    document.title = `${problems ? `(${problems}) ` : ''}${subject || title} · Starling`;
+  }, [title, subject, problems]);
   useEffect(() => {
     if (location.hash) heading.current.focus();
-    document.querySelector('nav [aria-current]').scrollIntoView({ block: 'nearest', inline: 'center' });
     scrollTo(0, 0);
   }, [id, subject]);
   useEffect(() => (isGone ? refresh : undefined), [isGone]);
@@ -135,12 +102,8 @@ function Dashboard({ status, caller }) {
           <Icon name="logo" /> Starling
         </span>
         <nav aria-label="Pages">
-          {pages.map((page) => (
-            <a
-              href={link(page.id)}
-              class={page.beginsGroup && 'apart'}
-              aria-current={page.id === id ? 'page' : undefined}
-            >
+          {menu.map(([page]) => (
+            <a href={link(page.id)} aria-current={page === pages[0] ? 'page' : undefined}>
               <Icon name={page.id} /> {page.title}
               {page.id === 'overview' && problems > 0 && (
                 <b class="alarm" title={plural(problems, 'problem')}>
@@ -151,24 +114,25 @@ function Dashboard({ status, caller }) {
           ))}
         </nav>
         <div class="session">
-          <span class={`dot ${isGone ? 'bad' : 'good'}`} title={`This page is served by ${status.node}`}>
-            {status.node}
-          </span>
-          <a class="manual" href="manual/" target="_blank">
+          <a class="person" href={link('account')} title={status && `This page is served by ${status.node}`}>
+            {caller.name ?? 'Local access'}
+          </a>
+          <a href="manual/" target="_blank">
             Manual
           </a>
-          <ThemeButton />
           {caller.name && (
-            <button class="plain" title="Sign out" onClick={() => signOut(caller)}>
-              <Icon name="exit" />
+            <button class="plain" onClick={() => signOut(caller)}>
+              Sign out
             </button>
           )}
+          <ThemeButton />
         </div>
       </header>
       <main>
         {isGone && (
           <p class="notice bad gone" role="alert">
-            <b>{status.node} does not answer.</b> {health.at && `This page shows the state of ${moment(health.at)}. `}
+            <b>{status?.node ?? 'The node'} does not answer.</b>{' '}
+            {health.at && `This page shows the state of ${moment(health.at)}. `}
             It reconnects by itself, and every other node serves the same dashboard.
           </p>
         )}
@@ -185,11 +149,15 @@ function Dashboard({ status, caller }) {
           {hasRange && !subject && <RangePicker route={route} />}
           <HelpLink page={id} tab={route.name && route.tab} />
         </div>
+        {!subject && pages.length > 1 && (
+          <Tabs label={`Pages of ${pages[0].title}`} tabs={pages} current={id} linkTo={link} />
+        )}
         <div class={isGone ? 'stack outdated' : 'stack'}>
           <Failure error={mesh.error} />
+          {id !== 'account' && <SignInReminder caller={caller} />}
           {warnings.map((warning) => (
             <p class="notice warn" role="alert">
-              <b>Saved with a warning:</b> {warning}
+              <b>Saved with a warning:</b> <Prose text={warning} />
             </p>
           ))}
           <May.Provider value={mesh.may}>

@@ -97,28 +97,48 @@ export function complaintsOf(status) {
   return [...(typed ?? []), ...lines.map((text) => ({ text }))];
 }
 
-function pageOf({ code, check, subject }) {
-  if (check === 'certificates' || code === 'TicketExpiring') return 'certificates';
-  return subject?.service ? 'services' : 'network';
+const TABS = {
+  ConnectorAway: 'origins',
+  ServiceInMaintenance: 'origins',
+  MonthlyUsageHigh: 'usage',
+  MonthlyLimitReached: 'usage',
+  StorageNearlyFull: 'usage',
+};
+
+function linkTo({ code, check, subject }, services = []) {
+  const name = subject?.service ?? services.find(({ hosts }) => hosts.includes(subject?.host))?.name;
+  const isCertificate = check === 'certificates' || code === 'TicketExpiring';
+  if (name) return link('services', { name, tab: isCertificate ? 'domains' : TABS[code] });
+  if (subject?.section) return link('settings');
+  return link(isCertificate ? 'certificates' : 'network');
 }
 
 /** The gravest come first. */
-export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
+export function problemsOf({ nodes, gone, statuses, origins, pops, recent, services }) {
   const problems = [];
   const add = (tone, title, remedy, more) => problems.push({ tone, title, remedy, href: link('network'), ...more });
-  for (const { service, url, cause, nodes } of origins) {
-    const remedy = 'check that it runs, and that the nodes can reach it';
-    add('bad', `Origin ${url} of ${service} is failing`, remedy, {
-      detail: cause,
-      nodes,
-      href: link('traffic', { service }),
+  const has = (service, ...codes) =>
+    statuses.some(({ diagnosis }) =>
+      diagnosis?.some((one) => one.subject?.service === service && codes.includes(one.code)),
+    );
+  const unexplained = origins.filter(
+    ({ service, url }) => !(url.startsWith('connector') && has(service, 'ConnectorAway')),
+  );
+  for (const [url, seen] of groupBy(unexplained, ({ url }) => url)) {
+    const sites = seen.map(({ service }) => service);
+    add('bad', `Origin ${url} of ${some(sites)} is failing`, 'check that it runs, and that the nodes can reach it', {
+      detail: seen[0].cause,
+      nodes: [...new Set(seen.flatMap(({ nodes }) => nodes))],
+      href: link('services', { name: sites.length === 1 && sites[0] }),
     });
   }
   for (const { name, requests, status } of recent?.services ?? []) {
     if (status['5xx'] < Math.max(ERRORS_MIN, ERROR_SHARE * requests)) continue;
+    // These causes of errors are listed by themselves.
+    if (origins.some(({ service }) => service === name) || has(name, 'ServiceInMaintenance', 'ConnectorAway')) continue;
     const detail = `${percent(status['5xx'] / requests)} of its responses in the last minute were 5xx`;
-    const href = link('requests', { service: name, view: 'failing', within: '5m' });
-    add('bad', `Service ${name} returns errors`, 'open its failing URLs to find the cause', { detail, href });
+    const href = link('services', { name, tab: 'requests', view: 'failing', within: '5m' });
+    add('bad', `Site ${name} returns errors`, 'open its failing URLs to find the cause', { detail, href, site: name });
   }
   for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
     const what = node.state === 'alive' ? 'sends no report' : `is ${node.state}`;
@@ -145,7 +165,9 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
     add(severity === 'failure' ? 'bad' : 'warn', summary, remedy, {
       detail,
       nodes: distinct('node'),
-      href: link(pageOf(seen[0])),
+      code: seen[0].code,
+      site: seen[0].subject?.service,
+      href: linkTo(seen[0], services),
     });
   }
   for (const pop of pops) {

@@ -24,6 +24,37 @@ export function link(page, parameters) {
   return `#/${page}?${query({ last, from, to, ...parameters })}`.replace(/\?$/, '');
 }
 
+/** Where the page of a site has what another page shows for all sites. */
+const IN_SITE = {
+  overview: { tab: 'status' },
+  doctor: { tab: 'status' },
+  traffic: { tab: 'traffic' },
+  requests: { tab: 'requests' },
+  logs: { tab: 'requests', view: 'live' },
+  cache: { tab: 'traffic', view: 'misses' },
+  visitors: { tab: 'traffic', view: 'speed' },
+  purges: { tab: 'purges' },
+  usage: { tab: 'usage' },
+  audit: { tab: 'history' },
+  certificates: { tab: 'domains' },
+  rules: { tab: 'rules' },
+  functions: { tab: 'content' },
+  waf: { tab: 'security' },
+};
+
+/** The name of the site whose page is open. */
+export function openSite() {
+  const { page, name } = current();
+  return page === 'services' ? name : undefined;
+}
+
+/** The link to a page, or to its counterpart on the page of the open site. */
+export function linkNearby(page, parameters = {}) {
+  const name = openSite();
+  if (!name || !IN_SITE[page]) return link(page, parameters);
+  return link('services', { name, ...IN_SITE[page], ...parameters, service: null });
+}
+
 /** Changes parameters of the current page. */
 export function navigate(changes) {
   const { page, ...parameters } = current();

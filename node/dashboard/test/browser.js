@@ -45,9 +45,70 @@ export async function withPage(play) {
 export const card = (page, name) => page.getByRole('region', { name, exact: true });
 export const button = (within, name) => within.getByRole('button', { name, exact: true });
 
+/** The pages that are tabs of an entry of the menu. */
+const TABS = {
+  Overview: ['Doctor'],
+  Sites: ['Usage', 'Purges', 'Lists', 'Security', 'Functions'],
+  Traffic: ['Requests', 'Live log', 'Misses', 'Page speed'],
+  Network: ['Certificates', 'Plan'],
+  'Team|Account': ['Account', 'Tokens', 'Audit log'],
+};
+
 export async function visit(page, name) {
-  await page.getByRole('navigation').getByRole('link', { name }).click();
-  await page.getByRole('heading', { name, level: 1 }).waitFor();
+  const parent = Object.keys(TABS).find((entry) => TABS[entry].includes(name));
+  const entry = parent ?? name;
+  await page
+    .getByRole('navigation')
+    .getByRole('link', { name: new RegExp(entry) })
+    .click();
+  await page.getByRole('heading', { name: new RegExp(`^(${entry})$`), level: 1 }).waitFor();
+  if (parent && (await page.locator('h1').innerText()) !== name) await openTab(page, name);
+}
+
+/** Opens each tab of the current page, and yields its name. */
+export async function* everyTab(page) {
+  for (const name of await page.locator('.tabs a').allInnerTexts()) {
+    await openTab(page, name);
+    yield name;
+  }
+}
+
+/** Opens each page that the menu leads to, and yields its name. */
+export async function* everyPage(page) {
+  for (const text of await page.locator('nav a').allInnerTexts()) {
+    const [name] = text.match(/[A-Za-z]+/);
+    await visit(page, name);
+    if (await page.locator('.tabs').count()) yield* everyTab(page);
+    else yield name;
+  }
+}
+
+/** Calls the API as the administrator. A text is TOML or PEM. */
+export async function administer(method, path, value) {
+  const [type, body] = typeof value === 'string' ? ['toml', value] : ['json', JSON.stringify(value)];
+  const headers = { authorization: `Bearer ${given.token}`, 'content-type': `application/${type}` };
+  const response = await fetch(`${given.admin}/v1/${path}`, { method, headers, body });
+  const answer = await response.json();
+  assert.ok(response.ok, `${path}: ${answer.error?.message}`);
+  return answer;
+}
+
+export async function openSite(page, name) {
+  await visit(page, 'Sites');
+  await card(page, 'All sites').getByRole('link', { name, exact: true }).click();
+  await page.getByRole('group', { name: 'Parts of the site' }).waitFor();
+}
+
+export async function fill(page, fields) {
+  for (const [name, text] of Object.entries(fields)) await page.getByRole('textbox', { name, exact: true }).fill(text);
+}
+
+export async function review(page, tab, opener, fields = {}) {
+  await openTab(page, tab);
+  await button(page, opener).click();
+  await fill(page, fields);
+  await button(page, 'Review').click();
+  await page.locator('dialog .diff, dialog .failure').waitFor();
 }
 
 export async function openTab(page, name) {

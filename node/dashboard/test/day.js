@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { get } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
-import { button, card, given, openTab, save, screenshot, visit, withPage } from './browser.js';
+import { button, card, given, openSite, openTab, save, screenshot, visit, withPage } from './browser.js';
 
 // The graphs in the docs show five minutes of traffic.
 if (process.env.STARLING_SCREENSHOTS) await setTimeout(300_000);
@@ -57,14 +57,16 @@ async function findTheFailingOrigin(page) {
   await page.locator('.tiles[aria-busy=false]').waitFor();
   await screenshot(page, 'overview', 978);
   await problem.click();
-  await page.getByText(/is failing:.*refused/i).waitFor();
+  await page.getByRole('heading', { name: 'billing', level: 1 }).waitFor();
+  await page.locator('.problem', { hasText: /refuse/i }).waitFor();
+  await openTab(page, 'Traffic');
   await card(page, 'Last errors').getByText('billing.example.org/invoices').first().waitFor();
   assert.doesNotMatch(await card(page, 'Top URLs').innerText(), /shop/);
 }
 
 async function zoom(page) {
   await button(page, 'Use the light theme').click();
-  await page.getByLabel('Site').selectOption('');
+  await visit(page, 'Traffic');
   await card(page, 'Top URLs').getByText('shop.example.org').first().waitFor();
   await card(page, 'By PoP').getByText('us/nyc').waitFor();
   await page.locator('.tiles[aria-busy=false]').waitFor();
@@ -81,7 +83,7 @@ async function zoom(page) {
 
 async function followTheLog(page) {
   const markup = '<img src=x onerror=alert(1)>';
-  await visit(page, 'Logs');
+  await visit(page, 'Live log');
   const apply = async (filter) => {
     await page.getByLabel('Filter').fill(filter);
     await button(page, 'Apply').click();
@@ -126,7 +128,7 @@ async function purgeATag(page) {
   await visit(page, 'Purges');
   const keys = [
     [button(page, 'Tags'), '\n'],
-    [page.getByLabel('Site'), 'shop'],
+    [page.getByLabel('Site', { exact: true }), 'shop'],
     [page.getByLabel('Tags, one'), 'sale'],
     [button(page, 'Purge'), '\n'],
   ];
@@ -192,7 +194,6 @@ async function addAService(page) {
   await button(page, 'Review').click();
   await page.locator('dialog .diff').getByText('+preset = "auto"').waitFor();
   await save(page, '+name = "blog"');
-  await button(page, 'Continue').click();
   await button(page, 'Upload certificate').click();
   await page.getByLabel('Certificate chain').setInputFiles(given.certificate);
   await button(page, 'Send to all nodes').click();
@@ -201,10 +202,13 @@ async function addAService(page) {
   await button(page, 'Send to all nodes').click();
   await page.getByText('Every domain has a certificate').waitFor();
   await button(page, 'Continue').click();
+  await card(page, 'Point your domains at the nodes').waitFor();
+  await button(page, 'Continue').click();
   await button(page, 'Finish').click();
 
   await editToml(page, (text) => text.replace('hosts = [', 'hosts = ["news.test", '));
   await save(page, 'news.test');
+  await openTab(page, 'Domains');
   await card(page, 'Domains').getByText('news.test').waitFor();
   await visit(page, 'Certificates');
   await card(page, 'TLS certificates')
@@ -219,7 +223,7 @@ async function rollBackAService(page) {
   await visit(page, 'Sites');
   await page.getByRole('link', { name: 'blog', exact: true }).click();
   const dialog = page.getByRole('dialog');
-  await openTab(page, 'Versions');
+  await openTab(page, 'History');
   await button(page, 'Changes of version 2').click();
   await dialog.getByText(/^\+.*news.test/).waitFor();
   await button(dialog, 'Close').click();
@@ -227,12 +231,12 @@ async function rollBackAService(page) {
   await dialog.getByText(/^-.*news.test/).waitFor();
   await button(dialog, 'Roll back on all nodes').click();
   await card(page, 'Versions')
-    .getByRole('row', { name: /3 current rollback to 1.*operator/ })
+    .getByRole('row', { name: /3 current Rolled back to version 1.*operator/ })
     .waitFor();
 }
 
 async function stageAChange(page) {
-  await page.getByText('news.test').waitFor({ state: 'detached' });
+  await page.locator('.links').getByText('news.test').waitFor({ state: 'detached' });
   const dialog = page.getByRole('dialog');
   const ends = [
     ['Abort', 'Abort the change', 'aborted'],
@@ -249,14 +253,14 @@ async function stageAChange(page) {
     await card(page, 'Staged change').getByText(state, { exact: true }).waitFor();
   }
   await card(page, 'Versions')
-    .getByRole('row', { name: /4 current promote/ })
+    .getByRole('row', { name: /4 current Promoted/ })
     .waitFor();
 }
 
 async function rollBackARelease(page) {
   await visit(page, 'Sites');
   await page.getByRole('link', { name: 'manual', exact: true }).click();
-  await openTab(page, 'Versions');
+  await openTab(page, 'History');
   await button(page, 'Roll back to release 1').click();
   await button(page, 'Roll back on all nodes').click();
   await card(page, 'Releases')
@@ -282,7 +286,7 @@ async function issueAToken(page) {
 }
 
 async function readTheAuditLog(page) {
-  await visit(page, 'Audit');
+  await visit(page, 'Audit log');
   const revocation = page.getByRole('row', { name: /revoke token.*operator/ });
   await revocation.waitFor();
   await page.getByLabel('Kind').selectOption('purge');
@@ -294,27 +298,28 @@ async function useAPhone(page) {
   await page.setViewportSize({ width: 375, height: 1000 });
   for (const name of [
     'Traffic',
-    'Cache',
-    'Logs',
+    'Misses',
+    'Live log',
     'Sites',
     'Purges',
     'Network',
     'Certificates',
     'Tokens',
-    'Audit',
+    'Audit log',
     'Overview',
   ]) {
     await visit(page, name);
-    await page.locator('table.wide').first().waitFor();
+    await page.locator('table').first().waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
   }
 }
 
 async function deleteAService(page) {
-  await visit(page, 'Sites');
-  await button(page, 'Delete billing').click();
+  await openSite(page, 'billing');
+  await button(page, 'Delete site').click();
   await page.getByRole('dialog').getByText('billing.example.org get status 421').waitFor();
   await button(page, 'Delete on all nodes').click();
+  await card(page, 'All sites').waitFor();
   await page.getByRole('link', { name: 'billing' }).waitFor({ state: 'detached' });
   await visit(page, 'Overview');
   await card(page, 'Busiest sites').getByText('shop').waitFor();

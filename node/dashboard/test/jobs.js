@@ -1,11 +1,21 @@
 // Ten everyday jobs without TOML. A visitor checks each at all three nodes.
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
-import { get } from 'node:http';
-import { buffer } from 'node:stream/consumers';
-import { setTimeout } from 'node:timers/promises';
-import { button, card, given, openTab, save, visit, withPage } from './browser.js';
+import {
+  button,
+  card,
+  everyPage,
+  everyTab,
+  fill,
+  given,
+  openSite,
+  openTab,
+  review,
+  save,
+  visit,
+  withPage,
+} from './browser.js';
+import { expectEverywhere, isHit, send } from './visitor.js';
 
 const [SCRAPER, SPAMMER] = ['127.0.0.2', '127.0.0.3'];
 const MARKUP = '<img/src=x/class=injected>';
@@ -38,26 +48,6 @@ await withPage(async (page) => {
   }
 });
 
-async function send(node, path, { from, ...headers } = {}) {
-  const options = { path, localAddress: from, agent: false, headers: { host: 'shop.test', ...headers } };
-  const [response] = await once(get(node, options), 'response');
-  return { ...response.headers, status: response.statusCode, body: await buffer(response) };
-}
-
-/** The dashboard answers at the commit, and the other nodes apply a change a moment later. */
-async function expectEverywhere(path, expected, options) {
-  const holds = typeof expected === 'number' ? ({ status }) => status === expected : expected;
-  const deadline = Date.now() + 30_000;
-  for (const node of given.nodes) {
-    for (let response; !holds((response = await send(node, path, options))); await setTimeout(50))
-      assert.ok(Date.now() < deadline, `${node}${path}: ${response.status}, ${response['cache-status']}`);
-  }
-}
-
-function isHit(response) {
-  return /; hit/.test(response['cache-status']);
-}
-
 /** Reads the definition as a script would, and stores what `edit` makes of it. */
 async function definition(edit) {
   const url = `${given.admin}/v1/services/shop`;
@@ -65,23 +55,6 @@ async function definition(edit) {
   const text = (await (await fetch(url, { headers })).json()).definition;
   if (edit) assert.equal((await fetch(url, { method: 'PUT', headers, body: edit(text) })).status, 200);
   return text;
-}
-
-async function openSite(page) {
-  await visit(page, 'Sites');
-  await page.getByRole('link', { name: 'shop', exact: true }).click();
-}
-
-async function fill(page, fields) {
-  for (const [name, text] of Object.entries(fields)) await page.getByRole('textbox', { name, exact: true }).fill(text);
-}
-
-async function review(page, tab, opener, fields = {}) {
-  await openTab(page, tab);
-  await button(page, opener).click();
-  await fill(page, fields);
-  await button(page, 'Review').click();
-  await page.locator('dialog .diff, dialog .failure').waitFor();
 }
 
 async function addASite(page) {
@@ -93,12 +66,12 @@ async function addASite(page) {
   await fill(page, { Domains: 'https://Shop.test/' });
   await button(page, 'Review').click();
   await save(page, '+hosts = ["shop.test"]');
+  await page.getByText('The nodes order no certificate').waitFor();
+  await button(page, 'Continue').click();
   await page
     .getByRole('row', { name: /shop\.test\. A / })
     .first()
     .waitFor();
-  await button(page, 'Continue').click();
-  await page.getByText('The nodes order no certificate').waitFor();
   await button(page, 'Continue').click();
   await page.getByText('Waiting for the first request').waitFor();
   await expectEverywhere('/', isHit);
@@ -119,7 +92,7 @@ async function addADomain(page) {
 }
 
 async function cacheAPath(page) {
-  await review(page, 'Caching', 'Cache a path', { 'Path starts with': '/news/', TTL: '1h' });
+  await review(page, 'Caching', 'Cache a path', { 'Path starts with': '/news/', 'Cache for': '1h' });
   await save(page, '+ttl = "1h"');
   await expectEverywhere('/news/today', isHit);
   const body = async () => `${(await send(given.nodes[0], '/account')).body}`;
@@ -141,8 +114,8 @@ async function blockAnAddress(page) {
 }
 
 async function turnOnImages(page) {
-  await review(page, 'Images', 'Turn on Image resizing');
-  await save(page, '+images = {}');
+  await review(page, 'Content', 'Turn on Image resizing');
+  await save(page, '+images = true');
   await expectEverywhere('/photo.png?width=60&format=png', ({ body }) => body.readUInt32BE(16) === 60);
 }
 
@@ -167,8 +140,8 @@ async function findARequest(page) {
 async function purge(page) {
   const before = await send(given.nodes[0], '/news/today');
   assert.ok(isHit(before));
-  await openSite(page);
-  await page.getByRole('link', { name: 'Purge', exact: true }).click();
+  await openSite(page, 'shop');
+  await openTab(page, 'Purges');
   await fill(page, { 'URLs, one per line': 'http://shop.test/news/today' });
   await button(page, 'Purge').click();
   await card(page, 'Receipt').getByText('3 of 3 nodes').waitFor();
@@ -176,8 +149,8 @@ async function purge(page) {
 }
 
 async function rollBack(page) {
-  await openSite(page);
-  await openTab(page, 'Versions');
+  await openSite(page, 'shop');
+  await openTab(page, 'History');
   await button(page, 'Roll back to version 6').click();
   await save(page, SPAMMER, 'Roll back on all nodes');
   await expectEverywhere('/', 200, { from: SPAMMER });
@@ -185,7 +158,7 @@ async function rollBack(page) {
 }
 
 async function editBesideAColleague(page) {
-  await review(page, 'Caching', 'Edit cache-news', { TTL: '2h' });
+  await review(page, 'Caching', 'Edit cache-news', { 'Cache for': '2h' });
   const before = await definition((text) => PRIVATE + text);
   await button(page, 'Save on all nodes').click();
   await page.getByText('Their change stays').waitFor();
@@ -193,7 +166,7 @@ async function editBesideAColleague(page) {
   assert.equal(await definition(), PRIVATE + before.replace('"1h"', '"2h"'));
 
   await card(page, 'Cache rules').getByText('2h').waitFor();
-  await review(page, 'Caching', 'Edit cache-news', { TTL: '3h' });
+  await review(page, 'Caching', 'Edit cache-news', { 'Cache for': '3h' });
   await definition((text) => text.replace('"2h"', '"4h"'));
   await button(page, 'Save on all nodes').click();
   await page.getByText('somebody else has also changed rules').waitFor();
@@ -205,13 +178,13 @@ async function useRulesForOlderForms(page) {
   for (const section of ['Lifetimes and cookies', 'Cache key']) {
     await button(page, `Edit ${section}`).click();
     const form = await page.getByRole('dialog').innerText();
-    assert.doesNotMatch(form, /^(Default TTL|TTL override|Query|Query allow|Ignored parameters.*)$/m);
+    assert.doesNotMatch(form, /^(Default TTL|TTL override|Query|Ignore all parameters.*|Ignored parameters.*)$/m);
     await button(page, 'Cancel').click();
   }
   await review(page, 'Caching', 'Ignore parameters', { 'Ignored parameters, one per line': 'utm_*' });
   await save(page, '+query_deny = ["utm_*"]');
   await card(page, 'Cache rules').getByText('utm_*').waitFor();
-  await review(page, 'Caching', 'Set a default TTL', { 'Default TTL': '5m' });
+  await review(page, 'Caching', 'Set a default lifetime', { 'Cache by default for': '5m' });
   await save(page, '+default_ttl = "5m"');
   await expectEverywhere('/imprint', isHit);
 
@@ -231,18 +204,17 @@ async function readEveryPage(page) {
     assert.equal(await page.locator('img').count(), 0, name);
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
   }
-  for (const name of await page.locator('.tabs a').allInnerTexts()) await openTab(page, name).then(() => inspect(name));
-  for (const text of await page.locator('nav a').allInnerTexts()) {
-    const [name] = text.match(/[A-Za-z]+/);
-    await visit(page, name).then(() => inspect(name));
-  }
+  for await (const name of everyTab(page)) await inspect(name);
+  for await (const name of everyPage(page)) await inspect(name);
 }
 
 async function inviteAColleague(page) {
   await visit(page, 'Team');
   await button(page, 'Invite').click();
   await page.getByLabel('Role').selectOption('edit');
-  await fill(page, { Name: 'editor', Sites: 'shop' });
+  await fill(page, { Name: 'editor' });
+  await page.getByLabel('All sites').uncheck();
+  await page.getByRole('checkbox', { name: 'shop' }).check();
   await button(page, 'Create link').click();
   const link = await page.locator('code.secret').innerText();
   await page.evaluate(() => [localStorage, sessionStorage].forEach((storage) => storage.clear()));
@@ -252,8 +224,8 @@ async function inviteAColleague(page) {
 
   await visit(page, 'Sites');
   await card(page, 'All sites').getByText('shop.test').waitFor();
-  assert.doesNotMatch(await page.locator('body').innerText(), /blog|Add site|Tokens/);
-  await openSite(page);
+  assert.doesNotMatch(await page.locator('body').innerText(), /blog|Add site|Settings/);
+  await openSite(page, 'shop');
   await review(page, 'Rules', 'Add redirect', { 'Path is': '/sale', 'Redirect to': '/news/' });
   await page.getByLabel('Where').selectOption('eu/lon');
   await save(page, '/sale', 'Stage on eu/lon');

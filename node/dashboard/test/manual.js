@@ -1,25 +1,31 @@
 // Follows the dashboard's links to the manual, and searches it.
 
 import assert from 'node:assert/strict';
-import { card, given, openTab, visit, withPage } from './browser.js';
+import { readFileSync, readdirSync } from 'node:fs';
+import { card, everyPage, everyTab, given, withPage } from './browser.js';
 
 await withPage(async (page) => {
   const link = (name) => page.getByRole('link', { name, exact: true });
-  const targetOf = (name) => link(name).evaluate(({ href }) => href);
+  const targetOf = (name) =>
+    link(name)
+      .first()
+      .evaluate(({ href }) => href);
   const topics = [];
   await page.goto(`${given.admin}/#/services?name=shop`);
   await link('Caching').waitFor();
-  for (const name of await page.locator('.tabs a').allInnerTexts()) {
-    await openTab(page, name);
-    await page.waitForURL(/tab=/);
-    topics.push(await targetOf('Help'));
+  for (const pages of [everyTab, everyPage]) {
+    for await (const name of pages(page)) {
+      assert.equal(await link('Help').count(), 1, name);
+      topics.push(await targetOf('Help'));
+    }
   }
-  for (const text of await page.locator('nav a').allInnerTexts()) {
-    await visit(page, text.match(/[A-Za-z]+/)[0]);
-    topics.push(await targetOf('Help'));
+  // Many links are in forms that are closed, so they are taken from the sources.
+  for (const file of readdirSync('src', { recursive: true }).filter((file) => /\.jsx?$/.test(file))) {
+    const named = readFileSync(`src/${file}`, 'utf8').match(/\w+\/[\w-]+\.html(#[\w-]+)?/g) ?? [];
+    topics.push(...named.map((topic) => `${given.admin}/manual/${topic}`));
   }
   assert.ok(new Set(topics).size > 20, `${topics}`);
-  for (const topic of topics) {
+  for (const topic of new Set(topics)) {
     const response = await fetch(topic);
     const html = await response.text();
     const id = new URL(topic).hash.slice(1);

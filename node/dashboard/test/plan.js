@@ -5,17 +5,17 @@ import { button, card, given, visit, withPage } from './browser.js';
 await withPage(async (page) => {
   const figure = (name) => card(page, 'Figures').getByRole('row', { name });
   await visit(page, 'Plan');
-  await figure(/without_cdn 580 ms/).waitFor();
-  await page.getByRole('slider', { name: 'origin_rtt' }).fill('100');
-  await figure(/without_cdn 700 ms/).waitFor();
+  await figure(/Without CDN 580 ms/).waitFor();
+  await page.getByRole('slider', { name: 'Origin round trip' }).fill('100');
+  await figure(/Without CDN 700 ms/).waitFor();
   await page.getByLabel('Measured traffic').selectOption('15m');
   await page.getByText('The share of hits (measured)').waitFor();
   const plans = {
-    PoPs: /next_pop/,
-    'Push or pull': /recommendation/,
-    Capacity: /mean_bandwidth 8 Gbit/,
-    'Several CDNs': /downtime_one 21.6 min/,
-    'Hit ratio': /origin_relief/,
+    PoPs: /Next PoP/,
+    'Push or pull': /Recommendation/,
+    Capacity: /Mean bandwidth 8 Gbit/,
+    'Several CDNs': /Downtime one 21.6 min/,
+    'Hit ratio': /Origin relief/,
   };
   for (const [title, name] of Object.entries(plans)) {
     await button(page, title).click();

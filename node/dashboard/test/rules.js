@@ -1,7 +1,7 @@
 // Passes the challenge of a site, finds its rule in the dashboard, and fills lists there.
 
 import assert from 'node:assert/strict';
-import { button, card, given, openTab, save, visit, withPage } from './browser.js';
+import { button, card, given, openSite, openTab, save, visit, withPage } from './browser.js';
 
 await withPage(async (page) => {
   const visitor = await page.context().browser().newPage();
@@ -13,7 +13,7 @@ await withPage(async (page) => {
   }
   assert.deepEqual(statuses, [403, 200, 200]);
 
-  await visit(page, 'Rules');
+  await visit(page, 'Lists');
   await card(page, 'Matches by rule')
     .getByRole('row', { name: /browsers.*challenge.*[1-9]/ })
     .waitFor();
@@ -66,8 +66,7 @@ async function redirectByList(page, visitor) {
   await page.getByText('There is no such redirect.').waitFor();
   await button(page, 'Close').click();
 
-  await visit(page, 'Sites');
-  await page.getByRole('link', { name: 'shop', exact: true }).click();
+  await openSite(page, 'shop');
   await openTab(page, 'Rules');
   await button(page, 'Redirect by list').click();
   await page.getByLabel('Redirect list').fill('moved');

@@ -65,7 +65,7 @@ await withPage(async (page) => {
   }
   assert.deepEqual(await context.cookies(), []);
 
-  await visit(page, 'Visitors');
+  await visit(page, 'Page speed');
   await card(page, 'By site')
     .getByRole('row', { name: /shop.*3.*\d s/ })
     .waitFor();

@@ -33,24 +33,24 @@ const PICTURES = {
     click: 'Set a header',
     fill: { 'Header to set': 'x-content-type-options', Value: 'nosniff' },
   },
-  images: { route: tab('images') },
+  images: { route: tab('content') },
   security: { route: tab('security'), until: 'Firewall' },
-  versions: { route: tab('versions') },
-  releases: { route: 'services?name=docs&tab=versions', until: 'Releases' },
+  versions: { route: tab('history') },
+  releases: { route: 'services?name=docs&tab=history', until: 'Releases' },
   certificates: { route: 'certificates' },
   purges: {
-    route: 'purges?service=site',
+    route: tab('purges'),
     fill: { 'URLs, one per line': 'https://www.example.org/news' },
     until: 'New purge',
   },
   functions: { route: 'functions', until: 'By node' },
-  requests: { route: 'requests' },
+  requests: { route: tab('requests') },
   team: { route: 'team', until: 'People' },
   network: { route: 'network', until: 'eu/fra' },
   alerts: {
     route: 'settings',
-    click: 'Edit alerts',
-    fill: { Definition: '[alerts]\nurl = "https://hooks.example.org/starling"' },
+    click: 'Edit Alerts',
+    fill: { Webhook: 'https://hooks.example.org/starling' },
   },
   zone: { route: 'settings', click: 'Add zone', fill: { Zone: 'cdn.example.org' } },
   plan: { route: 'plan' },
@@ -70,7 +70,7 @@ function setUp() {
   for (const count of [0, 2, RULES.length]) {
     starling('services set site -', [SITE, ...RULES.slice(0, count)].join('\n[[rules]]\n'));
   }
-  starling('services set docs -', 'hosts = ["docs.example.org"]\nbucket = {}');
+  starling('services set docs -', 'hosts = ["docs.example.org"]\nbucket = true');
   mkdirSync(`${given.dir}/public`);
   for (const version of ['v1.0', 'v1.1']) {
     writeFileSync(`${given.dir}/public/index.html`, `<h1>${version}</h1>`);

@@ -3,7 +3,7 @@
 import { button, card, visit, withPage } from './browser.js';
 
 await withPage(async (page) => {
-  await visit(page, 'Firewall');
+  await visit(page, 'Security');
   await card(page, 'Matches').getByText('<script>alert(1)').first().waitFor();
   await card(page, 'Suggestions')
     .getByRole('row', { name: /\/edit.*parameter text.*3 of 3/ })

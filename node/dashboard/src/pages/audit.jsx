@@ -1,17 +1,17 @@
 import { query, usePoll } from '../api.js';
 import { moment, some } from '../format.js';
 import { Author, Badge, Card, Failure, Table } from '../parts/basics.jsx';
-import { Filter } from '../parts/forms.jsx';
-import { link } from '../route.js';
+import { Filter, SiteFilter } from '../parts/forms.jsx';
+import { link, linkNearby } from '../route.js';
 
-const PAGE = 50;
+const PAGE = 20;
 
 const COLUMNS = [
   {
     title: 'Action',
     cell: ({ action, target }) => (
       <>
-        <b>{action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)}</b>
+        <b>{action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`).replace('service', 'site')}</b>
         <small>{target}</small>
       </>
     ),
@@ -20,10 +20,16 @@ const COLUMNS = [
   { title: 'Author', cell: ({ author }) => <Author {...author} /> },
   {
     title: 'Result',
-    cell: ({ status }) => <Badge tone={!status ? 'warn' : status < 400 ? 'good' : 'bad'} text={status ?? 'unknown'} />,
+    cell: ({ status }) => (
+      <Badge
+        tone={!status ? 'warn' : status < 400 ? 'good' : 'bad'}
+        text={!status ? 'unknown' : status < 400 ? 'done' : `failed, ${status}`}
+      />
+    ),
   },
   {
     title: 'Site',
+    isSite: true,
     cell: ({ service }) => (service ? <a href={link('services', { name: service })}>{service}</a> : '–'),
   },
   { title: 'Node', kind: 'short', cell: ({ node }) => node },
@@ -35,7 +41,7 @@ export function Audit({ route: { service, kind, before }, mesh }) {
   if (error && !data) return <Failure error={error} />;
   const filters = (
     <>
-      <Filter label="Site" name="service" value={service} choices={mesh.services?.map(({ name }) => name) ?? []} />
+      <SiteFilter value={service} services={mesh.services} />
       <Filter label="Kind" name="kind" value={kind} choices={['change', 'purge', 'upload']} />
     </>
   );
@@ -43,12 +49,12 @@ export function Audit({ route: { service, kind, before }, mesh }) {
     <>
       <Failure error={error} />
       {data?.missing.length > 0 && <p class="notice warn">These nodes did not answer: {some(data.missing)}</p>}
-      <Card title="Changes and purges" note="through any node" actions={filters}>
+      <Card title="Audit log" note="who changed or purged what" actions={filters}>
         <Table columns={COLUMNS} rows={data?.entries} rowKey={({ id }) => id} empty="There is no entry." />
         <div class="bar">
-          {before && <a href={link('audit', { service, kind })}>Latest entries</a>}
+          {before && <a href={linkNearby('audit', { service, kind })}>Latest entries</a>}
           {data?.entries.length === PAGE && (
-            <a href={link('audit', { service, kind, before: data.entries.at(-1).id })}>Older entries</a>
+            <a href={linkNearby('audit', { service, kind, before: data.entries.at(-1).id })}>Older entries</a>
           )}
         </div>
       </Card>

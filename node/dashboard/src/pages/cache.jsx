@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks';
 import { useAnswer } from '../api.js';
 import { bytes, count, duration, lines, moment } from '../format.js';
 import { Badge, Card, Failure, Meter, Missing, Prose, Table } from '../parts/basics.jsx';
-import { Field, Filter, Form } from '../parts/forms.jsx';
+import { Field, Form, SiteFilter } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link, navigate } from '../route.js';
 
@@ -109,6 +109,7 @@ function Cookies({ rows }) {
     { title: 'Cookie', cell: ({ name }) => <b>{name}</b> },
     {
       title: 'Site',
+      isSite: true,
       cell: ({ service }) => <a href={link('services', { name: service, tab: 'caching' })}>{service}</a>,
     },
     {
@@ -130,7 +131,7 @@ function MissReasons({ route, services = [], data, error }) {
   const rows = data?.miss_reasons;
   const columns = [
     { title: 'Reason', cell: ({ reason }) => <b>{reason}</b> },
-    { title: 'Site', cell: ({ service }) => service },
+    { title: 'Site', isSite: true, cell: ({ service }) => service },
     {
       title: 'Requests',
       kind: 'number',
@@ -143,7 +144,7 @@ function MissReasons({ route, services = [], data, error }) {
     <Card
       title="Miss reasons"
       note={data && `estimates, from ${moment(1000 * data.from)}`}
-      actions={<Filter label="Site" name="service" value={route.service} choices={services.map(({ name }) => name)} />}
+      actions={<SiteFilter value={route.service} services={services} />}
     >
       <Failure error={error} />
       <Table columns={columns} rows={rows} pageSize={12} empty="There were no misses in this time range." />

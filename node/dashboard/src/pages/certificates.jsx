@@ -1,7 +1,8 @@
 import { request, usePoll } from '../api.js';
 import { date, duration, some } from '../format.js';
-import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Badge, Card, Failure, Prose, Table } from '../parts/basics.jsx';
 import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { Records } from '../parts/records.jsx';
 
 const SOON_MS = 14 * 86_400_000;
 const pathOf = (name) => `v1/certificates/${encodeURIComponent(name)}`;
@@ -16,7 +17,11 @@ const CERTIFICATE_COLUMNS = [
     cell: ({ hosts, problem }) => (
       <>
         <b>{some(hosts)}</b>
-        {problem && <small class="toned warn">{problem}</small>}
+        {problem && (
+          <small class="toned warn">
+            <Prose text={problem} />
+          </small>
+        )}
       </>
     ),
   },
@@ -38,21 +43,17 @@ const PENDING_COLUMNS = [
   { title: 'Host', cell: ({ host }) => <b>{host}</b> },
   {
     title: 'State',
+    kind: 'long',
     cell: ({ state, cause }) => (
       <>
         <Badge {...STATES[state]} />
-        {cause && <small>{cause}</small>}
+        {cause && (
+          <small>
+            <Prose text={cause} />
+          </small>
+        )}
       </>
     ),
-  },
-  {
-    title: 'Records to add',
-    cell: ({ records }) =>
-      records.map((record) => (
-        <div>
-          <code>{record}</code>
-        </div>
-      )),
   },
 ];
 const TICKET_COLUMNS = [
@@ -72,13 +73,15 @@ export function Certificates({ mesh }) {
       <Failure error={error} />
       {data?.pending?.length > 0 && (
         <Card title="Hosts without a certificate" note="The nodes try again by themselves.">
-          <Table columns={PENDING_COLUMNS} rows={data.pending} rowKey={({ host }) => host} />
+          <Table columns={PENDING_COLUMNS} rows={data.pending} rowKey={({ host }) => host} isWide pageSize={5} />
+          <Records domains={data.pending} />
         </Card>
       )}
       <Card title="TLS certificates" note="as this node presents them" actions={<UploadButton kind="primary" />}>
         <Table
           columns={CERTIFICATE_COLUMNS}
           rows={byEnd(data?.certificates)}
+          pageSize={15}
           rowKey={({ name }) => name}
           empty="This node has no certificate."
         />
@@ -100,7 +103,7 @@ export function TimeLeft({ ends_at }) {
 }
 
 export const UploadButton = (button) => (
-  <DialogButton needs="admin" label="Upload certificate" dialog={Upload} {...button} />
+  <DialogButton needs="edit" label="Upload certificate" dialog={Upload} {...button} />
 );
 
 async function upload({ name, chain, key }) {
@@ -109,7 +112,13 @@ async function upload({ name, chain, key }) {
 }
 
 const Upload = ({ name, onClose }) => (
-  <Dialog title="Upload a certificate" action="Send to all nodes" onSubmit={upload} onClose={onClose}>
+  <Dialog
+    title="Upload a certificate"
+    help="features/domains.html#your-own-certificate"
+    action="Send to all nodes"
+    onSubmit={upload}
+    onClose={onClose}
+  >
     <Field
       label="Name"
       name="name"

@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks';
 import { query, useAnswer } from '../api.js';
 import { plural } from '../format.js';
 import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
-import { Filter } from '../parts/forms.jsx';
+import { SiteFilter } from '../parts/forms.jsx';
 import { Problem } from './problems.jsx';
 
 const NODE_COLUMNS = [
@@ -24,7 +24,7 @@ export function Doctor({ route: { service }, mesh: { services = [] } }) {
   const counted = (kind) => plural(data.findings.filter(({ severity }) => severity === kind).length, kind);
   const actions = (
     <>
-      <Filter label="Site" name="service" value={service} choices={services.map(({ name }) => name)} />
+      <SiteFilter value={service} services={services} />
       <button disabled={isBusy} onClick={() => setTurn(turn + 1)}>
         Check again
       </button>

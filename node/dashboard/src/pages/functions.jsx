@@ -29,13 +29,18 @@ const NODE_COLUMNS = [
   { title: 'State', kind: 'long', cell: ({ problem }) => problem ?? <Badge tone="good" text="running" /> },
 ];
 
-export function Functions({ mesh }) {
+export function Functions({ mesh, site }) {
   const report = usePoll('v1/functions', 5_000);
   const [change, setChange] = useState();
   if (!report.data) return <Failure error={report.error} />;
-  const { functions, missing } = report.data;
+  const { missing } = report.data;
+  const functions = report.data.functions.filter(({ service }) => !site || service === site.name);
   if (functions.length === 0)
-    return <p class="empty">There is no function. The command starling deploy makes one from a project.</p>;
+    return (
+      <Card title="Functions" help="features/functions.html">
+        <p class="empty">There is no function. A developer deploys one from its project.</p>
+      </Card>
+    );
   const columns = [
     { title: 'Function', cell: nameOf },
     { title: 'Version', cell: (row) => <Version {...currentOf(row)} /> },

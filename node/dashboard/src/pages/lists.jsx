@@ -55,7 +55,11 @@ export function Lists({ report }) {
     redirects > 0 || report?.rules.some(({ when }) => when.includes(`has_redirect($${name})`));
   return (
     <>
-      <Card title="Lists" actions={mayChange && <DialogButton label="Add to a list" dialog={Add} />}>
+      <Card
+        title="Lists"
+        help="reference/lists.html"
+        actions={mayChange && <DialogButton label="Add to a list" dialog={Add} />}
+      >
         <Failure error={error} />
         <Table
           columns={columns}
@@ -127,7 +131,13 @@ function Add({ onClose }) {
       expires_in_ms: hours ? Math.round(3_600_000 * hours) : null,
     });
   return (
-    <Dialog title="Add to a list" action="Add on all nodes" onSubmit={add} onClose={onClose}>
+    <Dialog
+      title="Add to a list"
+      help="reference/lists.html"
+      action="Add on all nodes"
+      onSubmit={add}
+      onClose={onClose}
+    >
       <Field label="List" name="list" required placeholder="blocked" hint="A list takes effect once a rule reads it." />
       <Field label="Entries" name="entries" required placeholder="192.0.2.0/24, AS64500" />
       <Field label="Hours until they expire" name="hours" type="number" min="0.01" step="any" placeholder="never" />

@@ -4,7 +4,7 @@ import { useEffect, useState } from 'preact/hooks';
 import { follow, query } from '../api.js';
 import { Card, Failure } from '../parts/basics.jsx';
 import { Field, Form } from '../parts/forms.jsx';
-import { link, navigate } from '../route.js';
+import { linkNearby, navigate } from '../route.js';
 import { RequestTable } from './request.jsx';
 
 const LINES_MAX = 200;
@@ -12,9 +12,10 @@ const NOTICES_MAX = 3;
 const DRAW_MS = 300;
 const RETRY_MS = 2000;
 
-export function Logs({ route: { where }, mesh }) {
+export function Logs({ route: { where, service }, mesh }) {
   const [isPaused, setPaused] = useState(false);
-  const { requests, notices, error } = useLog(where, isPaused);
+  const ofSite = where ? `service='${service}' and (${where})` : `service='${service}'`;
+  const { requests, notices, error } = useLog(service ? ofSite : where, isPaused);
   const pause = <button onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</button>;
   return (
     <Card title="Live requests" note={isPaused ? 'paused' : `the last ${LINES_MAX}, from all nodes`} actions={pause}>
@@ -38,7 +39,7 @@ export function Logs({ route: { where }, mesh }) {
           rowKey={({ row }) => row}
           empty={
             <>
-              No request has ended yet. <a href={link('requests')}>Search earlier ones</a>
+              No request has ended yet. <a href={linkNearby('requests')}>Search earlier ones</a>
             </>
           }
         />

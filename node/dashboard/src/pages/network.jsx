@@ -1,7 +1,7 @@
 import { request, usePoll } from '../api.js';
 import { bitrate, bytes, duration, millis, moment, percent, plural, rate, some } from '../format.js';
 import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
-import { Badge, Card, Meter, Table } from '../parts/basics.jsx';
+import { Badge, Card, Meter, Prose, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
 import { Choice } from './choice.jsx';
 import { Regions } from './regions.jsx';
@@ -43,8 +43,12 @@ function Pop({ pop, mesh }) {
       title: 'Actions',
       kind: 'actions',
       cell: (node) =>
-        node.report && (
-          <DrainButton name={node.node} state={drainOf(node)} nodes={[node]} load={rateAt(node)} mesh={mesh} />
+        node.state === 'dead' ? (
+          <DialogButton needs="admin" label="Remove" subject={node.node} dialog={Remove} name={node.node} />
+        ) : (
+          node.report && (
+            <DrainButton name={node.node} state={drainOf(node)} nodes={[node]} load={rateAt(node)} mesh={mesh} />
+          )
         ),
     },
   ];
@@ -63,7 +67,7 @@ function Pop({ pop, mesh }) {
             .slice(0, 3)
             .map(({ text, summary = text }) => (
               <small class="complaint dot warn">
-                {node}: {summary}
+                {node}: <Prose text={summary} />
               </small>
             )),
       )}
@@ -273,6 +277,19 @@ function Drain({ onClose, ...target }) {
     </Dialog>
   );
 }
+
+const Remove = ({ name, onClose }) => (
+  <Dialog
+    title={`Remove ${name}?`}
+    help="operate/grow.html"
+    action="Remove from the mesh"
+    isDangerous
+    onSubmit={() => request('DELETE', `v1/peers/${encodeURIComponent(name)}`)}
+    onClose={onClose}
+  >
+    <p>Do this only if its machine is gone for good. Purges then no longer wait for it.</p>
+  </Dialog>
+);
 
 const Undrain = ({ onClose, ...target }) => (
   <Dialog

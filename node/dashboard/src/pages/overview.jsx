@@ -27,7 +27,12 @@ const POP_COLUMNS = [
 
 export function Overview({ route, mesh }) {
   const traffic = useAnalytics(route);
-  const service = { title: 'Site', cell: ({ name }) => <a href={link('traffic', { service: name })}>{name}</a> };
+  const service = {
+    title: 'Site',
+    cell: ({ name }) => (
+      <a href={name.startsWith('(') ? link('traffic', { service: name }) : link('services', { name })}>{name}</a>
+    ),
+  };
   return (
     <>
       <Problems {...mesh} />
@@ -37,6 +42,10 @@ export function Overview({ route, mesh }) {
         </p>
       )}
       <Totals poll={traffic} />
+      <div class="columns">
+        <Chart {...GRAPHS.requests} report={traffic.data} />
+        <Chart {...GRAPHS.hits} report={traffic.data} />
+      </div>
       {mesh.pops.length > 0 && (
         <Card
           title="PoPs"
@@ -50,10 +59,6 @@ export function Overview({ route, mesh }) {
           </div>
         </Card>
       )}
-      <div class="columns">
-        <Chart {...GRAPHS.requests} report={traffic.data} />
-        <Chart {...GRAPHS.hits} report={traffic.data} />
-      </div>
       <Card title="Busiest sites">
         <Table
           columns={[service, ...FIGURE_COLUMNS]}

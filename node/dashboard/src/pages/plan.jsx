@@ -16,7 +16,7 @@ const PLANS = {
   capacity: 'Capacity',
   'multi-cdn': 'Several CDNs',
 };
-const PLACES = { service: 'Add to the service', node: "Set in the node's file", origin: 'Have the origin send' };
+const PLACES = { service: 'Add to the site', node: "Set in the node's file", origin: 'Have the origin send' };
 const STEPS = 200;
 
 const plain = new Intl.NumberFormat('en', { maximumSignificantDigits: 4 }).format;
@@ -34,6 +34,26 @@ const FORMATS = {
   bits_per_second: bitrate,
   kilometres: (value) => `${plain(value)} km`,
 };
+const TERMS = {
+  rtt: 'round trip',
+  pop: 'PoP',
+  pops: 'PoPs',
+  cdn: 'CDN',
+  cdns: 'CDNs',
+  dns: 'DNS',
+  tls: 'TLS',
+  ttl: 'TTL',
+  cpu: 'CPU',
+  gbits: 'Gbit/s',
+};
+/** Formulas use the names of inputs and figures, so they get the same words. */
+const inWords = (text) => text.replace(/\b[a-z\d]+(_[a-z\d]+)+\b/g, spelt);
+const spelt = (name) =>
+  name
+    .split('_')
+    .map((word) => TERMS[word] ?? word)
+    .join(' ');
+const labelOf = (name) => spelt(name).replace(/^./, (first) => first.toUpperCase());
 const show = (unit, value) => (typeof value === 'number' ? (FORMATS[unit] ?? plain)(value) : (value ?? '–'));
 
 export function Plan({ route, mesh }) {
@@ -123,7 +143,14 @@ function Calculator({ name, services }) {
 function Input({ name, help, unit, value, source, range: [from, to], text, onChange }) {
   const id = useId();
   if (unit === 'text') {
-    return <Field label={name} hint={help} value={text ?? value} onInput={(event) => onChange(event.target.value)} />;
+    return (
+      <Field
+        label={labelOf(name)}
+        hint={help}
+        value={text ?? value}
+        onInput={(event) => onChange(event.target.value)}
+      />
+    );
   }
   const current = text ? Number(text) : value;
   // A wide range grows by a factor from step to step. One that includes 0 grows by the cube.
@@ -135,7 +162,7 @@ function Input({ name, help, unit, value, source, range: [from, to], text, onCha
   const round = (x) => (isWhole && x < 100 ? Math.round(x) : Number(x.toPrecision(from >= 99 && !isWide ? 5 : 3)));
   return (
     <div class="field slider">
-      <label for={id}>{name}</label>
+      <label for={id}>{labelOf(name)}</label>
       <b>{show(unit, current)}</b>
       <input
         id={id}
@@ -147,7 +174,7 @@ function Input({ name, help, unit, value, source, range: [from, to], text, onCha
         onInput={(event) => onChange(String(round(valueOf(event.target.value / STEPS))))}
       />
       <small>
-        {help}
+        {inWords(help)}
         {source === 'analytics' && ' (measured)'}
       </small>
     </div>
@@ -155,9 +182,9 @@ function Input({ name, help, unit, value, source, range: [from, to], text, onCha
 }
 
 const FIGURES = [
-  { title: 'Figure', cell: ({ name }) => <code>{name}</code> },
+  { title: 'Figure', cell: ({ name }) => labelOf(name) },
   { title: 'Value', cell: ({ unit, value }) => <b>{show(unit, value)}</b> },
-  { title: 'Formula', kind: 'long', cell: ({ formula }) => <Prose text={formula} /> },
+  { title: 'Formula', kind: 'long', cell: ({ formula }) => <Prose text={inWords(formula)} /> },
 ];
 
 const columnOf = ([title, unit], at) => ({
@@ -188,7 +215,7 @@ const Results = ({ figures, changes, tables, curves, notes }) => (
       <Curve key={curve.title} {...curve} show={show} />
     ))}
     {tables.map(({ title, formula, columns, rows }) => (
-      <Card title={title} note={formula}>
+      <Card title={title} note={formula && inWords(formula)}>
         <Table columns={columns.map(columnOf)} rows={rows} empty="There is none." />
       </Card>
     ))}

@@ -2,13 +2,10 @@
 
 import { useState } from 'preact/hooks';
 import { some } from '../format.js';
-import { Prose } from '../parts/basics.jsx';
+import { Prose, sentence, withoutErrorNumbers } from '../parts/prose.jsx';
 import '../style/diagnosis.css';
 
-const PROBLEMS_SHOWN = 5;
-
-/** A message may begin with the name of a host or a node, which keeps its spelling. */
-const sentence = (text) => text.replace(/^[a-z](?=[a-z]*,? )/, (first) => first.toUpperCase()).replace(/\.?$/, '.');
+const PROBLEMS_SHOWN = 3;
 
 export function Problem({ tone, title, remedy, detail, nodes = [], href }) {
   const heading = <Prose text={sentence(title)} />;
@@ -26,9 +23,23 @@ export function Problem({ tone, title, remedy, detail, nodes = [], href }) {
       {detail && (
         <details>
           <summary>Details</summary>
-          <code>{detail}</code>
+          <code>{withoutErrorNumbers(detail)}</code>
         </details>
       )}
+    </div>
+  );
+}
+
+/** A problem takes one line until somebody opens it, so that several leave room for the graphs. */
+function Line(problem) {
+  const [isOpen, setOpen] = useState(false);
+  const { tone, title, href } = problem;
+  return (
+    <div class="line">
+      <Problem {...(isOpen ? problem : { tone, title, href })} />
+      <button class="plain" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+        What to do
+      </button>
     </div>
   );
 }
@@ -47,7 +58,7 @@ export function Problems({ problems, isLoaded, error }) {
   return (
     <section class="problems" aria-label="Problems">
       {problems.slice(0, shown).map((problem) => (
-        <Problem key={problem.title + problem.remedy} {...problem} />
+        <Line key={problem.title + problem.remedy} {...problem} />
       ))}
       {problems.length > shown && (
         <button class="plain more" onClick={() => setShown(Infinity)}>

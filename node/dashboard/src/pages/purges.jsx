@@ -1,10 +1,11 @@
 import { useState } from 'preact/hooks';
-import { request, useAnswer, usePoll } from '../api.js';
+import { query, request, useAnswer, usePoll } from '../api.js';
 import { bytes, count, lines, millis, moment, plural, rate, some } from '../format.js';
 import { Badge, Card, Failure, Missing, Table } from '../parts/basics.jsx';
-import { Check, Dialog, Field, Form } from '../parts/forms.jsx';
+import { Check, Dialog, DialogButton, Field, Form } from '../parts/forms.jsx';
 import { WorldMap } from '../parts/map.jsx';
-import { link, navigate } from '../route.js';
+import { linkNearby, navigate } from '../route.js';
+import { Warm } from './warm.jsx';
 
 /** By the field of `POST /v1/purge`. A broad purge is always previewed first. */
 const KINDS = {
@@ -23,26 +24,27 @@ const COLUMNS = [
     title: 'Purge',
     kind: 'url',
     cell: (purge) => (
-      <a href={link('purges', { id: purge.id })} onClick={() => scrollTo(0, 0)}>
+      <a href={linkNearby('purges', { id: purge.id })} onClick={() => scrollTo(0, 0)}>
         {describe(purge)}
       </a>
     ),
   },
-  { title: 'Site', cell: (purge) => purge.service },
+  { title: 'Site', isSite: true, cell: (purge) => purge.service },
   { title: 'Mode', cell: (purge) => (purge.soft ? 'soft' : 'hard') },
   { title: 'Region', cell: (purge) => purge.id.split('/')[0] },
   { title: 'Time', kind: 'number', cell: (purge) => moment(purge.committed_at) },
 ];
 
-export function Purges({ route, mesh }) {
-  const { data, error } = usePoll(mesh.isLoaded && !mesh.isLimited && 'v1/mesh/purges', 3000);
+export function Purges({ route, mesh, site }) {
+  const hasList = Boolean(site) || !mesh.isLimited;
+  const { data, error } = usePoll(hasList && `v1/mesh/purges?${query({ service: site?.name })}`, 3000);
   const id = route.id ?? data?.purges[0]?.id;
   return (
     <>
       <div class="columns">
-        <Card title="New purge">
+        <Card title="New purge" actions={<DialogButton needs="purge" label="Fill the cache" dialog={Warm} />}>
           {mesh.may('purge') ? (
-            <NewPurge services={mesh.services} chosen={route.service} />
+            <NewPurge services={mesh.services} chosen={route.service} site={site} />
           ) : (
             <p class="empty">Your role does not allow purges.</p>
           )}
@@ -50,7 +52,7 @@ export function Purges({ route, mesh }) {
         <Receipt key={id} pops={mesh.pops} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
       </div>
       <Failure error={error} />
-      {!mesh.isLimited && (
+      {hasList && (
         <Card title="Recent purges" note="sent to any node">
           <Table
             columns={COLUMNS}
@@ -71,7 +73,7 @@ async function send(purge) {
   navigate({ id });
 }
 
-function NewPurge({ services = [], chosen = '' }) {
+function NewPurge({ services = [], chosen = '', site }) {
   const [kind, setKind] = useState('urls');
   const [service, setService] = useState(chosen);
   const [unconfirmed, setUnconfirmed] = useState();
@@ -90,22 +92,26 @@ function NewPurge({ services = [], chosen = '' }) {
             </button>
           ))}
         </div>
-        <Field
-          label="Site"
-          as="select"
-          name="service"
-          onChange={({ target }) => setService(target.value)}
-          required={kind !== 'urls'}
-        >
-          {services.length !== 1 && (
-            <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a site'}</option>
-          )}
-          {services.map(({ name }) => (
-            <option key={name} selected={name === service}>
-              {name}
-            </option>
-          ))}
-        </Field>
+        {site ? (
+          <input type="hidden" name="service" value={site.name} />
+        ) : (
+          <Field
+            label="Site"
+            as="select"
+            name="service"
+            onChange={({ target }) => setService(target.value)}
+            required={kind !== 'urls'}
+          >
+            {services.length !== 1 && (
+              <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a site'}</option>
+            )}
+            {services.map(({ name }) => (
+              <option key={name} selected={name === service}>
+                {name}
+              </option>
+            ))}
+          </Field>
+        )}
         {example && (
           <Field
             key={kind}
@@ -114,7 +120,10 @@ function NewPurge({ services = [], chosen = '' }) {
             name="names"
             rows="3"
             required
-            placeholder={example}
+            placeholder={example.replace(
+              'example.org',
+              site?.hosts.find((host) => !host.includes('*')) ?? 'example.org',
+            )}
           />
         )}
         <Check name="soft">Soft: mark as stale instead of removing</Check>

@@ -7,7 +7,6 @@ import * as basics from '../parts/basics.jsx';
 import * as forms from '../parts/forms.jsx';
 
 /**
- * The shared parts have no types, so `tsc` would demand each of their properties.
  * @typedef {Record<string, any>} Untyped
  * @typedef {{ name: string, redirects: number, readers: string[], isIdle: boolean }} List
  * @typedef {{ entry: string, source: string }} Entry

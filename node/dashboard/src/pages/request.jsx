@@ -5,7 +5,7 @@ import { request, useAnswer } from '../api.js';
 import { bytes, millis, moment, some } from '../format.js';
 import { Badge, Failure, Table } from '../parts/basics.jsx';
 import { Dialog } from '../parts/forms.jsx';
-import { link } from '../route.js';
+import { linkNearby } from '../route.js';
 import { BlockButton } from '../site/block.jsx';
 import { Verdict } from './cache.jsx';
 
@@ -15,7 +15,7 @@ const COLUMNS = [
     kind: 'url',
     cell: ({ method, scheme, host, path }) => (
       <>
-        {method} <a href={link('cache', { url: `${scheme}://${host}${path}` })}>{host + path}</a>
+        {method} <a href={linkNearby('cache', { url: `${scheme}://${host}${path}` })}>{host + path}</a>
       </>
     ),
   },
@@ -54,7 +54,7 @@ const COLUMNS = [
 export function RequestTable({ mesh, ...table }) {
   const [open, setOpen] = useState();
   const details = {
-    title: '',
+    title: 'Actions',
     kind: 'actions',
     cell: (line) => <button onClick={() => setOpen(line)}>Details</button>,
   };
@@ -112,7 +112,7 @@ function Details({ line, mesh, onClose }) {
         {receipt && (
           <p class={`notice ${receipt.complete ? 'good' : 'warn'}`}>
             {receipt.complete ? 'The URL is purged.' : `The purge has not yet reached ${some(receipt.missing)}.`}{' '}
-            <a href={link('purges', { id: receipt.id })}>Receipt</a>
+            <a href={linkNearby('purges', { id: receipt.id })}>Receipt</a>
           </p>
         )}
       </div>

@@ -4,8 +4,8 @@ import { useState } from 'preact/hooks';
 import { query, useAnswer } from '../api.js';
 import { count, millis } from '../format.js';
 import { Card, Failure, Missing, Table } from '../parts/basics.jsx';
-import { Field, Filter, Form } from '../parts/forms.jsx';
-import { link, navigate } from '../route.js';
+import { Field, Filter, Form, SiteFilter, Views } from '../parts/forms.jsx';
+import { linkNearby, navigate } from '../route.js';
 import { RequestTable } from './request.jsx';
 
 const LIMIT = 200;
@@ -24,15 +24,10 @@ export function Requests({ route, mesh }) {
   const submit = (fields) => (fields.search === (search ?? '') ? setTurn(turn + 1) : navigate(fields));
   const actions = (
     <>
-      <Filter label="Site" name="service" value={service} choices={mesh.services?.map(({ name }) => name) ?? []} />
+      <SiteFilter value={service} services={mesh.services} />
       <Filter label="Time" name="within" value={within} choices={['5m', '1h', '24h']} />
-      <div class="segments" role="group" aria-label="View">
-        {VIEWS.map((one) => (
-          <button aria-pressed={one.view === view} onClick={() => navigate({ view: one.view })}>
-            {one.title}
-          </button>
-        ))}
-      </div>
+      <Views views={VIEWS} current={view} />
+      <a href={linkNearby('logs')}>Follow live</a>
     </>
   );
   const empty = 'No kept request matches.';
@@ -53,7 +48,7 @@ export function Requests({ route, mesh }) {
         <Failure error={error} />
         <Missing nodes={data?.missing ?? []} />
         {!error && view && <Table columns={urlColumns(within)} rows={data?.urls} empty={empty} />}
-        {!error && !view && <RequestTable mesh={mesh} rows={data?.requests} empty={empty} />}
+        {!error && !view && <RequestTable mesh={mesh} rows={data?.requests} pageSize={20} empty={empty} />}
       </div>
     </Card>
   );
@@ -66,7 +61,7 @@ function urlColumns(within) {
     cell: (row) => (row[field] ? <a href={requestsOf(row, status)}>{count(row[field])}</a> : '0'),
   });
   const requestsOf = ({ url, service }, status = '') =>
-    link('requests', { search: `${status} ${url}`.trim(), service, within });
+    linkNearby('requests', { search: `${status} ${url}`.trim(), service, within });
   return [
     { title: 'URL', kind: 'url', cell: (row) => <a href={requestsOf(row)}>{row.url}</a> },
     counted('Requests', 'requests'),

@@ -3,6 +3,7 @@ import { count, some } from '../format.js';
 import { Card, Failure, Meter, Table } from '../parts/basics.jsx';
 import { useSearch } from '../parts/forms.jsx';
 import { link } from '../route.js';
+import { Trial } from '../site/trial.jsx';
 import { Lists } from './lists.jsx';
 
 export function Rules({ mesh }) {
@@ -30,6 +31,7 @@ export function Rules({ mesh }) {
     <>
       <Failure error={report.error} />
       {report.data?.missing.length > 0 && <p class="notice info">Not counted: {some(report.data.missing)}</p>}
+      {!mesh.isLimited && <Lists report={report.data} />}
       <Card title="Matches by rule" note="all nodes, since each site last changed" actions={search.field}>
         <Table
           columns={columns}
@@ -38,7 +40,7 @@ export function Rules({ mesh }) {
           empty={search.isSet ? 'No rule matches.' : 'There is no rule yet.'}
         />
       </Card>
-      {!mesh.isLimited && <Lists report={report.data} />}
+      {mesh.may('edit') && <Trial />}
     </>
   );
 }

@@ -1,58 +1,56 @@
 import { useMemo } from 'preact/hooks';
-import { request, usePoll } from '../api.js';
-import { count, plural, some } from '../format.js';
-import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { query, usePoll } from '../api.js';
+import { count, some } from '../format.js';
+import { Badge, Card, Failure, Prose, Table } from '../parts/basics.jsx';
 import { Coverage, FIGURE_COLUMNS } from '../parts/figures.jsx';
-import { Dialog, DialogButton, useSearch } from '../parts/forms.jsx';
+import { useSearch } from '../parts/forms.jsx';
+import { sentence } from '../parts/prose.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 import { link, navigate } from '../route.js';
-import { isStaged, pathOf } from '../site/definition.js';
+import { isStaged } from '../site/definition.js';
 import { Site } from '../site/page.jsx';
 import { schemaOf } from '../site/schema.js';
 import { NewSite } from '../site/setup.jsx';
+import { stateOf } from '../site/state.js';
+import { SITE_WORDS } from '../site/words.js';
 
 export function Services({ route, mesh }) {
   const staged = usePoll('v1/staged', 3000).data?.staged ?? [];
   const { data, error } = usePoll('v1/schema/service', 600_000);
-  const schema = useMemo(() => data && schemaOf(data), [data]);
+  // A site of the mesh cannot name files.
+  const isUsable = ({ values }) => values !== 'a path';
+  const schema = useMemo(() => data && schemaOf(data.keys.filter(isUsable), SITE_WORDS), [data]);
   const { name, step } = route;
-  if (!name && !step) return <List route={route} mesh={mesh} staged={staged.filter(isStaged)} />;
+  const health = usePoll(!step && `v1/service-health?${query({ service: name })}`, 5000);
+  const findings = new Map(health.data?.services.map((site) => [site.name, site.problems]));
+  const stateFor = (name) => stateOf(name, findings.get(name), mesh.problems);
+  if (!name && !step)
+    return <List stateFor={stateFor} error={health.error} route={route} mesh={mesh} staged={staged.filter(isStaged)} />;
   if (!schema) return <Failure error={error} />;
   if (!name) return <NewSite mesh={mesh} schema={schema} />;
-  return <Site key={name} {...{ route, mesh, schema }} staged={staged.find((change) => change.name === name)} />;
+  return (
+    <Site
+      key={name}
+      {...{ route, mesh, schema }}
+      state={stateFor(name)}
+      staged={staged.find((change) => change.name === name)}
+    />
+  );
 }
 
-function List({ route, mesh, staged }) {
+function List({ route, mesh, staged, stateFor, error }) {
   const traffic = useAnalytics(route);
   const search = useSearch('Name, domain or origin');
   const figures = new Map(traffic.data?.services.map((service) => [service.name, service]));
-  const failing = new Map(mesh.origins.map((origin) => [`${origin.service} ${origin.url}`, origin]));
-  const isTroubled = ({ name, origins, problem }) =>
-    Boolean(problem) || origins.some((url) => failing.has(`${name} ${url}`));
   const rows = mesh.services
     ?.filter(({ name, hosts, origins }) => search.matches(`${name} ${hosts} ${origins}`))
-    .map((service) => ({ ...service, ...figures.get(service.name) }))
-    .sort((a, b) => isTroubled(b) - isTroubled(a) || a.name.localeCompare(b.name));
-  const columns = [
-    {
-      title: 'Site',
-      cell: (service) => <Name {...service} staged={staged.find(({ name }) => name === service.name)} />,
-    },
-    {
-      title: 'Origins',
-      kind: 'long',
-      cell: ({ name, origins }) => origins.map((url) => <Origin url={url} failure={failing.get(`${name} ${url}`)} />),
-    },
-    ...FIGURE_COLUMNS,
-    {
-      title: 'Actions',
-      kind: 'actions',
-      cell: (service) =>
-        mesh.may('admin') && (
-          <DialogButton label="Delete" subject={service.name} dialog={Delete} recent={mesh.recent} {...service} />
-        ),
-    },
-  ];
+    .map((site) => ({
+      ...site,
+      ...figures.get(site.name),
+      state: stateFor(site.name),
+      staged: staged.find(({ name }) => name === site.name),
+    }))
+    .sort((a, b) => a.state.rank - b.state.rank || a.name.localeCompare(b.name));
   const actions = (
     <>
       {search.field}
@@ -65,10 +63,11 @@ function List({ route, mesh, staged }) {
   );
   return (
     <>
-      <Failure error={traffic.error} />
+      <Failure error={error ?? traffic.error} />
       <Card title="All sites" note={count(mesh.services?.length)} actions={actions}>
         <Table
-          columns={columns}
+          columns={COLUMNS}
+          isWide={false}
           rows={rows}
           rowKey={({ name }) => name}
           empty={search.isSet ? 'No site matches.' : 'There is no site yet.'}
@@ -86,45 +85,43 @@ function List({ route, mesh, staged }) {
   );
 }
 
-const Name = ({ name, hosts, problem, staged }) => (
-  <>
-    <a href={link('services', { name })}>{name}</a> {staged && <Badge tone="info" text={`staged on ${staged.pop}`} />}
-    <small>{some(hosts, 2)}</small>
-    {problem && <small class="toned bad">{problem}</small>}
-  </>
-);
-
-const Origin = ({ url, failure }) => (
-  <div>
-    <span class={`dot ${failure ? 'bad' : 'good'}`}>{url}</span>
-    {failure && <small class="toned bad">{failure.cause}</small>}
-  </div>
-);
-
-function Delete({ name, hosts, source, etag, recent, onClose }) {
-  const requests = recent?.services.find((service) => service.name === name)?.requests;
-  return (
-    <Dialog
-      title={`Delete ${name}?`}
-      action="Delete on all nodes"
-      isDangerous
-      onSubmit={() => request('DELETE', pathOf(name), undefined, { etag })}
-      onClose={onClose}
-    >
-      <p>
-        Clients of <b>{some(hosts)}</b> get status 421, unless another site matches their host.
-        {requests > 0 && (
-          <>
-            {' '}
-            They sent <b>{plural(requests, 'request')}</b> in the last minute.
-          </>
+const COLUMNS = [
+  {
+    title: 'Site',
+    kind: 'long',
+    sortBy: ({ name }) => name,
+    cell: ({ name, hosts, staged }) => (
+      <>
+        <a href={link('services', { name })}>{name}</a>{' '}
+        {staged && <Badge tone="info" text={`staged on ${staged.pop}`} />}
+        <small class="roomy">{some(hosts, 2)}</small>
+      </>
+    ),
+  },
+  {
+    title: 'State',
+    kind: 'long',
+    sortBy: ({ state }) => state.rank,
+    cell: ({ state }) => (
+      <>
+        <Badge {...state} />
+        {state.problems.length > 0 && (
+          <small>
+            <Prose text={sentence(state.problems[0].title)} />
+          </small>
         )}
-      </p>
-      <p>
-        {source === 'file'
-          ? 'The deletion overrides the configuration files of the nodes.'
-          : 'Its versions are kept, so it can be rolled back.'}
-      </p>
-    </Dialog>
-  );
-}
+      </>
+    ),
+  },
+  ...FIGURE_COLUMNS.map((column, at) => (at ? { ...column, kind: 'number roomy' } : column)),
+  {
+    title: 'Actions',
+    kind: 'actions roomy',
+    cell: ({ name }) => (
+      <>
+        <a href={link('services', { name, tab: 'requests' })}>Requests</a>
+        <a href={link('services', { name, tab: 'purges' })}>Purges</a>
+      </>
+    ),
+  },
+];

@@ -1,118 +1,247 @@
+// The people of the mesh, for administrators.
+
+/** @import { Rights } from '../people/rights.jsx' */
+/** @import { Issued, Link, Person } from '../people/tables.jsx' */
 import { useState } from 'preact/hooks';
 import { query, request, usePoll } from '../api.js';
-import { some, words } from '../format.js';
+import { some } from '../format.js';
 import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
-import { Dialog, DialogButton, Field, Form } from '../parts/forms.jsx';
+import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { ROLES, RightsFields, siteNames, sitesOf, time } from '../people/rights.jsx';
+import { SingleSignOn } from '../people/sso.jsx';
+import { Confirmed, IssuedItems, LinkNotice, Passkeys, Sessions, inWords } from '../people/tables.jsx';
+import { link } from '../route.js';
 
-const ROLES = {
-  view: 'View: traffic, logs and status',
-  purge: 'Purge: also empty the cache',
-  edit: 'Edit: also change sites, files and functions',
-  admin: 'Admin: everything, for all sites',
-};
-const TONES = { invited: 'info', active: 'good', expired: 'idle' };
+/**
+ * @typedef {{ name: string, missing: string[], notes?: string[], ended?: Issued[], unattributed?: Issued[] }} Change
+ * @typedef {(outcome: Change | Link) => void} OnDone
+ */
 
-const time = (text) => new Date(text).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'short' });
+const HELP = 'operate/access.html';
+const DAY_MS = 86_400_000;
 
-export function Team({ mesh }) {
-  const [{ code, url, expires_at, name, missing }, setChange] = useState({});
-  const { caller } = mesh;
-  // A node does not know the port at which a load balancer offers it.
-  const isHere = !url || new URL(url).hostname === location.hostname;
+/** @param {string} name */
+const pathOf = (name) => `v1/team/${encodeURIComponent(name)}`;
+/** @param {Issued} item */
+const keep = ({ issued_by, kind, name }) => request('POST', `${pathOf(issued_by)}/keep`, { kind, name });
+/** @param {Issued} item */
+const endsWithIssuer = ({ kind }) => ['token', 'invitation', 'invite'].includes(kind);
+
+/** @param {{ route: { person?: string }, mesh: { services?: { name: string }[], caller: { name?: string } } }} properties */
+export function Team({ route, mesh }) {
+  /** @type {{ data?: { people?: Person[], left_behind?: Issued[] }, error?: Error }} */
+  const { data: { people, left_behind = [] } = {}, error } = usePoll('v1/team', 10_000);
+  const [outcome, onDone] = useState(/** @type {Change | Link | undefined} */ (undefined));
+  // A dialog keeps the sites with which it has opened.
+  if (!mesh.services) return <p class="empty">Loading…</p>;
+  const sites = siteNames(mesh);
+  const person = people?.find(({ name }) => name === route.person);
   return (
     <>
-      {code && (
-        <div class="notice good" role="status">
-          <b>Copy this link now.</b> It works once, until {time(expires_at)}, in a browser or with starling login.
-          <code class="secret">{isHere ? `${location.origin}${location.pathname}#/join?code=${code}` : url}</code>
-          {!url && <p>For a link that works from anywhere, first run: starling dashboard publish HOST</p>}
-        </div>
-      )}
-      {missing?.length > 0 && (
-        <p class="notice warn">
-          The revocation of {name} has not reached {some(missing)} yet.
-        </p>
-      )}
-      {mesh.may('admin') && <People onDone={setChange} />}
-      {caller.name && (
-        <Card title="Your access">
-          <Form
-            action={caller.is_person && 'Link another device'}
-            onSubmit={() => request('POST', 'v1/session/links', {}).then(setChange)}
-          >
-            <p>
-              You are <b>{caller.name}</b>, with the scopes {caller.scopes.join(', ')} for{' '}
-              {caller.services ? some(caller.services) : 'all sites'}
-              {caller.expires_at && `, until ${time(caller.expires_at)}`}.
-            </p>
-          </Form>
-        </Card>
+      <Failure error={error} />
+      {outcome && ('code' in outcome ? <LinkNotice {...outcome} /> : <Outcome {...outcome} />)}
+      {person ? (
+        <Details {...{ person, sites, onDone }} />
+      ) : (
+        <>
+          {left_behind.length > 0 && (
+            <Card
+              title="Left behind"
+              note="Removed people have issued these, and they still work. Remove or keep each."
+            >
+              <IssuedItems items={left_behind} onKeep={keep} />
+            </Card>
+          )}
+          <People {...{ people, sites, onDone }} me={mesh.caller.name} />
+          <SingleSignOn sites={sites} />
+        </>
       )}
     </>
   );
 }
 
-function People({ onDone }) {
-  const { data, error } = usePoll('v1/team', 10_000);
-  const columns = [
-    { title: 'Person', cell: ({ name }) => <b>{name}</b> },
-    { title: 'Session', cell: ({ session }) => session },
-    { title: 'Role', cell: ({ role }) => role },
-    { title: 'Sites', cell: ({ services }) => (services ? some(services) : 'all') },
-    { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]} text={state} /> },
-    { title: 'Ends', cell: ({ expires_at }) => time(expires_at) },
-    {
-      title: 'Actions',
-      kind: 'actions',
-      cell: (row) => <DialogButton label="Revoke" subject={row.name} dialog={Revoke} {...row} onDone={onDone} />,
-    },
-  ];
+/** @param {Change} change */
+const Outcome = ({ name, missing, notes = [], ended = [], unattributed = [] }) => (
+  <>
+    {missing.length > 0 && (
+      <p class="notice warn">
+        The change of {name} has not reached {some(missing)} yet.
+      </p>
+    )}
+    {notes.map((note) => (
+      <p class="notice warn">Note: {note}.</p>
+    ))}
+    <Listed tone="good" title={`Ended with ${name}`} items={ended} />
+    <Listed
+      tone="warn"
+      title={`These still work and name no person, so ${name} may have issued them`}
+      items={unattributed}
+    />
+  </>
+);
+
+/** @param {{ tone: string, title: string, items: Issued[] }} properties */
+const Listed = ({ tone, title, items }) =>
+  items.length > 0 && (
+    <p class={`notice ${tone}`}>
+      <b>{title}:</b> {items.map(inWords).join(', ')}.
+    </p>
+  );
+
+/** @param {{ people?: Person[], sites: string[], me?: string, onDone: OnDone }} properties */
+const People = ({ people, sites, me, onDone }) => (
+  <Card
+    title="People"
+    help={HELP}
+    actions={<DialogButton label="Invite" kind="primary" dialog={Invite} {...{ sites, onDone }} />}
+  >
+    <Table
+      rows={people}
+      rowKey={({ name }) => name}
+      empty="Nobody is invited yet."
+      columns={[
+        {
+          title: 'Person',
+          cell: ({ name }) => (
+            <a href={link('team', { person: name })}>
+              <b>{name}</b>
+            </a>
+          ),
+        },
+        { title: 'Role', cell: ({ role }) => ROLES[role].title },
+        { title: 'Sites', cell: sitesOf },
+        { title: 'Signs in by', cell: methodOf },
+        { title: 'State', cell: (person) => <Badge {...stateOf(person)} /> },
+        { title: 'Access ends', cell: ({ expires_at }) => (expires_at ? time(expires_at) : 'never') },
+        {
+          title: 'Actions',
+          kind: 'actions',
+          cell: (person) => (
+            <>
+              <DialogButton
+                label="Change role"
+                subject={person.name}
+                dialog={ChangeRole}
+                {...{ person, sites, onDone }}
+              />
+              <Remove person={person} isMe={person.name === me} onDone={onDone} />
+            </>
+          ),
+        },
+      ]}
+    />
+  </Card>
+);
+
+/** @param {Person} person */
+function methodOf({ uses_sso, passkeys }) {
+  if (uses_sso) return 'single sign-on';
+  return passkeys.length > 0 ? 'passkey' : 'link';
+}
+
+/** @param {Person} person */
+function stateOf({ sessions, expires_at }) {
+  const states = sessions.map(({ state }) => state);
+  if (states.includes('active')) return { tone: 'good', text: 'active' };
+  if (states.includes('invited')) return { tone: 'info', text: 'invited' };
+  return { tone: 'idle', text: expires_at && Date.parse(expires_at) < Date.now() ? 'expired' : 'signed out' };
+}
+
+/** @param {{ person: Person, sites: string[], onDone: OnDone }} properties */
+function Details({ person, sites, onDone }) {
+  const { name, sessions, passkeys, issued } = person;
+  /** @param {{ session: number } | { passkey: string }} only */
+  const revoke = (only) => request('DELETE', `${pathOf(name)}?${query(only)}`).then(onDone);
   return (
-    <Card title="People" actions={<DialogButton label="Invite" kind="primary" dialog={Invite} onDone={onDone} />}>
-      <Failure error={error} />
-      <Table
-        columns={columns}
-        rows={data?.sessions}
-        rowKey={({ name, session }) => `${name} ${session}`}
-        empty="Nobody is invited yet."
-      />
-    </Card>
+    <>
+      <a href={link('team')}>All people</a>
+      <Card
+        title={`Sessions of ${name}`}
+        actions={<DialogButton label="New link" dialog={Invite} {...{ person, sites, onDone }} />}
+      >
+        <Sessions sessions={sessions} onEnd={(session) => revoke({ session })} />
+      </Card>
+      <Card title="Passkeys">
+        <Passkeys passkeys={passkeys} onDelete={(passkey) => revoke({ passkey })} />
+      </Card>
+      <Card title="Issued" help={HELP}>
+        <IssuedItems items={issued} onKeep={keep} />
+      </Card>
+    </>
   );
 }
 
-function Invite({ onDone, onClose }) {
-  const invite = ({ name, role, sites, days }) =>
+/** @param {{ person?: Person, sites: string[], onDone: OnDone, onClose: () => void }} properties */
+function Invite({ person, sites, onDone, onClose }) {
+  const [rights, setRights] = useState(
+    /** @type {Rights} */ ({ role: person?.role ?? 'view', services: person?.services }),
+  );
+  /** @param {Record<string, string>} fields */
+  const invite = ({ name, days }) =>
     request('POST', 'v1/team', {
       name: name.trim(),
-      role,
-      services: words(sites).length ? words(sites) : undefined,
-      expires_in_ms: days * 86_400_000,
+      ...rights,
+      expires_in_ms: Number(days) * DAY_MS || undefined,
     }).then(onDone);
   return (
-    <Dialog title="Invite a colleague" action="Create link" onSubmit={invite} onClose={onClose}>
-      <Field label="Name" name="name" required hint="One word or an email address. The audit log shows it." />
-      <Field label="Role" as="select" name="role">
-        {Object.entries(ROLES).map(([role, label]) => (
-          <option value={role}>{label}</option>
-        ))}
-      </Field>
-      <Field label="Sites" name="sites" placeholder="all" />
-      <Field label="Days of access" name="days" type="number" min="1" required defaultValue="30" />
+    <Dialog title="Invite a colleague" help={HELP} action="Create link" onSubmit={invite} onClose={onClose}>
+      <Field
+        label="Name"
+        name="name"
+        required
+        defaultValue={person?.name}
+        hint="One word or an email address. The audit log shows it."
+      />
+      <RightsFields sites={sites} value={rights} onChange={setRights} />
+      {!person && <Field label="Days of access" name="days" type="number" min="1" placeholder="no end" />}
     </Dialog>
   );
 }
 
-const Revoke = ({ name, session, onDone, onClose }) => (
-  <Dialog
-    title={`Revoke ${name}?`}
-    action="Revoke on all nodes"
-    isDangerous
-    onSubmit={(which) => request('DELETE', `v1/team/${encodeURIComponent(name)}?${query(which)}`).then(onDone)}
-    onClose={onClose}
-  >
-    <Field label="End" as="select" name="session">
-      <option value="">All sessions and invitations of {name}</option>
-      <option value={session}>Only session {session}</option>
-    </Field>
-  </Dialog>
+/** @param {{ person: Person, sites: string[], onDone: OnDone, onClose: () => void }} properties */
+function ChangeRole({ person: { name, role, services, expires_at }, sites, onDone, onClose }) {
+  const [rights, setRights] = useState(/** @type {Rights} */ ({ role, services }));
+  /** @param {Record<string, string>} fields */
+  const change = ({ days, endless }) =>
+    request('POST', `${pathOf(name)}/role`, {
+      ...rights,
+      all_services: !rights.services,
+      expires_in_ms: Number(days) * DAY_MS || undefined,
+      never_expires: Boolean(endless),
+    }).then(onDone);
+  return (
+    <Dialog title={`Access of ${name}`} help={HELP} action="Save on all nodes" onSubmit={change} onClose={onClose}>
+      <p>
+        It holds at once in all sessions. The tokens of {name} lose what {name} loses.
+      </p>
+      <RightsFields sites={sites} value={rights} onChange={setRights} />
+      <Field
+        label="Days of access"
+        name="days"
+        type="number"
+        min="1"
+        placeholder={expires_at ? `until ${time(expires_at)}` : 'no end'}
+      />
+      {expires_at && <Check name="endless">No end</Check>}
+    </Dialog>
+  );
+}
+
+/** @param {{ person: Person, isMe: boolean, onDone: OnDone }} properties */
+const Remove = ({ person: { name, issued }, isMe, onDone }) => (
+  <Confirmed label="Remove" subject={name} act={() => request('DELETE', pathOf(name)).then(onDone)}>
+    <p>
+      {isMe && <b>This is you. </b>}All sessions and passkeys end, and {name} cannot return without a new invitation.
+    </p>
+    <Listed
+      tone="warn"
+      title="These end too, unless you first keep them on the person’s page"
+      items={issued.filter(endsWithIssuer)}
+    />
+    <Listed
+      tone="info"
+      title="These go on working, for you to review"
+      items={issued.filter((item) => !endsWithIssuer(item))}
+    />
+  </Confirmed>
 );

@@ -1,17 +1,17 @@
-import { count, duration, moment, some } from '../format.js';
+import { count, duration, moment } from '../format.js';
 import { Badge, Card, Failure, Meter, Table } from '../parts/basics.jsx';
 import { Chart } from '../parts/chart.jsx';
 import { FIGURE_COLUMNS, GRAPHS, Savings, Totals } from '../parts/figures.jsx';
-import { Filter } from '../parts/forms.jsx';
+import { Filter, SiteFilter } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
-import { link } from '../route.js';
+import { linkNearby } from '../route.js';
 
 const ERROR_COLUMNS = [
   { title: 'URL', kind: 'url', cell: (error) => error.url },
   { title: 'Time', cell: (error) => moment(error.at) },
   { title: 'Status', cell: (error) => <Badge tone="bad" text={error.status} /> },
   { title: 'Reason', cell: (error) => error.reason },
-  { title: 'Site', cell: (error) => error.service },
+  { title: 'Site', isSite: true, cell: (error) => error.service },
   { title: 'Node', cell: (error) => error.node },
 ];
 const NO_REQUESTS = 'There were none in this time range.';
@@ -23,11 +23,11 @@ export function Traffic({ route, mesh }) {
   const names = (groups = []) => groups.map(({ name }) => name);
   const place = pop
     ? { title: 'Node', cell: ({ name }) => name }
-    : { title: 'PoP', cell: ({ name }) => <a href={link('traffic', { service, pop: name })}>{name}</a> };
+    : { title: 'PoP', cell: ({ name }) => <a href={linkNearby('traffic', { service, pop: name })}>{name}</a> };
   return (
     <>
       <div class="bar">
-        <Filter label="Site" name="service" value={service} choices={names(mesh.services)} />
+        <SiteFilter value={service} services={mesh.services} />
         <Filter
           label="PoP"
           name="pop"
@@ -38,13 +38,6 @@ export function Traffic({ route, mesh }) {
           <span class="muted">One point is {duration(1000 * traffic.data.step_s)}. Drag across a graph to zoom.</span>
         )}
       </div>
-      {mesh.origins
-        .filter((origin) => origin.service === service)
-        .map(({ url, cause, nodes }) => (
-          <p class="notice bad">
-            <b>Origin {url} is failing:</b> {cause} (seen by {some(nodes)})
-          </p>
-        ))}
       <Totals poll={traffic} />
       <div class="columns">
         {Object.values(GRAPHS).map((graph) => (
@@ -60,7 +53,7 @@ export function Traffic({ route, mesh }) {
         <TopList title="Top URLs" from={top.data?.from} rows={top.data?.urls} />
         <TopList
           title="Top misses"
-          actions={<a href={link('cache', { service })}>Reasons</a>}
+          actions={<a href={linkNearby('cache', { service })}>Reasons</a>}
           from={top.data?.from}
           rows={top.data?.misses}
         />

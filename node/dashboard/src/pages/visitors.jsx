@@ -1,7 +1,7 @@
 import { usePoll } from '../api.js';
 import { count, millis, percent } from '../format.js';
 import { Badge, Card, Failure, Meter, Missing, Table } from '../parts/basics.jsx';
-import { Filter } from '../parts/forms.jsx';
+import { SiteFilter } from '../parts/forms.jsx';
 import { useAnalytics } from '../parts/range.jsx';
 
 /** The name of each metric, and the values up to which it counts as good and as fair. */
@@ -38,12 +38,7 @@ export function Visitors({ route, mesh }) {
   return (
     <>
       <div class="bar">
-        <Filter
-          label="Site"
-          name="service"
-          value={route.service}
-          choices={(mesh.services ?? []).map(({ name }) => name)}
-        />
+        <SiteFilter value={route.service} services={mesh.services} />
       </div>
       <Failure error={timings.error ?? steering.error} />
       <Missing nodes={timings.data?.coverage.missing ?? []} />
@@ -55,7 +50,7 @@ export function Visitors({ route, mesh }) {
               columns={[{ title, cell: ({ name }) => name }, ...METRIC_COLUMNS]}
               rows={timings.data?.[list]}
               pageSize={10}
-              empty="No browser has reported in this time range. The key rum of a site turns that on."
+              empty="No browser has reported in this time range. A site turns measuring on under Traffic, Page speed."
             />
           </Card>
         ))}

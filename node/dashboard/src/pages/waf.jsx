@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks';
-import { request, usePoll } from '../api.js';
+import { query, request, usePoll } from '../api.js';
 import { count, moment, plural } from '../format.js';
 import { Badge, Card, Failure, Missing, Table } from '../parts/basics.jsx';
 import { Dialog, DialogButton, Field, useSearch } from '../parts/forms.jsx';
@@ -16,7 +16,7 @@ function partOf(exclusion) {
 }
 
 const EXCLUSION_COLUMNS = [
-  { title: 'Site', cell: ({ service }) => service },
+  { title: 'Site', isSite: true, cell: ({ service }) => service },
   { title: 'Path', kind: 'long', cell: ({ exclusion }) => pathOf(exclusion) },
   { title: 'Part', kind: 'long', cell: ({ exclusion }) => partOf(exclusion) },
   { title: 'Rules', kind: 'long', cell: ({ exclusion }) => rulesOf(exclusion) },
@@ -28,24 +28,27 @@ const SET_COLUMNS = [
   { title: 'Rules', kind: 'number', cell: ({ rules }) => count(rules) },
 ];
 
-export function Waf({ mesh }) {
+export function Waf({ mesh, site }) {
   const report = usePoll('v1/waf', 10_000);
-  const isUsed = report.data?.services.length > 0;
-  const matches = usePoll(isUsed && 'v1/waf/matches?limit=200', 5_000);
-  const suggested = usePoll(isUsed && 'v1/waf/suggestions', 30_000);
+  const service = site?.name;
+  const isShown = (name) => !site || name === service;
+  const guarded = report.data?.services.filter(({ name }) => isShown(name));
+  const isUsed = guarded?.length > 0;
+  const matches = usePoll(isUsed && `v1/waf/matches?${query({ limit: 200, service })}`, 5_000);
+  const suggested = usePoll(isUsed && `v1/waf/suggestions?${query({ service })}`, 30_000);
   const [change, setChange] = useState();
   const search = useSearch('Site, path, rule or client');
   if (!report.data) return <Failure error={report.error} />;
-  const sets = (
+  const sets = !site && (
     <Card
-      title="Rule sets"
-      note="A site turns its firewall on under Security."
+      title="Rule sets of the firewall"
+      note="Each site turns the firewall on by itself."
       actions={<DialogButton needs="admin" label="Upload rule set" dialog={Upload} />}
     >
       <Table columns={SET_COLUMNS} rows={report.data.sets} empty="The mesh has no rule set yet." />
     </Card>
   );
-  if (!isUsed) return sets;
+  if (!isUsed) return site && !site.config ? <p class="empty">The firewall of this site is off.</p> : sets;
   const action = (label, dialog, isOffered) => ({
     title: 'Actions',
     kind: 'actions',
@@ -74,7 +77,7 @@ export function Waf({ mesh }) {
     .flatMap((event) => event.matches.map((match) => ({ ...match, service: event.service, event })))
     .filter(({ event, rule }) => search.matches(`${event.service} ${event.path} ${rule} ${event.client}`));
   const { requests, freed, suggestions } = suggested.data ?? {};
-  const modes = report.data.services.map(({ name, mode }) => `${name}: ${mode}`).join(', ');
+  const modes = guarded.map(({ name, mode }) => `${name}: ${mode}`).join(', ');
   return (
     <>
       <Failure error={report.error ?? matches.error ?? suggested.error} />
@@ -91,7 +94,7 @@ export function Waf({ mesh }) {
       <Card title="Exclusions" note={modes}>
         <Table
           columns={[...EXCLUSION_COLUMNS, action('Remove', Remove, ({ id }) => id)]}
-          rows={report.data.exclusions}
+          rows={report.data.exclusions.filter((row) => isShown(row.service))}
           empty="There is no exclusion yet."
         />
       </Card>
@@ -107,7 +110,13 @@ function Upload({ onClose }) {
       timeout: 90_000,
     });
   return (
-    <Dialog title="Upload a rule set" action="Send to all nodes" onSubmit={upload} onClose={onClose}>
+    <Dialog
+      title="Upload a rule set"
+      help="reference/waf.html"
+      action="Send to all nodes"
+      onSubmit={upload}
+      onClose={onClose}
+    >
       <Field label="Name" name="name" required defaultValue="crs" hint="It replaces a set of the same name." />
       <Field
         label="Archive"

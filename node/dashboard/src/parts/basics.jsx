@@ -1,12 +1,20 @@
 // Small elements that all pages use.
 
+/** @import { Children, Column } from '../types.js' */
 import { useState } from 'preact/hooks';
 import { count, some } from '../format.js';
+import { openSite } from '../route.js';
+import { Help } from './help.jsx';
+import { Prose } from './prose.jsx';
 
-export const Card = ({ title, note, actions, children }) => (
+export { Prose };
+
+/** @param {{ title: string, note?: Children, help?: string, actions?: Children, children?: Children }} properties */
+export const Card = ({ title, note, help, actions, children }) => (
   <section class="card" aria-label={title}>
     <header>
       <h2>{title}</h2>
+      {help && <Help topic={help} subject={title} />}
       <span class="muted">{note}</span>
       {actions && <div>{actions}</div>}
     </header>
@@ -19,7 +27,7 @@ export const Badge = ({ tone, text }) => <span class={`badge dot ${tone}`}>{text
 export const Failure = ({ error }) =>
   error && (
     <p class="notice bad failure" role="alert">
-      {error.message}
+      <Prose text={error.message} />
     </p>
   );
 
@@ -29,12 +37,20 @@ export const Missing = ({ nodes }) =>
     <p class="notice warn">Not included: {some(nodes.map(({ node, reason }) => `${node} (${reason})`))}.</p>
   );
 
-/** A sentence of the API, whose backticks mark code. */
-export const Prose = ({ text }) => text?.split('`').map((part, at) => (at % 2 ? <code>{part}</code> : part));
+/** Links to the pages beside the current one. */
+export const Tabs = ({ label, tabs, current, linkTo }) => (
+  <div class="tabs" role="group" aria-label={label}>
+    {tabs.map(({ id, title, beginsGroup }) => (
+      <a href={linkTo(id)} class={beginsGroup && 'apart'} aria-current={id === current ? 'page' : undefined}>
+        {title}
+      </a>
+    ))}
+  </div>
+);
 
 export const Author = ({ kind, name, user }) => (
   <>
-    {{ local: 'a local client', unknown: 'unknown', token: name }[kind] ?? `${kind} ${name}`}
+    {{ local: 'a local client', unknown: 'unknown', token: name, person: name }[kind] ?? `${kind} ${name}`}
     {user && <small>claims to be {user}</small>}
   </>
 );
@@ -61,23 +77,58 @@ export const Meter = ({ ratio, children }) => (
   </span>
 );
 
-/** A column has a `title`, a `cell` function and a `kind`, which is its class. `rows` is absent while it loads. */
-export function Table({ columns, rows, rowKey, empty, pageSize = 50, isWide = columns.length > 4 }) {
+function sorted(rows, sortBy, direction) {
+  const compare = (a, b) => (typeof a === 'string' ? a.localeCompare(b) : (a ?? -1) - (b ?? -1));
+  return rows.toSorted((a, b) => compare(sortBy(a), sortBy(b)) * (direction === 'ascending' ? 1 : -1));
+}
+
+function Heading({ column: { title, kind, sortBy }, order, setOrder }) {
+  const direction = order.title === title ? order.direction : undefined;
+  const first = kind?.includes('number') ? 'descending' : 'ascending';
+  const next = { ascending: 'descending', descending: 'ascending' }[direction] ?? first;
+  return (
+    <th class={kind} aria-sort={direction}>
+      {sortBy ? (
+        <button type="button" onClick={() => setOrder({ title, direction: next })}>
+          {title}
+        </button>
+      ) : (
+        title
+      )}
+    </th>
+  );
+}
+
+/**
+ * @template Row
+ * @param {object} properties
+ * @param {Column<Row>[]} properties.columns
+ * @param {Row[]} [properties.rows] They are absent while they load.
+ * @param {(row: Row) => unknown} [properties.rowKey]
+ * @param {Children} [properties.empty]
+ * @param {number} [properties.pageSize]
+ * @param {boolean} [properties.isWide] A phone shows each row as a grid.
+ */
+export function Table({ columns: all, rows, rowKey, empty, pageSize = 50, isWide = all.length > 4 }) {
   const [shown, setShown] = useState(pageSize);
+  const [order, setOrder] = useState({});
   if (!rows?.length) return <p class="empty">{rows ? empty : 'Loading…'}</p>;
+  const columns = openSite() ? all.filter(({ isSite }) => !isSite) : all;
+  const sortBy = columns.find(({ title }) => title === order.title)?.sortBy;
+  const ordered = sortBy ? sorted(rows, sortBy, order.direction) : rows;
   return (
     <>
       <div class="scroll">
         <table class={isWide ? 'wide' : undefined}>
           <thead>
             <tr>
-              {columns.map(({ title, kind }) => (
-                <th class={kind}>{title}</th>
+              {columns.map((column) => (
+                <Heading {...{ column, order, setOrder }} />
               ))}
             </tr>
           </thead>
           <tbody>
-            {rows.slice(0, shown).map((row) => (
+            {ordered.slice(0, shown).map((row) => (
               <tr key={rowKey?.(row)}>
                 {columns.map(({ title, kind, cell }) => (
                   <td class={kind} data-title={title}>

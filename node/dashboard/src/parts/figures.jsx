@@ -60,15 +60,20 @@ export const GRAPHS = {
 
 /** A row without traffic has no figures. */
 export const FIGURE_COLUMNS = [
-  { title: 'Requests', cell: (row) => count(row.requests ?? 0) },
-  { title: 'Hit ratio', cell: (row) => <Meter ratio={row.hit_ratio}>{percent(row.hit_ratio)}</Meter> },
-  { title: 'Sent', cell: (row) => bytes(row.bytes) },
+  { title: 'Requests', sortBy: (row) => row.requests, cell: (row) => count(row.requests ?? 0) },
+  {
+    title: 'Hit ratio',
+    sortBy: (row) => row.hit_ratio,
+    cell: (row) => <Meter ratio={row.hit_ratio}>{percent(row.hit_ratio)}</Meter>,
+  },
+  { title: 'Sent', sortBy: (row) => row.bytes, cell: (row) => bytes(row.bytes) },
   {
     title: '5xx',
+    sortBy: (row) => row.status?.['5xx'],
     cell: ({ status }) => <span class={status?.['5xx'] ? 'toned bad' : 'muted'}>{count(status?.['5xx'])}</span>,
   },
-  { title: 'p95', cell: (row) => millis(row.latency_ms?.p95) },
-  { title: 'To origin', cell: (row) => count(row.origin?.requests) },
+  { title: 'p95', sortBy: (row) => row.latency_ms?.p95, cell: (row) => millis(row.latency_ms?.p95) },
+  { title: 'To origin', sortBy: (row) => row.origin?.requests, cell: (row) => count(row.origin?.requests) },
 ].map((column) => ({ ...column, kind: 'number' }));
 
 export function Totals({ poll: { data, error, isLoading } }) {

@@ -1,11 +1,24 @@
 // Forms and dialogs. A refusal of the node is shown in the form, which keeps what was typed.
 
+/** @import { Children } from '../types.js' */
 import { createContext, createPortal } from 'preact';
 import { useContext, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { refresh } from '../api.js';
-import { navigate } from '../route.js';
+import { navigate, openSite } from '../route.js';
 import { Failure } from './basics.jsx';
+import { Help } from './help.jsx';
 
+/**
+ * @typedef {object} FormProperties
+ * @property {string | false} [action] The label of the button that submits.
+ * @property {boolean} [isDangerous]
+ * @property {(fields: any) => any} [onSubmit]
+ * @property {() => void} [onCancel]
+ * @property {() => void} [onBack]
+ * @property {Children} [children]
+ */
+
+/** @param {FormProperties} properties */
 export function Form({ action, isDangerous, onSubmit, onCancel, onBack, children }) {
   const [{ isBusy, error }, setState] = useState({});
   async function submit(event) {
@@ -55,8 +68,11 @@ const ignoreDoubleClick = (event) => event.detail > 1 && event.preventDefault();
 /** `onSubmit` returns this if its dialog has another step. */
 export const STAY_OPEN = Symbol();
 
-/** A modal form. The browser keeps the focus inside, closes it on Escape, and gives the focus back. */
-export function Dialog({ title, isWide, onSubmit, onClose, ...form }) {
+/**
+ * A modal form. The browser keeps the focus inside, closes it on Escape, and gives the focus back.
+ * @param {FormProperties & { title: string, help?: string, isWide?: boolean, onClose: () => void }} properties
+ */
+export function Dialog({ title, help, isWide, onSubmit, onClose, ...form }) {
   const dialog = useRef();
   useLayoutEffect(() => dialog.current.showModal(), []);
   const close = () => dialog.current?.close();
@@ -68,6 +84,7 @@ export function Dialog({ title, isWide, onSubmit, onClose, ...form }) {
         onSubmit={(fields) => onSubmit(fields).then((result) => result === STAY_OPEN || close())}
         onCancel={close}
       />
+      {help && <Help topic={help} subject={title} />}
     </dialog>,
     document.body,
   );
@@ -76,7 +93,10 @@ export function Dialog({ title, isWide, onSubmit, onClose, ...form }) {
 /** The test of whether the person who is signed in has a scope. */
 export const May = createContext();
 
-/** A button that opens `dialog`, a component that gets the other properties. It `needs` a scope to appear. */
+/**
+ * A button that opens `dialog`, a component that gets the other properties. It `needs` a scope to appear.
+ * @param {{ label: string, subject?: string, kind?: string, needs?: string, [other: string]: any }} properties
+ */
 export function DialogButton({ label, subject, kind, needs, dialog: Content, ...properties }) {
   // A poll must not change what an open question is about, so the dialog keeps the properties that it opened with.
   const [open, setOpen] = useState();
@@ -93,6 +113,7 @@ export function DialogButton({ label, subject, kind, needs, dialog: Content, ...
   );
 }
 
+/** @param {{ label: string, hint?: Children, as?: string, [attribute: string]: any }} properties */
 export function Field({ label, hint, as: Control = 'input', ...attributes }) {
   const id = useId();
   return (
@@ -128,6 +149,21 @@ export const Filter = ({ label, name, value = '', choices }) => (
       <option value={choice}>{choice || `${label}: all`}</option>
     ))}
   </select>
+);
+
+/** A site's own page has no such choice. */
+export const SiteFilter = ({ value, services = [] }) =>
+  !openSite() && <Filter label="Site" name="service" value={value} choices={services.map(({ name }) => name)} />;
+
+/** Chooses one of several views of a page. The first has no `view`. */
+export const Views = ({ views, current }) => (
+  <div class="segments" role="group" aria-label="View">
+    {views.map(({ view, title }) => (
+      <button aria-pressed={view === current} onClick={() => navigate({ view })}>
+        {title}
+      </button>
+    ))}
+  </div>
 );
 
 export const Check = ({ name, children }) => (

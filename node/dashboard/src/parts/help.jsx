@@ -1,7 +1,7 @@
-// The link from each page to its topic in the manual.
+// The links from pages, cards and forms to their topics in the manual.
 
 /**
- * By the id of a page, or of a page and its tab.
+ * By the id of a page, or of a page and its tab. A site's tab without a row has the topic of the page with its id.
  * @type {Record<string, string>}
  */
 const TOPICS = {
@@ -12,9 +12,9 @@ const TOPICS = {
   'services/origins': 'reference/origins.html',
   'services/caching': 'features/caching.html',
   'services/rules': 'features/rules.html',
-  'services/images': 'features/images.html',
+  'services/content': 'reference/dashboard.html#sites',
   'services/security': 'features/protection.html',
-  'services/versions': 'operate/changes.html',
+  'services/history': 'operate/changes.html',
   purges: 'features/purging.html',
   traffic: 'reference/analytics.html',
   visitors: 'reference/rum.html',
@@ -31,12 +31,21 @@ const TOPICS = {
   settings: 'reference/settings.html',
   team: 'operate/access.html',
   tokens: 'reference/tokens.html',
+  account: 'operate/access.html',
+  usage: 'operate/usage.html',
   audit: 'reference/audit.html',
 };
 
 /** @param {{ page: string, tab?: string }} place */
 export const HelpLink = ({ page, tab }) => (
-  <a href={`manual/${TOPICS[`${page}/${tab}`] ?? TOPICS[page]}`} target="_blank">
+  <a href={`manual/${TOPICS[`${page}/${tab}`] ?? TOPICS[tab ?? page] ?? TOPICS[page]}`} target="_blank">
+    Help
+  </a>
+);
+
+/** @param {{ topic: string, subject: string }} properties */
+export const Help = ({ topic, subject }) => (
+  <a class="help" href={`manual/${topic}`} target="_blank" title={`${subject} in the manual`}>
     Help
   </a>
 );

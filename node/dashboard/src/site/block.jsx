@@ -9,6 +9,7 @@ import { freeName, withRules } from './rules.jsx';
 import { isSame, listOf } from './values.js';
 
 const NAME = 'blocked-addresses';
+const HELP = 'features/protection.html';
 const NOTE = 'A blocked client gets status 403 from this site, also for cached pages.';
 
 const addressesIn = (rule) => words(/^ip\.src in \{([^}]*)\}$/.exec(rule.when)?.[1] ?? '');
@@ -42,6 +43,7 @@ export const BlockButton = ({ service, address, label = 'Block', ...button }) =>
     label={label}
     title={address ? `Block ${address} on ${service}?` : label}
     note={NOTE}
+    help={HELP}
     site={service}
     initial={address ?? ''}
     form={address ? undefined : form}
@@ -66,8 +68,9 @@ export function Blocked({ site }) {
   return (
     <Card
       title="Blocked addresses"
+      help={HELP}
       note={NOTE}
-      actions={<BlockButton service={site.name} label="Block an address" kind="primary" />}
+      actions={<BlockButton service={site.name} label="Block an address" />}
     >
       <Table
         columns={columns}

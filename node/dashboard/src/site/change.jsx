@@ -4,9 +4,11 @@ import { useEffect, useState } from 'preact/hooks';
 import { request } from '../api.js';
 import { Diff, Failure, Prose } from '../parts/basics.jsx';
 import { Dialog, DialogButton, Field, STAY_OPEN } from '../parts/forms.jsx';
-import { isStaged, load, preview, save } from './definition.js';
+import { inCurrentForm, isStaged, load, preview, save } from './definition.js';
+import { withLabels } from './schema.js';
 import { parse, patch } from './toml.js';
 import { merge } from './values.js';
+import { SITE_WORDS } from './words.js';
 
 export const ChangeButton = (properties) => <DialogButton dialog={Change} {...properties} />;
 
@@ -14,7 +16,7 @@ export const ChangeButton = (properties) => <DialogButton dialog={Change} {...pr
  * `form(draft, setDraft)` edits a draft that begins as `initial`, and `edit(config, draft)` returns the new values, or
  * the new text. A `site` that is only a name is read at each review, for edits that suit any version.
  */
-export function Change({ site, title, initial, form, edit, note, onSaved, onClose }) {
+export function Change({ site, title, initial, form, edit, note, help, onSaved, onClose }) {
   const [draft, setDraft] = useState(initial);
   const [review, setReview] = useState();
   const [pop, setPop] = useState('');
@@ -44,7 +46,7 @@ export function Change({ site, title, initial, form, edit, note, onSaved, onClos
       }
     : { action: form && 'Review', onSubmit: () => prepare() };
   return (
-    <Dialog title={title} isWide onClose={onClose} {...step}>
+    <Dialog title={title} help={help} isWide onClose={onClose} {...step}>
       {note && <p class="muted">{note}</p>}
       {review ? <Review {...review} pop={pop} setPop={setPop} /> : form?.(draft, setDraft)}
       {!form && !review && (error ? <Failure error={error} /> : <p class="empty">Checking the change…</p>)}
@@ -57,12 +59,11 @@ async function reviewOf(site, edit) {
   const opened = site.name ? site : await load(site);
   const base = site.etag ? await load(site.name) : opened;
   const [before, isMerged] = [parse(opened.text), base.etag !== opened.etag];
-  const edited = edit(before);
+  const edited = await edit(before);
   let text = typeof edited === 'string' ? edited : patch(opened.text, edited);
   if (isMerged) text = patch(base.text, merge(before, parse(text), parse(base.text)));
   const previewed = preview(base, text).catch((error) => {
-    // A form has no lines and columns.
-    throw typeof edited === 'string' ? error : new Error(error.message.replace(/^service \S+ /gm, ''));
+    throw typeof edited === 'string' ? error : new Error(withLabels(error.message, SITE_WORDS));
   });
   const [result, staged] = await Promise.all([previewed, stagedOf(base)]);
   return { ...result, base, text, isMerged, staged };
@@ -85,7 +86,7 @@ function Review({ base, diff, warnings = [], pops, unstageable, isMerged, staged
           <Prose text={text} />
         </p>
       ))}
-      <Diff text={diff} />
+      <Diff text={inCurrentForm(diff)} />
       {diff && staged && !pop && (
         <Field
           type="checkbox"
@@ -122,9 +123,10 @@ function Review({ base, diff, warnings = [], pops, unstageable, isMerged, staged
 export const TomlButton = ({ site }) => (
   <ChangeButton
     label="Edit TOML"
+    help="reference/configuration.html#services"
     title={`The definition of ${site.name}`}
     site={site}
-    initial={site.text}
+    initial={inCurrentForm(site.text)}
     edit={(_, text) => text}
     form={(text, setText) => (
       <Field label="Definition" as="textarea" rows="22" value={text} onInput={({ target }) => setText(target.value)} />

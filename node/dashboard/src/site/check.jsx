@@ -28,8 +28,11 @@ const COLUMNS = [
   },
 ];
 
-/** Each check reaches the origin, so it runs only for a new `version` of the service, or on request. */
-export function Check({ name, version }) {
+/**
+ * Each check reaches the origin, so it runs only for a new `version` of the service, or on request.
+ * If a cause `isExplained` elsewhere on the page, the results are folded away.
+ */
+export function Check({ name, version, isExplained }) {
   const [{ data, error }, setState] = useState({});
   const [turn, setTurn] = useState(0);
   useEffect(() => {
@@ -41,6 +44,7 @@ export function Check({ name, version }) {
     return () => (isLatest = false);
   }, [name, version, turn]);
   const skipped = data?.skipped_hosts ? `, without ${plural(data.skipped_hosts, 'more host')}` : '';
+  const results = <Table isWide columns={COLUMNS} rows={data?.results} empty="No host was requested." />;
   return (
     <Card
       title="Check"
@@ -52,7 +56,15 @@ export function Check({ name, version }) {
       }
     >
       <Failure error={error} />
-      {!error && <Table isWide columns={COLUMNS} rows={data?.results} empty="No host was requested." />}
+      {!error &&
+        (isExplained ? (
+          <details>
+            <summary>What the nodes got</summary>
+            {results}
+          </details>
+        ) : (
+          results
+        ))}
       {data && <Missing nodes={data.missing} />}
     </Card>
   );

@@ -16,7 +16,7 @@ const ADDRESSES = { write: (text) => addressesOf(text).join(' '), read: (text) =
 
 /** The expression with `%` for the value, the value's kind, and an example. */
 const TESTS = {
-  'Path starts with': ['path_starts_with(%)', PATH, '/assets/'],
+  'Path starts with': ['path_starts_with(%)', PATH, '/folder/'],
   'Path is': ['path_is(%)', PATH, '/about'],
   'Path matches': ['http.request.uri.path wildcard %', TEXT, '/shop/*.js'],
   'File type is': ['http.request.uri.path.extension in {%}', LOWER, 'css, js, png'],
@@ -27,6 +27,7 @@ const TESTS = {
   'Country is': ['ip.src.country in {%}', UPPER, 'DE, FR'],
   'Country is not': ['not ip.src.country in {%}', UPPER, 'DE, FR'],
   'Cookie is set': ['has_key(http.request.cookies, %)', TEXT, 'session'],
+  'Linked from outside': ['not (http.referer eq "" or starts_with(http.referer, %))', TEXT, 'https://www.example.org/'],
   'User agent contains': ['http.user_agent contains %', TEXT, 'Bot'],
 };
 const EXPRESSION = 'Expression';

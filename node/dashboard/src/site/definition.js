@@ -34,3 +34,6 @@ export const preview = ({ name, etag }, definition) =>
   request('POST', `${pathOf(name)}/preview`, definition, { type: 'application/toml', etag, isChange: false });
 
 export const isStaged = ({ state }) => state === 'running' || state === 'waiting';
+
+/** The mesh stores `images = true` as `images = {}`, for earlier releases. This undoes that in a text or a difference. */
+export const inCurrentForm = (text) => text.replace(/^([-+ ]?(?:images|html|rum|health|bucket) = )\{\}$/gm, '$1true');

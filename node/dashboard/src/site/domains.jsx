@@ -2,12 +2,13 @@
 
 import { usePoll } from '../api.js';
 import { date, some, words } from '../format.js';
-import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { STATES } from '../pages/certificates.jsx';
+import { Badge, Card, Failure, Prose, Table } from '../parts/basics.jsx';
 import { Field } from '../parts/forms.jsx';
+import { Records } from '../parts/records.jsx';
 import { ChangeButton } from './change.jsx';
 import { pathOf } from './definition.js';
 import { listOf } from './values.js';
-import { STATES } from '../pages/certificates.jsx';
 
 const DNS = {
   mesh: { tone: 'good', text: 'points here' },
@@ -27,12 +28,6 @@ export const DNS_STATE = {
   ),
 };
 export const CERTIFICATE = { title: 'Certificate', kind: 'long', cell: (domain) => <Certificate {...domain} /> };
-
-const RECORD_COLUMNS = ['Name', 'Type', 'Value'].map((title, at) => ({
-  title,
-  kind: title === 'Type' ? 'short' : 'url',
-  cell: (record) => <span class="whole">{words(record)[at]}</span>,
-}));
 
 export function useDomains(name) {
   const { data, error } = usePoll(`${pathOf(name)}/domains`, 5000);
@@ -66,7 +61,11 @@ function Certificate({ certificate, pending }) {
     return (
       <>
         <Badge tone={problem ? 'warn' : 'good'} text={text} />
-        {problem && <small>{problem}</small>}
+        {problem && (
+          <small>
+            <Prose text={problem} />
+          </small>
+        )}
       </>
     );
   }
@@ -76,25 +75,16 @@ function Certificate({ certificate, pending }) {
       {pending?.cause && (
         <details>
           <summary>Cause</summary>
-          <small>{pending.cause}</small>
+          <small>
+            <Prose text={pending.cause} />
+          </small>
         </details>
       )}
     </>
   );
 }
 
-export function Records({ domains }) {
-  const records = domains?.flatMap(({ records, pending }) => [...records, ...(pending?.records ?? [])]);
-  return (
-    <Table
-      columns={RECORD_COLUMNS}
-      rows={records && [...new Set(records)]}
-      empty="Point your domains at the public addresses of the nodes, or at their load balancer."
-    />
-  );
-}
-
-export function Domains({ site, isBrief, actions }) {
+export function Domains({ site, actions }) {
   const { domains, error } = useDomains(site.name);
   const withHosts = (config, edit) => ({ ...config, hosts: [...new Set(edit(listOf(config.hosts)))] });
   const remove = ({ host }) => (
@@ -112,6 +102,7 @@ export function Domains({ site, isBrief, actions }) {
       label="Add domain"
       kind="primary"
       title="Add a domain"
+      help="features/domains.html"
       site={site.name}
       initial=""
       form={(text, setText) => <DomainsField value={text} onInput={({ target }) => setText(target.value)} />}
@@ -119,10 +110,10 @@ export function Domains({ site, isBrief, actions }) {
     />
   );
   const columns = [DOMAIN, DNS_STATE, CERTIFICATE];
-  if (add && !isBrief && site.hosts.length > 1) columns.push({ title: 'Actions', kind: 'actions', cell: remove });
+  if (add && site.hosts.length > 1) columns.push({ title: 'Actions', kind: 'actions', cell: remove });
   return (
     <>
-      <Card title="Domains" actions={[actions, !isBrief && add]}>
+      <Card title="Domains" actions={[actions, add]}>
         <Failure error={error} />
         <Table
           isWide
@@ -133,11 +124,9 @@ export function Domains({ site, isBrief, actions }) {
           empty="This node serves no domain of the site."
         />
       </Card>
-      {!isBrief && (
-        <Card title="DNS records" note="Set these at your DNS provider.">
-          <Records domains={domains} />
-        </Card>
-      )}
+      <Card title="DNS records" help="site/moving.html" note="Set these at your DNS provider.">
+        <Records domains={domains} />
+      </Card>
     </>
   );
 }

@@ -4,16 +4,18 @@ import { useState } from 'preact/hooks';
 import { lines, words } from '../format.js';
 import { Prose } from '../parts/basics.jsx';
 import { Field } from '../parts/forms.jsx';
+import { Users } from './passwords.jsx';
 import { itemOf, keysOf, read, write } from './schema.js';
 import { isSame, listOf } from './values.js';
 
 const EXAMPLES = { 'a time': 'Write 30s, 10m, 1h or 7d.', 'a size': 'Write 64KiB or 10MiB.' };
 
 /** The keys in `names`, those that are set or required, and a menu of all others. */
-export function Fields({ table, value, names = [], needed = [], onChange }) {
+export function Fields({ table, value, names = table.first ?? [], needed = [], more = 'More settings…', onChange }) {
   const required = table.keys.filter((key) => key.required).map(({ name }) => name);
   const [shown, setShown] = useState(() => keysOf(table, value, [...required, ...names]));
   const others = table.keys.filter((key) => !key.isOlderForm && !shown.some(({ name }) => name === key.name));
+  others.sort((a, b) => a.label.localeCompare(b.label));
   function show({ target }) {
     setShown([...shown, others[target.selectedIndex - 1]]);
     target.selectedIndex = 0;
@@ -21,14 +23,14 @@ export function Fields({ table, value, names = [], needed = [], onChange }) {
   return (
     <>
       {shown.map((key) => {
-        const Control = { table: Nested, tables: Repeated }[key.shape] ?? Value;
+        const Control = controlOf(key);
         const of = needed.includes(key.name) ? { ...key, required: true, fallback: '' } : key;
         const change = (next) => onChange(write(value, key, next));
         return <Control key={key.name} of={of} value={read(value, key)} onChange={change} />;
       })}
       {others.length > 0 && (
         <select class="extra" aria-label="More settings" onChange={show}>
-          <option>More settings…</option>
+          <option>{more}</option>
           {others.map(({ label }) => (
             <option>{label}</option>
           ))}
@@ -38,12 +40,17 @@ export function Fields({ table, value, names = [], needed = [], onChange }) {
   );
 }
 
+function controlOf({ path, shape }) {
+  if (path === 'rules.basic_auth.users') return Users;
+  return { table: Nested, tables: Repeated }[shape] ?? Value;
+}
+
 function Value({ of: key, value, onChange }) {
-  const { label, required, values, fallback } = key;
-  const hint = <Prose text={`${key.description} ${EXAMPLES[values.slice(0, 6)] ?? ''}`} />;
-  const common = { label, hint, required };
-  const isNumeric = /whole number|a status/.test(values);
-  const typed = (text) => (isNumeric && /^\d{1,15}$/.test(text) ? Number(text) : text);
+  const { label, required, values, fallback, options = {} } = key;
+  const hint = `${key.description} ${EXAMPLES[values.slice(0, 6)] ?? ''}`.trim();
+  const common = { label, hint: hint ? <Prose text={hint} /> : undefined, required };
+  const isNumeric = /whole number|a number|a status/.test(values);
+  const typed = (text) => (isNumeric && /^-?\d{1,15}(\.\d+)?$/.test(text) ? Number(text) : text);
   const [text, setText] = useState(listOf(value).join('\n'));
   if (key.isSwitch && ['on', 'off'].includes(fallback)) {
     const usual = fallback === 'on';
@@ -53,12 +60,12 @@ function Value({ of: key, value, onChange }) {
   if (key.choices || key.isSwitch) {
     const own = key.choices?.filter((choice) => ![fallback, 'true', 'false'].includes(choice)) ?? [true, false];
     const choices = [...new Set([undefined, ...own, value])];
-    const usual = required ? 'Choose…' : `${fallback} (default)`;
+    const usual = required ? 'Choose…' : `${options[fallback] ?? fallback} (default)`;
     return (
       <Field {...common} as="select" onChange={({ target }) => onChange(choices[target.selectedIndex])}>
         {choices.map((choice) => (
           <option value={`${choice ?? ''}`} selected={choice === value}>
-            {{ true: 'on', false: 'off' }[choice] ?? choice ?? usual}
+            {{ true: 'on', false: 'off', ...options }[choice] ?? choice ?? usual}
           </option>
         ))}
       </Field>
@@ -70,9 +77,15 @@ function Value({ of: key, value, onChange }) {
     setText(text);
     onChange(text.trim() ? (isList ? split(text).map(typed) : typed(text.trim())) : undefined);
   }
-  const field = { ...common, value: text, onInput: input, placeholder: isSame(value, []) ? 'an empty list' : fallback };
-  if (isList || ['body', 'key'].includes(key.name))
-    return <Field {...field} label={isList ? `${label}, one per line` : label} as="textarea" rows="2" />;
+  const placeholder = ['', 'none'].includes(fallback) ? key.example : fallback;
+  const field = {
+    ...common,
+    value: text,
+    onInput: input,
+    placeholder: isSame(value, []) ? 'an empty list' : placeholder,
+  };
+  if (isList || key.rows)
+    return <Field {...field} label={isList ? `${label}, one per line` : label} as="textarea" rows={key.rows ?? 2} />;
   return <Field {...field} type={key.isSecret ? 'password' : 'text'} autocomplete="off" />;
 }
 
@@ -91,23 +104,27 @@ function Nested({ of: key, value, onChange }) {
           onChange={toggle}
         />
       )}
-      {(value || !isOptional) && <Fields table={key} value={value} onChange={onChange} />}
+      {(value || !isOptional) && <Fields more="More about this…" table={key} value={value} onChange={onChange} />}
     </fieldset>
   );
 }
 
-function Repeated({ of: key, value, onChange }) {
+export function Repeated({ of: key, value, onChange }) {
   const items = listOf(value);
   const remove = (at) => onChange(items.length > 1 ? items.toSpliced(at, 1) : undefined);
   return (
     <>
       {items.map((item, at) => (
         <fieldset key={`${at} of ${items.length}`}>
-          <legend>{key.label}</legend>
+          <legend>
+            {key.label}
+            {items.length > 1 && `, ${at + 1} of ${items.length}`}
+          </legend>
           <Fields
+            more={`More about this ${key.item ?? 'entry'}…`}
             table={key}
             value={itemOf(item)}
-            names={isSame(item, {}) ? ['set', 'value'] : []}
+            names={item.add || item.remove ? [] : key.first}
             onChange={(next) => onChange(items.with(at, next))}
           />
           <button type="button" class="extra" onClick={() => remove(at)}>
@@ -116,7 +133,7 @@ function Repeated({ of: key, value, onChange }) {
         </fieldset>
       ))}
       <button type="button" class="extra" onClick={() => onChange([...items, {}])}>
-        Add to {key.label.toLowerCase()}
+        Add {key.item ?? `to ${key.label.toLowerCase()}`}
       </button>
     </>
   );

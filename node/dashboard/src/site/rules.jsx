@@ -6,45 +6,100 @@ import { Card, Table } from '../parts/basics.jsx';
 import { ChangeButton } from './change.jsx';
 import { Condition, ConditionFields, expressionOf, rowsOf } from './conditions.jsx';
 import { Fields } from './fields.jsx';
+import { NEW_USER, withHashes } from './passwords.jsx';
 import { describe, keysOf, read } from './schema.js';
 import { listOf } from './values.js';
 
 const PREFIX = 'Path starts with';
 
-/** How each form begins: with this test, these values, and the fields in `names`, of which the first is required. */
+const headers = (values) => Object.entries(values).map(([set, value]) => ({ set, value }));
+
+/** How each form begins: with these tests, these values, and the fields in `names`, of which the first is required. */
 const KINDS = {
-  cache: { label: 'Cache a path', test: PREFIX, names: ['ttl', 'browser_ttl'] },
-  bypass: { label: 'Never cache a path', test: PREFIX, rule: { bypass: true } },
-  default: { label: 'Set a default TTL', names: ['default_ttl'] },
+  cache: { label: 'Cache a path', tests: [PREFIX], names: ['ttl', 'browser_ttl'] },
+  bypass: { label: 'Never cache a path', tests: [PREFIX], rule: { bypass: true } },
+  default: { label: 'Set a default lifetime', names: ['default_ttl'] },
   query: { label: 'Ignore parameters', names: ['query_deny'] },
-  redirect: {
-    label: 'Add redirect',
-    test: 'Path is',
-    names: ['redirect', 'redirect_status'],
-    note: 'The target is a path or a URL. End it with {uri} to keep the requested path and query.',
+  parameters: { label: 'Remove parameters', names: ['drop_query'] },
+  cookies: { label: 'Remove cookies', names: ['keep_cookies'], help: 'site/applications.html#more-hits' },
+  redirect: { label: 'Add redirect', tests: ['Path is'], names: ['redirect', 'redirect_status'] },
+  domain: {
+    label: 'Redirect a domain',
+    tests: ['Domain is'],
+    names: ['redirect'],
+    help: 'site/recipes.html#redirect-the-apex-domain-to-www',
   },
-  redirects: {
-    label: 'Redirect by list',
-    names: ['redirect_list'],
-    note: 'The page Rules fills such a list, by a form or from a CSV file.',
+  redirects: { label: 'Redirect by list', names: ['redirect_list'], help: 'reference/redirects.html' },
+  header: { label: 'Set a header', rule: { response_headers: [{}] }, help: 'site/recipes.html#security-headers' },
+  origin: { label: 'Send the origin a header', rule: { request_headers: [{}] }, help: 'site/origin.html' },
+  cors: {
+    label: 'Allow CORS',
+    note: 'The value is the site that may call yours, such as https://app.example.org, or * for all.',
+    tests: [PREFIX],
+    rule: { response_headers: [{ set: 'access-control-allow-origin' }] },
+    help: 'site/recipes.html#cors',
   },
-  header: { label: 'Set a header', rule: { response_headers: [{}] } },
-  rewrite: { label: 'Rewrite a path', test: 'Path is', names: ['rewrite'] },
+  rewrite: { label: 'Rewrite a path', tests: ['Path is'], names: ['rewrite'] },
+  password: {
+    label: 'Ask for a password',
+    tests: [PREFIX],
+    names: ['basic_auth'],
+    rule: { basic_auth: { users: [NEW_USER] } },
+    help: 'site/recipes.html#ask-for-a-password',
+  },
   limit: {
     label: 'Limit the rate',
-    note: 'Each client address is a key of its own, and gets status 429 beyond the limit.',
-    test: PREFIX,
+    note: 'A visitor’s address gets status 429 beyond the limit.',
+    tests: [PREFIX],
     names: ['limit'],
     rule: { limit: { requests: 60, per: '1m' } },
   },
-  refuse: { label: 'Refuse requests', test: PREFIX, rule: { respond: 403 } },
+  speed: {
+    label: 'Limit download speed',
+    tests: ['File type is'],
+    names: ['bandwidth'],
+    rule: { bandwidth: { rate: '2MB' } },
+    help: 'site/video.html',
+  },
+  refuse: { label: 'Refuse requests', tests: [PREFIX], rule: { respond: 403 } },
+  country: {
+    label: 'Block a country',
+    tests: ['Country is'],
+    rule: { respond: 403 },
+    help: 'site/recipes.html#block-a-country',
+  },
+  hotlinks: {
+    label: 'Stop hotlinking',
+    note: 'Name the files, and the URL of your own site with its final slash.',
+    tests: ['File type is', 'Linked from outside'],
+    rule: { respond: 403 },
+    help: 'site/recipes.html#stop-hotlinking',
+  },
+  signed: {
+    label: 'Require signed links',
+    tests: [PREFIX],
+    names: ['signed'],
+    rule: { signed: { keys: [{ id: '1' }] } },
+    help: 'site/video.html#links-that-expire',
+  },
   challenge: {
     label: 'Challenge bots',
     note: 'Programs such as curl are refused, except for feeds and /api/. Search engines are challenged too, unless the list verified_crawlers has their addresses.',
-    test: PREFIX,
+    tests: [PREFIX],
     rule: { challenge: 'misses' },
   },
-  other: { label: 'Other rule', test: PREFIX },
+  security: {
+    label: 'Add security headers',
+    rule: {
+      response_headers: headers({
+        'x-content-type-options': 'nosniff',
+        'content-security-policy': "frame-ancestors 'self'",
+        'referrer-policy': 'strict-origin-when-cross-origin',
+      }),
+    },
+    help: 'site/recipes.html#security-headers',
+  },
+  other: { label: 'Other rule', tests: [PREFIX] },
 };
 
 export function withRules(config, edit) {
@@ -65,7 +120,7 @@ export function freeName(rules, text) {
 }
 
 /** With `having`, it lists only the rules with one of these keys. */
-export function SiteRules({ site, title, note, kinds, having, except, empty }) {
+export function SiteRules({ site, title, note, help, kinds, having, except, empty }) {
   const report = usePoll(`v1/rules?${query({ service: site.name })}`, 5000).data;
   const all = listOf(site.config.rules).map((rule, at) => ({
     rule,
@@ -86,20 +141,18 @@ export function SiteRules({ site, title, note, kinds, having, except, empty }) {
       cell: ({ rule, keys }) => keys.map((key) => <Action of={key} value={read(rule, key)} />),
     },
     { title: 'Matches', kind: 'number', cell: ({ name }) => count(matches(name)) },
-    { title: 'Actions', kind: 'actions', cell: (row) => <Actions site={site} canMove={!having} {...row} /> },
+    {
+      title: 'Actions',
+      kind: 'actions',
+      cell: (row) => <Actions site={site} help={help} canMove={!having} {...row} />,
+    },
   ];
-  const actions = kinds.map((kind, at) => (
-    <RuleButton
-      site={site}
-      at={all.length}
-      stem={kind}
-      title={KINDS[kind].label}
-      kind={at ? undefined : 'primary'}
-      {...KINDS[kind]}
-    />
+  const actions = kinds.map((kind) => (
+    <RuleButton site={site} at={all.length} stem={kind} help={help} title={KINDS[kind].label} {...KINDS[kind]} />
   ));
   return (
-    <Card title={title} note={note} actions={actions}>
+    <Card title={title} note={note} help={help}>
+      <div class="jobs">{actions}</div>
       <Table columns={columns} rows={rows} empty={empty} />
     </Card>
   );
@@ -111,7 +164,7 @@ const Action = ({ of: key, value }) => (
   </div>
 );
 
-function Actions({ site, rule, name: subject, at, canMove }) {
+function Actions({ site, rule, name: subject, at, help, canMove }) {
   const button = (label, title, edit) => (
     <ChangeButton {...{ site, label, subject, title }} edit={(config) => withRules(config, edit)} />
   );
@@ -120,16 +173,17 @@ function Actions({ site, rule, name: subject, at, canMove }) {
       {canMove &&
         at > 0 &&
         button('Move up', `Run ${subject} earlier?`, (all) => all.toSpliced(at - 1, 2, all[at], all[at - 1]))}
-      <RuleButton label="Edit" title={`Edit ${subject}`} {...{ site, subject, rule, at }} />
+      <RuleButton label="Edit" title={`Edit ${subject}`} {...{ site, subject, rule, at, help }} />
       {button('Remove', `Remove ${subject}?`, (all) => all.toSpliced(at, 1))}
     </>
   );
 }
 
-function RuleButton({ site, at, stem, test, names = [], rule: { when, ...rule } = {}, ...button }) {
+function RuleButton({ site, at, stem, tests, names = [], rule: { when, ...rule } = {}, ...button }) {
   const table = { keys: site.schema.rules.keys.filter(({ name }) => name !== 'when') };
-  const edit = (config, { rule: { name, ...rest }, rows }) =>
-    withRules(config, (all) => {
+  async function edit(config, { rule, rows }) {
+    const { name, ...rest } = await withHashes(site.name, rule);
+    return withRules(config, (all) => {
       // Everybody who reads logs sees the name, and other values than paths may be secrets.
       const path = rows.find(({ test }) => test.startsWith('Path'))?.value ?? '';
       return all.toSpliced(at, 1, {
@@ -138,11 +192,12 @@ function RuleButton({ site, at, stem, test, names = [], rule: { when, ...rule } 
         ...rest,
       });
     });
+  }
   return (
     <ChangeButton
       {...button}
       site={site}
-      initial={{ rule, rows: test ? [{ test, value: '' }] : rowsOf(when) }}
+      initial={{ rule, rows: tests?.map((test) => ({ test, value: '' })) ?? rowsOf(when) }}
       edit={edit}
       form={({ rule, rows }, setDraft) => (
         <>

@@ -1,26 +1,8 @@
 // The keys of a service, as the node declares them, and their values in words.
 
 import { plural, some } from '../format.js';
+import { nameOf } from './passwords.jsx';
 import { isTable, listOf } from './values.js';
-
-/** By path or name. Other keys are labelled with their names. */
-const LABELS = {
-  'images.convert': 'Convert all images',
-  'origin.head_timeout': 'Response timeout',
-  'origin.tls_verify': 'Verify the certificate',
-  'rules.bypass': 'Bypass the cache',
-  'rules.limit': 'Rate limit',
-  'rules.redirect': 'Redirect to',
-  'rules.respond': 'Respond with status',
-  'rules.rewrite': 'Rewrite to',
-  'rules.query_deny': 'Ignored parameters',
-  'key.query_deny': 'Ignored parameters',
-  set: 'Header to set',
-  add: 'Header to add',
-  remove: 'Header to remove',
-  'waf.rules': 'Rule set',
-  maintenance_allow: 'Exempt addresses',
-};
 
 /** Rules have replaced these keys, so a form shows one only while a site has it. */
 const OLDER_FORMS = ['policy.default_ttl', 'policy.ttl_override', 'key.query', 'key.query_allow', 'key.query_deny'];
@@ -29,29 +11,57 @@ const withoutLinks = (markdown) => markdown.replace(/\[([^\]]+)\]\([^)]*\)/g, '$
 
 function labelOf(name) {
   const words = name.replaceAll('_', ' ').replace(/(.*) (max|min)$/, '$2imum $1');
-  return words.replace(/\b(ttl|url|https|hsts|sni|tls|waf|html|s3)\b|^./g, (word) => word.toUpperCase());
+  return words.replace(/\b(ca|ttl|url|https|hsts|sni|tls|waf|html|s3)\b|^./g, (word) => word.toUpperCase());
 }
 
-/** The keys by their paths, each with the `keys` below it. The service itself has the empty path. */
-export function schemaOf({ keys }) {
+/** The row of `words` for a path, or for the longest end of it. */
+function wordsFor(path, words) {
+  const steps = path.split('.');
+  const ends = steps.map((_, at) => `.${steps.slice(at).join('.')}`);
+  return words[[path, ...ends].find((name) => Object.hasOwn(words, name))];
+}
+
+/** Rewrites a refusal of the node for a form, which has labels instead of lines and paths of keys. */
+export function withLabels(message, words) {
+  const plain = (path) => path.replace(/\[\d+\]/g, '').replace(/^services\./, '');
+  const known = (path) => wordsFor(plain(path), words)?.[0];
+  return message
+    .replace(/^(service [^\s:]+|settings)(:\d+)*: /gm, '')
+    .replace(/^([a-z][\w.[\]]*): /gm, (whole, path) => {
+      const isKey = known(path) || /[_[]/.test(path);
+      return isKey ? `${known(path) ?? labelOf(plain(path).split('.').at(-1))}: ` : whole;
+    })
+    .replace(/`([\w.]+)`/g, (whole, path) => (known(path) ? `“${known(path)}”` : whole));
+}
+
+/** The keys by their paths, each with the `keys` below it. The whole definition has the empty path. */
+export function schemaOf(keys, words) {
   const schema = { '': { keys: [] } };
-  // A service of the mesh cannot name files.
-  for (const key of keys.filter(({ values }) => values !== 'a path')) {
+  for (const key of keys) {
     const [, table = '', name] = key.path.match(/(?:(.*)\.)?(.*)/);
+    const [label, description = '', extras] = wordsFor(key.path, words) ?? [
+      labelOf(name),
+      withoutLinks(key.description),
+    ];
     const fallback = withoutLinks(key.default).replace(/[`"[\]]/g, '');
+    // Some keys are checked after they are read, and say so in place of a default.
+    const required = key.required || fallback === 'required';
     schema[key.path] = {
       ...key,
       name,
-      label: LABELS[key.path] ?? LABELS[name] ?? labelOf(name),
-      description: withoutLinks(key.description),
-      fallback: key.required ? '' : ({ true: 'on', false: 'off' }[fallback] ?? (fallback || 'none')),
+      label,
+      description,
+      ...extras,
+      required,
+      fallback: required ? '' : ({ true: 'on', false: 'off' }[fallback] ?? (fallback || 'none')),
       choices: key.values.startsWith('one of') ? JSON.parse(`[${key.values.slice('one of'.length)}]`) : undefined,
       isOlderForm: OLDER_FORMS.includes(key.path),
       isSwitch: key.values === 'true or false',
-      isSecret: name.startsWith('secret') || (table.endsWith('.keys') && name !== 'id'),
+      isSecret:
+        key.values === 'a secret' || /^secret_access|secret$/.test(name) || (table.endsWith('.keys') && name !== 'id'),
       keys: [],
     };
-    schema[table].keys.push(schema[key.path]);
+    schema[table]?.keys.push(schema[key.path]);
   }
   return schema;
 }
@@ -84,11 +94,20 @@ export function keysOf({ keys }, value, names = []) {
 
 /** It leaves out what may be a secret. */
 export function describe(key, value) {
-  if (value === undefined) return key.fallback;
+  if (value === undefined) return key.options?.[key.fallback] ?? key.fallback;
+  if (key.options?.[value]) return key.options[value];
+  if (key.path === 'rules.basic_auth') return `for ${some(listOf(value.users).map(nameOf))}`;
+  if (key.path === 'rules.bandwidth' && value.rate) return `${value.rate} a second`;
+  if (key.path === 'error_pages')
+    return `for ${some(
+      listOf(value).flatMap((page) => page.statuses ?? 'server errors'),
+      6,
+    )}`;
+  if (key.rows && key.path.includes('origin.')) return 'set';
   if (key.path === 'rules.limit') return `${plural(value.requests, 'request')} per ${value.per ?? '1s'}`;
   if (key.shape === 'table' || value === true) return 'on';
   if (value === false) return 'off';
-  const first = (item) => item.set ?? item.add ?? item.url ?? Object.entries(item)[0]?.join(' ');
+  const first = (item) => item.set ?? item.add ?? item.name ?? item.url ?? Object.entries(item)[0]?.join(' ');
   return (
     some(
       listOf(value).map((item) => (isTable(item) ? first(item) : item)),

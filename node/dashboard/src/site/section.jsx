@@ -4,16 +4,25 @@ import { Badge, Card, Prose } from '../parts/basics.jsx';
 import { ChangeButton } from './change.jsx';
 import { Fields } from './fields.jsx';
 import { describe, keysOf, read, write } from './schema.js';
+import { isSame } from './values.js';
 
-/** Without a `path`, `names` are keys of the site itself. `choices` limits text keys to what the mesh has. */
-export function Section({ site, title, path = '', names, about, choices = {}, children }) {
+/**
+ * Without a `path`, `names` are keys of the site itself. `choices` limits text keys to what the mesh has.
+ * The form begins with the values of `blank` where the site has none.
+ */
+export function Section({ site, title, path = '', names, about, help, blank, choices = {}, children }) {
   const key = site.schema[path];
   const own = key.keys.filter(({ name }) => path || names.includes(name));
   const table = { keys: own.map((one) => ({ ...one, choices: choices[one.name] ?? one.choices })) };
   const value = path ? read(site.config, key) : site.config;
   const isOptional = key.fallback === 'off';
   const isOff = isOptional && !value;
-  const button = { site, subject: title, edit: (config, draft) => (path ? write(config, key, draft) : draft) };
+  function edit(config, draft) {
+    if (!path) return draft;
+    if (!isSame(draft, {})) return write(config, key, draft);
+    return write(config, key, isOptional ? true : undefined);
+  }
+  const button = { site, subject: title, help, edit };
   const actions = (
     <>
       {isOptional && value && <ChangeButton {...button} label="Turn off" title={`${title}: turn off?`} />}
@@ -21,7 +30,7 @@ export function Section({ site, title, path = '', names, about, choices = {}, ch
         {...button}
         label={isOff ? 'Turn on' : 'Edit'}
         title={title}
-        initial={isOff ? {} : value}
+        initial={{ ...blank, ...value }}
         form={(draft, setDraft) => <Fields table={table} value={draft} names={names} onChange={setDraft} />}
       />
     </>
@@ -29,6 +38,7 @@ export function Section({ site, title, path = '', names, about, choices = {}, ch
   return (
     <Card
       title={title}
+      help={help}
       note={isOptional && <Badge tone={isOff ? 'idle' : 'good'} text={isOff ? 'off' : 'on'} />}
       actions={actions}
     >

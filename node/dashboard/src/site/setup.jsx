@@ -1,19 +1,22 @@
 // The guide from an origin to the first hit. The site exists after its second step.
+// The certificate comes before DNS, so that the visitors of a live site never meet a node without one.
 
 import { useState } from 'preact/hooks';
-import { query, usePoll } from '../api.js';
+import { query, request, usePoll } from '../api.js';
 import { plural, words } from '../format.js';
 import { UploadButton } from '../pages/certificates.jsx';
 import { Card, Failure, Prose, Table } from '../parts/basics.jsx';
 import { Field, Form } from '../parts/forms.jsx';
+import { CertificateFirst, Records } from '../parts/records.jsx';
 import { link, navigate } from '../route.js';
 import { Change } from './change.jsx';
 import { Check } from './check.jsx';
-import { CERTIFICATE, DNS_STATE, DOMAIN, DomainsField, Records, hostsOf, useDomains } from './domains.jsx';
+import { StartConnector, connectorNameFor, connectorUrl, createConnector } from './connectors.jsx';
+import { CERTIFICATE, DNS_STATE, DOMAIN, DomainsField, hostsOf, useDomains } from './domains.jsx';
 import { Fields } from './fields.jsx';
-import { originOf } from './origins.jsx';
+import { OwnNameField, hostOf, originOf } from './origins.jsx';
 
-const STEPS = { origin: 'Origin', domain: 'Domain', dns: 'DNS', certificate: 'Certificate', hit: 'First hit' };
+const STEPS = { origin: 'Origin', domain: 'Domain', certificate: 'Certificate', dns: 'DNS', hit: 'First hit' };
 
 const Step = ({ step, done, title, children }) => (
   <div class="stack guide">
@@ -24,46 +27,73 @@ const Step = ({ step, done, title, children }) => (
         </li>
       ))}
     </ol>
-    <Card key={step} title={title}>
+    <Card key={step} title={title} help="site/moving.html">
       {children}
     </Card>
   </div>
 );
 
+const SOURCES = {
+  server: {
+    label: 'On a server that the nodes can reach',
+    example: 'https://origin.example.org',
+    hint: 'The nodes fetch from this server. Give its address, or a name other than the one that visitors use.',
+  },
+  connector: {
+    label: 'On a server without a public address',
+    example: 'http://localhost:3000',
+    hint: 'You start a connector beside it, which dials out to the nodes. Give the address as seen from there.',
+  },
+  bucket: { label: 'In files that I push to the nodes' },
+};
+
+function sourceOf({ source, url, hasOwnName, preset }, name) {
+  if (source === 'bucket') return { bucket: true };
+  if (source === 'connector') return { origins: [connectorUrl(connectorNameFor(name), url.trim())], preset };
+  return {
+    origins: [originOf(url.trim())],
+    origin: hasOwnName ? { host_header: hostOf(url.trim()) } : undefined,
+    preset,
+  };
+}
+
 export function NewSite({ mesh, schema }) {
   const [step, setStep] = useState('origin');
-  const [draft, setDraft] = useState({ url: '', domains: '', preset: 'auto' });
+  const [draft, setDraft] = useState({ source: 'server', url: '', domains: '', preset: 'auto' });
   const [config, setConfig] = useState();
+  const sections = usePoll('v1/settings', 600_000).data?.sections;
   const bind = (name) => ({
     value: draft[name],
     onInput: ({ target }) => setDraft({ ...draft, [name]: target.value }),
   });
-  const [url, hosts] = [originOf(draft.url.trim()), hostsOf(draft.domains)];
+  const hosts = hostsOf(draft.domains);
   const name = draft.name ?? hosts[0]?.replace(/^(www\.|\*\.?)/, '').split('.')[0] ?? '';
+  // In a mesh without certificates, the redirect would lead nowhere.
+  const hasHttps =
+    location.protocol === 'https:' || sections?.some(({ name, definition }) => name === 'acme' && definition);
+  const redirects = Boolean(draft.redirects ?? hasHttps);
+  const proceed = () => navigate({ name, step: 'certificate' });
   async function review() {
     if (mesh.services?.some((other) => other.name === name)) throw new Error(`Another site is called ${name}.`);
-    const origin = draft.hasOwnName ? { host_header: url.split('/')[2] } : undefined;
-    setConfig({ name, hosts, origins: [url], origin, preset: draft.preset });
+    const isTaken = (connector) => connector.name === connectorNameFor(name);
+    if (draft.source === 'connector' && (await request('GET', 'v1/connectors')).connectors.some(isTaken))
+      throw new Error(`A connector is already called ${connectorNameFor(name)}. Please choose another name.`);
+    setConfig({ name, hosts, ...sourceOf(draft, name), https: redirects ? 'redirect' : undefined });
   }
+  if (step === 'connector') return <NewConnector site={name} to={draft.url.trim()} onDone={proceed} />;
   if (step === 'origin') {
+    const { example, hint } = SOURCES[draft.source];
     return (
       <Step step={step} done={{}} title="Where does the site run today?">
         <Form action="Continue" onSubmit={() => setStep('domain')} onCancel={() => navigate({ step: null })}>
-          <Field
-            label="Origin"
-            required
-            placeholder="https://origin.example.org"
-            hint="The nodes fetch from this server. Give its address, or a name other than the one that visitors use."
-            {...bind('url')}
-          />
-          <Field
-            type="checkbox"
-            label="It answers only to its own name"
-            hint="That is usual for hosted platforms and storage buckets. Otherwise it gets the visitor's Host header."
-            checked={Boolean(draft.hasOwnName)}
-            onChange={({ target }) => setDraft({ ...draft, hasOwnName: target.checked })}
-          />
-          <Fields table={{ keys: [schema.preset] }} names={['preset']} value={draft} onChange={setDraft} />
+          <Field label="Its content is" as="select" {...bind('source')}>
+            {Object.entries(SOURCES).map(([source, { label }]) => (
+              <option value={source}>{label}</option>
+            ))}
+          </Field>
+          {example && <Field label="Origin" required placeholder={example} hint={hint} {...bind('url')} />}
+          {draft.source === 'server' && <OwnNameField draft={draft} setDraft={setDraft} />}
+          {example && <Fields table={{ keys: [schema.preset] }} names={['preset']} value={draft} onChange={setDraft} />}
         </Form>
       </Step>
     );
@@ -79,17 +109,37 @@ export function NewSite({ mesh, schema }) {
           {...bind('name')}
           value={name}
         />
+        <Field
+          type="checkbox"
+          label="Redirect visitors to HTTPS"
+          hint="Each domain then needs a certificate, which is the next step."
+          checked={redirects}
+          onChange={({ target }) => setDraft({ ...draft, redirects: target.checked })}
+        />
       </Form>
       {config && (
         <Change
           title={`Add ${name}?`}
-          note="Visitors notice nothing until you change DNS in the next step."
+          note="Visitors stay where they are. You move them by DNS, after the certificate."
           site={{ name, text: '' }}
           edit={() => config}
-          onSaved={() => navigate({ name, step: 'dns' })}
+          onSaved={() => (draft.source === 'connector' ? setStep('connector') : proceed())}
           onClose={setConfig}
         />
       )}
+    </Step>
+  );
+}
+
+/** The connector comes after its site, so that a cancelled guide leaves none behind. */
+function NewConnector({ site, to, onDone }) {
+  const [created, setCreated] = useState();
+  const create = () => createConnector({ name: connectorNameFor(site), site, to }).then(setCreated);
+  return (
+    <Step step="origin" done={{ domain: true }} title="Connect your server">
+      <Form action={created ? 'Continue' : 'Create the connector'} onSubmit={created ? onDone : create}>
+        {created ? <StartConnector {...created} /> : <p>The site is saved. It reaches {to} through a connector.</p>}
+      </Form>
     </Step>
   );
 }
@@ -105,9 +155,9 @@ export function Setup({ site, step }) {
     hit: total?.hits > 0,
   };
   const [title, View, back, next] = {
-    dns: ['Point your domains at the nodes', Dns, null, 'certificate'],
-    certificate: ['Get a certificate for HTTPS', Certificates, 'dns', 'hit'],
-  }[step] ?? ['See the first cache hit', FirstHit, 'certificate', null];
+    certificate: ['Get a certificate for HTTPS', Certificates, null, 'dns'],
+    dns: ['Point your domains at the nodes', Dns, 'certificate', 'hit'],
+  }[step] ?? ['See the first cache hit', FirstHit, 'dns', null];
   return (
     <>
       <Step step={step} done={done} title={title}>
@@ -128,9 +178,8 @@ export function Setup({ site, step }) {
 const Dns = ({ site, domains }) => (
   <>
     <p>
-      If the check below reaches <a href={link('services', { name: site.name, tab: 'origins' })}>your origin</a>, set
-      these records at your DNS provider, in place of the present ones. This page notices the change by itself, and you
-      can continue meanwhile.
+      If the check below reaches <a href={link('services', { name: site.name, tab: 'origins' })}>your origin</a>, change
+      the records at your DNS provider. This page notices the change by itself, and you can continue meanwhile.
     </p>
     <Records domains={domains} />
     {domains && <Table columns={[DOMAIN, DNS_STATE]} rows={domains} />}
@@ -139,16 +188,21 @@ const Dns = ({ site, domains }) => (
 
 function Certificates({ site, domains, isDone }) {
   const isOrdered = domains?.every(({ certificate, pending }) => certificate || pending);
+  const live = domains?.filter(({ certificate_first }) => certificate_first) ?? [];
   return (
     <>
       {isDone && <p class="notice good">Every domain has a certificate.</p>}
-      {!isDone && isOrdered && (
-        <p>The nodes get a certificate as soon as DNS points at them, and renew it by themselves.</p>
+      {live.length > 0 && <CertificateFirst domains={live} />}
+      {!isDone && isOrdered && live.length === 0 && (
+        <p>
+          The nodes get a certificate as soon as DNS points at them, and renew it by themselves. If visitors use a
+          domain already, upload its present certificate first.
+        </p>
       )}
       {isOrdered === false && (
         <p>
-          The nodes order no certificate for a domain marked “none”, so it works only over HTTP. An administrator can
-          upload one, or set <code>acme</code> on the page Settings.
+          The nodes order no certificate for a domain marked “none”, so HTTPS does not work for it. Upload one, or let
+          an administrator turn on Automatic certificates under Settings.
         </p>
       )}
       <Table columns={[DOMAIN, CERTIFICATE]} rows={domains} />
@@ -168,10 +222,14 @@ function FirstHit({ site, domains, total, isDone }) {
   return (
     <>
       <p>
-        Request a page twice. The first response fills the cache, and the second has “hit” in its Cache-Status header.
+        Open{' '}
+        <a href={url} target="_blank" rel="noreferrer">
+          {url}
+        </a>{' '}
+        and reload it. The first visit fills the cache, and a later one is a hit.
         {node && ' This command works before DNS has changed.'}
       </p>
-      <pre class="diff whole">{`curl -sD - -o /dev/null ${node ? `--connect-to ::${node}: ` : ''}${url}`}</pre>
+      {node && <pre class="diff whole">{`curl -sD - -o /dev/null --connect-to ::${node}: ${url}`}</pre>}
       <p class={`notice dot ${isDone ? 'good' : 'info'}`} role="status">
         {isDone && <b>The site is served from the cache. </b>}
         {total?.requests

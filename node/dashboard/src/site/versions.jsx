@@ -1,13 +1,11 @@
 // The versions of a service, and its staged change.
 
-import { useMemo } from 'preact/hooks';
 import { query, request, usePoll } from '../api.js';
 import { count, moment, percent, some } from '../format.js';
 import { Author, Badge, Card, Diff, Failure, Table } from '../parts/basics.jsx';
 import { Dialog, DialogButton } from '../parts/forms.jsx';
-import { isStaged, pathOf } from './definition.js';
-import { parse } from './toml.js';
-import { isSame, namesOf } from './values.js';
+import { sentence } from '../parts/prose.jsx';
+import { inCurrentForm, isStaged, pathOf } from './definition.js';
 
 const TONES = { running: 'info', waiting: 'warn', promoted: 'good', undone: 'bad' };
 const share = (name) => (row) => percent(row[name] / row.requests);
@@ -24,7 +22,6 @@ export function History({ name, site }) {
   // Only a token that may change the service sees its definitions.
   const mayChange = versions?.some(({ definition }) => definition);
   const current = versions?.find(({ current }) => current)?.version;
-  const changed = useMemo(() => changedKeys(versions ?? []), [versions?.[0].version, versions?.length]);
   function Actions({ version, definition }) {
     const earlier = versions.find((other) => other.version < version)?.version;
     return (
@@ -57,8 +54,7 @@ export function History({ name, site }) {
         </>
       ),
     },
-    { title: 'Action', cell: ({ action, restores }) => (action === 'rollback' ? `rollback to ${restores}` : action) },
-    { title: 'Changed', cell: ({ version }) => some(changed.get(version) ?? []) || '–' },
+    { title: 'Change', kind: 'long half', cell: changeOf },
     { title: 'Time', cell: ({ time }) => (time ? moment(time) : '–') },
     { title: 'Author', cell: ({ action, author }) => (action === 'file' ? '–' : <Author {...author} />) },
     { title: 'Actions', kind: 'actions', cell: (version) => mayChange && Actions(version) },
@@ -67,17 +63,29 @@ export function History({ name, site }) {
     <Card title="Versions">
       <Failure error={error} />
       {(data || !error) && (
-        <Table columns={columns} rows={versions} rowKey={({ version }) => version} empty="There is no version." />
+        <Table
+          columns={columns}
+          rows={versions}
+          pageSize={10}
+          rowKey={({ version }) => version}
+          empty="There is no version."
+        />
       )}
     </Card>
   );
 }
 
-/** The keys in which each version differs from the one before. */
-function changedKeys(versions) {
-  const configs = versions.map(({ definition }) => definition && parse(definition));
-  const keys = (one, other) => (one && other ? namesOf(one, other).filter((key) => !isSame(one[key], other[key])) : []);
-  return new Map(versions.map(({ version }, at) => [version, keys(configs[at], configs[at + 1])]));
+const ACTIONS = {
+  file: 'taken from the nodes’ files',
+  delete: 'deleted',
+  reset: 'returned to the nodes’ files',
+  promote: 'promoted',
+};
+
+/** What a version of a site or of a setting has changed. */
+export function changeOf({ action, restores, summary }) {
+  const how = action === 'rollback' ? `rolled back to version ${restores}` : ACTIONS[action];
+  return sentence([how, summary].filter(Boolean).join(': ') || 'saved');
 }
 
 export function Staged({ staged, mayEnd }) {
@@ -115,7 +123,7 @@ export function Staged({ staged, mayEnd }) {
 function Between({ name, from, to }) {
   const range = query({ from: from?.toString(), to: `${to}` });
   const { data, error } = usePoll(`${pathOf(name)}/diff?${range}`, 60_000);
-  if (data) return <Diff text={data.diff} />;
+  if (data) return <Diff text={inCurrentForm(data.diff)} />;
   return error ? <Failure error={error} /> : <p class="empty">Loading…</p>;
 }
 
