@@ -25,7 +25,7 @@ use starling_rules::{
 };
 use starling_state::services::{Edit, FROM_FILE};
 
-use super::{AdminState, Answer, ApiError, Permit, TrialRequest, grants};
+use super::{AdminState, Answer, ApiError, Permit, TrialRequest, grants::definition::check_condition};
 
 /// The rules for all services are tried with so many of them.
 const SERVICES_MAX: usize = 64;
@@ -104,7 +104,7 @@ pub(super) fn function(
     when: Option<&str>,
 ) -> Answer<Vec<String>> {
     let Some(when) = when.and_then(|when| when.parse::<Condition>().ok()) else { return Ok(Vec::new()) };
-    grants::definition::check_condition(state, permit, service, when.uses())?;
+    check_condition(state, permit, service, when.uses())?;
     let Some(mut review) = Review::new(state, &[], Vec::new()) else { return Ok(Vec::new()) };
     review.expression(&format!("function {name}"), when.uses(), &[])?;
     Ok(review.warnings)
