@@ -364,6 +364,9 @@ impl Functions {
                 selected.entry(program.parts.service.clone()).or_default().push((when, program));
             }
             selected.values_mut().for_each(|functions| functions.sort_by_key(|(when, _)| when.is_none()));
+            if !selected.is_empty() && self.0.host.parts.settings.gateway.is_none() {
+                self.0.host.directory.prepare();
+            }
             self.0.edge.replace_functions(selected);
         }
         self.0.follower.settle(Arc::clone(catalog));

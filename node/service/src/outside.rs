@@ -22,6 +22,13 @@ impl ServiceSettings {
         self.pools().flat_map(|pool| &pool.origins).filter_map(|origin| Server::of_url(&origin.url))
     }
 
+    /// The origins whose certificates are not verified.
+    pub fn unverified_servers(&self) -> BTreeSet<Server> {
+        let origins = self.pools().filter(|pool| !pool.tls_verify).flat_map(|pool| &pool.origins);
+        let with_tls = origins.filter(|origin| origin.url.to_ascii_lowercase().starts_with("https:"));
+        with_tls.filter_map(|origin| Server::of_url(&origin.url)).collect()
+    }
+
     pub fn auth_urls(&self) -> impl Iterator<Item = String> {
         self.rules.iter().filter_map(|rule| Some(rule.forward_auth.as_ref()?.url.to_string()))
     }

@@ -6,7 +6,7 @@ use starling_edge::ServiceSettings;
 
 use super::ServiceView;
 
-pub(super) const DASHBOARD: &str = "dashboard";
+pub const DASHBOARD: &str = "dashboard";
 /// It stands for each node's own admin listener. The name never resolves (RFC 6761 section 6.4).
 const ORIGIN: &str = "http://starling-admin.invalid";
 
@@ -18,7 +18,7 @@ pub(super) fn defines_dashboard(definition: &str) -> bool {
 }
 
 pub(super) fn is_dashboard(service: &ServiceView) -> bool {
-    service.definition.as_deref().is_some_and(defines_dashboard)
+    service.name == DASHBOARD && service.definition.as_deref().is_some_and(defines_dashboard)
 }
 
 /// Warming may take an hour, and the listener closes a connection that is idle for ten seconds. Half of its requests stay

@@ -92,7 +92,7 @@ pub use check::outcome::CheckState;
 pub use check::report::{CHECK_TIMEOUT, CheckReport, CheckResult};
 pub use checker::{Checker, HostCertificate};
 pub use connectors::ConnectorList;
-pub use dashboard_service::connect_dashboard;
+pub use dashboard_service::{DASHBOARD, connect_dashboard};
 pub use doctor::DIAGNOSIS_TIMEOUT;
 pub use error::{ApiError, ControlError, ErrorBody};
 pub use functions::{FunctionChange, FunctionsReport};

@@ -1,6 +1,6 @@
 //! `/v1/dns/zones`: adds a zone to the mesh's settings or removes it, and lists the records that delegate it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
@@ -147,9 +147,9 @@ fn is_called(zone: &Value, name: &str) -> bool {
 fn served(api: &Api) -> Answer<Vec<ZoneStatus>> {
     let services = api.state.service_views();
     let mut hosts = Vec::from_iter(services.sorted().flat_map(|service| &service.hosts));
-    for live in api.state.certificates.pending().iter().filter(|one| one.certificate_first) {
-        hosts.retain(|host| **host != live.host);
-    }
+    let pending = api.state.certificates.pending();
+    let live = BTreeSet::from_iter(pending.iter().filter(|one| one.certificate_first).map(|one| &one.host));
+    hosts.retain(|host| !live.contains(host));
     Ok(api.state.applier()?.zones().iter().map(|zone| status(zone, &hosts)).collect())
 }
 

@@ -3,6 +3,7 @@
 use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
+use starling_admin::admin::DASHBOARD;
 use starling_base::{identity::NodeSettings, records::CommitError};
 use starling_bucket::{BucketError, BucketSettings, Host, Member, Progress};
 use starling_cluster::purges::{Purges, Wait};
@@ -67,7 +68,9 @@ impl Host for BucketHost {
     }
 
     fn has_several_services(&self) -> bool {
-        self.services.borrow().len() > 1
+        let services = self.services.borrow();
+        let has_dashboard = services.get(DASHBOARD).is_some_and(|service| service.bucket.is_none());
+        services.len() - usize::from(has_dashboard) > 1
     }
 
     fn cache_bytes(&self) -> u64 {

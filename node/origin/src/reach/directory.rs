@@ -1,7 +1,7 @@
 //! What is outside every grant: the addresses of the nodes, and those of each service's origins.
 //!
-//! Most nodes never connect to most origins, so the directory resolves their names itself. It begins when the first connection
-//! needs that, and so costs nothing in a mesh whose services reach only what administrators have named.
+//! Most nodes never connect to most origins, so the directory resolves their names itself. It begins with the first function,
+//! or connection to a server that no administrator has named, and so costs other meshes nothing.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -41,7 +41,7 @@ pub struct Directory(Arc<Inner>);
 struct Inner {
     state: RwLock<State>,
     version: watch::Sender<u64>,
-    /// Notified when a connection waits for names that were never resolved.
+    /// Notified when the names that were never resolved are needed.
     wanted: Notify,
     refusals: Refusals,
 }
@@ -118,6 +118,11 @@ impl Directory {
         *self.0.version.borrow()
     }
 
+    /// Begins to resolve the names that are new, so that no connection has to wait for them.
+    pub fn prepare(&self) {
+        self.0.wanted.notify_one();
+    }
+
     /// Resolves the names of origins until it is dropped.
     #[starling_base::boxed]
     pub async fn run(self) {
@@ -144,7 +149,7 @@ impl Directory {
         let mut changes = self.0.version.subscribe();
         let wait = async {
             while self.has_unresolved() {
-                self.0.wanted.notify_one();
+                self.prepare();
                 changes.changed().await.expect("the directory holds the sender");
             }
         };
@@ -183,18 +188,26 @@ impl Directory {
             (name, addresses)
         });
         let found = lookups.buffer_unordered(LOOKUPS_MAX).collect::<Vec<_>>().boxed().await;
-        self.change(|state| {
-            for (name, addresses) in found {
-                state.remember(name, &addresses);
-            }
-            let needed = state.index().names.clone();
-            state.resolved.retain(|name, _| needed.contains(name));
-        });
+        let mut state = self.0.state.write();
+        let mut has_changed = false;
+        for (name, addresses) in found {
+            has_changed |= state.remember(name, &addresses);
+        }
+        let needed = state.index().names.clone();
+        state.resolved.retain(|name, _| needed.contains(name));
+        // A new version ends the kept connections of functions.
+        if has_changed {
+            self.announce_change(&mut state);
+        }
     }
 
     fn change(&self, edit: impl FnOnce(&mut State)) {
         let mut state = self.0.state.write();
         edit(&mut state);
+        self.announce_change(&mut state);
+    }
+
+    fn announce_change(&self, state: &mut State) {
         state.index.take();
         self.0.version.send_modify(|version| *version += 1);
     }
@@ -207,16 +220,19 @@ impl Collector for Directory {
 }
 
 impl State {
-    fn remember(&mut self, name: String, addresses: &[IpAddr]) {
+    /// Returns whether the name is new, or has other addresses now.
+    fn remember(&mut self, name: String, addresses: &[IpAddr]) -> bool {
+        let before = self.resolved.get(&name).map(|known| BTreeSet::from_iter(known.keys().copied()));
         let known = self.resolved.entry(name).or_default();
         // A failing resolver must not open an origin to other services.
         if addresses.is_empty() {
-            return;
+            return before.is_none();
         }
         let now = Instant::now();
         known.extend(addresses.iter().map(|address| (*address, now)));
         let age_max = if known.len() > ADDRESSES_MAX { Duration::ZERO } else { REMEMBERED_FOR };
         known.retain(|_, seen| now - *seen <= age_max);
+        before != Some(known.keys().copied().collect())
     }
 
     fn index(&self) -> &Index {
@@ -258,5 +274,23 @@ pub(super) fn real_address(address: IpAddr) -> IpAddr {
             Ipv4Addr::from(address.to_bits() as u32).into()
         }
         address => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_renewal_that_finds_the_same_addresses_keeps_the_version() {
+        let directory = Directory::default();
+        let origin = Reserved { server: Server::of_authority("localhost", 80), claimed: None };
+        directory.set_origins("payroll", vec![origin]);
+        directory.resolve(vec!["localhost".to_owned()]).await;
+        assert!(directory.is_foreign("docs", "127.0.0.1", None));
+
+        let version = directory.version();
+        directory.resolve(vec!["localhost".to_owned()]).await;
+        assert_eq!(directory.version(), version);
     }
 }

@@ -165,8 +165,9 @@ impl Reach {
         let Granted { service, entries, .. } = &*self.granted;
         let is_public = AddressClass::of(address) == AddressClass::Public;
         let is_web = is_public && server.has_web_port();
-        // A node's machine has many unrelated servers, so only the port tells them apart.
-        let port = is_node.then_some(server.port);
+        let is_open = self.open_networks.iter().any(|network| network.contains(&address));
+        // On a node's machine, and in a network that the operator has opened, an origin closes only its own port.
+        let port = (is_node || is_open).then_some(server.port);
         let is_foreign = |host: &str| !is_claimed && self.directory.is_foreign(service, host, port);
         let by_address = Server { host: address.to_string(), port: server.port };
 
@@ -182,7 +183,7 @@ impl Reach {
         if is_foreign(&by_address.host) {
             return Err(Reason::Origin);
         }
-        if self.open_networks.iter().any(|network| network.contains(&address)) {
+        if is_open {
             return Ok(());
         }
         if is_node && !is_web {

@@ -10,8 +10,12 @@ fn verdict(granted: &str, authority: &str, address: &str) -> Result<(), Reason> 
     let directory = Directory::default();
     let addresses = ["11.0.0.1", "10.0.0.1"].map(|node| node.parse().unwrap()).into();
     directory.set_nodes(Nodes { addresses, visitor_ports: [443].into() });
-    let origins =
-        [("hr.example:443", "11.0.1.1"), ("db.internal:80", "10.0.1.1"), ("11.0.0.1:80", "11.0.0.1")];
+    let origins = [
+        ("hr.example:443", "11.0.1.1"),
+        ("db.internal:80", "10.0.1.1"),
+        ("11.0.0.1:80", "11.0.0.1"),
+        ("open.internal:80", "10.9.0.5"),
+    ];
     let reserved = origins.map(|(authority, address)| Reserved {
         server: Server::of_authority(authority, 0),
         claimed: Some([address.parse().unwrap()].into()),
@@ -21,6 +25,7 @@ fn verdict(granted: &str, authority: &str, address: &str) -> Result<(), Reason> 
     let address = real_address(address.parse().unwrap());
     let destination = Destination { address, is_node: directory.is_node(address), is_claimed: false };
     Reach::new("docs", &[granted.to_owned()].into(), Claims::new(), &directory)
+        .with_open_networks(["10.9.0.0/16".parse().unwrap()].into())
         .judge(&Server::of_authority(authority, 443), destination)
 }
 
@@ -33,6 +38,8 @@ fn nodes_and_the_origins_of_others_are_outside_a_grant_unless_it_names_them() {
         ("", "a.example", "11.0.0.1", Ok(())),
         ("", "a.example:80", "11.0.0.1", Err(Origin)),
         ("", "a.example:9100", "11.0.0.1", Err(Node)),
+        ("", "a.example:80", "10.9.0.5", Err(Origin)),
+        ("", "a.example:9200", "10.9.0.5", Ok(())),
         ("10.0.0.0/8", "a.example", "10.0.2.1", Ok(())),
         ("10.0.0.0/8", "a.example", "10.0.1.1", Err(Origin)),
         ("10.0.0.0/8", "a.example", "10.0.0.1", Err(Node)),

@@ -87,6 +87,19 @@ def an_administrator_widens_and_narrows_the_grant():
     world.touched.clear()
 
 
+def a_granted_name_keeps_the_check_of_its_certificate():
+    secure = {"origins": ["https://granted.test"]}
+    api(ADMIN, "PUT", "services/docs", DOCS | secure).ok()
+    assert "tls_verify" in (refusal := define(**secure, origin={"tls_verify": False})).text and refusal.status == 403
+    api(ADMIN, "PUT", "services/docs", DOCS).ok()
+
+
+def a_site_cannot_pass_for_the_dashboard():
+    define(origins=[f"http://{OWN}", {"url": "http://starling-admin.invalid", "priority": 1}]).ok()
+    assert not editor("GET", "services/docs").json()["is_dashboard"]
+    define().ok()
+
+
 def an_editor_runs_the_site():
     own = certificate("docs.example.test")
     editor("PUT", "certificates/docs", own).ok()
@@ -120,5 +133,7 @@ def do_all():
     a_name_that_moves_is_judged_at_each_connection()
     an_editor_moves_the_origin_and_keeps_it_beside_a_later_neighbour()
     an_administrator_widens_and_narrows_the_grant()
+    a_granted_name_keeps_the_check_of_its_certificate()
+    a_site_cannot_pass_for_the_dashboard()
     an_editor_runs_the_site()
     a_grant_is_in_a_backup_and_ends_with_its_service()

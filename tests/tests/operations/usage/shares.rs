@@ -55,6 +55,16 @@ async fn a_service_that_uploads_until_it_is_refused_leaves_room_at_every_node() 
 }
 
 #[tokio::test]
+async fn an_only_site_may_fill_the_disk_beside_a_published_dashboard() {
+    let site = "[[services]]\nname = 'shop'\nhosts = ['shop.test']\nbucket = true\n";
+    let node = Node::builder().toml(format!("{SMALL_DISK}{site}")).start().await;
+    let definition = "hosts = ['cdn.test']\norigins = ['http://starling-admin.invalid']";
+    let publish = Request::new("PUT", "/v1/services/dashboard").header("content-type", "application/toml");
+    send(node.admin(), publish.body(definition)).await.expect_status(201);
+    upload(&node, "shop", 0, 1_800_000).await.expect_status(200);
+}
+
+#[tokio::test]
 async fn an_index_of_empty_files_counts_against_the_share() {
     let node = Node::builder().toml(format!("{SMALL_DISK}{SITES}")).start().await;
     let release = async |number| {

@@ -75,6 +75,14 @@ pub(super) async fn claim_servers(
         ));
     }
 
+    // A granted name is reached wherever it leads, so only its certificate keeps an editor who controls its DNS from another server.
+    let unverified = &new.unverified_servers() - &old.unverified_servers();
+    if let Some(server) = unverified.iter().find(|server| server.address().is_none() && reach.names(server)) {
+        return Err(ApiError::forbidden(format!(
+            "only an administrator can turn off `tls_verify` for {server}"
+        )));
+    }
+
     let deadline = Instant::now() + LOOKUPS_TIMEOUT;
     let mut claims = Claims::new();
     for entry in &(&new.named_servers() - &old.named_servers()) - &grant.servers {

@@ -61,6 +61,7 @@ pub async fn end_session(
 ) -> Answer<Json<TokenChange>> {
     let name = permit.person().ok_or_else(no_session)?;
     audit::note(None, format!("session {session}"));
+    records::ensure_recorded(&api, name).await?;
     let entry = sessions::revoke(&api.state.records, name, Some(session)).await?;
     Ok(Json(tokens::applied(&api, name.to_owned(), entry).await))
 }
